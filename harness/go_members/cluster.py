@@ -31,12 +31,12 @@ FAST: Final[dict[str, Option]] = {
     "leader_lease_timeout": 0.5,
     "commit_timeout": 0.02,
 }
-"""Timeouts of both kinds of member: short, but long enough for processes on two busy cores."""
+"""Timeouts of both kinds of member: so short that a busy machine may depose a leader."""
 
 PATIENT: Final[dict[str, Option]] = {
     "heartbeat_timeout": 2.0,
     "election_timeout": 2.0,
-    "leader_lease_timeout": 1.5,
+    "leader_lease_timeout": 2.0,
 }
 """Timeouts for tests in which a busy machine must not depose the leader."""
 
@@ -127,13 +127,18 @@ class MixedCluster:
         for member in self.members[1:]:
             member.start(join=first.address)
         for member in self.members[1:]:
-            self.wait_voter(member)
+            self._wait_joined(member)
         return self.wait_stable()
 
     def join(self, member: Member, via: Member) -> None:
         """Start a member that joins through `via`, and wait until it votes."""
         member.start(join=via.address)
+        self._wait_joined(member)
+
+    def _wait_joined(self, member: Member) -> None:
         self.wait_voter(member)
+        # Until then, a Python member could undo its removal by asking again.
+        wait_until(lambda: not member.wait_serving().get("joining"), f"{member.id} has joined")
 
     def kill_all(self) -> None:
         """Send SIGKILL to all members at once, as in a power cut."""

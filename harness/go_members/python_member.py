@@ -95,6 +95,7 @@ async def _serve(options: argparse.Namespace) -> None:
         http=raft_protocol(),
         log_config=None,
         access_log=False,
+        timeout_keep_alive=600,  # longer than a client keeps an idle connection
         timeout_graceful_shutdown=1,
     )
     await uvicorn.Server(serving).serve()

@@ -159,8 +159,7 @@ class SessionClients:
         )
         wrong = [name for name, at in self.answers.items() if applied[at - 1] != name]
         assert not wrong, f"{member.id} has {wrong[:5]} elsewhere than was answered"
-        stats = member.stats()
-        assert stats is not None
+        stats = member.wait_serving()
         assert stats["fsm"]["twice"] == [], f"{member.id} applied twice: {stats['fsm']['twice']}"
 
 

@@ -155,6 +155,5 @@ class Writer:
         assert not ghosts, f"{member.id} applied refused commands: {sorted(ghosts)[:5]}"
         ordered = [self.acknowledged[name] for name in applied if name in self.acknowledged]
         assert ordered == sorted(ordered), f"{member.id} applied in another order"
-        stats = member.stats()
-        assert stats is not None
+        stats = member.wait_serving()
         assert stats["fsm"]["twice"] == [], f"{member.id} applied twice: {stats['fsm']['twice']}"

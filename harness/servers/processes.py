@@ -120,7 +120,9 @@ class ServeCluster:
         self.directory = directory
         self.options = list(options)
         self.is_patient = False
-        self.http = httpx.Client(timeout=10.0, trust_env=False, headers=headers)
+        # A server closes an idle connection after 5 s, perhaps just as a request is sent on it.
+        limits = httpx.Limits(keepalive_expiry=2.0)
+        self.http = httpx.Client(timeout=10.0, trust_env=False, headers=headers, limits=limits)
         directory.mkdir(parents=True, exist_ok=True)
         self.secret_file = directory / "secret"
         write_secret(self.secret_file, new_secret())

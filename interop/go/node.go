@@ -97,6 +97,7 @@ func startNode(o *options) (*node, error) {
 		opts: o, handler: handler, layer: layer, transport: transport,
 		logs: s.logs, snapshots: s.snapshots, closer: s.closer, fsm: newLedger(),
 	}
+	isNew := false
 	if o.bootstrap {
 		alone := raft.Configuration{Servers: []raft.Server{
 			{ID: o.raft.LocalID, Address: own},
@@ -105,6 +106,7 @@ func startNode(o *options) (*node, error) {
 		if err != nil && !errors.Is(err, raft.ErrCantBootstrap) {
 			return nil, err
 		}
+		isNew = err == nil
 	}
 	var fsm raft.FSM = newSessionFSM(n.fsm)
 	if o.count {
@@ -117,8 +119,26 @@ func startNode(o *options) (*node, error) {
 	if err != nil {
 		return nil, err
 	}
+	if isNew {
+		if err := skipFirstTimeout(n.raft); err != nil {
+			return nil, err
+		}
+	}
 	go raftmembership.HandleChangeRequests(n.raft, handler.Requests())
 	return n, nil
+}
+
+// skipFirstTimeout lets a server that knows no leader campaign at once. hashicorp/raft ends the
+// wait of a follower when its heartbeat timeout is lowered.
+func skipFirstTimeout(server *raft.Raft) error {
+	usual := server.ReloadableConfig()
+	longer := usual
+	longer.HeartbeatTimeout++
+	longer.ElectionTimeout++
+	if err := server.ReloadConfig(longer); err != nil {
+		return err
+	}
+	return server.ReloadConfig(usual)
 }
 
 func (n *node) joinInBackground(target string) {

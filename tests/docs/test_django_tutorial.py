@@ -26,6 +26,7 @@ def append(path: Path, text: str) -> None:
     path.write_text(f"{path.read_text()}\n{text}")
 
 
+@pytest.mark.timeout(600)  # it installs packages
 def test_from_startproject_to_three_hosts(tmp_path: Path) -> None:
     state, wsgi, urls = blocks(PAGE, "python")
     create, develop, sell, start, book, go_on = blocks(PAGE, "console")

@@ -57,6 +57,7 @@ def test_a_cluster_in_five_minutes() -> None:
             terminal.run(step)
 
 
+@pytest.mark.timeout(600)  # it installs packages
 def test_your_own_application_from_a_new_environment_to_a_killed_process(tmp_path: Path) -> None:
     state, test, program = blocks(APPLICATION, "python")
     install, alone, sell, first, second, third, book, go_on = blocks(APPLICATION, "console")
@@ -81,6 +82,7 @@ def test_your_own_application_from_a_new_environment_to_a_killed_process(tmp_pat
         assert '"C3":"bob"' in terminal.run("$ curl http://127.0.0.1:8001/seats")
 
 
+@pytest.mark.timeout(600)  # it installs packages
 def test_flask_from_an_empty_directory_to_a_killed_process(tmp_path: Path) -> None:
     install, start, sell, go_on = blocks(FLASK, "console")
     keyboard, stdin = os.openpty()

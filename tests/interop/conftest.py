@@ -12,8 +12,8 @@ from typing import Final
 
 import pytest
 
-from harness.go_members.cluster import MixedCluster, mixed_cluster
-from harness.go_members.member import missing_go
+from harness.go_members.cluster import PATIENT, MixedCluster, mixed_cluster
+from harness.go_members.member import Option, missing_go
 
 if missing_go() is not None:
     collect_ignore = [
@@ -34,9 +34,12 @@ def make_cluster(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Clu
     request.node.stash[_CLUSTERS] = made
     with ExitStack() as stack:
 
-        def make(shape: str, **options: object) -> MixedCluster:
+        def make(
+            shape: str, options: dict[str, Option] | None = None, **others: object
+        ) -> MixedCluster:
             directory = tmp_path / f"cluster{len(made) + 1}"
-            cluster = stack.enter_context(mixed_cluster(directory, shape, **options))  # type: ignore[arg-type]  # passed on as they are
+            others["options"] = PATIENT | (options or {})
+            cluster = stack.enter_context(mixed_cluster(directory, shape, **others))  # type: ignore[arg-type]  # passed on as they are
             made.append(cluster)
             return cluster
 

@@ -18,7 +18,7 @@ from typing import Any
 import httpx
 import pytest
 
-from harness.go_members.cluster import MixedCluster
+from harness.go_members.cluster import FAST, MixedCluster
 from harness.go_members.member import Member, RefusedError
 from harness.go_members.sessions import SessionClients
 from harness.go_members.traffic import Traffic, errors_of_go_members, put_behind_relays
@@ -170,7 +170,7 @@ def cluster_behind_relays(
     """Start two Python and two Go members behind relays. They take snapshots only on request."""
     with RecordingRelays(directory / "recorded") as relays:
         cluster = make_cluster(
-            "pgpg", options={"snapshot_threshold": 1 << 40, "trailing_logs": 1 << 40}
+            "pgpg", options={**FAST, "snapshot_threshold": 1 << 40, "trailing_logs": 1 << 40}
         )
         for name in COMPACTING:
             cluster[name].options["trailing_logs"] = TRAILING_LOGS

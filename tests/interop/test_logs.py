@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.go_members.cluster import PATIENT, MixedCluster
+from harness.go_members.cluster import FAST, MixedCluster
 from harness.go_members.ledger import command
 from harness.go_members.member import Member, RefusedError
 from harness.go_members.traffic import Traffic, put_behind_relay
@@ -38,7 +38,6 @@ def test_64_large_entries_reach_a_follower_in_the_other_language(
     with RecordingRelays(tmp_path / "recorded") as relays:
         cluster = make_cluster(
             shape,
-            options=PATIENT,
             go={"max_append_entries": 64, "batch_apply_ch": True, "no_sync": True},
         )
         away = cluster.members[2]
@@ -70,7 +69,7 @@ def test_a_divergent_tail_is_never_committed(
     3. The Go member returns. The new leader first looks for the last entry that both logs have. If
        its messages contained its commit index, the Go member would apply its own wrong entries.
     """
-    cluster = make_cluster("gpp", options=PATIENT, python={"append_entries_max": entries_max})
+    cluster = make_cluster("gpp", python={"append_entries_max": entries_max})
     old = cluster.start_all()
     for number in range(30):
         cluster.apply(command(f"shared-{number}"))
@@ -104,7 +103,7 @@ def test_a_divergent_tail_is_never_committed(
 )
 def test_logs_are_equal_after_kills(make_cluster: ClusterFactory, shape: str) -> None:
     """Leaders and followers in both languages are killed while clients write."""
-    cluster = make_cluster(shape)
+    cluster = make_cluster(shape, options=FAST)
     cluster.start_all()
     killed: set[str] = set()
     with Writer(cluster, batch=200) as writer:

@@ -10,7 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import NoReturn
 
-from harness.go_members.cluster import PATIENT, MixedCluster
+from harness.go_members.cluster import MixedCluster
 from harness.go_members.ledger import Ledger, command
 from harness.go_members.member import Member
 from harness.waiting import until, wait_until
@@ -44,7 +44,7 @@ def start_go(cluster: MixedCluster, **options: str | float) -> Member:
 def test_the_example_follows_a_cluster_and_may_lead_it(
     make_cluster: Callable[..., MixedCluster], tmp_path: Path
 ) -> None:
-    cluster = make_cluster("g", options=PATIENT)
+    cluster = make_cluster("g")
     leader = start_go(cluster)
     address = cluster.free_address()
     output = tmp_path / "output"

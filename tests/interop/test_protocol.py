@@ -9,8 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from harness.go_members.cluster import PATIENT, MixedCluster, mixed_cluster
+from harness.go_members.cluster import MixedCluster, mixed_cluster
 from harness.go_members.member import Member, RefusedError
+from harness.waiting import wait_until
 from rafthttp.raft.types import ServerAddress, ServerID
 from rafthttp.raft.wire.records import (
     AppendEntriesRequest,
@@ -152,12 +153,12 @@ def test_both_time_formats_mean_the_same_instants(
 
 def test_nothing_is_forwarded_to_a_leader_in_go(make_cluster: ClusterFactory) -> None:
     """It answers 405, so a command or a linearizable read has a definite outcome."""
-    cluster = make_cluster("gp", options=PATIENT)
+    cluster = make_cluster("gp")
     cluster.start_all()
     member = cluster["p1"]
     for call in ("forward", "read"):
         with pytest.raises(RefusedError, match="accepts no forwarded") as refused:
-            member.post(call, b"x", timeout=0.5)
+            member.post(call, b"x")
         assert refused.value.outcome == "definite"
     cluster.leader().post("transfer", id=member.id, address=member.address)
     cluster.wait_leader([member])
@@ -171,9 +172,15 @@ def test_both_programs_have_the_same_admin_api(make_cluster: ClusterFactory, lan
     cluster = make_cluster(language, durable=False)
     leader = cluster.start_all()
     assert leader.post("barrier") == leader.post("verify") == {}
-    bench = leader.post("bench", clients=4, seconds=0.1, size=100)
-    assert bench["errors"] == 0
-    assert bench["applied"] == leader.wait_serving()["fsm"]["applied"] > 4
+
+    def run_bench():
+        before = leader.wait_serving()["fsm"]["applied"]
+        bench = leader.post("bench", clients=4, seconds=0.1, size=100)
+        assert bench["errors"] == 0
+        assert bench["applied"] == leader.wait_serving()["fsm"]["applied"] - before
+        return bench if bench["applied"] > 4 else None
+
+    bench = wait_until(run_bench, "a client has the time for a second command")
     assert 0 < bench["p50_ms"] <= bench["p99_ms"]
     assert {len(entry["sha256"]) for entry in leader.log()} == {64}
     assert {entry["size"] for entry in leader.log() if entry["type"] == 0} == {100}

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.go_members.cluster import PATIENT, MixedCluster
+from harness.go_members.cluster import MixedCluster
 from harness.go_members.ledger import command
 from harness.go_members.member import Member
 from harness.go_members.traffic import Traffic, put_behind_relays
@@ -94,7 +94,7 @@ def test_an_isolated_follower_does_not_disturb_the_leader(
     Without pre-votes, its term rises, and the leader steps down when the follower is back.
     """
     with RecordingRelays(tmp_path / "recorded") as relays:
-        cluster = make_cluster(shape, options=PATIENT)
+        cluster = make_cluster(shape)
         put_behind_relays(cluster, relays)
         isolated = cluster[name]
         if not asks_first:
@@ -151,7 +151,7 @@ def test_leadership_is_transferred_between_the_languages(
     make_cluster: ClusterFactory, shape: str, to: str
 ) -> None:
     """The old leader follows the new one."""
-    cluster = make_cluster(shape, options=PATIENT)
+    cluster = make_cluster(shape)
     old, new = cluster.start_all(), cluster[to]
     write(cluster, "before", 5)
     transfer(cluster, old, new)

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from harness.go_members.cluster import PATIENT, MixedCluster
+from harness.go_members.cluster import MixedCluster
 from harness.go_members.member import Member, RefusedError
 from harness.waiting import wait_until
 from rafthttp.state.sessions.envelope import HEAD, MAGIC, VERSION, EnvelopeKind
@@ -57,7 +57,7 @@ def assert_same_snapshots(cluster: MixedCluster) -> None:
 
 def test_a_retry_over_a_change_of_leader(make_cluster: ClusterFactory) -> None:
     """Members in both languages remember the same result."""
-    cluster = make_cluster("gp", options=PATIENT)
+    cluster = make_cluster("gp")
     cluster.start_all()
     request = envelope(EnvelopeKind.REQUEST, 1, 1, 1, b"once")
     keyed = envelope(EnvelopeKind.ONCE, 2, 0, 77, b"keyed")
@@ -100,7 +100,7 @@ def random_envelope(rng: random.Random, number: int) -> bytes:
 def test_random_envelopes_have_the_same_results(make_cluster: ClusterFactory, seed: int) -> None:
     """This includes damaged envelopes, and numbers that no client would use."""
     rng = random.Random(seed)
-    cluster = make_cluster("pg", options=PATIENT)
+    cluster = make_cluster("pg")
     cluster.start_all()
     seen: set[str] = set()
     for round_number, language in enumerate(("python", "go", "python", "go")):
@@ -115,7 +115,7 @@ def test_random_envelopes_have_the_same_results(make_cluster: ClusterFactory, se
 @pytest.mark.parametrize("shape", ["gpp", "pgg"])
 def test_a_wiped_follower_receives_the_sessions(make_cluster: ClusterFactory, shape: str) -> None:
     """It gets them with a snapshot from the other language, and recognizes a repeated request."""
-    cluster = make_cluster(shape, options={**PATIENT, "trailing_logs": 0})
+    cluster = make_cluster(shape, options={"trailing_logs": 0})
     leader = cluster.start_all()
     request = envelope(EnvelopeKind.REQUEST, 1, 1, 1, b"once")
     send(leader, envelope(EnvelopeKind.OPEN, 1))

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.go_members.cluster import PATIENT, MixedCluster
+from harness.go_members.cluster import MixedCluster
 from harness.go_members.ledger import command
 from harness.go_members.member import Member
 from harness.go_members.traffic import put_behind_relay
@@ -47,7 +47,7 @@ def test_a_snapshot_is_sent_again_after_its_stream_was_cut(
 ) -> None:
     """The connection breaks twice in the middle of 16 MiB, and the third attempt succeeds."""
     with RecordingRelays() as relays:
-        cluster = make_cluster(shape, options={**PATIENT, "trailing_logs": 0}, go={"no_sync": True})
+        cluster = make_cluster(shape, options={"trailing_logs": 0}, go={"no_sync": True})
         away = cluster.members[2]
         put_behind_relay(cluster, away, relays)
         leader = cluster.start_all()
@@ -126,7 +126,6 @@ def test_a_follower_receives_a_snapshot_while_clients_write(
     cluster = make_cluster(
         shape,
         options={
-            **PATIENT,
             "snapshot_threshold": 500,
             "snapshot_interval": 0.2,
             "trailing_logs": 50,
@@ -155,7 +154,7 @@ def test_a_follower_receives_a_snapshot_while_clients_write(
 
 def test_a_wiped_voter_is_readmitted_with_its_id(make_cluster: ClusterFactory) -> None:
     """The leader in Go removes it at its own request, and then adds it as a new member."""
-    cluster = make_cluster("gpp", options={**PATIENT, "trailing_logs": 0})
+    cluster = make_cluster("gpp", options={"trailing_logs": 0})
     leader, wiped = cluster.start_all(), cluster.members[2]
     for number in range(20):
         cluster.apply(command(f"before-{number}"))

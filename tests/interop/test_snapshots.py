@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.go_members.cluster import PATIENT, MixedCluster
+from harness.go_members.cluster import MixedCluster
 from harness.go_members.ledger import command
 from harness.go_members.member import Member
 
@@ -50,7 +50,7 @@ def test_a_wiped_follower_receives_a_large_snapshot_from_the_other_language(
     The leader has deleted its log, so the follower can have the data only from the snapshot. The
     member in Python needs little more memory than its state, whether it sends or receives.
     """
-    cluster = make_cluster(shape, options={**PATIENT, "trailing_logs": 0}, go={"no_sync": True})
+    cluster = make_cluster(shape, options={"trailing_logs": 0}, go={"no_sync": True})
     leader, wiped = cluster.start_all(), cluster.members[2]
     assert wiped.language != leader.language
     empty = memory(wiped, "VmRSS")
@@ -86,7 +86,7 @@ def test_a_restored_backup_reaches_members_in_the_other_language(
     make_cluster: ClusterFactory, shape: str
 ) -> None:
     """They get it as a snapshot, and the log continues after it."""
-    cluster = make_cluster(shape, options={**PATIENT})
+    cluster = make_cluster(shape)
     leader = cluster.start_all()
     cluster.apply(command("in-the-backup"))
     leader.post("snapshot")

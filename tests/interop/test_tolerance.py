@@ -15,12 +15,12 @@ from typing import Any, Self
 import msgpack
 import pytest
 
-from harness.go_members.cluster import MixedCluster, mixed_cluster
+from harness.go_members.cluster import FAST, MixedCluster, mixed_cluster
 from harness.go_members.ledger import command
 from harness.go_members.member import Member
 from harness.go_members.traffic import errors_of_go_members
 from harness.go_members.wire_check import KINDS
-from harness.waiting import wait_until
+from harness.waiting import TIMEOUT_SECONDS, wait_until
 
 pytestmark = pytest.mark.interop
 
@@ -63,7 +63,11 @@ def voters(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MixedCluster]:
 
 @contextmanager
 def started(directory: Path) -> Generator[MixedCluster]:
-    with mixed_cluster(directory, "gp", durable=False) as cluster:
+    """Start servers that campaign only on request: a candidate would not obey a TimeoutNow."""
+    timeouts = {"heartbeat_timeout": TIMEOUT_SECONDS, "election_timeout": TIMEOUT_SECONDS}
+    with mixed_cluster(
+        directory, "gp", durable=False, options=timeouts, python={"fast_failover": False}
+    ) as cluster:
         for member in cluster.members:
             member.start()
         for member in cluster.members:
@@ -459,6 +463,7 @@ def test_a_candidate_accepts_unusual_encodings_of_replies(
         term = candidate.wait_serving()["term"]
         candidate.kill()
         odd.asked.clear()
+        candidate.options |= {**FAST, "election_timeout": TIMEOUT_SECONDS}  # one early campaign
         candidate.start()
         candidate.wait_serving()
         assert cluster.wait_leader() is candidate

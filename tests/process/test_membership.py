@@ -41,7 +41,8 @@ def put(cluster: ServeCluster, node: ServeProcess, key: str, **options: Any) -> 
     return cluster.http.put(f"{node.url}/kv/{key}", content=key.encode(), **options).status_code
 
 
-def test_a_follower_redirects_a_join_to_the_leader(cluster: ServeCluster) -> None:
+def test_a_follower_redirects_a_join_to_the_leader(patient_cluster: ServeCluster) -> None:
+    cluster = patient_cluster
     leader = cluster.leader()
     follower = next(node for node in cluster.nodes if node is not leader)
     query = "id=n4&address=127.0.0.1:1"
@@ -113,7 +114,10 @@ def test_one_that_left_and_restarts_with_its_data_stays_out_and_harms_nobody(
     assert "To add it again" in status_output
 
 
-def test_status_tells_of_every_member_and_marks_who_does_not_answer(cluster: ServeCluster) -> None:
+def test_status_tells_of_every_member_and_marks_who_does_not_answer(
+    patient_cluster: ServeCluster,
+) -> None:
+    cluster = patient_cluster
     leader = cluster.leader()
     follower, dead = (node for node in cluster.nodes if node is not leader)
     dead.kill()

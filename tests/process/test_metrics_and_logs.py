@@ -169,7 +169,8 @@ def lose_the_leader_and_its_data(cluster: ServeCluster) -> None:
     leader = cluster.wait_until_whole()
     assert values(cluster, leader)["autopilot_failure_tolerance"] == 0
     assert values(cluster, leader)[f'peer_lag_entries{{peer="{lost.id}"}}'] > 0
-    assert values(cluster, leader)['state_total{reason="leader_gone",state="leader"}'] == 1
+    failovers = 'state_total{reason="leader_gone",state="leader"}'
+    assert sum(values(cluster, node).get(failovers, 0) for node in cluster.running) == 1
 
     last = next(node for node in cluster.running if node is not leader)
     for node in (last, leader):

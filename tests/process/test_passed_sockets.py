@@ -23,6 +23,7 @@ from harness.servers.ports import free_ports
 from harness.servers.table import TlsFiles
 from harness.servers.worker_table import ACCEPTED, REFUSED
 from harness.waiting import TIMEOUT_SECONDS, wait_until
+from rafthttp.http.incoming.budgets import DRAIN_SECONDS
 from rafthttp.http.security.identity import NOBODY, Identity
 from rafthttp.http.security.roles import Role, role_key
 from rafthttp.http.security.signatures import DIGEST_HEADER, digest
@@ -92,7 +93,11 @@ class Peer:
 
     def exchange(self, data):
         with self.connect() as sock:
-            sock.sendall(data)
+            began = time.monotonic()
+            try:
+                sock.sendall(data)
+            except ConnectionError:
+                assert time.monotonic() - began >= DRAIN_SECONDS, "a refused body was not drained"
             return response_on(sock, data.partition(b" ")[0].decode())
 
     def signed(self, method, query, body=b"", path="/raft"):

@@ -7,8 +7,8 @@ from contextlib import ExitStack, closing, contextmanager
 
 import pytest
 
-from harness.hosts import Hosts, gunicorn, kill, uvicorn
-from harness.waiting import TIMEOUT_SECONDS, wait_until
+from harness.hosts import Hosts, gunicorn, kill, paused, uvicorn
+from harness.waiting import TIMEOUT_SECONDS
 
 pytestmark = pytest.mark.process
 
@@ -65,8 +65,7 @@ def askers(host, ways):
         def connect():
             connection = http.client.HTTPConnection("127.0.0.1", host.app_port, TIMEOUT_SECONDS)
             stack.enter_context(closing(connection))
-            found.setdefault(answer(connection, "own/get/a")[0], connection)
-            return len(found) == 2
+            found[answer(connection, "own/get/a")[0]] = connection
 
         def answer(connection, path):
             connection.request("GET", f"/cache/{path}")
@@ -78,7 +77,10 @@ def askers(host, ways):
         def asker(connection, way):
             return lambda call, key="a": answer(connection, f"{way}/{call}/{key}")[1]
 
-        wait_until(connect, "both workers have answered")
+        connect()
+        with paused(*found):  # the kernel may give every connection to the same worker
+            connect()
+        assert len(found) == 2
         yield [asker(connection, way) for connection in found.values() for way in ways]
 
 
@@ -94,7 +96,7 @@ def check(host, other, ways):
 
 
 def test_asgi_workers_their_member_and_a_script_never_go_back(tmp_path):
-    server = uvicorn("--timeout-keep-alive", "600", workers=2)
+    server = uvicorn("--timeout-keep-alive", "600", "--timeout-worker-healthcheck", "60", workers=2)
     with Hosts(tmp_path, server, size=2, starts=False) as hosts:
         for host in hosts:
             host.edit("fastapi_app.py", "app = node.mount(FastAPI())", ASGI)

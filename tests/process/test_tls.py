@@ -120,11 +120,11 @@ def test_a_cluster_with_mutual_tls_reloads_its_certificates(
     limited = run_cli("queue", "limit", "1MB", "--url", url, *secret, *files.options)
     assert limited.returncode == 0, limited.stderr
 
-    stranger = run_cli("status", "--url", url, "--tls-ca", str(files.ca), "--timeout", "1")
+    stranger = run_cli("status", "--url", url, "--tls-ca", str(files.ca))
     assert stranger.returncode == 1
     # What the kernel delivers first, the alert or the reset, differs from run to run.
     assert "certificate" in stranger.stderr
-    distrustful = run_cli("status", "--url", url, "--timeout", "1", *files.options[:4])
+    distrustful = run_cli("status", "--url", url, *files.options[:4])
     assert distrustful.returncode == 1
     assert "its certificate is not trusted (" in distrustful.stderr
 

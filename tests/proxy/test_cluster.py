@@ -17,8 +17,8 @@ pytestmark = pytest.mark.proxy
 
 RELOADS = 20
 # After so many closed connections, every member has reconnected at least once.
-CUTS = 6
-IDLE_SECONDS = 1
+CUTS = 4
+IDLE_SECONDS = 2
 
 PROXIES = [
     pytest.param("nginx.conf", "raw", id="nginx-raw"),

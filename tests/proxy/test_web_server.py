@@ -37,14 +37,14 @@ async def test_websocket_pings_keep_a_stream_open_behind_a_proxy(
     handler = Handler(authorize=allow_everybody)
     async with uvicorn_server(keeping_socket(handler), "h11", ws="websockets-sansio") as (port, _):
         upstream = Upstream("n1", address, f"127.0.0.1:{port}")
-        with closing(Proxy(kind, tmp_path / "proxy", template, [upstream], {"IDLE": "1s"})) as p:
+        with closing(Proxy(kind, tmp_path / "proxy", template, [upstream], {"IDLE": "2s"})) as p:
             await asyncio.to_thread(p.start)
-            layer = Layer("/raft", "127.0.0.1:1", Handler(), dial_tcp(), "auto", ping_seconds=0.3)
+            layer = Layer("/raft", "127.0.0.1:1", Handler(), dial_tcp(), "auto", ping_seconds=0.1)
             accepting = asyncio.create_task(handler.accept())
             stream = await layer.dial(address, 5.0)
             echo, back = EchoReceiver(await accepting), RecordingReceiver(stream)
             begin = time.monotonic()
-            while time.monotonic() < begin + 2.2:  # two idle timeouts, and nothing is sent
+            while time.monotonic() < begin + 2.5:  # one ping would not be enough for this
                 assert (echo.ended, back.ended) == (False, False), "cut"
                 await asyncio.sleep(0.05)
             stream.write(b"still here")

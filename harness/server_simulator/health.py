@@ -6,7 +6,9 @@ loop busy, is not: that does not justify anything.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+import math
+from collections.abc import Callable, Generator, Iterable
+from contextlib import contextmanager
 from typing import Final
 
 # A message, a write or a pause that takes longer than this counts as a fault. Election timeouts are
@@ -26,6 +28,21 @@ class Health:
     def __init__(self, now: Callable[[], float]) -> None:
         self._now = now
         self._faulty_until: dict[str | tuple[str, str], float] = {}
+        self._all_faulty_until = 0.0
+
+    @contextmanager
+    def all_faulty(self) -> Generator[None]:
+        """Count everything as faulty inside the block, whose faults are not recorded one by one."""
+        self._all_faulty_until = math.inf
+        try:
+            yield
+        finally:
+            self._all_faulty_until = self._now()
+
+    def on_disk_busy(self, host: str, seconds: float) -> None:
+        """Record a job of a disk as a fault, if it is slow."""
+        if seconds > SLOW_SECONDS:
+            self.mark_faulty((host, DISK), seconds)
 
     def mark_faulty(self, what: str | tuple[str, str], seconds: float) -> None:
         """Record a fault of a host or link that lasts for `seconds` from now."""
@@ -35,7 +52,8 @@ class Health:
 
     def is_healthy(self, what: str | tuple[str, str], seconds: float) -> bool:
         """Whether a host or link had no fault in the last `seconds`."""
-        return self._faulty_until.get(what, 0.0) < self._now() - seconds
+        until = max(self._faulty_until.get(what, 0.0), self._all_faulty_until)
+        return until < self._now() - seconds
 
     def is_peer_healthy(self, host: str, other: str, seconds: float) -> bool:
         """Whether the other host, its disk, and the links in both directions had no fault."""

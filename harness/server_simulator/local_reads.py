@@ -55,6 +55,17 @@ EVENTS: Final = (
     "faults",
 )
 """Each is a method of `_Run`."""
+_EVENTS_AMID_OTHER_WORK: Final = (
+    "pause",
+    "split",
+    "restart",
+    "lost_disk",
+    "failover",
+    "transfer",
+    "snapshot",
+    "failed_restore",
+    "unsharing",
+)
 
 _SMALL_BYTES_MAX: Final = len(KEYS) * KEY_COST_BYTES
 _FAULTS_SECONDS: Final = 2.0
@@ -140,6 +151,13 @@ class LocalReads(Work):
         """Let all hosts have a lease and a full table."""
         await self._overwrite(await self.hosts.start())
         await self._fill_tables()
+
+    async def aim_faults(self) -> None:
+        """See `Work`."""
+        for event in self._rng.sample(_EVENTS_AMID_OTHER_WORK, 3):
+            self.hosts.record(("event", event))
+            self.hosts.seen["event of local reads"] += 1
+            await self._happen(event)
 
     def on_restored(self, index: int) -> None:
         """See `Work`."""
@@ -229,6 +247,93 @@ class LocalReads(Work):
 
         await self.hosts.until(are_full, "all hosts read their tables")
 
+    # -- parts of events
+
+    async def _happen(self, event: str) -> None:
+        hosts = self.hosts
+        await self.prepare()
+        self.is_busy = True
+        await asyncio.sleep(0.3)
+        await self._fill_tables()
+        # Other writes can hide a bug: the event's entry would wait behind theirs.
+        self.is_busy = event == "faults" or self._rng.random() < 0.5
+        leader = await hosts.start()
+        await getattr(self, event)(leader, self._other(leader))
+        self.is_busy = False
+        hosts.cut_off()
+        await hosts.start()
+        await self._fill_tables()
+
+    async def _back_up(self, host: Host) -> tuple[Any, bytes]:
+        await self._try(host, lambda node: node.raft.snapshot())
+        meta, source = host.disk.snapshots.open(host.disk.snapshots.list()[0].id)
+        return meta, source.read()
+
+    def _other(self, *hosts: Host) -> Host:
+        return self._rng.choice([host for host in self.hosts.all if host not in hosts])
+
+    # -- events: each gets the leader and a follower
+
+    async def pause(self, leader: Host, follower: Host) -> None:
+        """Write while a holder stands still."""
+        victim = self._rng.choice((leader, follower))
+        assert victim.process is not None
+        self._loop.pause(victim.process)
+        await self._overwrite(self._other(victim))
+        self._loop.resume(victim.process)
+
+    async def split(self, leader: Host, follower: Host) -> None:
+        """Leave entries with the old leader that the next one truncates."""
+        self.hosts.cut_off(leader)
+        await asyncio.gather(self._overwrite(leader), self._overwrite(follower))
+
+    async def restart(self, leader: Host, follower: Host) -> None:
+        """Write while a holder starts again."""
+        follower.crash()
+        follower.start()
+        await self._overwrite(leader)
+
+    async def lost_disk(self, leader: Host, follower: Host) -> None:
+        """Write while a holder joins again with an empty disk."""
+        follower.wipe()
+        follower.start()
+        await self._overwrite(leader)
+
+    async def failover(self, leader: Host, follower: Host) -> None:
+        """Write just after the leader has died."""
+        leader.crash()
+        await self._overwrite(follower)
+
+    async def transfer(self, leader: Host, follower: Host) -> None:
+        """Write under a new leader that cannot reach a holder."""
+        self.hosts.cut_off(self._other(leader, follower))
+        await self._try(leader, lambda node: node.leadership_transfer(follower.id))
+        await self._overwrite(follower)
+
+    async def snapshot(self, leader: Host, follower: Host) -> None:
+        """Let a follower learn of a write only by a snapshot."""
+        self.hosts.cut_off(follower)
+        await self._overwrite(leader)
+        await asyncio.sleep(2 * self.hosts.timeout)
+        await self._back_up(leader)
+        for end in self.hosts.network.live_ends(leader.host, follower.host):
+            end.break_off(keep=0)
+            self.hosts.network.reset(end)
+
+    async def failed_restore(self, leader: Host, _follower: Host) -> None:
+        """Give the leader a damaged backup."""
+        meta, data = await self._back_up(leader)
+        await self._overwrite(leader)
+        damaged = io.BytesIO(data[:-20] + bytes(20))
+        done = await self._try(leader, lambda node: node.raft.restore(meta, damaged))
+        self.hosts.seen["not restored"] += not done
+
+    async def unsharing(self, leader: Host, follower: Host) -> None:
+        """End local reads while a holder is cut off."""
+        self.hosts.cut_off(follower)
+        await self._try(leader, lambda node: _call(node, CacheState.unshare_cache))
+        await self._overwrite(leader)
+
 
 class _Run(LocalReads):
     """Local reads alone, with their faults."""
@@ -244,16 +349,6 @@ class _Run(LocalReads):
         node = host.new_node(Tally)
         self.declare(host, node)
         return node
-
-    # -- parts of events
-
-    async def _back_up(self, host: Host) -> tuple[Any, bytes]:
-        await self._try(host, lambda node: node.raft.snapshot())
-        meta, source = host.disk.snapshots.open(host.disk.snapshots.list()[0].id)
-        return meta, source.read()
-
-    def _other(self, *hosts: Host) -> Host:
-        return self._rng.choice([host for host in self.hosts.all if host not in hosts])
 
     def _lag(self, host: Host) -> float:
         """Return by how many seconds the date of a host is behind the time in the log."""
@@ -274,24 +369,7 @@ class _Run(LocalReads):
         for host, process in processes.items():
             process.date_error = host.date_error
 
-    # -- events: each gets the leader and a follower
-
-    async def pause(self, leader: Host, follower: Host) -> None:
-        victim = self._rng.choice((leader, follower))
-        assert victim.process is not None
-        self._loop.pause(victim.process)
-        await self._overwrite(self._other(victim))
-        self._loop.resume(victim.process)
-
-    async def split(self, leader: Host, follower: Host) -> None:
-        """Leave entries with the old leader that the next one truncates."""
-        self.hosts.cut_off(leader)
-        await asyncio.gather(self._overwrite(leader), self._overwrite(follower))
-
-    async def restart(self, leader: Host, follower: Host) -> None:
-        follower.crash()
-        follower.start()
-        await self._overwrite(leader)
+    # -- events that break the promises of other work, or that a site has as operations
 
     async def restart_of_all(self, leader: Host, _follower: Host) -> None:
         """Keys may end later by as much as the log is ahead, because no clock counts meanwhile."""
@@ -301,30 +379,6 @@ class _Run(LocalReads):
         for host in self.hosts.all:
             host.crash()
         await asyncio.sleep(self._rng.choice((0, 5)))
-
-    async def lost_disk(self, leader: Host, follower: Host) -> None:
-        follower.wipe()
-        follower.start()
-        await self._overwrite(leader)
-
-    async def failover(self, leader: Host, follower: Host) -> None:
-        leader.crash()
-        await self._overwrite(follower)
-
-    async def transfer(self, leader: Host, follower: Host) -> None:
-        self.hosts.cut_off(self._other(leader, follower))
-        await self._try(leader, lambda node: node.leadership_transfer(follower.id))
-        await self._overwrite(follower)
-
-    async def snapshot(self, leader: Host, follower: Host) -> None:
-        """Let a follower learn of a write only by a snapshot."""
-        self.hosts.cut_off(follower)
-        await self._overwrite(leader)
-        await asyncio.sleep(2 * self.hosts.timeout)
-        await self._back_up(leader)
-        for end in self.hosts.network.live_ends(leader.host, follower.host):
-            end.break_off(keep=0)
-            self.hosts.network.reset(end)
 
     async def repair(self, leader: Host, follower: Host) -> None:
         """Withhold a follower's copy, and replace it by an earlier one of the leader."""
@@ -360,18 +414,6 @@ class _Run(LocalReads):
         done = await self._try(leader, lambda node: node.raft.restore(meta, io.BytesIO(data)))
         self.hosts.seen["restored"] += done
 
-    async def failed_restore(self, leader: Host, _follower: Host) -> None:
-        meta, data = await self._back_up(leader)
-        await self._overwrite(leader)
-        damaged = io.BytesIO(data[:-20] + bytes(20))
-        done = await self._try(leader, lambda node: node.raft.restore(meta, damaged))
-        self.hosts.seen["not restored"] += not done
-
-    async def unsharing(self, leader: Host, follower: Host) -> None:
-        self.hosts.cut_off(follower)
-        await self._try(leader, lambda node: _call(node, CacheState.unshare_cache))
-        await self._overwrite(leader)
-
     async def leap(self, leader: Host, follower: Host) -> None:
         """Move the time in the log as far as one clock can, which is beyond the horizons."""
         await self._jump([leader], 0.95 * LEAP_NS / 1e9, follower)
@@ -392,18 +434,7 @@ class _Run(LocalReads):
         await hosts.start()
         for event in self._rng.sample(events, len(events)):
             wrong.set_date_error(right + self._rng.choice(CLOCKS[self._clock]))
-            await self.prepare()
-            self.is_busy = True
-            await asyncio.sleep(0.3)
-            await self._fill_tables()
-            # Other writes can hide a bug: the event's entry would wait behind theirs.
-            self.is_busy = event == "faults" or self._rng.random() < 0.5
-            leader = await hosts.start()
-            await getattr(self, event)(leader, self._other(leader))
-            self.is_busy = False
-            hosts.cut_off()
-            await hosts.start()
-            await self._fill_tables()
+            await self._happen(event)
         leader = await hosts.start()
         assert leader.node is not None
         leader.spawn(leader.node.call(Tally.add))

@@ -16,7 +16,6 @@ from typing import Final, NamedTuple
 from harness.invariants import InvariantError
 from harness.server_simulator.application import RATE_ERROR_MAX, Host, Hosts
 from harness.server_simulator.loop import VirtualLoop
-from harness.server_simulator.run import TIMEOUT
 from harness.server_simulator.runs import simulated
 from harness.server_simulator.task_faults import TaskFaults
 from harness.server_simulator.work import CALL_ERRORS, Work
@@ -38,9 +37,6 @@ _FAULTS: Final = Faults(
     transfer_rate=0.5,
     snapshot_rate=1,
 )
-
-_TAKEOVER_SECONDS_MAX: Final = 7 / 6 * _TTL_SECONDS / (1 - RATE_ERROR_MAX) + 6 * TIMEOUT
-"""A ttl and a sixth on a slow clock, and an election with a split vote: the holder may have led."""
 
 
 class Reports(StateMachine):
@@ -147,6 +143,7 @@ class Locks(_Holding):
     def __init__(self, hosts: Hosts) -> None:
         super().__init__(hosts)
         self._holders: set[str] = set()
+        self._task_faults = TaskFaults(self._loop, self._rng, hosts.all, hosts.seen)
         self._is_long = False
         """Whether the next block must outlast its ttl."""
 
@@ -169,25 +166,16 @@ class Locks(_Holding):
             lambda: len(self._holders) == len(self.hosts.all), "each server has taken the lock"
         )
 
+    async def aim_faults(self) -> None:
+        """See `Work`."""
+        for fault in self._rng.sample(("kill", "pause", "partition"), 3):
+            await self._lose_holder(fault)
+        await self._break_tasks_of_holder()
 
-class _Run(Locks):
-    """Locks and jobs alone, with their faults."""
-
-    def __init__(self, loop: VirtualLoop, rng: random.Random) -> None:
-        super().__init__(Hosts(loop, rng, self._program, self.use))
-        self.is_busy = True
-        self._jobs = Jobs(self.hosts)
-        self._task_faults = TaskFaults(loop, rng, self.hosts.all, self.hosts.seen)
-        self._has_wrong_dates = rng.random() < 0.5
-
-    def _program(self, host: Host) -> Node:
-        node = host.new_node(Reports)
-        self._jobs.declare(host, node)
-        return node
-
-    def look(self) -> None:
-        super().look()
-        self._jobs.look()
+    def _takeover_seconds_max(self) -> float:
+        """Allow a ttl and a sixth on a slow clock, and a split vote: the holder may have led."""
+        timeout = max(host.config.election_timeout for host in self.hosts.all)
+        return 7 / 6 * _TTL_SECONDS / (1 - RATE_ERROR_MAX) + 6 * timeout
 
     async def _next_use(self, but: Host | None = None) -> _Use:
         begin = self._loop.now
@@ -213,7 +201,8 @@ class _Run(Locks):
             links = {(holder.host, one.host) for one in self.hosts.all if one is not holder}
             self.hosts.network.block(links | {(two, one) for one, two in links}, 0.0)
         seconds = (await self._next_use(but=holder)).time - begin
-        if seconds > _TAKEOVER_SECONDS_MAX:
+        self.hosts.seen["takeover"] += 1
+        if seconds > self._takeover_seconds_max():
             raise InvariantError(f"takeover: it took {seconds:.2f} s after the {fault}")
         self.hosts.network.block(set(), 0.0)
         if process.paused:
@@ -233,6 +222,25 @@ class _Run(Locks):
         self.look()
         await self._task_faults.restart_unhealthy()
 
+
+class _Run(Locks):
+    """Locks and jobs alone, with their faults."""
+
+    def __init__(self, loop: VirtualLoop, rng: random.Random) -> None:
+        super().__init__(Hosts(loop, rng, self._program, self.use))
+        self.is_busy = True
+        self._jobs = Jobs(self.hosts)
+        self._has_wrong_dates = rng.random() < 0.5
+
+    def _program(self, host: Host) -> Node:
+        node = host.new_node(Reports)
+        self._jobs.declare(host, node)
+        return node
+
+    def look(self) -> None:
+        super().look()
+        self._jobs.look()
+
     async def run(self) -> None:
         """Run all phases."""
         hosts = self.hosts
@@ -240,9 +248,7 @@ class _Run(Locks):
             host.date_error += years * _YEAR_SECONDS * self._has_wrong_dates
             host.start()
         await self._jobs.prepare()
-        for fault in self._rng.sample(("kill", "pause", "partition"), 3):
-            await self._lose_holder(fault)
-        await self._break_tasks_of_holder()
+        await self.aim_faults()
         faults = hosts.inject(_FAULTS, pause_seconds_min=_TTL_SECONDS / 2)
         await self._task_faults.at_random(_FAULTS_SECONDS, _TASK_FAULT_RATE)
         faults.stop()

@@ -46,6 +46,7 @@ class Process:
         date_error: by how many seconds its time of day is wrong.
         alive: False after a crash. None of its callbacks run any more.
         paused: whether its callbacks wait in `held`.
+        has_task_fault: whether an error was injected into one of its tasks.
         busy_until: a callback of this process computes until this time of the world's clock
             (`VirtualLoop.spend`). Its other callbacks wait in `held`.
         on_crash: called once when the process crashes.
@@ -58,6 +59,7 @@ class Process:
         self.date_error = 0
         self.alive = True
         self.paused = False
+        self.has_task_fault = False
         self.busy_until = 0.0
         self.held: deque[tuple[asyncio.Handle, Process]] = deque()
         self.on_crash: list[Callable[[], None]] = []

@@ -374,6 +374,8 @@ class VirtualNetwork:
             return now
         begins = max(now, self._free_at.get((source, target), now))
         self._free_at[source, target] = ends = begins + size / self.bytes_a_second
+        if ends - now > SLOW_SECONDS:
+            self.health.mark_faulty((source, target), ends - now)
         return ends
 
     # -- chance

@@ -30,9 +30,10 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from harness.invariants import InvariantError
-from harness.server_simulator.application import CALL_SECONDS, DefaultHosts, Host
+from harness.server_simulator.application import CALL_SECONDS, DefaultHosts, Host, Hosts
 from harness.server_simulator.loop import VirtualLoop
 from harness.server_simulator.runs import simulated
+from harness.server_simulator.work import Work
 from harness.simulator.faults import Faults
 from rafthttp import Node, Outcome, OverloadedError, RaftError, StateMachine, command
 
@@ -127,21 +128,30 @@ def check_flood(calls: Sequence[Call], best_rate: float) -> Iterator[str]:
         yield f"prompt: {late} of {len(rest)} refusals took more than a second"
 
 
-class _Run:
-    """The application, its load and its checks."""
+class Floods(Work):
+    """More commands than slow links or disks carry."""
 
-    def __init__(self, loop: VirtualLoop, rng: random.Random, load: Load) -> None:
-        self.hosts = DefaultHosts(loop, rng, lambda host: host.new_node(Numbers), self._work)
-        self._loop, self._rng, self._load = loop, rng, load
+    def __init__(self, hosts: Hosts, load: Load) -> None:
+        super().__init__(hosts)
+        self._load = load
         self._padding = bytes(load.size_bytes)
         self._calls: list[Call] = []
-        self._small: list[Call] = []
         self._senders: list[Host] = []
-        self._has_begun = asyncio.Event()
         self._broken: list[str] = []
-        self._lost_locks: list[str] = []
         self._best_rate = load.bytes_a_second / load.size_bytes
-        self._term = 0
+
+    def state_class(self, host: Host) -> type[StateMachine]:
+        """See `Work`."""
+        return Numbers
+
+    def slow_down(self, leader: Host) -> None:
+        """Make the links or the disks slow, and choose the senders."""
+        hosts, load = self.hosts, self._load
+        for slow in [hosts.network] if load.slow == "links" else [one.disk for one in hosts.all]:
+            slow.bytes_a_second = load.bytes_a_second
+        followers = [host for host in hosts.all if host is not leader]
+        senders = {"leader": [leader], "follower": followers[:1], "all": hosts.all}
+        self._senders = senders[load.senders] or [leader]
 
     def _send(self, host: Host, padding: bytes) -> tuple[Call, asyncio.Task[None]]:
         call, node = Call(len(self._calls), self._loop.now), host.node
@@ -160,8 +170,47 @@ class _Run:
         return call, host.spawn(send())
 
     def _send_many(self, count: int) -> list[Call]:
-        up = [host for host in self._senders if host.is_up]
+        up = [host for host in self._senders if host.is_up and not host.is_separate]
         return [self._send(self._rng.choice(up), self._padding)[0] for _ in range(count) if up]
+
+    async def send_flood(self, duration: float) -> tuple[list[Call], int]:
+        """Return the calls, and the most bytes that were uncommitted in a log."""
+        calls: list[Call] = []
+        began, pending = self._loop.now, 0
+        while (seconds := self._loop.now - began) < duration:
+            calls += self._send_many(int(seconds * _FLOOD_FACTOR * self._best_rate) - len(calls))
+            if (leader := self.hosts.leading()) and leader.raft:
+                pending = max(pending, leader.raft.last_index - leader.raft.commit_index)
+            await asyncio.sleep(_STEP_SECONDS)
+        return calls, pending * self._load.size_bytes
+
+    async def check_normal(self) -> None:
+        """Note it for `check_end` if a server does not store a large command quickly."""
+        await asyncio.sleep(_CALM_SECONDS)
+        for host in self.hosts.all:
+            call, sending = self._send(host, self._padding)
+            await sending
+            if not call.is_stored or call.seconds > _NORMAL_SECONDS_MAX:
+                self._broken.append(f"normal: after the flood, {host.id} had {call}")
+                return
+
+    async def check_end(self) -> None:
+        """Compare the answers with the state."""
+        state: Numbers = await self.hosts.equal_state()
+        if broken := [*islice(check_applied(self._calls, state.applied), 1), *self._broken]:
+            raise InvariantError("\n".join(broken))
+
+
+class _Run(Floods):
+    """Floods beside small commands and locks, with the default timeouts."""
+
+    def __init__(self, loop: VirtualLoop, rng: random.Random, load: Load) -> None:
+        hosts = DefaultHosts(loop, rng, lambda host: host.new_node(Numbers), self._work)
+        super().__init__(hosts, load)
+        self._small: list[Call] = []
+        self._has_begun = asyncio.Event()
+        self._lost_locks: list[str] = []
+        self._term = 0
 
     async def _work(self, host: Host, node: Node) -> None:
         await self._has_begun.wait()
@@ -179,14 +228,10 @@ class _Run:
 
     async def _begin(self) -> None:
         """Start the servers, make them slow, and let them take their locks."""
-        hosts, load = self.hosts, self._load
+        hosts = self.hosts
         leader = await hosts.start()
         await asyncio.wait({self._send(leader, b"")[1]})
-        for slow in [hosts.network] if load.slow == "links" else [one.disk for one in hosts.all]:
-            slow.bytes_a_second = load.bytes_a_second
-        followers = [host for host in hosts.all if host is not leader]
-        senders = {"leader": [leader], "follower": followers[:1], "all": hosts.all}
-        self._senders = senders[load.senders]
+        self.slow_down(leader)
         self._term = self._latest_term()
         self._has_begun.set()
         await hosts.until(lambda: len(self._small) > len(hosts.all), "the locks are taken")
@@ -203,26 +248,6 @@ class _Run:
             return not waiting
 
         await self.hosts.until(have_ended, "all commands have an answer")
-
-    async def _flood(self) -> tuple[list[Call], int]:
-        """Return the calls, and the most bytes that were uncommitted in a log."""
-        calls: list[Call] = []
-        began, pending = self._loop.now, 0
-        while (seconds := self._loop.now - began) < _FLOOD_SECONDS:
-            calls += self._send_many(int(seconds * _FLOOD_FACTOR * self._best_rate) - len(calls))
-            if (leader := self.hosts.leading()) and leader.raft:
-                pending = max(pending, leader.raft.last_index - leader.raft.commit_index)
-            await asyncio.sleep(_STEP_SECONDS)
-        return calls, pending * self._load.size_bytes
-
-    async def _check_normal(self) -> None:
-        await asyncio.sleep(_CALM_SECONDS)
-        for host in self.hosts.all:
-            call, sending = self._send(host, self._padding)
-            await sending
-            if not call.is_stored or call.seconds > _NORMAL_SECONDS_MAX:
-                self._broken.append(f"normal: after the flood, {host.id} had {call}")
-                return
 
     async def _check_undisturbed(self) -> None:
         small = list(self._small)
@@ -243,10 +268,10 @@ class _Run:
 
     async def flood(self) -> None:
         """Send too much."""
-        calls, pending_bytes = await self._flood()
+        calls, pending_bytes = await self.send_flood(_FLOOD_SECONDS)
         if pending_bytes > self._load.bytes_a_second * CALL_SECONDS / 2:
             self._broken.append(f"pending: the log had {pending_bytes} uncommitted bytes")
-        await self._check_normal()
+        await self.check_normal()
         await self._answered(calls)
         await self._check_undisturbed()
         self._broken += check_flood(calls, self._best_rate)
@@ -254,18 +279,16 @@ class _Run:
     async def faults(self) -> None:
         """Send too much, while other things go wrong."""
         faults = self.hosts.inject(_FAULTS, pause_seconds_min=self.hosts.timeout / 2)
-        await self._flood()
+        await self.send_flood(_FLOOD_SECONDS)
         faults.stop()
         await asyncio.sleep(CALL_SECONDS)  # a command may be repeated until its timeout
-        await self._check_normal()
+        await self.check_normal()
 
     async def run(self, scenario: str) -> None:
         """Run one scenario, and compare its answers with the state."""
         await self._begin()
         await getattr(self, scenario)()
-        state: Numbers = await self.hosts.equal_state()
-        if broken := [*islice(check_applied(self._calls, state.applied), 1), *self._broken]:
-            raise InvariantError("\n".join(broken))
+        await self.check_end()
 
 
 def simulate_overload(seed: int, scenario: str, load: Load | None = None) -> Counter[str]:

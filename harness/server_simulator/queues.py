@@ -152,7 +152,8 @@ class Tasks(Work):
         self.hosts.seen["retry" if is_retry else "repetition"] += 1
         is_stopping = not consumer._wish[1]
         has_left = consumer._leaves or before.life.deaf_seconds >= _TTL_SECONDS
-        has_returned = is_stopping and before.number not in before.life.held
+        is_interrupted = is_stopping or process.has_task_fault
+        has_returned = is_interrupted and before.number not in before.life.held
         if is_retry or has_left or has_returned:
             return
         has_lease = self._loop.with_clock_of(process, read_clock) < before.life.valid_until
@@ -261,6 +262,19 @@ class Tasks(Work):
             raise InvariantError(f"together: {tasks} ran for the orders {orders}")
         if missing := self._accepted - self._done - poisons:
             raise InvariantError(f"lost: {sorted(missing)} did not run")
+        await self._check_idle(node)
+
+    async def _check_idle(self, node: Node) -> None:
+        """Count entries while no clock jumps, because the members answer a jump with a poll."""
+        await asyncio.sleep(_TTL_SECONDS)  # for the claims of dead processes to end
+        before = self._count_entries(node)
+        await asyncio.sleep(_TTL_SECONDS)
+        if (entries := self._count_entries(node) - before) > len(self.hosts.all) * (RENEWALS + 1):
+            raise InvariantError(f"idle: {entries} entries within one lease")
+
+    def _count_entries(self, node: Node) -> int:
+        """Return how many entries the consumers have written."""
+        return sum(consumer.turn for consumer in cluster_state(node).consumers.values())
 
 
 class _Run(Tasks):
@@ -280,6 +294,10 @@ class _Run(Tasks):
 
     async def _use_both(self, host: Host, node: Node) -> None:
         await asyncio.gather(self.use(host, node), self._broadcasts.use(host, node))
+
+    def _count_entries(self, node: Node) -> int:
+        """Count all entries, because no other work writes."""
+        return node.raft.last_index
 
     def _set_clock(self) -> None:
         self._wrong.set_date_error(self._rng.choice(CLOCKS[self._clock]))
@@ -314,17 +332,8 @@ class _Run(Tasks):
         self._broadcasts.is_busy = False
         await self.poison()
         await self.check_end()
-        await self._check_idle(await self.drain())
         await self._broadcasts.check_end()
         await hosts.equal_state(cluster_state)
-
-    async def _check_idle(self, node: Node) -> None:
-        """Count entries while no clock jumps, because the members answer a jump with a poll."""
-        await asyncio.sleep(_TTL_SECONDS)  # for the claims of dead processes to end
-        before = node.raft.last_index
-        await asyncio.sleep(_TTL_SECONDS)
-        if (entries := node.raft.last_index - before) > len(self.hosts.all) * (RENEWALS + 1):
-            raise InvariantError(f"idle: {entries} entries within one lease")
 
 
 def simulate_queues(

@@ -15,7 +15,6 @@ from harness.invariants.linearizable import check_clients
 from harness.server_simulator.clients import Clients
 from harness.server_simulator.disk import Disk
 from harness.server_simulator.fault_injector import FaultInjector, impair_disk, impair_network
-from harness.server_simulator.health import DISK, SLOW_SECONDS
 from harness.server_simulator.loop import VirtualLoop
 from harness.server_simulator.machine import COMMAND, Registers
 from harness.server_simulator.member import (
@@ -44,9 +43,6 @@ Most runs need a second. But if a snapshot's stream was left half-open, its send
 _STOP_SECONDS: Final = 20.0
 _LOOK_SECONDS: Final = 0.01
 _MARKER_KEY: Final = -2
-# The same as in `harness.simulator`.
-_TERMS_PER_SECOND: Final = 150
-_SNAPSHOTS_PER_SECOND: Final = 600
 
 
 def draw_config(number: int, rng: random.Random, faults: Faults, timeout: float) -> Config:
@@ -96,7 +92,7 @@ class SimulatedCluster:
         config = draw_config(number, rng, faults, TIMEOUT)
         disk = Disk(self.loop, rng, self.seen)
         impair_disk(disk, faults)
-        disk.on_busy = partial(self._on_disk_busy, f"10.0.0.{number + 1}")
+        disk.on_busy = partial(self.network.health.on_disk_busy, f"10.0.0.{number + 1}")
         rate = 1 + (2 * rng.random() - 1) * faults.skew_ppm_max / 1e6
         member = NodeMember if self.kind == "node" else RaftMember
         return member(self, number, config, disk, rate)
@@ -109,10 +105,6 @@ class SimulatedCluster:
             elif isinstance(member, NodeMember):
                 member.members = tuple(one.address for one in self.members)
                 member.carrier = self.rng.choice(("auto", "raw", "websocket"))
-
-    def _on_disk_busy(self, host: str, seconds: float) -> None:
-        if seconds > SLOW_SECONDS:
-            self.network.health.mark_faulty((host, DISK), seconds)
 
     # -- events
 
@@ -188,9 +180,7 @@ class SimulatedCluster:
         await self._settle("healed")
         self._check_kept()
         check_clients(self.clients.history)
-        self.watch.bounded.check(
-            round((self.loop.now - self.began) * 1e9), _TERMS_PER_SECOND, _SNAPSHOTS_PER_SECOND
-        )
+        self.watch.check_bounded(self.loop.now - self.began)
         await self._end()
 
     async def _watched(self, task: asyncio.Task[None]) -> None:

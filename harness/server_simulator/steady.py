@@ -20,10 +20,10 @@ from rafthttp.raft.core.consensus import Consensus
 from rafthttp.raft.core.reasons import RoleCause
 from rafthttp.raft.types import ServerID, State, Term
 
-# A quorum must have been healthy for this long. The leader's own timeouts are half of it.
-_QUORUM_SECONDS: Final = 0.15
+# A quorum must have been healthy for so many heartbeat timeouts. The leader's own are half of it.
+_QUORUM_TIMEOUTS: Final = 1.5
 # Longer than any server waits before an election, with the slowest clock and the longest draw.
-_ALL_SECONDS: Final = 0.5
+_ALL_TIMEOUTS: Final = 5
 
 
 class Steady:
@@ -34,14 +34,21 @@ class Steady:
         health: the faults so far.
         serves: whether a server answers the others. A server does not if its disk failed or lost
             its state, though its host is healthy.
+        timeout: the heartbeat timeout, in seconds.
     """
 
     def __init__(
-        self, hosts: Mapping[ServerID, str], health: Health, serves: Callable[[ServerID], bool]
+        self,
+        hosts: Mapping[ServerID, str],
+        health: Health,
+        serves: Callable[[ServerID], bool],
+        timeout: float = 0.1,
     ) -> None:
         self._hosts = hosts
         self._health = health
         self._serves = serves
+        self._quorum_seconds = _QUORUM_TIMEOUTS * timeout
+        self._all_seconds = _ALL_TIMEOUTS * timeout
         self._led: dict[Consensus, Term] = {}
         self._transfers: Counter[ServerID] = Counter()
         # Leaders that reported a failed transfer and keep leading, and in which term.
@@ -86,17 +93,18 @@ class Steady:
         host, health = self._hosts[server], self._health
         reason = core._role.reason
         has_transferred = reason is not None and reason.cause is RoleCause.HANDED_OVER
+        members = [member.id for member in core.configuration]
         if core.term == term:
             others = [v.id for v in core.configuration.voters if v.id != server]
             is_voter = len(others) < len(core.configuration.voters)
             linked = sum(
                 self._serves(other)
-                and health.is_peer_healthy(host, self._hosts[other], _QUORUM_SECONDS)
+                and health.is_peer_healthy(host, self._hosts[other], self._quorum_seconds)
                 for other in others
             )
             if (
                 is_voter
-                and health.is_healthy((host, DISK), _QUORUM_SECONDS)
+                and health.is_healthy((host, DISK), self._quorum_seconds)
                 and linked + 1 >= core.configuration.quorum_size
             ):
                 raise InvariantError(
@@ -105,8 +113,8 @@ class Steady:
                 )
         elif has_transferred:
             return
-        elif all(map(self._serves, self._hosts)) and health.are_all_healthy(
-            self._hosts.values(), _ALL_SECONDS
+        elif all(map(self._serves, members)) and health.are_all_healthy(
+            self._hosts.values(), self._all_seconds
         ):
             raise InvariantError(
                 f"steady: {server} was deposed in term {term} although there was no fault"

@@ -48,6 +48,8 @@ class TaskFaults:
         awaited = [cast("Any", task)._fut_waiter for task in self._tasks(member).get(kind, ())]
         futures = [one for one in awaited if isinstance(one, VirtualFuture) and not one.done()]
         if futures:
+            assert member.process is not None
+            member.process.has_task_fault = True
             self._rng.choice(futures).interrupt(InjectedError(kind))
             self._seen["task_fault"] += 1
 

@@ -42,6 +42,9 @@ _READ_BYTES = 1 << 30
 # The event loop handles no messages while it applies commands. The longest command takes less than
 # half of this.
 _STANDS_SECONDS_MAX: Final = 0.005
+# The same as in `harness.simulator`.
+_TERMS_PER_SECOND: Final = 150
+_SNAPSHOTS_PER_SECOND: Final = 600
 
 
 class _Seen(NamedTuple):
@@ -58,8 +61,7 @@ class Watch:
     Args:
         members: all servers that may run.
         health: the recent faults.
-        has_operator: whether servers are also stopped, removed and repaired. Then leaders change
-            without a fault, and copies apply entries again.
+        has_operator: whether copies are also repaired, and so apply entries again.
 
     Attributes:
         failure: the first broken invariant.
@@ -85,7 +87,10 @@ class Watch:
         self._durable = DurableCommit()
         by_id = {member.id: member for member in members}
         self.steady = Steady(
-            {member.id: member.host for member in members}, health, lambda i: by_id[i].serves
+            {member.id: member.host for member in members},
+            health,
+            lambda i: by_id[i].serves,
+            members[0].config.heartbeat_timeout,
         )
         self._seen: dict[Driver, _Seen] = {}
         self._committed: dict[Driver, Index] = {}
@@ -114,6 +119,10 @@ class Watch:
     def on_broken(self, error: InvariantError) -> None:
         """Keep the first broken invariant."""
         self.failure = self.failure or error
+
+    def check_bounded(self, seconds: float) -> None:
+        """Check the numbers of terms and of sent snapshots, after a history of this length."""
+        self.bounded.check(round(seconds * 1e9), _TERMS_PER_SECOND, _SNAPSHOTS_PER_SECOND)
 
     # -- commands and disks
 
@@ -207,8 +216,7 @@ class Watch:
         if driver.applier.waits:
             # The state machine may already be restoring the snapshot that the log starts with.
             applied = max(applied, core.snapshot_index)
-        if not self._has_operator:
-            self.steady.on_turn(core)
+        self.steady.on_turn(core)
         machine = next(m.machine for m in self._members if m.id == server)
         # A state machine that has lost its state applies entries again.
         checked = commit if machine.has_lost_state or self._has_operator else applied

@@ -65,6 +65,9 @@ class Work:
     async def prepare(self) -> None:
         """Get ready for the next faults. All servers answer now."""
 
+    async def aim_faults(self) -> None:
+        """Cause the faults that are aimed at this work. Three or more servers answer now."""
+
     def on_backup(self) -> None:
         """Note what a backup must have that begins now."""
 

@@ -21,7 +21,7 @@ from harness.server_simulator.releases.healing import (
 from harness.server_simulator.releases.run import Operator
 from harness.server_simulator.releases.shop import Release
 from harness.server_simulator.releases.shops import ShopHost
-from harness.server_simulator.releases.steps import Step
+from harness.server_simulator.releases.steps import WAYS, Step
 from harness.server_simulator.run import HEAL_SECONDS
 from harness.server_simulator.site.plan import Plan
 from harness.server_simulator.site.servers import Site
@@ -35,6 +35,22 @@ from rafthttp.raft.offline.backup_file import read_backup
 _T = TypeVar("_T")
 
 _HARMLESS_CHANGES: Final = ("version", "field")
+_FAULTS_SPARING_WRITES: Final = (
+    "latency_ns_max",
+    "drop_chance",
+    "delay_chance",
+    "clog_rate",
+    "partition_rate",
+    "asymmetric_rate",
+    "bridge_rate",
+    "reset_rate",
+    "crash_rate",
+    "torn_write_chance",
+    "transfer_rate",
+    "snapshot_rate",
+)
+_FLOOD_SECONDS: Final = 2.0
+"""Twice the timeout of a call."""
 _OUTAGE_SECONDS: Final = 4.0
 """Twice the longest lease."""
 _TASK_FAULTS_SECONDS: Final = 2.0
@@ -59,19 +75,21 @@ class SiteOperator(Operator):
         self._wrong = site.rng.choice(site.all)
         self._right_date_error = self._wrong.date_error
         self._members_min = 1 if plan.clock == "right" else 3
+        self._faults_keeping_votes = replace(plan.faults, membership_rate=0)
+        """For steps that add members: the injector would give a vote to one that has not joined."""
         self._faults_keeping_members = replace(
-            plan.faults,
+            self._faults_keeping_votes,
             wipe_rate=0,
             flip_rate=0,
             old_copy_rate=0,
             old_command_rate=0,
-            membership_rate=0,
         )
-        """For steps that change a member themselves: the manual allows one at a time."""
+        """For steps that remove or empty a member: a second loss could cost the quorum for good."""
 
     async def follow_plan(self) -> None:
         """Start the site, take all steps, and check the outcome of each kind of work."""
         site = self._site
+        began = site.loop.now
         await self._begin()
         await site.until(site.all_vote, "all members vote")
         for number, step in enumerate(self._plan.steps):
@@ -96,6 +114,7 @@ class SiteOperator(Operator):
         for work in site.works:
             await work.check_end()
         await self._check_no_difference_is_reported()
+        site.watch.check_bounded(site.loop.now - began)
 
     def _count(self, operation: str) -> None:
         self._site.seen[f"operation: {operation}"] += 1
@@ -146,10 +165,11 @@ class SiteOperator(Operator):
         tasks.kinds = kinds
 
     def _faults_for(self, step: Step) -> Faults:
-        """Keep disks sound while a rule changes: the ledger must know what they have stored."""
-        if set(step.changes) <= set(_HARMLESS_CHANGES):
-            return self._faults_keeping_members
-        return super()._faults_for(step)
+        """Delay no write while a rule changes: the ledger must know what disks have stored."""
+        faults = self._plan.faults
+        if not set(step.changes) <= set(_HARMLESS_CHANGES):
+            return Faults(**{name: getattr(faults, name) for name in _FAULTS_SPARING_WRITES})
+        return faults if step.way in ("stop", "crash") else self._faults_keeping_members
 
     async def _on_outvoted(self, withheld: list[ShopHost]) -> None:
         """Try to shrink the cluster to its withheld copies."""
@@ -176,11 +196,11 @@ class SiteOperator(Operator):
         """Go back on one server at about the time of the activation, and then forward again."""
         self._count("rollback")
         site = self._site
-        step = Step((self._rng.choice(_HARMLESS_CHANGES),), "rolling", "mixed")
+        step = Step((self._rng.choice(_HARMLESS_CHANGES),), "rolling", self._rng.choice(list(WAYS)))
         old = site.all[0].release
         new = old.changed(step.changes, next(self._numbers), self._rng)
         late = self._rng.choice(site.all)
-        async with self._under(self._faults_keeping_members):
+        async with self._under(self._faults_for(step)):
             await self._roll(self._rng.sample(site.all, len(site.all)), new, step)
             late.may_be_too_old = True
             await self._restart(late, old)
@@ -228,7 +248,7 @@ class SiteOperator(Operator):
     async def restore(self) -> None:
         """Begin a new cluster from a backup, with the same program. It forms under faults."""
         await self._restore(self._site.all[0].release)
-        async with self._under(self._faults_keeping_members):
+        async with self._under(self._faults_keeping_votes):
             await self._site.wait(KNOWN_SECONDS, self._site.all_vote)
 
     async def repair(self) -> None:
@@ -255,7 +275,7 @@ class SiteOperator(Operator):
         site.set_members([*site.all, host])
         if len(site.all) == 2:  # a server that runs alone needs the new list first
             await self._restart(first, first.release)
-        async with self._under(self._faults_keeping_members):
+        async with self._under(self._faults_keeping_votes):
             host.start()
         await site.until(site.all_vote, f"{host.id} has joined")
 
@@ -280,7 +300,8 @@ class SiteOperator(Operator):
         """Lose one server or all, for longer than any lease."""
         self._count("outage")
         site = self._site
-        await cause_outage(site, self._rng.choice(OUTAGES), lambda: site.wait(_OUTAGE_SECONDS))
+        with site.network.health.all_faulty():
+            await cause_outage(site, self._rng.choice(OUTAGES), lambda: site.wait(_OUTAGE_SECONDS))
         await site.start()
 
     async def task_faults(self) -> None:
@@ -288,8 +309,31 @@ class SiteOperator(Operator):
         self._count("task_faults")
         site = self._site
         faults = TaskFaults(site.loop, self._rng, site.all, site.seen)
-        await faults.at_random(_TASK_FAULTS_SECONDS, _TASK_FAULT_RATE)
-        await faults.restart_unhealthy()
+        with site.network.health.all_faulty():
+            await faults.at_random(_TASK_FAULTS_SECONDS, _TASK_FAULT_RATE)
+            await faults.restart_unhealthy()
+
+    async def aimed_faults(self) -> None:
+        """Let each kind of work cause its own faults. Servers join until one may fail."""
+        site = self._site
+        while len(site.all) < 3:
+            await self.join()
+        self._count("aimed_faults")
+        for work in site.works:
+            await site.until(site.all_vote, "all members vote")
+            with site.network.health.all_faulty():
+                await work.aim_faults()
+
+    async def flood(self) -> None:
+        """Send ten times as much as the links or the disks carry."""
+        self._count("flood")
+        site = self._site
+        leader = await site.start()
+        async with self._under(self._plan.faults):
+            site.floods.slow_down(leader)
+            await site.floods.send_flood(_FLOOD_SECONDS)
+        await heal(site, leader.release, self._on_outvoted)
+        await site.floods.check_normal()
 
     async def poison(self) -> None:
         """Enqueue a task that kills each process that runs it."""

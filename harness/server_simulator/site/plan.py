@@ -25,6 +25,8 @@ OPERATIONS: Final = {
     "leave": 2,
     "outage": 2,
     "task_faults": 1,
+    "aimed_faults": 2,
+    "flood": 1,
 }
 """Methods of `SiteOperator`, and how often each is chosen. A release is a `Step`."""
 

@@ -8,6 +8,7 @@ import random
 from collections.abc import Callable, Generator
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final
 
 from harness.invariants import InvariantError
@@ -20,6 +21,7 @@ from harness.server_simulator.local_reads import LocalReads
 from harness.server_simulator.locks import Jobs, Locks
 from harness.server_simulator.loop import VirtualLoop
 from harness.server_simulator.memory import check_buffers
+from harness.server_simulator.overload import Floods, Load
 from harness.server_simulator.releases.shop import Call, Effect, shop_class
 from harness.server_simulator.releases.shops import ShopHost, Shops
 from harness.server_simulator.run import draw_config
@@ -46,6 +48,7 @@ _TASK_KINDS: Final = {"enqueue": "order", "tasks": "task"}
 _RATE_ERROR_WITH_EXPIRY_MAX: Final = 0.002
 _SLOW_BYTES_A_SECOND: Final = 500_000
 """Of a slow link or disk. A snapshot with the cache then takes longer than an election timeout."""
+_FLOOD_SIZES_BYTES: Final = (8_000, 32 << 10)
 
 
 class Site(Shops):
@@ -56,6 +59,8 @@ class Site(Shops):
         spare: the other servers.
         works: what their processes do beside the shop.
         tasks: one of `works`, if the plan has `enqueue` or `tasks`.
+        floods: one of `works`, if the plan has a `flood`.
+        watch: checks the rules of Raft since the last restore.
     """
 
     def __init__(self, loop: VirtualLoop, rng: random.Random, plan: Plan) -> None:
@@ -69,6 +74,7 @@ class Site(Shops):
             config = draw_config(number, rng, plan.faults, self.timeout)
             host.config = replace(config, commit_timeout=self.commit_timeout)
             host.carrier = rng.choice(("auto", "raw", "websocket"))
+            host.disk.on_busy = partial(self.network.health.on_disk_busy, host.host)
         self.set_members(self._servers[: plan.members])
         self.works = [_WORK[name](self) for name in plan.work if name not in _TASK_KINDS]
         self.tasks = RenamedTasks(self)
@@ -77,11 +83,17 @@ class Site(Shops):
         self.tasks.has_right_clocks = plan.clock == "right"
         if self.tasks.kinds:
             self.works.append(self.tasks)
+        load = Load.draw(rng)._replace(
+            size_bytes=rng.choice(_FLOOD_SIZES_BYTES), bytes_a_second=_SLOW_BYTES_A_SECOND
+        )
+        self.floods = Floods(self, load)
+        if "flood" in plan.steps:
+            self.works.append(self.floods)
         self._watching = ExitStack()
 
     def set_members(self, hosts: list[ShopHost]) -> None:
         """Give the servers a new list for their next start."""
-        self.all = [host for host in self._servers if host in hosts]
+        self.all[:] = [host for host in self._servers if host in hosts]
         self.pause_factor = 3 * len(hosts)
         self.spare = [host for host in self._servers if host not in hosts]
         for host in hosts:
@@ -107,7 +119,7 @@ class Site(Shops):
         self.apply_seconds_max = faults.apply_ns_max / 1e9
 
     def _watch_for_faults(self) -> Watch:
-        return self._watch
+        return self.watch
 
     # -- checks
 
@@ -122,15 +134,16 @@ class Site(Shops):
 
     def _watch_new_cluster(self) -> None:
         self._watching.close()
-        self._watch = Watch(self._servers, self.network.health, has_operator=True)
-        self._watching.enter_context(self._watch.observe())
+        self.watch = Watch(self._servers, self.network.health, has_operator=True)
+        self.loop.on_spent = self.watch.on_spent
+        self._watching.enter_context(self.watch.observe())
 
     def look(self) -> None:
         """See `Hosts`."""
         super().look()
         check_buffers(self.network)
-        if self._watch.failure is not None:
-            raise self._watch.failure
+        if self.watch.failure is not None:
+            raise self.watch.failure
         for work in self.works:
             work.look()
         for host in self.all:

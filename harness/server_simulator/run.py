@@ -6,6 +6,7 @@ import asyncio
 import hashlib
 import random
 from collections import Counter
+from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
@@ -62,6 +63,22 @@ def draw_config(number: int, rng: random.Random, faults: Faults, timeout: float)
         append_entries_max=rng.choice((1, 2, 64)) if faults.mixed_batches else 8192,
         inflight_appends_max=rng.choice((1, 2, 16)) if faults.mixed_batches else 64,
     )
+
+
+async def stop_all(loop: VirtualLoop, members: Sequence[Member]) -> None:
+    """Stop every server gracefully, and check that none leaves a task behind."""
+    processes = [member.process for member in members]
+    stopping = [member.spawn(member.stop()) for member in members if member.process]
+    await asyncio.wait(stopping, timeout=_STOP_SECONDS)
+    for task in stopping:
+        if not task.done():
+            raise InvariantError("stop: a server does not stop")
+        task.result()
+    await asyncio.sleep(0.1)
+    for process in processes:
+        left = [] if process is None else loop.tasks_of(process)
+        if left:
+            raise InvariantError(f"stop: {process and process.name} leaves {left} behind")
 
 
 class SimulatedCluster:
@@ -181,7 +198,8 @@ class SimulatedCluster:
         self._check_kept()
         check_clients(self.clients.history)
         self.watch.check_bounded(self.loop.now - self.began)
-        await self._end()
+        await stop_all(self.loop, self.members)
+        self.look()
 
     async def _watched(self, task: asyncio.Task[None]) -> None:
         while not task.done():
@@ -246,22 +264,6 @@ class SimulatedCluster:
                 raise InvariantError(
                     f"errors: {value} is applied although its write failed for good"
                 )
-
-    async def _end(self) -> None:
-        """Stop every server gracefully, and check that none leaves a task behind."""
-        processes = [member.process for member in self.members]
-        stopping = [member.spawn(member.stop()) for member in self.members if member.process]
-        await asyncio.wait(stopping, timeout=_STOP_SECONDS)
-        for task in stopping:
-            if not task.done():
-                raise InvariantError("stop: a server does not stop")
-            task.result()
-        await asyncio.sleep(0.1)
-        for process in processes:
-            left = [] if process is None else self.loop.tasks_of(process)
-            if left:
-                raise InvariantError(f"stop: {process and process.name} leaves {left} behind")
-        self.look()
 
     def digest(self) -> str:
         """Return a hash of the whole history and of all random numbers drawn."""

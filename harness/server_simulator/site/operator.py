@@ -115,6 +115,7 @@ class SiteOperator(Operator):
             await work.check_end()
         await self._check_no_difference_is_reported()
         site.watch.check_bounded(site.loop.now - began)
+        await site.stop()
 
     def _count(self, operation: str) -> None:
         self._site.seen[f"operation: {operation}"] += 1

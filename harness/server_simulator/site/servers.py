@@ -24,7 +24,7 @@ from harness.server_simulator.memory import check_buffers
 from harness.server_simulator.overload import Floods, Load
 from harness.server_simulator.releases.shop import Call, Effect, shop_class
 from harness.server_simulator.releases.shops import ShopHost, Shops
-from harness.server_simulator.run import draw_config
+from harness.server_simulator.run import draw_config, stop_all
 from harness.server_simulator.site.plan import MEMBERS_MAX, Plan
 from harness.server_simulator.site.renamed_tasks import RenamedTasks
 from harness.server_simulator.upgrades import Bookings
@@ -89,6 +89,7 @@ class Site(Shops):
         self.floods = Floods(self, load)
         if "flood" in plan.steps:
             self.works.append(self.floods)
+        self._using: dict[ShopHost, asyncio.Future[Any]] = {}
         self._watching = ExitStack()
 
     def set_members(self, hosts: list[ShopHost]) -> None:
@@ -172,6 +173,14 @@ class Site(Shops):
             if text := difference(other, first):
                 raise InvariantError(f"states: the features differ {text}")
 
+    async def stop(self) -> None:
+        """End all work, and check that the members stop without leaving a task behind."""
+        for host in self.all:
+            self._using[host].cancel()
+        with self.network.health.all_faulty():
+            await stop_all(self.loop, self.all)
+        self.look()
+
     def _plain_fields(self, state: Any) -> dict[str, Any]:
         fields = super()._plain_fields(state)
         if "lines" in fields:  # which of them share their constant may differ
@@ -195,4 +204,5 @@ class Site(Shops):
 
     async def _work(self, host: ShopHost, node: Node) -> None:
         uses = [work.use(host, node) for work in self.works]
-        await asyncio.gather(super()._work(host, node), *uses)
+        self._using[host] = asyncio.gather(super()._work(host, node), *uses)
+        await self._using[host]

@@ -46,9 +46,9 @@ def rely_on_a_lease_for_too_long(patch):
 def refuse_some_tasks_of_commands(patch):
     put = QueueState._put_message
 
-    def put_some(state, one, now_ns, *, may_refuse):
+    def put_some(state, one, now_ns, *, may_refuse, **options):
         is_dropped = not may_refuse and b"beside 7" in one.body
-        return 0 if is_dropped else put(state, one, now_ns, may_refuse=may_refuse)
+        return 0 if is_dropped else put(state, one, now_ns, may_refuse=may_refuse, **options)
 
     patch.setattr(QueueState, "_put_message", put_some)
 

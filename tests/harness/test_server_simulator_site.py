@@ -1,5 +1,6 @@
 """A whole simulated site keeps the promises of all its features, and the checks find bugs."""
 
+import asyncio
 import random
 
 import pytest
@@ -7,10 +8,16 @@ import pytest
 from harness.invariants import InvariantError
 from harness.mutants import MUTANTS
 from harness.mutants.detection import caught_by_site
+from harness.mutants.driver import pauses_count_as_silence
+from harness.mutants.mutant import planted
+from harness.server_simulator.overload import Numbers
 from harness.server_simulator.releases import Step
 from harness.server_simulator.site import Plan, simulate_site
 from harness.server_simulator.site.plan import OPERATIONS, WORK, draw_plan
 from harness.simulate import main
+from harness.simulator.faults import Faults
+from rafthttp import Node, OverloadedError
+from rafthttp.features.queues import consumer
 from rafthttp.node.copies.guard import CopyGuard
 from rafthttp.raft.errors import ReplicaFailedError
 from rafthttp.state.replica.replay import Difference
@@ -38,7 +45,7 @@ def test_seeds_combine_each_kind_of_work_with_each_operation():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [8, 19, 21, 101, 115])
+@pytest.mark.parametrize("seed", [8, 250, 1000, 1156, 1504])
 def test_a_site_keeps_all_promises(seed):
     assert simulate_site(seed).acknowledged > 10
 
@@ -46,7 +53,17 @@ def test_a_site_keeps_all_promises(seed):
 @pytest.mark.slow
 def test_all_kinds_of_work_go_on_through_all_operations():
     seen = simulate_site(0, Plan(1, WORK, ("poison", *OPERATIONS))).seen
-    exercised = ("acknowledged", "retry", "broadcast", "local read", "stale hit", "task_fault")
+    exercised = (
+        "acknowledged",
+        "retry",
+        "broadcast",
+        "local read",
+        "stale hit",
+        "task_fault",
+        "takeover",
+        "event of local reads",
+        "OverloadedError",
+    )
     assert [name for name in exercised if not seen[name]] == []
 
 
@@ -72,10 +89,45 @@ def test_a_start_that_is_refused_without_a_reason_is_found(monkeypatch):
 
 
 @pytest.mark.slow
+def test_an_idle_consumer_that_writes_too_much_is_found_amid_other_writes(monkeypatch):
+    monkeypatch.setattr(consumer, "RENEWALS", 9)
+    with pytest.raises(InvariantError, match=r"^idle:"):
+        simulate_site(0, Plan(1, ("tasks",), ()))
+
+
+@pytest.mark.slow
+def test_a_leader_that_steps_down_without_a_reason_is_found():
+    (mutant,) = (m for m in MUTANTS if m.name == pauses_count_as_silence.__name__)
+    with planted(mutant), pytest.raises(InvariantError, match=r"^steady:"):
+        simulate_site(0, Plan(3, (), ("snapshot",) * 10, Faults(stall_rate=3)))
+
+
+@pytest.mark.slow
+def test_a_refused_command_of_a_flood_that_is_applied_is_found(monkeypatch):
+    call = Node.call
+
+    async def apply_and_refuse(node, method, *args):
+        result = await call(node, method, *args)
+        if method is Numbers.put:
+            raise OverloadedError("full")
+        return result
+
+    monkeypatch.setattr(Node, "call", apply_and_refuse)
+    with pytest.raises(InvariantError, match=r"^refused:"):
+        simulate_site(0, Plan(1, (), ("flood",)))
+
+
+def test_a_task_that_outlasts_a_stop_is_found(monkeypatch):
+    monkeypatch.setattr(Node, "stop", lambda _: asyncio.sleep(0))
+    with pytest.raises(InvariantError, match=r"^stop: a/1 leaves"):
+        simulate_site(0, Plan(1, (), ()))
+
+
+@pytest.mark.slow
 def test_a_seed_always_gives_the_same_run(capsys):
-    report = simulate_site(6)
-    assert simulate_site(6) == report
-    assert main(["--site", "--first", "6", "--seeds", "1", "--jobs", "1"]) == 0
+    report = simulate_site(1156)
+    assert simulate_site(1156) == report
+    assert main(["--site", "--first", "1156", "--seeds", "1", "--jobs", "1"]) == 0
     assert f" {report.events} events, 0 failures" in capsys.readouterr().out
 
 

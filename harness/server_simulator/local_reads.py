@@ -398,9 +398,17 @@ class _Run(LocalReads):
     async def removal(self, leader: Host, follower: Host) -> None:
         """Remove a holder, write under a leader that never had it as a peer, and let it join."""
         victim = self._rng.choice((leader, self._other(leader, follower)))
-        if victim is not leader:
-            self.hosts.cut_off(victim)
-        is_removed = await self._try(leader, lambda node: node.raft.remove_server(victim.id))
+        assert leader.raft is not None
+        compare = leader.raft._members.check
+
+        async def compare_and_cut_off(*args: Any) -> None:
+            assert compare is not None
+            await compare(*args)  # it would wait for a silent holder until the lease has ended
+            if victim is not leader:
+                self.hosts.cut_off(victim)
+
+        with mock.patch.object(leader.raft._members, "check", compare_and_cut_off):
+            is_removed = await self._try(leader, lambda node: node.raft.remove_server(victim.id))
         self.hosts.seen["removed"] += is_removed
         await self._try(leader, lambda node: node.leadership_transfer(follower.id))
         await self._overwrite(follower)

@@ -12,12 +12,15 @@ from collections import Counter, defaultdict
 from collections.abc import Sequence
 from typing import Any, Final, cast
 
+from harness import failed_runs
 from harness.invariants import InvariantError
 from harness.server_simulator.loop import VirtualFuture, VirtualLoop
 from harness.server_simulator.member import NodeMember
 
 _OF_THE_SERVER: Final = ("Acceptor.run", "Snapshots._run")
 """The tasks of the consensus server that run as long as it does."""
+_END_SECONDS_MAX: Final = 6.0
+"""A node that stops itself first waits for its jobs and tasks, for up to five seconds."""
 
 
 class InjectedError(Exception):
@@ -50,6 +53,7 @@ class TaskFaults:
         if futures:
             assert member.process is not None
             member.process.has_task_fault = True
+            failed_runs.record(self._loop.now, "raised in", member.process.name, kind)
             self._rng.choice(futures).interrupt(InjectedError(kind))
             self._seen["task_fault"] += 1
 
@@ -79,6 +83,9 @@ class TaskFaults:
             InvariantError: a member passes its probes, but has lost a task.
         """
         await asyncio.sleep(0.1)  # the last error takes effect
+        deadline = self._loop.now + _END_SECONDS_MAX
+        while any(map(_is_ending, self._members)) and self._loop.now < deadline:  # noqa: ASYNC110 - time is virtual
+            await asyncio.sleep(0.1)
         for member in self._members:
             if member.node is None:
                 continue
@@ -102,6 +109,10 @@ class TaskFaults:
                     name = getattr(coroutine, "__qualname__", type(coroutine).__name__)
                 found[name].append(task)
         return found
+
+
+def _is_ending(member: NodeMember) -> bool:
+    return member.is_up and member.node is not None and member.node._runner.lifetime.is_ending
 
 
 def _lasting_kinds(member: NodeMember) -> set[str]:

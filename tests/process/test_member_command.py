@@ -31,6 +31,7 @@ from harness.hosts import (
     supervised,
     uvicorn,
 )
+from harness.idleness import idle_seconds_until_exit
 from harness.waiting import PROMPT_SECONDS_MAX, TIMEOUT_SECONDS, wait_until
 
 NODE = "node = Node(Ledger)"
@@ -191,7 +192,8 @@ def test_as_the_first_process_of_a_container_it_collects_orphans_and_stops(host)
     host.wait_for_output(STARTED, 2)
     wait_until(lambda: all(is_running(one.pid) for one in first.children()), "no zombie is left")
     first.terminate()
-    assert host.process.wait(PROMPT_SECONDS_MAX) == 128 + signal.SIGTERM
+    assert idle_seconds_until_exit(host.process) < PROMPT_SECONDS_MAX
+    assert host.process.returncode == 128 + signal.SIGTERM
 
 
 def test_a_member_that_hangs_is_replaced_and_one_that_cannot_be_ends_the_command(host):
@@ -382,8 +384,8 @@ def test_any_server_works_with_a_port_of_the_members_own(tmp_path):
     with Hosts(tmp_path, servers) as (first, second, _):
         assert (first.write("a"), second.write("b"), first.read()) == (0, 1, ["a", "b"])
         second.stop()
-        second.start(replace(hypercorn, variables={"RAFTHTTP_WORKERS": "1"}))
         (second.data_dir / "member-command").unlink()
+        second.start(replace(hypercorn, variables={"RAFTHTTP_WORKERS": "1"}))
         second.wait_for_output("its server shows no socket. Give the member a port of its own")
 
 

@@ -142,18 +142,22 @@ def test_a_deployment_a_release_a_rollback_kills_and_a_stop(
 
         def children(pid):
             helpers = ("member_process", "resource_tracker")
-            found = [(one.pid, " ".join(one.cmdline())) for one in psutil.Process(pid).children()]
+            lines = host.processes()
+            found = [(one.pid, lines.get(one.pid)) for one in psutil.Process(pid).children()]
             return [pid for pid, line in found if line and not any(one in line for one in helpers)]
 
         def first():
             return control.getProcessInfo("site")["pid"]
+
+        def worker():
+            return wait_until(lambda: children(children(first())[0]))[0]
 
         try:
             serves("one")
             assert ("migration True" in host.output()) == listens
             switch("two")
             switch("one")
-            for victim in (lambda: children(children(first())[0])[0], host.member):
+            for victim in (worker, host.member):
                 kill(victim())
                 serves("one")
             for victim in (lambda: children(first())[0], first):

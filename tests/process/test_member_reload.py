@@ -8,10 +8,10 @@ from dataclasses import replace
 
 import pytest
 
-from harness.hosts import Hosts, Server, gunicorn, supervised
+from harness.hosts import Hosts, Server, gunicorn, supervised, uvicorn
 from harness.releases import FIRST_WITH_QUEUES, build
 from harness.waiting import wait_until
-from rafthttp.node.workers.processes import survives
+from rafthttp.node.workers.processes import Reaction, reaction_to
 
 NODE = "node = Node(Ledger)"
 STARTED = "the member runs in process"
@@ -50,6 +50,7 @@ def test_code_that_was_changed_in_place_and_does_not_fit_ends_nothing(host):
         refused = reload(host)
         assert (refused.returncode, cause in refused.stderr) == (1, True), refused.stderr
         assert "the member keeps its old code" in refused.stderr
+        assert "Put the old files or link back" in refused.stderr
         assert (host.member(), host.workers()) == processes
         host.write(name)
         host.edit("shared.py", changed, FIELD)
@@ -147,7 +148,7 @@ time.sleep(600)
 
 def test_a_hup_just_after_the_start_ends_neither_the_supervisor_nor_its_command(host):
     host.start(supervised(Server((sys.executable, "-c", SLOW_SERVER), 0)))
-    wait_until(lambda: survives(host.master, signal.SIGHUP))
+    wait_until(lambda: reaction_to(host.master, signal.SIGHUP) is Reaction.HANDLES)
     host.send(signal.SIGHUP)
     host.wait_for_output("imports")
     host.wait_for_output(STARTED, 2)
@@ -156,6 +157,91 @@ def test_a_hup_just_after_the_start_ends_neither_the_supervisor_nor_its_command(
     (host.code / "imported").touch()
     host.wait_for_output("got HUP")
     assert host.is_running
+
+
+def test_a_reload_that_ends_the_server_is_no_success(host):
+    start_and_write(host)
+    host.wait_for_workers()
+    host.edit("flask_app.py", "import threaded", "import missing")
+    ended = reload(host)
+    assert (ended.returncode, "has ended during the reload" in ended.stderr) == (4, True)
+
+
+IMPATIENT_SUPERVISOR = """
+from rafthttp import cli
+from rafthttp.node.supervision import supervisor
+supervisor._NEW_WORKER_SECONDS = 8
+cli.main()
+"""
+FAILING_LATE = "\nimport time\ntime.sleep(4)\nraise KeyError\n"
+
+
+def test_a_reload_is_no_success_if_the_server_keeps_old_workers(host):
+    server = supervised(uvicorn("--timeout-worker-healthcheck", "600", workers=2))
+    words = (sys.executable, "-c", IMPATIENT_SUPERVISOR, *server.command[3:])
+    start_and_write(host, replace(server, command=words))
+    host.wait_for_workers()
+    with (host.code / "fastapi_app.py").open("a") as module:
+        module.write(FAILING_LATE)
+    failed = reload(host)
+    assert (failed.returncode, "has not replaced its workers" in failed.stderr) == (1, True)
+
+
+def test_a_supervisor_that_only_attaches_reports_that_nothing_was_tried(host):
+    member, _ = start_and_write(host)
+    script = 'trap "echo got HUP" HUP; "$0" -m rafthttp reload $PPID'
+    command = ("sh", "-c", f"{script}; exit $?", sys.executable)
+    done = host.run("-m", "rafthttp", "member", "shared:node", "--", *command)
+    assert (done.returncode, done.stdout, host.member()) == (1, "got HUP\n", member)
+    assert "nothing has tried it on the data" in done.stderr
+
+
+@pytest.fixture
+def link(host):
+    """Return a link to the release `one`, beside which lies `two`. Each prints its name."""
+    for name in ("one", "two"):
+        ignored = shutil.ignore_patterns("one")
+        release = shutil.copytree(host.code, host.code / name, ignore=ignored)
+        with (release / "flask_app.py").open("a") as module:
+            module.write(f"print('a worker has release {name}')\n")
+    (host.code / "current").symlink_to("one")
+    return host.code / "current"
+
+
+def move(link, name):
+    link.unlink()
+    link.symlink_to(name)
+
+
+@pytest.mark.parametrize("trap", ["trap 'echo cleans up' EXIT", "trap '' HUP"])
+def test_a_migration_outlasts_a_reload_and_its_server_gets_the_new_release(host, link, trap):
+    script = f'{trap}; echo migrates; until [ -e ../done ]; do sleep 0.1; done; exec "$@"'
+    server = Server(("bash", "-c", script, "bash", *gunicorn(workers=1).command), 1)
+    host.start(supervised(server, "--chdir", str(link)))
+    host.wait_for_output("migrates")
+    move(link, "two")
+    assert "HUP would end the command" in reload(host).stderr
+    assert host.output().count("migrates") == 1
+    (host.code / "done").touch()
+    host.wait_for_output("a worker has release two")
+    assert reload(host).returncode == 0
+    assert host.output().count("migrates") == 2
+
+
+def test_a_reload_that_is_refused_before_the_command_begins_leaves_its_directory(host, link):
+    waiting = "print('imports')\nwhile not os.path.exists('go'):\n    time.sleep(0.02)\n"
+    host.edit("one/shared.py", NODE, waiting + NODE)
+    host.edit("two/shared.py", NODE, "import missing")
+    host.start(supervised(gunicorn(workers=1), "--chdir", str(link)))
+    host.wait_for_output("imports")
+    move(link, "two")
+    host.send(signal.SIGHUP)
+    (host.code / "one" / "go").touch()
+    host.wait_for_output("the member keeps its old code")
+    host.wait_for_output("a worker has release one")
+    host.edit("two/shared.py", "import missing", NODE)
+    host.send(signal.SIGHUP)
+    host.wait_for_output("a worker has release two")
 
 
 def test_the_reload_of_another_process_is_refused(host):

@@ -1,12 +1,12 @@
 """A member that has stopped itself is started again, and says how far its replay is."""
 
 import re
-from contextlib import suppress
 
 import pytest
 
 from harness.hosts import Hosts, gunicorn, kill, supervised, uvicorn
 from harness.hosts.checkpoints import last_checkpoint
+from harness.hosts.host import NO_ANSWER, NOT_SENT
 from harness.waiting import wait_until
 
 NODE = "node = Node(Ledger)"
@@ -14,7 +14,7 @@ APPEND = "        self.writes.append(text)\n"
 FULL_DISK = """
 import rafthttp.node.member_process.member
 from rafthttp.raft import SqliteStore
-rafthttp.node.member_process.member._RESTART_PAUSES = (0.01, 30.0)
+rafthttp.node.member_process.member.RESTART_PAUSES = (0.01, 30.0)
 
 def unless_full(name, function):
     def call(*arguments, **options):
@@ -94,13 +94,14 @@ def test_probes_and_log_say_how_far_a_long_replay_is(host):
     (host.code / "slow").touch()
     kill(host.member())
 
-    def shows_progress():
-        with suppress(OSError):  # the member's own port is not open yet
-            answer = host.request("GET", "/raft/readyz")
-            assert (answer.status, "never started" in answer.text) == (503, False)
-            return re.search(r"is starting: it has replayed [1-9]\d? % of its log", answer.text)
+    def shows_progress(port):
+        answer = host.request("GET", "/raft/readyz", port=port)
+        assert answer.status in (503, NOT_SENT, NO_ANSWER)  # the member's own port closes with it
+        assert "never started" not in answer.text
+        return re.search(r"is starting: it has replayed [1-9]\d? % of its log", answer.text)
 
-    wait_until(shows_progress)
+    wait_until(lambda: shows_progress(host.port))
+    wait_until(lambda: shows_progress(host.app_port))
     host.wait_for_output("rafthttp.node: n1 is starting: it has replayed")
     (host.code / "slow").unlink()
     host.wait_ready()

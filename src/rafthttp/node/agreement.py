@@ -350,12 +350,19 @@ class Agreement:
 
     async def write(self, activation: bytes, term: int, seconds: float = ANSWER_SECONDS) -> None:
         """Replicate an activation, and let the commands go on that have waited for it."""
+        activated_index = self._fsm.activated_index
         try:
             await self._raft.apply(plain(activation), timeout=seconds)
         except EntryTooLargeError:
             self._let_commands_go(term)
             raise
         self._let_commands_go(term)
+        if self._fsm.activated_index > activated_index:
+            _log.info(
+                "%s: the new release is active from log index %d on",
+                self._raft.id,
+                self._fsm.activated_index,
+            )
 
     def hold_commands_back(self) -> None:
         """Let new commands wait for an activation, or else for the next round."""

@@ -106,6 +106,19 @@ def test_a_request_waits_for_a_member_that_is_starting(lonely):
             assert client.recv(12) == b"HTTP/1.1 200"
 
 
+@pytest.mark.parametrize("is_long_ago", [False, True])
+def test_a_wait_in_vain_shortens_later_waits_only_for_a_while(lonely, monkeypatch, is_long_ago):
+    passer = Passer(lonely, 60, 0)
+    assert passer.ask(REQUEST).status == 503
+    monkeypatch.setattr(passing, "WAIT_SECONDS", 60)
+    monkeypatch.setattr(passing, "_WAIT_AGAIN_SECONDS", 0)
+    monkeypatch.setattr(passing, "_IN_VAIN_SECONDS", 0 if is_long_ago else 600)
+    with echoing_member() as host:
+        places = iter([lonely.place(), host.place()])
+        lonely.place = lambda: next(places)
+        assert passer.ask(REQUEST).status == (200 if is_long_ago else 503)
+
+
 def test_a_line_break_in_a_value_begins_no_field():
     head = head_of("GET", "/raft", "1.1", [("A", "b\r\n c\nD: é")])
     assert head == b"GET /raft HTTP/1.1\r\nA: b   c D: \xe9\r\n\r\n"

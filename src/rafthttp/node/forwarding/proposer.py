@@ -41,6 +41,9 @@ _SECONDS_MIN: Final = 0.001
 _LOOK_SECONDS: Final = 0.005
 """Between two looks whether commands must still be held back."""
 
+_NO_ROUND: Final = "the new leader has not yet found out whether its release can take effect"
+_NO_WORKER: Final = "no worker of the new release has booted since the reload"
+
 
 class Proposer:
     """Answers the repetition of a large command as the replicas would, without a second copy.
@@ -83,13 +86,17 @@ class Proposer:
         typed = self.typed
         if typed is not None and (typed.rules.differ or self._released is not None):
             if typed.waits_for_use and is_of_application(data):
+                if typed.awaits_worker:
+                    return self._apply_later(
+                        raft, partial(_new_worker, typed), _NO_WORKER, data, timeout
+                    )
                 typed.note_use()
             if self._released is None and _must_wait(raft, typed):
                 self._released = asyncio.Event()
                 typed.cluster_waiters.wake()  # `Agreement` then asks at once
                 asyncio.get_running_loop().call_soon(self._release, raft, typed, self._released)
             if self._released is not None:
-                return self._apply_later(raft, self._released, data, timeout)
+                return self._apply_later(raft, self._released.wait, _NO_ROUND, data, timeout)
             if typed.rules.is_too_old:
                 return self._apply_checked(raft, typed, data, timeout)
         is_large = len(data) >= _LARGE_SIZE_BYTES
@@ -106,18 +113,20 @@ class Proposer:
             released.set()
 
     async def _apply_later(
-        self, raft: Raft, released: asyncio.Event, data: bytes, timeout: float
+        self,
+        raft: Raft,
+        wait: Callable[[], Awaitable[object]],
+        obstacle: str,
+        data: bytes,
+        timeout: float,
     ) -> Any:
         loop = asyncio.get_running_loop()
         deadline = loop.time() + timeout
         try:
             async with asyncio.timeout_at(deadline):
-                await released.wait()
+                await wait()
         except TimeoutError:
-            raise TimedOutError(
-                "the new leader has not yet found out whether its release can take effect",
-                outcome=Outcome.DEFINITE,
-            ) from None
+            raise TimedOutError(obstacle, outcome=Outcome.DEFINITE) from None
         return await self.apply(raft, data, max(deadline - loop.time(), _SECONDS_MIN))
 
     async def _apply_checked(
@@ -154,6 +163,10 @@ class Proposer:
         except (TimedOutError, asyncio.CancelledError):
             self._given_up_index = raft.last_index
             raise
+
+
+async def _new_worker(typed: TypedFSM[Any]) -> None:
+    await typed.cluster_waiters.until(lambda: not (typed.waits_for_use and typed.awaits_worker))
 
 
 def _must_wait(raft: Raft, typed: TypedFSM[Any]) -> bool:

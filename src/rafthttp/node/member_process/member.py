@@ -39,7 +39,7 @@ from rafthttp.node.workers.launch import Order
 from rafthttp.node.workers.messages import Hello, Welcome
 from rafthttp.node.workers.place import Occupation, Place
 from rafthttp.node.workers.processes import Process
-from rafthttp.node.workers.starting import SERIES_SECONDS, Starting
+from rafthttp.node.workers.starting import RESTART_PAUSES, SERIES_SECONDS, Starting
 from rafthttp.node.workers.trial import try_code
 from rafthttp.raft.errors import ConfigError, DirectoryInUseError, RaftError, describe_failure
 from rafthttp.raft.raft import is_only_voter
@@ -62,8 +62,6 @@ _LOOK_SECONDS: Final = 1.0
 """Between two looks whether a cleaner of temporary files has removed the socket or a pin."""
 _OTHER_PROCESS_SECONDS: Final = 2.0
 """How long a process that is no member process may take to leave the data directory."""
-_RESTART_PAUSES: Final = (1.0, 30.0)
-"""The first and the longest pause, in seconds, before the process of a failed node ends."""
 
 
 class Member(ABC):
@@ -324,7 +322,7 @@ class Member(ABC):
             if self._failure() is None:
                 continue
             is_in_series = time.monotonic() - began < SERIES_SECONDS
-            pause = backoff(*_RESTART_PAUSES, earlier_starts if is_in_series else 0)
+            pause = backoff(*RESTART_PAUSES, earlier_starts if is_in_series else 0)
             _log.warning("%s has stopped itself, and is started again in %g s", self._name, pause)
             await asyncio.sleep(pause)
             self._stopped_by = self._failure()  # a task may have recovered

@@ -22,6 +22,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from rafthttp.node.member_process.first_use import FirstUse
 from rafthttp.node.member_process.local_server import Serve
 from rafthttp.node.member_process.member import TICK_SECONDS, Member
 from rafthttp.node.member_process.own_port import OwnPort
@@ -73,13 +74,11 @@ class SupervisedMember(Member):
         )
         order = replace(order, origin=node._host.origin, hello=hello)
         super().__init__(node, order, self._supervision.began)
-        assert node._typed is not None, "a node with an FSM has no member process"
-        self._fsm = node._typed.fsm
-        self._fsm.waits_for_use = self._supervision.has_command  # which may fail before any use
+        self._first_use = FirstUse(node, hello, self._supervision)
         self._control = control
         control.setblocking(False)
         self._port = None if self._supervision.listen is None else OwnPort(node, self._supervision)
-        self._report = Report()
+        self._report = Report(has_new_workers=False)
         self._notices: list[Hello] = []
         self._noticed_at = -math.inf
         self._compared = 0.0
@@ -195,6 +194,10 @@ class SupervisedMember(Member):
         where = None
         while not self._is_stopping:
             self._changed.clear()
+            self._first_use.update()
+            has_new_workers = self._first_use.has_new_workers(self._workers.values())
+            if has_new_workers != self._report.has_new_workers:
+                self._tell(has_new_workers=has_new_workers)
             where = await self._place_jobs(where)
             with suppress(TimeoutError):
                 async with asyncio.timeout(REPORT_SECONDS):
@@ -225,7 +228,8 @@ class SupervisedMember(Member):
         if self._jobs_in_workers != logged and jobs.names:
             where = "the ASGI workers" if self._jobs_in_workers else "the member process"
             _log.info("%s: the jobs of this host run in %s", self._name, where)
-        if self._jobs_in_workers is False and not self._is_terminated:
+        may_run = not (self._is_terminated or self._first_use.delays_jobs)
+        if self._jobs_in_workers is False and may_run:
             self._runs_jobs = True
             jobs.start()
             self._ask_for_modules([*workers, *self._notices])
@@ -237,6 +241,8 @@ class SupervisedMember(Member):
     def _ask_for_modules(self, hellos: list[Hello]) -> None:
         """Ask for a successor if a worker with this member's code has further jobs."""
         if time.monotonic() < self._noticed_at + _QUIET_SECONDS:
+            return
+        if self._first_use.is_booting:  # the successor would get no notice of that worker
             return
         released = self._supervision.released
         if time.time() < released + _OLD_WORKER_SECONDS:
@@ -258,7 +264,10 @@ class SupervisedMember(Member):
 
     def _on_worker(self, hello: Hello, *, is_attached: bool) -> None:
         super()._on_worker(hello, is_attached=is_attached)
-        self._fsm.note_use()
+        if is_attached:
+            self._first_use.note_attached(hello)
+        else:
+            self._first_use.note_detached(hello)
 
     def _warn_of_other_code(self, hello: Hello) -> None:
         if hello.file not in self._other_files:
@@ -287,6 +296,9 @@ class SupervisedMember(Member):
         if self._welcome(hello).refusal is None:
             if self._jobs_in_workers is None:
                 self._jobs_in_workers = hello.has_copy
+            self._first_use.note_notice(hello)
+            if hello.master is not None:
+                self._tell(has_notice=True)
             others = [one for one in self._notices if one.modules != hello.modules]
             self._notices = [*others[-_NOTICES_MAX:], hello]
             self._noticed_at = time.monotonic()

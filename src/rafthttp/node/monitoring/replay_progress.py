@@ -16,7 +16,7 @@ _log: Final = logging.getLogger("rafthttp.node")
 _LOG_SECONDS: Final = 5.0
 """Between two lines of the log. A replay that takes less time gets none."""
 
-PUBLIC_PROGRESS: Final = re.compile(r"has replayed \d+ % of its log")
+_PUBLIC_PROGRESS: Final = re.compile(r"has replayed \d+ % of its log")
 """The part of `replay_progress` that anybody may read."""
 
 
@@ -29,6 +29,12 @@ def replay_progress(raft: Raft) -> str | None:
     first = min(copy_control(raft).snapshot_index, applied)
     percent = 100 * (applied - first) // (last - first)
     return f"it has replayed {percent} % of its log (index {applied} of {last})"
+
+
+def with_public_progress(reason: str, details: str) -> str:
+    """Return a short reason, with the percentage if the details have a `replay_progress`."""
+    progress = _PUBLIC_PROGRESS.search(details)
+    return reason if progress is None else f"{reason}: it {progress[0]}"
 
 
 async def log_replay(raft: Raft) -> None:

@@ -19,7 +19,7 @@ from rafthttp.node.supervision.member_child import MemberChild
 from rafthttp.node.supervision.release import Release
 from rafthttp.node.workers.messages import Supervision
 from rafthttp.node.workers.place import Mark, Place
-from rafthttp.node.workers.starting import Starting
+from rafthttp.node.workers.starting import RESTART_PAUSES, Starting
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.storage.sqlite import DATABASE_FILE
 from rafthttp.raft.support.backoff import backoff
@@ -36,8 +36,6 @@ _TERMINATED_SECONDS: Final = 0.5
 _ENDS_MAX: Final = 5
 _ENDS_SECONDS: Final = 60.0
 """After so many ends within this time, a member that dies is not replaced again."""
-_PAUSES: Final = (1.0, 30.0)
-"""Seconds after a replacement that did not start, doubled from the first value to the second."""
 
 _MARKED: Final = "from now on, no web server starts the member here. To undo that, remove %s"
 
@@ -55,6 +53,7 @@ class Keeper:
         can_attach: set once this host has a member that serves.
         is_beside_server: whether that is the member of a web server, which this leaves alone.
         is_ending: whether the supervisor has got a signal to stop.
+        has_worker: whether its command has had a worker.
     """
 
     def __init__(
@@ -65,6 +64,10 @@ class Keeper:
         self.can_attach = asyncio.Event()
         self.is_beside_server = False
         self.is_ending = False
+        self.has_worker = False
+        self._has_notice = False
+        self._booted_release_time = 0.0
+        """`Release.time` of the latest release that the workers have had."""
         self._changed = asyncio.Event()
         self._members: list[MemberChild] = []
         self._member: MemberChild | None = None
@@ -107,11 +110,25 @@ class Keeper:
             else:
                 member = await self._follow_report(member)
 
+    @property
+    def only_attaches(self) -> bool:
+        """Whether another process keeps the member, once `can_attach` is set."""
+        return self._member is None
+
+    @property
+    def expects_workers(self) -> bool:
+        """Whether the member will report the workers that the command starts at HUP."""
+        reports_them = self._member is not None and self._member.report.has_new_workers is not None
+        return reports_them and self.has_worker and self._has_notice
+
+    async def wait_for_workers(self, release: Release) -> None:
+        """Wait until the workers have this release, or a later one."""
+        await self._until(lambda: self._booted_release_time >= release.time)
+
     async def reload(self, release: Release) -> str | None:
         """Replace this supervisor's member, if it has one. Return why that has failed, or None."""
         await self.can_attach.wait()
-        if self._member is None:  # another process keeps it
-            _log.warning("another process runs the member, which keeps its code. Send HUP there")
+        if self.only_attaches:
             self._release = release
             return None
         done = asyncio.Future[str | None]()
@@ -121,6 +138,7 @@ class Keeper:
 
     def note_worker(self) -> None:
         """Note that the command is a web server, and so no one-off command."""
+        self.has_worker = True
         if self._mark.is_one_off:
             with suppress(OSError):  # the disk is full
                 self._write_mark(is_one_off=False)
@@ -291,7 +309,7 @@ class Keeper:
                 return await self._start(member.release)
             except ConfigError as error:
                 reason = str(error)
-            pause = backoff(*_PAUSES, failures)
+            pause = backoff(*RESTART_PAUSES, failures)
             failures += 1
 
     def _count_end(self, reason: str, ends: deque[float]) -> None:
@@ -308,7 +326,12 @@ class Keeper:
     async def _reload(self, member: MemberChild) -> MemberChild:
         reloads, self._reloads = self._reloads, []
         self._tried_modules.clear()
+        supervision = self._supervision
+        # Old ASGI workers prevent an activation anyway, so their commands need not wait.
+        if supervision.has_gunicorn and self.expects_workers and not self._mark.jobs_in_workers:
+            self._supervision = replace(supervision, awaits_worker=True)
         member, failure = await self._succeed(member, reloads[-1][0])
+        self._supervision = supervision
         for _, done in reloads:
             if not done.done():
                 done.set_result(failure)
@@ -362,7 +385,7 @@ class Keeper:
     async def _found(self, release: Release) -> MemberChild:
         """Start a member process, and wait until it has imported the node."""
         member = MemberChild(
-            self._children, self._supervision, release, self._watchdog, self._changed.set
+            self._children, self._supervision, release, self._watchdog, self._note_reports
         )
         self._members = [*(one for one in self._members if one.end is None), member]
         await self._until(lambda: member.place is not None or member.end is not None)
@@ -386,6 +409,14 @@ class Keeper:
         if self.is_ending:
             member.child.send(signal.SIGTERM)
         return member
+
+    def _note_reports(self) -> None:
+        """Keep what members have seen of workers, because their successors do not learn it."""
+        for member in self._members:
+            self._has_notice |= member.report.has_notice
+            if member.report.has_new_workers:
+                self._booted_release_time = max(self._booted_release_time, member.release.time)
+        self._changed.set()
 
     async def _until(self, condition: Callable[[], bool]) -> None:
         while not condition():

@@ -2,6 +2,9 @@
 
 A signal has no answer, and systemd takes a reload for failed only if its `ExecReload=` fails or
 times out. Each connection is one request. The answer is why the reload has failed, or nil.
+
+There is one socket in /tmp, for a shell, and one in the `RuntimeDirectory=` of a unit: from
+systemd 257 on, `DynamicUser=` gives each command of the unit a /tmp of its own.
 """
 
 from __future__ import annotations
@@ -10,8 +13,8 @@ import asyncio
 import logging
 import os
 import socket
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Generator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -20,33 +23,63 @@ from rafthttp.node.workers.processes import Process
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.storage.private_files import FILE_MODE
 from rafthttp.raft.support.frames import framed, read_frame
+from rafthttp.raft.support.tasks import start_task
 
 _log: Final = logging.getLogger("rafthttp.workers")
 
+_LOOK_SECONDS: Final = 1.0
+"""Between two looks whether a cleaner of temporary files has removed a socket."""
 
-async def serve_reloads(reload: Callable[[], Awaitable[str | None]]) -> None:
+_Reload = Callable[[], Awaitable[str | None]]
+
+
+async def serve_reloads(reload: _Reload) -> None:
     """Answer each request with the result of `reload`, until cancelled."""
-    loop = asyncio.get_running_loop()
+    async with asyncio.TaskGroup() as tasks:
+        for path in _socket_paths(os.getpid()):
+            tasks.create_task(_keep_listening(path, reload))
+
+
+async def _keep_listening(path: Path, reload: _Reload) -> None:
+    try:
+        while True:
+            with _listening(path) as listening:
+                while (sock := await _accept(listening, path)) is not None:
+                    with sock:
+                        failure = await reload()
+                        with suppress(OSError):  # the caller has not waited
+                            await asyncio.get_running_loop().sock_sendall(sock, framed((failure,)))
+    except OSError as error:
+        _log.warning(
+            "`rafthttp reload` has no socket in %s: %s. Send HUP instead", path.parent, error
+        )
+
+
+@contextmanager
+def _listening(path: Path) -> Generator[socket.socket]:
     with socket.socket(socket.AF_UNIX) as listening:
-        try:
-            path = _socket_path(os.getpid())
-            path.unlink(missing_ok=True)
-            listening.bind(os.fspath(path))
-        except OSError as error:
-            _log.warning("`rafthttp reload` needs a socket in /tmp: %s. Send HUP instead", error)
-            return
+        path.unlink(missing_ok=True)
+        listening.bind(os.fspath(path))
         try:
             path.chmod(FILE_MODE)  # nobody can connect before `listen`
             listening.listen()
             listening.setblocking(False)
-            while True:
-                sock, _ = await loop.sock_accept(listening)
-                with sock:
-                    failure = await reload()
-                    with suppress(OSError):  # the caller has not waited
-                        await loop.sock_sendall(sock, framed((failure,)))
+            yield listening
         finally:
             path.unlink(missing_ok=True)
+
+
+async def _accept(listening: socket.socket, path: Path) -> socket.socket | None:
+    """Return the next connection, or None once the path was removed."""
+    accepting = start_task(asyncio.get_running_loop().sock_accept(listening))
+    try:
+        while not (await asyncio.wait([accepting], timeout=_LOOK_SECONDS))[0]:
+            if not path.exists():  # noqa: ASYNC240 - the supervisor has no thread
+                return None
+        return accepting.result()[0]
+    finally:
+        accepting.cancel()
+        await asyncio.wait([accepting])
 
 
 def request_reload(pid: int) -> str | None:
@@ -56,20 +89,27 @@ def request_reload(pid: int) -> str | None:
         ConfigError: definite; that process takes no requests of this user.
         OSError: it has ended before its answer.
     """
-    path = _socket_path(pid)
-    with socket.socket(socket.AF_UNIX) as sock:
-        try:
-            if path.lstat().st_uid != os.geteuid():
-                raise ConfigError(f"{path} belongs to another user, and nothing was done")
-            sock.connect(os.fspath(path))
-        except OSError:
-            raise ConfigError(
-                f"process {pid} is no `rafthttp member` that takes requests, and nothing was done."
-                " Give the id of that command, as its user and with its /tmp; under systemd, use"
-                " `systemctl reload`. If it runs raft-http 0.6, send HUP or restart it"
-            ) from None
-        return read_frame(sock, tuple[str | None])[0]
+    for path in _socket_paths(pid):
+        with socket.socket(socket.AF_UNIX) as sock:
+            try:
+                if path.lstat().st_uid != os.geteuid():
+                    raise ConfigError(f"{path} belongs to another user, and nothing was done")
+                sock.connect(os.fspath(path))
+            except OSError:
+                continue
+            return read_frame(sock, tuple[str | None])[0]
+    raise ConfigError(
+        f"process {pid} is no `rafthttp member` that takes requests, and nothing was done."
+        " Give the id of that command, as its user and with its /tmp; under systemd, use"
+        " `systemctl reload`. If it runs raft-http 0.6, send HUP or restart it"
+    )
 
 
-def _socket_path(pid: int) -> Path:
-    return temporary_path("reload", Process.of(pid))
+def _socket_paths(pid: int) -> list[Path]:
+    process = Process.of(pid)
+    paths = []
+    if runtime := os.environ.get("RUNTIME_DIRECTORY", "").partition(":")[0]:
+        paths.append(Path(runtime, f"reload-{process.pid}.sock"))
+    with suppress(OSError):  # there is no place for temporary files
+        paths.append(temporary_path("reload", process))
+    return paths

@@ -17,13 +17,14 @@ from typing import Any, Final
 from rafthttp.node.member_process.guard import END_SECONDS
 from rafthttp.node.member_process.guarding import Guard
 from rafthttp.node.supervision.children import Child, Children
+from rafthttp.node.supervision.hang_up import HANDLER_SECONDS, HangUp
 from rafthttp.node.supervision.keeper import Keeper
 from rafthttp.node.supervision.release import Release, name_of_directory
 from rafthttp.node.supervision.reloads import serve_reloads
 from rafthttp.node.supervision.systemd import Systemd, pass_sockets_on
 from rafthttp.node.workers.log_lines import LOG_FORMAT
 from rafthttp.node.workers.messages import Supervision
-from rafthttp.node.workers.processes import SUPERVISOR, survives
+from rafthttp.node.workers.processes import SUPERVISOR
 from rafthttp.raft.errors import ConfigError, one_line
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.support.tasks import start_task
@@ -41,13 +42,19 @@ _OUTLIVES_SECONDS: Final = 15.0
 """A command that still runs so long after TERM may have taken that for something else."""
 _LEFT_SECONDS: Final = 0.3
 """How long the member serves on for the processes that the command has left."""
-_HANDLER_SECONDS: Final = 10.0
-"""How long a server may take from its start until it handles HUP."""
+_NEW_WORKER_SECONDS: Final = 60.0
+"""After HUP. gunicorn gives 30 s to a new worker's imports, and as much to open requests."""
+_SURVIVAL_SECONDS: Final = 5.0
+"""How long a command without known workers must outlast HUP, for the reload to succeed."""
 
 _ASGI_SERVERS: Final = re.compile(r"(?i)uvicorn|hypercorn|daphne|granian|fastapi|asgi")
 
 _STATUS_LENGTH_MAX: Final = 900
 """systemd drops a message of more than 4096 bytes, and a character may have four."""
+
+_PUT_BACK: Final = (
+    "Put the old files or link back now, because any new worker would import the refused code"
+)
 
 _NOT_FOUND: Final = 127
 _NOT_RUN: Final = 126
@@ -84,7 +91,12 @@ def supervise(
     os.environ[SUPERVISOR] = str(os.getpid())
     is_asgi = bool(_ASGI_SERVERS.search(" ".join(command)))
     supervision = Supervision(
-        target, has_command=bool(command), has_asgi_server=is_asgi, restarts_stopped=True, **port
+        target,
+        has_command=bool(command),
+        has_asgi_server=is_asgi,
+        has_gunicorn=any("gunicorn" in word for word in command),
+        restarts_stopped=True,
+        **port,
     )
 
     async def run() -> int:
@@ -105,7 +117,10 @@ class _Run:
         )
         self._tasks = Supervisor("rafthttp member")
         self._command: Child | None = None
-        self._command_began = 0.0
+        self._hang_up: HangUp | None = None
+        self._is_restarting = False
+        self._reloads_under_way = 0
+        self._latest_release: Release | None = None
         self._passing_hang_up: asyncio.Task[None] | None = None
         self._guard: Guard | None = None
         self._shares_terminal = False
@@ -121,7 +136,7 @@ class _Run:
 
     async def run(self) -> int:
         keeping = start_task(self._keeper.run())
-        waiting = start_task(self._keeper.can_attach.wait())
+        waiting = start_task(self._wait_for_member())
         self._tasks.start("answers requests to reload", serve_reloads(self._reload))
         try:
             await _first_of(keeping, waiting, self._stop)
@@ -133,6 +148,11 @@ class _Run:
                 self._systemd.notify("READY=1")
                 end = self._stop if self._command is None else self._command.ended
                 await _first_of(keeping, end)
+            while self._is_restarting and not (keeping.done() or self._stop.done()):
+                if code := self._start_command():
+                    return code
+                assert self._command is not None, "it has just begun"
+                await _first_of(keeping, self._command.ended)
             if keeping.done():
                 await self._stop_command()
                 keeping.result()
@@ -142,10 +162,19 @@ class _Run:
             waiting.cancel()
             await self._end_all()
 
+    async def _wait_for_member(self) -> None:
+        """Wait for the member, and for early reloads, which decide on the command's directory."""
+        await self._keeper.can_attach.wait()
+        while self._reloads_under_way:  # noqa: ASYNC110 - only after an early reload
+            await asyncio.sleep(_LOOK_SECONDS)
+
     def _start_command(self) -> int:
         """Start the command. Return a shell's exit code if that fails, and else 0."""
         if self._keeper.is_beside_server:
-            del os.environ[SUPERVISOR]
+            os.environ.pop(SUPERVISOR, None)
+        self._is_restarting = False
+        if self._guard is not None:
+            self._guard.close()
         has_terminal = _has_terminal(in_foreground=True)
         try:
             self._command = self._children.start(
@@ -158,7 +187,8 @@ class _Run:
         except OSError as error:
             _log.error("cannot run %s: %s", self._words[0], error.strerror)
             return _NOT_FOUND if isinstance(error, FileNotFoundError) else _NOT_RUN
-        self._command_began = time.monotonic()
+        self._hang_up = HangUp(self._command.pid, self._directory, lambda: self._keeper.has_worker)
+        self._tasks.start("watches the link", self._hang_up.watch_link())
         self._guard = Guard(self._command.pid, is_group=not has_terminal)
         self._shares_terminal = has_terminal
         if has_terminal and sys.platform == "linux":
@@ -189,7 +219,7 @@ class _Run:
     async def _pass_on_unless_typed(self, command: Child) -> None:
         """The command gets the terminal's signals itself. A handler does not learn the sender."""
         signal.pthread_sigmask(signal.SIG_BLOCK, _FROM_TERMINAL)
-        while True:
+        while command is self._command:
             if (sent := signal.sigtimedwait(_FROM_TERMINAL, 0)) is None:
                 await asyncio.sleep(_LOOK_SECONDS)
             elif sent.si_code <= 0:  # by a process
@@ -221,42 +251,80 @@ class _Run:
         """
         if self._keeper.is_ending:
             return "`rafthttp member` is stopping"
-        command = self._command
-        with suppress(OSError):  # for a command that has not begun
-            os.chdir(self._directory)
-        failure = await self._keeper.reload(Release.in_directory(self._directory, time.time()))
-        if command is not None and failure is None:
-            failure = await self._reload_command(command)
-        elif command is not None:
-            _log.error("HUP was not passed on, so the command keeps its old code, too")
-        status = "" if failure is None else f"The last reload has failed: {one_line(failure)}"
-        self._systemd.notify(*notifications, f"STATUS={status[:_STATUS_LENGTH_MAX]}")
+        self._latest_release = release = Release.in_directory(self._directory, time.time())
+        self._reloads_under_way += 1
+        try:
+            failure = await self._load(release)
+        finally:
+            self._reloads_under_way -= 1
+        if release is self._latest_release:
+            status = "" if failure is None else f"The last reload has failed: {one_line(failure)}"
+            notifications = (*notifications, f"STATUS={status[:_STATUS_LENGTH_MAX]}")
+        if notifications:
+            self._systemd.notify(*notifications)
         return failure
 
-    async def _reload_command(self, command: Child) -> str | None:
-        """Pass HUP on. Return why the command has not got it yet, or None."""
+    async def _load(self, release: Release) -> str | None:
+        """Do the work of `_reload`. If the command ends meanwhile, `run` cancels this."""
+        if (refusal := await self._keeper.reload(release)) is not None:
+            if self._command is not None:
+                _log.error(
+                    "HUP was not passed on, so the command keeps its old code, too. %s", _PUT_BACK
+                )
+            return f"{refusal}. {_PUT_BACK}"
+        with suppress(OSError):  # it was removed
+            os.chdir(release.directory)
+        failure = None if self._command is None else await self._reload_command(release)
+        if self._keeper.only_attaches:
+            failure = (
+                "another process runs the member, which keeps its code. Only the command gets the"
+                " new code, and nothing has tried it on the data. Reload that other process"
+            )
+        if failure is not None:
+            _log.warning("%s", failure)
+        return failure
+
+    async def _reload_command(self, release: Release) -> str | None:
+        """Pass HUP on. Return why the command does not run the new code yet, or None."""
         if self._passing_hang_up is None or self._passing_hang_up.done():
-            self._passing_hang_up = self._tasks.start("passes HUP on", self._pass_hang_up(command))
-        if (await asyncio.wait([self._passing_hang_up], timeout=_HANDLER_SECONDS))[0]:
+            self._passing_hang_up = self._tasks.start("passes HUP on", self._pass_hang_up())
+        passing = self._passing_hang_up
+        await asyncio.wait([passing], timeout=HANDLER_SECONDS)
+        if not (passing.done() or self._is_restarting):
+            return (
+                "the member has the new code, but HUP would end the command. It gets HUP once it"
+                " handles that signal. If it never does, restart `rafthttp member`"
+            )
+        await asyncio.wait([passing])
+        if not self._keeper.expects_workers:
+            await asyncio.sleep(_SURVIVAL_SECONDS)
             return None
-        failure = (
-            "the member has the new code, but HUP would end the command. It gets HUP once it"
-            " handles that signal. If it never does, restart `rafthttp member`"
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_NEW_WORKER_SECONDS):
+                await self._keeper.wait_for_workers(release)
+                return None
+        return (
+            "the member has the new code, but the server has not replaced its workers within"
+            f" {_NEW_WORKER_SECONDS:g} s. See the server's log. With --preload, restart"
+            " `rafthttp member`"
         )
-        _log.warning("%s", failure)
-        return failure
 
-    async def _pass_hang_up(self, command: Child) -> None:
-        """Send HUP once the command survives it. A migration or a server's imports would not."""
-        looks = 0
-        # Two looks, because a shell blocks all signals while it starts a program.
-        while looks < 2 and not self._has_lost_terminal():  # a script ends with its terminal
-            await asyncio.sleep(_LOOK_SECONDS)
-            is_safe = survives(command.pid, signal.SIGHUP)
-            if is_safe is None:
-                is_safe = time.monotonic() > self._command_began + _HANDLER_SECONDS
-            looks = looks + 1 if is_safe else 0
-        command.send(signal.SIGHUP)
+    async def _pass_hang_up(self) -> None:
+        """Send HUP once the command survives it, or restart one that would keep its old code."""
+        command = self._command
+        assert command is not None, "`_load` has checked it"
+        assert self._hang_up is not None, "it comes with the command"
+        await self._hang_up.wait_until_safe(self._has_lost_terminal)  # a script ends with that
+        if self._has_lost_terminal() or not self._hang_up.needs_restart:
+            command.send(signal.SIGHUP)
+            return
+        _log.warning(
+            "%s has moved before the server began, so the command starts again there",
+            self._directory,
+        )
+        self._is_restarting = True
+        await self._stop_command()
+        command.send(signal.SIGKILL)
 
     # -- the end
 

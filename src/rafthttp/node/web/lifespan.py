@@ -10,6 +10,7 @@ import logging
 import traceback
 from collections.abc import AsyncGenerator, Callable, MutableMapping
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, nullcontext
+from functools import partial
 from typing import Any, TypeAlias
 
 from rafthttp.http.incoming.asgi import Application, Receive, Scope, Send
@@ -102,24 +103,28 @@ class Lifespan:
     async def _running(self, receive: Receive | None) -> AsyncGenerator[_Context]:
         """Run the node, and yield what the caller enters once the application has started."""
         node, runner = self._node, self._runner
-        if not runner.mount_has_copy:
-            runner.attach_without_copy()
-            self._check_server(receive)
-            with without_routine_requests(node.path):
-                yield nullcontext()
-            return
-        if runner.is_mounted:
+        has_copy = runner.mount_has_copy
+        if has_copy and runner.is_mounted:
             yield nullcontext()
             return
+        announce = partial(node._host.announce_start_up, has_copy=has_copy)
+        announce(is_complete=False)
         is_over = False
 
         @asynccontextmanager
         async def jobs() -> AsyncGenerator[None]:
             nonlocal is_over
             is_over = True
-            async with node.job:
+            announce(is_complete=True)
+            async with node.job if has_copy else nullcontext():
                 yield
 
+        if not has_copy:
+            runner.attach_without_copy()
+            self._check_server(receive)
+            with without_routine_requests(node.path):
+                yield jobs()
+            return
         async with AsyncExitStack() as stack:
             runner.is_mounted = True
             stack.callback(setattr, runner, "is_mounted", False)

@@ -15,7 +15,7 @@ from rafthttp.http.incoming.admission import check_signature
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.messages import Request, Response, text_response
 from rafthttp.http.probes import HEALTH
-from rafthttp.node.monitoring.replay_progress import PUBLIC_PROGRESS
+from rafthttp.node.monitoring.replay_progress import with_public_progress
 from rafthttp.node.serving import Serving
 from rafthttp.raft.errors import RequestRefusedError
 
@@ -63,9 +63,7 @@ async def answer_probe(
 def for_anybody(obstacle: str, otherwise: str) -> str:
     """Return a short reason, and the id under which the log has the obstacle."""
     reason = next((reason for reason in _REASONS if reason in obstacle), otherwise)
-    if (progress := PUBLIC_PROGRESS.search(obstacle)) is not None:
-        reason = f"{reason}: it {progress[0]}"
-    return without_details(f"the node {reason}", obstacle)
+    return without_details(f"the node {with_public_progress(reason, obstacle)}", obstacle)
 
 
 def _is_of_member(request: Request, handler: Handler | None) -> bool:

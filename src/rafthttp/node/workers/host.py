@@ -109,6 +109,7 @@ class Host:
         self._job_names = job_names
         self._has_own_stores = has_own_stores
         self._told_modules = 0
+        self._has_started_up: bool | None = None
         self._refusal: str | None = None
         self._tidied: set[Place] = set()
         self._seen_marks: dict[Place, Mark] = {}
@@ -357,7 +358,15 @@ class Host:
         """Let the member of `rafthttp member` know of the application before its first request."""
         if not Host.is_member_process and self.mark() is not None:
             with suppress(OSError, ConfigError), self.place().connect(LOOK_SECONDS) as sock:
-                sock.sendall(NOTICE + framed(self.hello(has_copy=has_copy)))
+                hello = self.hello(has_copy=has_copy)
+                if hello.master is not None:  # else it may be a migration
+                    tell_supervisor()
+                sock.sendall(NOTICE + framed(hello))
+
+    def announce_start_up(self, *, has_copy: bool, is_complete: bool) -> None:
+        """Do the same around the start-up of a lifespan, which may run a migration."""
+        self._has_started_up = is_complete
+        self.announce(has_copy=has_copy)
 
     def _keep_attached(self) -> None:
         """Start the thread that attaches again whenever the member has ended."""
@@ -482,6 +491,7 @@ class Host:
             settings.address,
             self.origin.born,
             self.origin.file.encode(errors="backslashreplace").decode(),
+            has_started_up=self._has_started_up,
         )
         if is_guest:
             return msgspec.structs.replace(hello, born=0.0, master=None, modules=(), loaded=0.0)

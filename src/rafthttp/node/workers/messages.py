@@ -21,7 +21,7 @@ WORKER: Final = b"W"
 SUCCESSOR: Final = b"N"
 """The same from a new member process. If the old one is outdated, it then stops."""
 NOTICE: Final = b"A"
-"""Only a `Hello` follows, of a process that is importing the application."""
+"""Only a `Hello` follows, of a process that imports the application or starts it up."""
 LOG: Final = b"L"
 """A worker offers to log the member's lines (`log_lines.py`)."""
 QUESTION: Final = b"Q"
@@ -54,6 +54,7 @@ class Hello(msgspec.Struct, frozen=True):
         file: the real path of the node's module, for people.
         is_supervised: whether it is a member process of `rafthttp member`.
         takes_column: whether it knows `Welcome.column`, and has a use for one.
+        has_started_up: whether its application's lifespan has started up; None before that begins.
     """
 
     pid: int
@@ -69,6 +70,7 @@ class Hello(msgspec.Struct, frozen=True):
     file: str = ""
     is_supervised: bool = False
     takes_column: bool = False
+    has_started_up: bool | None = None
 
     @property
     def is_guest(self) -> bool:
@@ -115,6 +117,10 @@ class Supervision(msgspec.Struct, frozen=True):
         released: when it last got HUP, or 0.
         restarts_stopped: whether it knows `Report.stopped_by`. That of release 0.6 does not, and
             would end its command after a few restarts.
+        has_gunicorn: whether the command names that server. At HUP it starts new workers without
+            waiting for the requests of old ones, and it ends if they cannot boot.
+        awaits_worker: whether such a server gets HUP once this member serves, and its new workers
+            will send a `NOTICE`.
     """
 
     target: str
@@ -128,6 +134,8 @@ class Supervision(msgspec.Struct, frozen=True):
     began: float = 0.0
     released: float = 0.0
     restarts_stopped: bool = False
+    has_gunicorn: bool = False
+    awaits_worker: bool = False
 
 
 class Report(msgspec.Struct, frozen=True):
@@ -145,6 +153,8 @@ class Report(msgspec.Struct, frozen=True):
         stopped_by: the failure for which it has stopped itself.
         jobs_in_workers: see `Mark`.
         modules: those with jobs that a successor must import, too.
+        has_notice: whether a worker with a master has sent a `NOTICE`.
+        has_new_workers: see `FirstUse`; None from a member of release 0.6.
     """
 
     directory: bytes | None = None
@@ -158,3 +168,5 @@ class Report(msgspec.Struct, frozen=True):
     stopped_by: str | None = None
     jobs_in_workers: bool | None = None
     modules: tuple[str, ...] = ()
+    has_notice: bool = False
+    has_new_workers: bool | None = None

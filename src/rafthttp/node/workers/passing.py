@@ -11,6 +11,7 @@ can answer by itself that nothing was done. Everything here blocks, for a bounde
 
 from __future__ import annotations
 
+import math
 import socket
 import time
 from collections.abc import Iterable
@@ -26,7 +27,7 @@ from rafthttp.http.incoming.budgets import DRAIN_SECONDS
 from rafthttp.http.messages import NOTHING_DONE, Response, text_response
 from rafthttp.http.probes import is_probe
 from rafthttp.http.streams.handshake import printable, response_parser
-from rafthttp.node.monitoring.replay_progress import PUBLIC_PROGRESS
+from rafthttp.node.monitoring.replay_progress import with_public_progress
 from rafthttp.node.workers.host import Host
 from rafthttp.node.workers.messages import PASSED
 from rafthttp.node.workers.place import Mark
@@ -41,6 +42,8 @@ WAIT_SECONDS: Final = 2.0
 _WAIT_AGAIN_SECONDS: Final = 0.05
 """The same after a request has waited in vain. Other members dial again and again, and would
 occupy all workers of the application."""
+_IN_VAIN_SECONDS: Final = 10.0
+"""For how long after such a request that holds."""
 
 _POLL_SECONDS: Final = 0.02
 _READ_SIZE_BYTES: Final = 64 << 10
@@ -99,7 +102,7 @@ class Passer:
         self.host = host
         self.timeout = timeout
         self.body_size_bytes_max = body_size_bytes_max
-        self._has_waited_in_vain = False
+        self._waited_in_vain_at = -math.inf
 
     def needs_connections(self) -> bool:
         """Return whether the member is in a list, and is reached only through its workers."""
@@ -118,7 +121,8 @@ class Passer:
             request: what was read from it.
             arrived_at: `time.monotonic()` at that time.
         """
-        seconds = _WAIT_AGAIN_SECONDS if self._has_waited_in_vain else WAIT_SECONDS
+        has_waited_in_vain = time.monotonic() < self._waited_in_vain_at + _IN_VAIN_SECONDS
+        seconds = _WAIT_AGAIN_SECONDS if has_waited_in_vain else WAIT_SECONDS
         while True:
             try:
                 self._send(connection, request, arrived_at + seconds)
@@ -129,7 +133,7 @@ class Passer:
             except OSError as error:
                 reason = "is starting or has ended: try again"
                 if request.is_probe and (progress := self.host.start_progress()):
-                    reason = _is_starting(progress)
+                    reason = with_public_progress("is starting", progress)
                 elif failure := self.host.failure:
                     reason = _does_not_run(failure)
                 elif isinstance(error, ConnectionRefusedError) and not request.is_probe:
@@ -140,9 +144,9 @@ class Passer:
                     time.sleep(_POLL_SECONDS)
                     continue
             else:
-                self._has_waited_in_vain = False
+                self._waited_in_vain_at = -math.inf
                 return None
-            self._has_waited_in_vain = True
+            self._waited_in_vain_at = time.monotonic()
             return _unavailable(reason)
 
     def _send(self, connection: socket.socket, request: PassedRequest, deadline: float) -> None:
@@ -166,11 +170,6 @@ class Passer:
                 return _read_response(ours, has_body=not request.received.startswith(b"HEAD "))
             except (OSError, h11.RemoteProtocolError):
                 return text_response(504, "the member of this host has not answered", close=True)
-
-
-def _is_starting(progress: str) -> str:
-    public = PUBLIC_PROGRESS.search(progress)
-    return "is starting" if public is None else f"is starting: it {public[0]}"
 
 
 def _does_not_run(cause: str) -> str:

@@ -8,6 +8,7 @@ import signal
 import sys
 import time
 from contextlib import suppress
+from enum import Enum, auto
 from pathlib import Path
 from typing import Final
 
@@ -69,15 +70,39 @@ def _fields(pid: int | str) -> list[bytes]:
     return Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
 
 
-def survives(pid: int, number: int) -> bool | None:
-    """Return whether a process handles, blocks or ignores a signal; None without `/proc`."""
-    with suppress(OSError):
-        if os.readlink("/proc/self") == str(os.getpid()):  # else it is that of another namespace
-            status = Path(f"/proc/{pid}/status").read_bytes()
-            masks = re.findall(rb"^Sig(?:Cgt|Blk|Ign):\s*(\w+)", status, re.MULTILINE)
-            if masks:
-                return any(int(mask, 16) & (1 << (number - 1)) for mask in masks)
-    return None
+class Reaction(Enum):
+    """What a process does at a signal that ends it by default."""
+
+    ENDS = auto()
+    IGNORES = auto()
+    HANDLES = auto()
+    """It has a handler, or blocks the signal to wait for it."""
+    RUNS_TRAP = auto()
+    """It is a shell with a trap for EXIT, and ends unless it also has one for the signal."""
+
+
+def reaction_to(pid: int, number: int) -> Reaction | None:
+    """Return what a process would do at a signal; None without `/proc`."""
+    try:
+        if os.readlink("/proc/self") != str(os.getpid()):  # it is that of another namespace
+            return None
+        status = Path(f"/proc/{pid}/status").read_bytes()
+    except OSError:
+        return None
+    masks = dict(re.findall(rb"^Sig(Cgt|Blk|Ign):\s*(\w+)", status, re.MULTILINE))
+    if not masks:
+        return None
+
+    def has(mask: bytes, number: int) -> bool:
+        return bool(int(masks.get(mask, b"0"), 16) & (1 << (number - 1)))
+
+    if has(b"Ign", number):
+        return Reaction.IGNORES
+    if has(b"Cgt", signal.SIGVTALRM):  # for that trap, bash catches every signal that ends it
+        with suppress(OSError):
+            if os.readlink(f"/proc/{pid}/exe").endswith("sh"):
+                return Reaction.RUNS_TRAP
+    return Reaction.HANDLES if has(b"Cgt", number) or has(b"Blk", number) else Reaction.ENDS
 
 
 def children() -> list[int]:

@@ -18,6 +18,8 @@ from rafthttp.raft.storage.system import lock_file, read_start, write_at
 _REASON_LENGTH_MAX: Final = 4000
 _FILE_BYTES_MAX: Final = 1 << 16
 
+RESTART_PAUSES: Final = (1.0, 30.0)
+"""The first and the longest pause, in seconds, before a member that has failed starts again."""
 SERIES_SECONDS: Final = 60.0
 """A member that has served so long ends a series of starts. It exceeds the pauses between them."""
 

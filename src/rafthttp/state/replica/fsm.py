@@ -65,6 +65,7 @@ class TypedFSM(FSM, Generic[_S]):
         has_unlike_copies: returns whether a worker of this member may run another program.
         is_held: returns whether this member has an operator's hold.
         waits_for_use: whether a sole member keeps its active release until `note_use`.
+        awaits_worker: whether commands of the application wait for that, instead of calling it.
         inspector: checks each command and query, in tests.
 
     Raises:
@@ -101,6 +102,7 @@ class TypedFSM(FSM, Generic[_S]):
         self.has_unlike_copies: Callable[[], bool] = lambda: False
         self.is_held: Callable[[], bool] = lambda: False
         self.waits_for_use = False
+        self.awaits_worker = False
         self._encoder = answers.Encoder()
         self.inspector: Inspector | None = None
         if inspection.reporter is not None:

@@ -1,0 +1,81 @@
+"""`HangUp`: finds out when a command may get HUP, and whether that would give it the new code."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import time
+from collections.abc import Callable
+from typing import Final
+
+from rafthttp.node.workers.processes import Reaction, reaction_to
+
+HANDLER_SECONDS: Final = 10.0
+"""How long a server may take from its start until it handles HUP."""
+
+_LOOK_SECONDS: Final = 0.05
+
+
+class HangUp:
+    """Watches a command that has just begun in the working directory of this process.
+
+    A server follows a link at HUP only if the link has led to its working directory at its own
+    start, which may come long after that of the command.
+
+    Args:
+        pid: of the command.
+        link: the name of that directory.
+        has_worker: returns whether the command has started a web server.
+    """
+
+    def __init__(self, pid: int, link: str, has_worker: Callable[[], bool]) -> None:
+        self._pid = pid
+        self._link = link
+        self._is_link = os.path.realpath(link) != link
+        self._has_worker = has_worker
+        self._directory = os.stat(os.curdir)
+        self._began = time.monotonic()
+        self._has_lost_link = False
+
+    @property
+    def needs_restart(self) -> bool:
+        """Whether the command cannot follow this process to its present directory."""
+        return self._has_lost_link and not self._began_in(os.curdir)
+
+    async def watch_link(self) -> None:
+        """Return once the command handles HUP, or the link has moved before that."""
+        if self._is_link:
+            await _until(lambda: not self._began_in(self._link) or self._is_handled())
+            self._has_lost_link = not self._began_in(self._link)
+
+    async def wait_until_safe(self, gives_up: Callable[[], bool]) -> None:
+        """Wait until HUP, or the restart, ends neither a migration nor a server's imports."""
+
+        def is_safe() -> bool:
+            is_ignored = reaction_to(self._pid, signal.SIGHUP) is Reaction.IGNORES
+            return gives_up() or self._is_handled() or (is_ignored and not self.needs_restart)
+
+        await _until(is_safe)
+
+    def _is_handled(self) -> bool:
+        reaction = reaction_to(self._pid, signal.SIGHUP)
+        if reaction is None:
+            return time.monotonic() > self._began + HANDLER_SECONDS
+        if reaction is Reaction.RUNS_TRAP:  # a script that stays above its server may pass HUP on
+            return self._has_worker()
+        return reaction is Reaction.HANDLES
+
+    def _began_in(self, directory: str) -> bool:
+        try:
+            return os.path.samestat(os.stat(directory), self._directory)
+        except OSError:
+            return False
+
+
+async def _until(condition: Callable[[], bool]) -> None:
+    """Wait for two looks in a row, because a shell blocks all signals while it starts a program."""
+    looks = 0
+    while looks < 2:
+        await asyncio.sleep(_LOOK_SECONDS)
+        looks = looks + 1 if condition() else 0

@@ -1,0 +1,46 @@
+"""`rafthttp reload` finds its socket without the supervisor's /tmp, and after a cleaner."""
+
+import asyncio
+import os
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+
+from harness.waiting import until
+from rafthttp.node import data_dirs
+from rafthttp.node.supervision import reloads
+
+
+@asynccontextmanager
+async def supervisor(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)  # the whole path may be too long for a socket
+    for name in ("tmp", "other", "run"):
+        (tmp_path / name).mkdir()
+    monkeypatch.setattr(data_dirs, "_SHARED", "tmp")
+    monkeypatch.setattr(reloads, "_LOOK_SECONDS", 0.01)
+    monkeypatch.setenv("RUNTIME_DIRECTORY", "run:second")
+    serving = asyncio.create_task(reloads.serve_reloads(lambda: asyncio.sleep(0, "refused")))
+    await until(lambda: files_in("tmp") and files_in("run"), "it listens")
+    yield
+    serving.cancel()
+    with suppress(asyncio.CancelledError):
+        await serving
+    assert files_in("tmp") == files_in("run") == []
+
+
+def files_in(name):
+    return list(Path(name).iterdir())
+
+
+async def test_a_command_of_the_unit_needs_no_shared_tmp(tmp_path, monkeypatch):
+    async with supervisor(tmp_path, monkeypatch):
+        monkeypatch.setattr(data_dirs, "_SHARED", "other")
+        assert await asyncio.to_thread(reloads.request_reload, os.getpid()) == "refused"
+
+
+async def test_a_shell_finds_the_socket_after_a_cleaner_has_removed_it(tmp_path, monkeypatch):
+    async with supervisor(tmp_path, monkeypatch):
+        monkeypatch.delenv("RUNTIME_DIRECTORY")
+        (path,) = files_in("tmp")
+        path.unlink()
+        await until(path.exists, "it listens again")
+        assert await asyncio.to_thread(reloads.request_reload, os.getpid()) == "refused"

@@ -184,7 +184,44 @@ def test_a_reload_is_no_success_if_the_server_keeps_old_workers(host):
     with (host.code / "fastapi_app.py").open("a") as module:
         module.write(FAILING_LATE)
     failed = reload(host)
-    assert (failed.returncode, "has not replaced its workers" in failed.stderr) == (1, True)
+    assert (failed.returncode, "has not given it to its workers" in failed.stderr) == (1, True)
+
+
+def test_a_reload_is_no_success_if_new_workers_have_preloaded_code(host):
+    server = supervised(gunicorn("--preload", workers=1))
+    words = (sys.executable, "-c", IMPATIENT_SUPERVISOR, *server.command[3:])
+    start_and_write(host, replace(server, command=words))
+    host.send(signal.SIGHUP)
+    host.wait_for_output("Worker exiting")
+    host.write("b")
+    host.wait_for_output("has not given it to its workers")
+
+
+@pytest.mark.parametrize(
+    ("wrapper", "cause"),
+    [(("nohup",), "the command ignores HUP"), (("timeout", "600"), "HUP would end the command")],
+)
+def test_a_command_that_cannot_reload_goes_on_and_is_reported(host, wrapper, cause):
+    host.start(supervised(Server((*wrapper, "sh", "-c", "echo began; exec sleep 600"), 0)))
+    host.wait_for_output("began")
+    assert (cause in reload(host).stderr, host.is_running) == (True, True)
+
+
+RESUMES_LATE = """
+import signal, threading
+from rafthttp.node.member_process import supervised
+supervised.SILENT_SECONDS = 0
+threading.Timer(2, os.kill, [{member}, signal.SIGCONT]).start()
+"""
+
+
+def test_a_reload_leaves_a_busy_member_to_the_watchdog(host):
+    member, _ = start_and_write(host, supervised(gunicorn(workers=1), "--watchdog", "600s"))
+    host.edit("shared.py", FIELD, "")
+    host.edit("shared.py", NODE, NODE + RESUMES_LATE.format(member=member))
+    os.kill(member, signal.SIGSTOP)
+    assert "the member keeps its old code" in reload(host).stderr
+    assert (host.member(), host.read()) == (member, ["a long text"])
 
 
 def test_a_supervisor_that_only_attaches_reports_that_nothing_was_tried(host):

@@ -11,14 +11,14 @@ from rafthttp.node.supervision import reloads
 
 
 @asynccontextmanager
-async def supervisor(tmp_path, monkeypatch):
+async def supervisor(tmp_path, monkeypatch, reload=lambda: asyncio.sleep(0, "refused")):
     monkeypatch.chdir(tmp_path)  # the whole path may be too long for a socket
     for name in ("tmp", "other", "run"):
         (tmp_path / name).mkdir()
     monkeypatch.setattr(data_dirs, "_SHARED", "tmp")
     monkeypatch.setattr(reloads, "_LOOK_SECONDS", 0.01)
     monkeypatch.setenv("RUNTIME_DIRECTORY", "run:second")
-    serving = asyncio.create_task(reloads.serve_reloads(lambda: asyncio.sleep(0, "refused")))
+    serving = asyncio.create_task(reloads.serve_reloads(reload))
     await until(lambda: files_in("tmp") and files_in("run"), "it listens")
     yield
     serving.cancel()
@@ -35,6 +35,18 @@ async def test_a_command_of_the_unit_needs_no_shared_tmp(tmp_path, monkeypatch):
     async with supervisor(tmp_path, monkeypatch):
         monkeypatch.setattr(data_dirs, "_SHARED", "other")
         assert await asyncio.to_thread(reloads.request_reload, os.getpid()) == "refused"
+
+
+async def test_requests_do_not_wait_for_each_other(tmp_path, monkeypatch):
+    begun = []
+
+    async def reload():
+        begun.append(True)
+        await until(lambda: len(begun) == 2, "both have begun")
+
+    async with supervisor(tmp_path, monkeypatch, reload):
+        requests = [asyncio.to_thread(reloads.request_reload, os.getpid()) for _ in range(2)]
+        assert await asyncio.gather(*requests) == [None, None]
 
 
 async def test_a_shell_finds_the_socket_after_a_cleaner_has_removed_it(tmp_path, monkeypatch):

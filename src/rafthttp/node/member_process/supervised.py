@@ -141,9 +141,10 @@ class SupervisedMember(Member):
             return is_locked(place.data_dir / LOCK_FILE)
 
     async def _greet_predecessor(self) -> Welcome | None:
+        seconds = None if self._supervision.watches_predecessor else SILENT_SECONDS
         with suppress(TimeoutError):
-            await self._try_code(SILENT_SECONDS)
-            async with asyncio.timeout(SILENT_SECONDS):
+            await self._try_code(seconds)
+            async with asyncio.timeout(seconds):
                 return await self._greet(self._first)
         if (occupant := self._place.occupant()) is not None:
             kill_silent(occupant)

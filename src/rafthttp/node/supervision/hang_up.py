@@ -43,6 +43,11 @@ class HangUp:
         """Whether the command cannot follow this process to its present directory."""
         return self._has_lost_link and not self._began_in(os.curdir)
 
+    @property
+    def is_ignored(self) -> bool:
+        """Whether the command ignores HUP now."""
+        return reaction_to(self._pid, signal.SIGHUP) is Reaction.IGNORES
+
     async def watch_link(self) -> None:
         """Return once the command handles HUP, or the link has moved before that."""
         if self._is_link:
@@ -53,8 +58,7 @@ class HangUp:
         """Wait until HUP, or the restart, ends neither a migration nor a server's imports."""
 
         def is_safe() -> bool:
-            is_ignored = reaction_to(self._pid, signal.SIGHUP) is Reaction.IGNORES
-            return gives_up() or self._is_handled() or (is_ignored and not self.needs_restart)
+            return gives_up() or self._is_handled() or (self.is_ignored and not self.needs_restart)
 
         await _until(is_safe)
 
@@ -62,7 +66,7 @@ class HangUp:
         reaction = reaction_to(self._pid, signal.SIGHUP)
         if reaction is None:
             return time.monotonic() > self._began + HANDLER_SECONDS
-        if reaction is Reaction.RUNS_TRAP:  # a script that stays above its server may pass HUP on
+        if reaction is Reaction.MAY_END:  # a wrapper that stays above its server may pass HUP on
             return self._has_worker()
         return reaction is Reaction.HANDLES
 

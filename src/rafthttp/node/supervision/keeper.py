@@ -166,7 +166,7 @@ class Keeper:
     # -- the first member
 
     async def _first_member(self) -> MemberChild:
-        member = await self._found(self._release)
+        member = await self._found(self._release, self._supervision)
         self._place = place = member.place
         assert place is not None, "`_found` waits for it"
         if member.report.is_beside_server:
@@ -230,10 +230,10 @@ class Keeper:
             is_service = not self._mark.is_one_off
             follows = (is_service and has_port) or not self.can_attach.is_set()
             if is_free and follows and await self._lock(place):
-                return await self._begin(await self._found(self._release))
+                return await self._begin(await self._found(self._release, self._supervision))
             if not is_free and is_service and other.is_one_off:
                 _log.info("%s for a one-off command, so this one takes it over", name)
-                member = await self._begin(await self._found(self._release))
+                member = await self._begin(await self._found(self._release, self._supervision))
                 await self._lock(place, _TAKE_OVER_SECONDS)
                 return member
             if not self._supervision.has_command:
@@ -306,7 +306,7 @@ class Keeper:
             if self._reloads and (successor := await self._reload(member)) is not member:
                 return successor
             try:
-                return await self._start(member.release)
+                return await self._start(member.release, self._supervision)
             except ConfigError as error:
                 reason = str(error)
             pause = backoff(*RESTART_PAUSES, failures)
@@ -326,12 +326,10 @@ class Keeper:
     async def _reload(self, member: MemberChild) -> MemberChild:
         reloads, self._reloads = self._reloads, []
         self._tried_modules.clear()
-        supervision = self._supervision
         # Old ASGI workers prevent an activation anyway, so their commands need not wait.
-        if supervision.has_gunicorn and self.expects_workers and not self._mark.jobs_in_workers:
-            self._supervision = replace(supervision, awaits_worker=True)
-        member, failure = await self._succeed(member, reloads[-1][0])
-        self._supervision = supervision
+        has_wsgi_workers = self.expects_workers and not self._mark.jobs_in_workers
+        awaits_worker = has_wsgi_workers and self._supervision.has_gunicorn
+        member, failure = await self._succeed(member, reloads[-1][0], awaits_worker=awaits_worker)
         for _, done in reloads:
             if not done.done():
                 done.set_result(failure)
@@ -358,11 +356,14 @@ class Keeper:
         return member
 
     async def _succeed(
-        self, member: MemberChild, release: Release
+        self, member: MemberChild, release: Release, *, awaits_worker: bool = False
     ) -> tuple[MemberChild, str | None]:
         """Return a successor; or the old member, which may have ended, and the reason."""
+        supervision = replace(
+            self._supervision, awaits_worker=awaits_worker, watches_predecessor=member.end is None
+        )
         try:
-            successor = await self._start(release)
+            successor = await self._start(release, supervision)
         except ConfigError as error:
             failure = f"the member keeps its old code: {error}"
             if member.report.is_stopping or member.end is not None:
@@ -376,16 +377,16 @@ class Keeper:
 
     # -- one member
 
-    async def _start(self, release: Release) -> MemberChild:
+    async def _start(self, release: Release, supervision: Supervision) -> MemberChild:
         """Return a further member once it serves, or raise `ConfigError`."""
         if lost := self._lost_data():
             raise ConfigError(lost)
-        return await self._begin(await self._found(release))
+        return await self._begin(await self._found(release, supervision))
 
-    async def _found(self, release: Release) -> MemberChild:
+    async def _found(self, release: Release, supervision: Supervision) -> MemberChild:
         """Start a member process, and wait until it has imported the node."""
         member = MemberChild(
-            self._children, self._supervision, release, self._watchdog, self._note_reports
+            self._children, supervision, release, self._watchdog, self._note_reports
         )
         self._members = [*(one for one in self._members if one.end is None), member]
         await self._until(lambda: member.place is not None or member.end is not None)

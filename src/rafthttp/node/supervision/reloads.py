@@ -37,22 +37,26 @@ async def serve_reloads(reload: _Reload) -> None:
     """Answer each request with the result of `reload`, until cancelled."""
     async with asyncio.TaskGroup() as tasks:
         for path in _socket_paths(os.getpid()):
-            tasks.create_task(_keep_listening(path, reload))
+            tasks.create_task(_keep_listening(path, reload, tasks))
 
 
-async def _keep_listening(path: Path, reload: _Reload) -> None:
+async def _keep_listening(path: Path, reload: _Reload, tasks: asyncio.TaskGroup) -> None:
     try:
         while True:
             with _listening(path) as listening:
                 while (sock := await _accept(listening, path)) is not None:
-                    with sock:
-                        failure = await reload()
-                        with suppress(OSError):  # the caller has not waited
-                            await asyncio.get_running_loop().sock_sendall(sock, framed((failure,)))
+                    tasks.create_task(_answer(sock, reload))  # so that requests can share a reload
     except OSError as error:
         _log.warning(
             "`rafthttp reload` has no socket in %s: %s. Send HUP instead", path.parent, error
         )
+
+
+async def _answer(sock: socket.socket, reload: _Reload) -> None:
+    with sock:
+        failure = await reload()
+        with suppress(OSError):  # the caller has not waited
+            await asyncio.get_running_loop().sock_sendall(sock, framed((failure,)))
 
 
 @contextmanager

@@ -118,6 +118,7 @@ class _Run:
         self._tasks = Supervisor("rafthttp member")
         self._command: Child | None = None
         self._hang_up: HangUp | None = None
+        self._was_hang_up_ignored = False
         self._is_restarting = False
         self._reloads_under_way = 0
         self._latest_release: Release | None = None
@@ -296,6 +297,11 @@ class _Run:
                 " handles that signal. If it never does, restart `rafthttp member`"
             )
         await asyncio.wait([passing])
+        if self._was_hang_up_ignored:
+            return (
+                "the member has the new code, but the command ignores HUP, and keeps any code that"
+                " it has loaded. To replace that, restart `rafthttp member`"
+            )
         if not self._keeper.expects_workers:
             await asyncio.sleep(_SURVIVAL_SECONDS)
             return None
@@ -304,7 +310,7 @@ class _Run:
                 await self._keeper.wait_for_workers(release)
                 return None
         return (
-            "the member has the new code, but the server has not replaced its workers within"
+            "the member has the new code, but the server has not given it to its workers within"
             f" {_NEW_WORKER_SECONDS:g} s. See the server's log. With --preload, restart"
             " `rafthttp member`"
         )
@@ -315,6 +321,7 @@ class _Run:
         assert command is not None, "`_load` has checked it"
         assert self._hang_up is not None, "it comes with the command"
         await self._hang_up.wait_until_safe(self._has_lost_terminal)  # a script ends with that
+        self._was_hang_up_ignored = self._hang_up.is_ignored  # a reload may change that
         if self._has_lost_terminal() or not self._hang_up.needs_restart:
             command.send(signal.SIGHUP)
             return

@@ -121,6 +121,7 @@ class Supervision(msgspec.Struct, frozen=True):
             waiting for the requests of old ones, and it ends if they cannot boot.
         awaits_worker: whether such a server gets HUP once this member serves, and its new workers
             will send a `NOTICE`.
+        watches_predecessor: whether its watchdog ends the member before this one, if that hangs.
     """
 
     target: str
@@ -136,6 +137,7 @@ class Supervision(msgspec.Struct, frozen=True):
     restarts_stopped: bool = False
     has_gunicorn: bool = False
     awaits_worker: bool = False
+    watches_predecessor: bool = False
 
 
 class Report(msgspec.Struct, frozen=True):

@@ -77,8 +77,8 @@ class Reaction(Enum):
     IGNORES = auto()
     HANDLES = auto()
     """It has a handler, or blocks the signal to wait for it."""
-    RUNS_TRAP = auto()
-    """It is a shell with a trap for EXIT, and ends unless it also has one for the signal."""
+    MAY_END = auto()
+    """Its handler proves nothing: it is `timeout`, or a shell with a trap for EXIT."""
 
 
 def reaction_to(pid: int, number: int) -> Reaction | None:
@@ -98,10 +98,12 @@ def reaction_to(pid: int, number: int) -> Reaction | None:
 
     if has(b"Ign", number):
         return Reaction.IGNORES
-    if has(b"Cgt", signal.SIGVTALRM):  # for that trap, bash catches every signal that ends it
+    if status.startswith(b"Name:\ttimeout\n"):
+        return Reaction.MAY_END
+    if has(b"Cgt", signal.SIGVTALRM):  # for a trap on EXIT, bash catches all fatal signals
         with suppress(OSError):
             if os.readlink(f"/proc/{pid}/exe").endswith("sh"):
-                return Reaction.RUNS_TRAP
+                return Reaction.MAY_END
     return Reaction.HANDLES if has(b"Cgt", number) or has(b"Blk", number) else Reaction.ENDS
 
 

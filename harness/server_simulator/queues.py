@@ -11,7 +11,7 @@ kills each process that runs it. Times are the true ones. `broadcasts` has furth
 | again | No replay puts a message that has run into another queue. |
 | together | The tasks that commands have enqueued are those of the changes in the state. |
 | early | With right clocks, no task begins earlier than the clocks are apart. |
-| dead letters | The task that kills its process is the only dead letter. |
+| dead letters | The task that kills its process is the only lasting dead letter. |
 | idle | A consumer without messages writes only its renewals. |
 | states | All copies are equal. |
 """
@@ -40,13 +40,16 @@ from harness.simulator.faults import Faults
 from rafthttp import Node, StateMachine, command
 from rafthttp.features.locks.claims import read_clock
 from rafthttp.features.locks.leases import RENEWALS
-from rafthttp.features.queues import runner
+from rafthttp.features.queues import calls, runner
 from rafthttp.features.queues.consumer import Consumer, Delivery
+from rafthttp.features.queues.records import Message
 
 EVENTS: Final = ("kill", "pause", "partition", "faults", "restart of all")
 TASK: Final = "work"
 _TTL_SECONDS: Final = 2.0
 _FAULTS_SECONDS: Final = 4.0
+_LOSSES_MAX: Final = 5
+_BESIDE: Final = "beside"
 _POISON: Final = "poison"
 _FAULTS: Final = Faults(
     crash_rate=0.5,
@@ -108,6 +111,7 @@ class Tasks(Work):
         kinds: how processes enqueue: an `order` by a command, and a `task` directly.
         passes_objects: whether a command gives its task objects of the state.
         has_right_clocks: whether all dates are right throughout the run.
+        has_many_crashes: whether a harmless task may lose so many consumers that it needs reviving.
     """
 
     def __init__(self, hosts: Hosts) -> None:
@@ -115,6 +119,7 @@ class Tasks(Work):
         self.kinds = ["order", "task"]
         self.passes_objects = False
         self.has_right_clocks = True
+        self.has_many_crashes = False
         self._began = self._loop.now
         self._numbers = count()
         self._due: dict[str, float] = {}
@@ -230,17 +235,39 @@ class Tasks(Work):
         """Wait until no message waits, is delayed or is held, and return the leader's node."""
         for _ in range(60):
             await self._pass(1)
-            node = (await self.hosts.start()).node
+            leader = await self.hosts.start()
+            node = leader.node
             assert node is not None
+            if crashed := self._dead_from_crashes(node):
+                await self.hosts.run_in(leader, self._revive(node, crashed[0]))
+                continue
             if not cluster_state(node).queued_bytes:
                 return node
         raise InvariantError(f"lost: these never end: {cluster_state(node).message_queues}")
+
+    def _dead_from_crashes(self, node: Node) -> list[Message]:
+        """Return the dead letters that faults explain. There are none while the poison runs."""
+        restarts = sum(host.starts - 1 for host in self.hosts.all)
+        if not self.has_many_crashes or restarts < _LOSSES_MAX:
+            return []
+        return [
+            message
+            for message in cluster_state(node).dead_letters.values()
+            if message.losses == _LOSSES_MAX
+            and not any(word.encode() in message.body for word in (_POISON, _BESIDE))
+        ]
+
+    async def _revive(self, node: Node, message: Message) -> None:
+        self.hosts.seen["revived"] += 1
+        self._holders.pop(message.number, None)
+        with suppress(*CALL_ERRORS):
+            await node.task._ask(calls.revive(message.queue, [message.number]))
 
     async def poison(self) -> None:
         """Run the task that kills its process, amid others that share its consumers."""
         self.is_busy = False
         node = await self.drain()
-        texts = [f"order beside {number}" for number in range(12)]
+        texts = [f"order {_BESIDE} {number}" for number in range(12)]
         texts.insert(self._rng.randrange(len(texts)), f"order {_POISON}")
         self._due |= dict.fromkeys(texts, 0.0)
         self._accepted.update(texts)

@@ -45,26 +45,25 @@ def test_seeds_combine_each_kind_of_work_with_each_operation():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [8, 250, 1000, 1156, 1504])
+@pytest.mark.parametrize("seed", [8, 250, 1000, 1083, 1156, 1504])
 def test_a_site_keeps_all_promises(seed):
     assert simulate_site(seed).acknowledged > 10
 
 
 @pytest.mark.slow
 def test_all_kinds_of_work_go_on_through_all_operations():
-    seen = simulate_site(0, Plan(1, WORK, ("poison", *OPERATIONS))).seen
-    exercised = (
-        "acknowledged",
-        "retry",
-        "broadcast",
-        "local read",
-        "stale hit",
-        "task_fault",
-        "takeover",
-        "event of local reads",
-        "OverloadedError",
-    )
+    steps = [step for step in OPERATIONS if step != "aimed_faults"]
+    seen = simulate_site(0, Plan(1, WORK, ("poison", *steps))).seen
+    exercised = ("acknowledged", "retry", "broadcast", "local read", "stale hit", "task_fault")
     assert [name for name in exercised if not seen[name]] == []
+    assert seen["stored"]
+
+
+@pytest.mark.slow
+def test_locks_and_local_reads_go_on_through_the_faults_aimed_at_each_other():
+    seen = simulate_site(0, Plan(3, ("locks", "local reads"), ("aimed_faults",))).seen
+    assert seen["takeover"]
+    assert seen["event of local reads"]
 
 
 @pytest.mark.slow

@@ -81,6 +81,7 @@ class Site(Shops):
         self.tasks.kinds = [kind for name, kind in _TASK_KINDS.items() if name in plan.work]
         self.tasks.passes_objects = "types" in plan.work
         self.tasks.has_right_clocks = plan.clock == "right"
+        self.tasks.has_many_crashes = True
         if self.tasks.kinds:
             self.works.append(self.tasks)
         load = Load.draw(rng)._replace(

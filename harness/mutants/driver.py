@@ -34,11 +34,11 @@ def deposed_leaders_confirm(patch: Patch) -> None:
     """Raft §8: a leader answers from its own configuration, though it may have been deposed."""
     original = Members.change
 
-    async def change(self: Members, wanted: Change, *args: Any) -> Index:
+    async def change(self: Members, wanted: Change, *args: Any, **options: Any) -> Index:
         core = self._driver.core
         if core.state is State.LEADER and wanted(core.configuration) == core.configuration:
             return core.configuration_index
-        return await original(self, wanted, *args)
+        return await original(self, wanted, *args, **options)
 
     patch.set(Members, "change", change)
 

@@ -198,8 +198,7 @@ class SimulatedCluster:
         self._check_kept()
         check_clients(self.clients.history)
         self.watch.check_bounded(self.loop.now - self.began)
-        await stop_all(self.loop, self.members)
-        self.look()
+        await self._end()
 
     async def _watched(self, task: asyncio.Task[None]) -> None:
         while not task.done():
@@ -264,6 +263,10 @@ class SimulatedCluster:
                 raise InvariantError(
                     f"errors: {value} is applied although its write failed for good"
                 )
+
+    async def _end(self) -> None:
+        await stop_all(self.loop, self.members)
+        self.look()
 
     def digest(self) -> str:
         """Return a hash of the whole history and of all random numbers drawn."""

@@ -25,12 +25,18 @@ import msgspec
 from rafthttp.features.feature import Features
 from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
 from rafthttp.http.layer import Layer
+from rafthttp.http.removal import check_state_lost
 from rafthttp.node.copies.disputes import Disputes
 from rafthttp.node.copies.guard import CopyGuard
 from rafthttp.node.copies.judge import Judge, Sweep
 from rafthttp.node.copies.reports import ANSWER_SECONDS, STATE, Question, StateReport
 from rafthttp.node.releases.hold import Hold, Step, without_hold
-from rafthttp.raft.errors import EntryTooLargeError, ForwardError, RaftError
+from rafthttp.raft.errors import (
+    ConfigurationChangeError,
+    EntryTooLargeError,
+    ForwardError,
+    RaftError,
+)
 from rafthttp.raft.raft import Raft, check_changes_with
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import Index, Leader, Server, ServerAddress, ServerID, State
@@ -72,6 +78,9 @@ fields are then reset; and while this member's copy is withheld, because command
 passed on any leadership."""
 
 _REMINDER_SECONDS: Final = 60.0
+
+_REJOIN_SECONDS: Final = 60.0
+"""How long an activation waits for a readmitted server to join: enough for a restart."""
 
 _INACTIVE_SECONDS: Final = 30.0
 _FIRST_INACTIVE_SECONDS: Final = 5.0
@@ -151,6 +160,8 @@ class Agreement:
         """Whether this program still waited for its first use in the last round."""
         self._sampled: Index = 0
         """`TypedFSM.changed_index` when this member last wrote an entry for a sample."""
+        self._rejoining: dict[ServerID, tuple[Server, float]] = {}
+        """Servers that were removed to join again, and until when they count as silent members."""
 
     @property
     def differing(self) -> Mapping[ServerID, Index]:
@@ -300,6 +311,16 @@ class Agreement:
         ):
             await self._sweep_briefly()
         await self._disputes.check_change(leaving, force)
+        if leaving is not None:
+            self._rejoining.pop(leaving.id, None)
+            if not force and self._fsm.rules.differ and leaving.id != self._raft.id:
+                await self._note_readmission(leaving)
+
+    async def _note_readmission(self, leaving: Server) -> None:
+        """Expect a server back that has lost its state. It may be the last with the old release."""
+        with suppress(ConfigurationChangeError):
+            await check_state_lost(self._raft, leaving, ANSWER_SECONDS)
+            self._rejoining[leaving.id] = (leaving, time.monotonic() + _REJOIN_SECONDS)
 
     @property
     def dispute(self) -> Dispute:
@@ -310,7 +331,13 @@ class Agreement:
         self, question: Question
     ) -> tuple[list[Server], list[StateReport | None]]:
         raft = self._raft
-        members = [one for one in raft.get_configuration().configuration if one.id != raft.id]
+        configuration = raft.get_configuration().configuration
+        members = [one for one in configuration if one.id != raft.id]
+        for server, deadline in list(self._rejoining.values()):
+            if time.monotonic() >= deadline:
+                del self._rejoining[server.id]
+            elif configuration.get(server.id) is None:
+                members.append(server)
         return members, await asyncio.gather(*(self._ask(one.id, question) for one in members))
 
     async def _repeat_checks(self, members: Sequence[Server]) -> None:

@@ -45,7 +45,7 @@ def test_seeds_combine_each_kind_of_work_with_each_operation():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [8, 250, 1000, 1083, 1156, 1504])
+@pytest.mark.parametrize("seed", [8, 250, 1000, 1083, 1156, 1177, 1504])
 def test_a_site_keeps_all_promises(seed):
     assert simulate_site(seed).acknowledged > 10
 

@@ -7,7 +7,7 @@ members were down, or the sender has just started. To tell these apart:
 1. A process whose own clock is also ahead of the log opens a poll (`CacheState.poll_clocks`).
    So does a new process whose clock is behind: it cannot know how long ago the last entry was.
 2. Each other member adds its time of day (`CacheState.report_clock`).
-3. The log takes the second latest. With fewer than three voters, one clock is enough.
+3. The log takes the second latest. With fewer than three voters, the clock of one is enough.
 """
 
 from __future__ import annotations
@@ -91,8 +91,10 @@ class CacheClock(LogClock):
         while True:
             try:
                 poll = await cluster.wait_until(partial(_new_poll, answered))
-                is_enough = len(raft.get_configuration().configuration.voters) < CLOCKS_MIN
                 await cluster.read_index(timeout=_POLL_SECONDS)  # a start replays old polls
+                members = raft.get_configuration().configuration
+                # A member that rejoins sees too few voters only because it has no vote yet.
+                is_enough = members.has_vote(raft.id) and len(members.voters) < CLOCKS_MIN
                 if cluster.state.clock_poll == poll:
                     report = self._host, time.time_ns(), self.least_ns(), is_enough
                     await cluster.call_within(_POLL_SECONDS, CacheState.report_clock, *report)

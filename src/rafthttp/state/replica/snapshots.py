@@ -218,9 +218,8 @@ def _for_program(
     pieces = itertools.chain([first], pieces)
     if not first[0].startswith(prefix):
         return rules, pieces
-    whole = copy.copy(rules)
+    whole = Rules(rules.machine)
     whole.table = _without_new_parts(rules.table)
-    whole.fields = list(rules.machine._definition.fields)
     return whole, ((name[len(prefix) :], data) for name, data in pieces if name.startswith(prefix))
 
 

@@ -226,6 +226,17 @@ class ServeCluster:
 
         return wait_until(probe, "a node leads", timeout)
 
+    def lead(self, node: ServeProcess) -> None:
+        """Transfer the leadership until a node has it."""
+
+        def leads() -> bool:
+            if self.leader() is node:
+                return True
+            self.administer("transfer", node, "--to", node.id)
+            return False
+
+        wait_until(leads, f"{node.id} leads")
+
     def administer(
         self, command: str, node: ServeProcess, *arguments: str
     ) -> subprocess.CompletedProcess[str]:

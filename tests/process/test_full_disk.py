@@ -115,14 +115,7 @@ def test_a_node_with_a_full_disk_stops_and_comes_back(
     node.data_dir = disk / node.id
     cluster.start_all()
     wanted = node if who == "leader" else others[0]
-
-    def wanted_leads() -> bool:
-        if cluster.leader() is wanted:
-            return True
-        cluster.administer("transfer", node, "--to", wanted.id)
-        return False
-
-    wait_until(wanted_leads, f"{wanted.id} leads")
+    cluster.lead(wanted)
     writing = Writing(cluster)
     writing.do("before", 20, cluster.nodes)
 

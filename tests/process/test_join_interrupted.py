@@ -38,13 +38,7 @@ def test_the_next_leader_promotes_a_server_that_was_joining(clusters: ClusterFac
         )
         assert answer.status_code == 204
 
-    def leads() -> bool:
-        if cluster.leader() is leader:
-            return True
-        cluster.administer("transfer", leader, "--to", leader.id)
-        return False
-
-    wait_until(leads, f"{leader.id} leads")
+    cluster.lead(leader)
     n4 = cluster.add()
     cluster.start(n4)
     wait_until(lambda: suffrage(leader, n4) is not None or None, "n4 to be added")

@@ -1,6 +1,5 @@
 """During a hold, a snapshot keeps new fields for its own program, and fits the earlier one, too."""
 
-import io
 import random
 from dataclasses import dataclass, field
 from typing import NamedTuple
@@ -11,7 +10,6 @@ from pydantic import BaseModel
 from harness.sizes import some_quick
 from harness.typed_members import Members
 from rafthttp import StateMachine, command
-from rafthttp.state.replica.fsm import TypedFSM
 
 
 def release(*, is_new, invoice_name="Invoice"):
@@ -52,16 +50,6 @@ def release(*, is_new, invoice_name="Invoice"):
     return Shop
 
 
-def restored(source, machine):
-    sink = io.BytesIO()
-    snapshot = source.snapshot()
-    snapshot.persist(sink)
-    snapshot.release()
-    fsm = TypedFSM(machine)
-    fsm.restore(io.BytesIO(sink.getvalue()))
-    return fsm.application
-
-
 @pytest.mark.parametrize("seed", some_quick(range(10), every=10))
 def test_each_program_gets_the_values_that_it_would_have_without_a_restart(seed):
     rng = random.Random(seed)
@@ -70,12 +58,12 @@ def test_each_program_gets_the_values_that_it_would_have_without_a_restart(seed)
     members = Members(old, new)
     for x in [*rng.choices(range(9), k=rng.randrange(80)), 1]:
         members.call(old.place, x)
-    held = members.members[1].fsm
-    assert restored(held, new).count == 0
-    held.is_held = lambda: True
-    state = restored(held, new)
-    assert (state.orders, state.count) == (held.application.orders, held.application.count)
+    held = members.members[1]
+    assert held.restarted().state.count == 0
+    held.fsm.is_held = lambda: True
+    state = held.restarted().state
+    assert (state.orders, state.count) == (held.state.orders, held.state.count)
     assert state.last is state.orders[-1]
-    assert restored(held, old).orders == members.first.state.orders
-    renamed = restored(held, release(is_new=True, invoice_name="Bill"))
+    assert held.restarted(old).state.orders == members.first.state.orders
+    renamed = held.restarted(release(is_new=True, invoice_name="Bill")).state
     assert len(renamed.orders) == len(state.orders)

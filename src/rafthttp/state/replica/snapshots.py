@@ -77,25 +77,23 @@ class Snapshot:
             self._head += history.results.to_bytes(_RESULTS_SIZE_BYTES)
         # Before the first activation no command has run, and every release can read "no pieces".
         numbered = list(enumerate(rules.of.values())) if rules.active else []
-        self._captured = [(at, one.capture(rules.is_checked)) for at, one in reversed(numbered)]
-        self._whole: Captured | None = None
-        self._prefix = _prefix_of(held_program or b"")
-        if held_program is not None and rules.is_checked and _has_new_parts(numbered[0][1]):
-            self._whole = _capture_whole(numbered[0][1])
+        self._captured = [(at, "", one.capture(rules.is_checked)) for at, one in reversed(numbered)]
+        """The number of a state machine, the prefix of its fields' names, and their pieces."""
+        if held_program is not None and rules.is_checked:
+            number, application = numbered[0]
+            if _has_new_parts(application):
+                whole = (number, _prefix_of(held_program), _capture_whole(application))
+                self._captured.insert(-1, whole)  # before its active fields, which are the last
 
     def persist(self, sink: BinaryIO) -> None:
         """Write the pieces (`FSMSnapshot`)."""
         sink.write(self._head)
-        for number, captured in self._captured:
-            if number == 0 and self._whole is not None:
-                _write_pieces(sink, number, self._prefix, self._whole)
-            _write_pieces(sink, number, "", captured)
+        for number, prefix, captured in self._captured:
+            _write_pieces(sink, number, prefix, captured)
         sink.write(_END)
 
     def release(self) -> None:
         """Free the pieces (`FSMSnapshot`)."""
-        if self._whole is not None:
-            free(self._whole.pieces)
         free(self._captured)
 
 

@@ -76,7 +76,7 @@ def activate(options: Namespace) -> None:
 
 
 def _store(directory: Path, *, is_held: bool) -> None:
-    """Create or remove the hold's file. Refuse a directory that is not empty or a member's."""
+    """Create or remove the hold's file. The directory must be empty, or that of a member."""
     try:
         names = {path.name for path in directory.iterdir()} - {HOLD_FILE, "lost+found"}
         if names and DATABASE_FILE not in names:

@@ -122,7 +122,7 @@ class Disputes:
         return reports, await self.record(index, reports)
 
     def _uncompared_majority(self, leaving: Server, reports: Reports) -> list[str]:
-        """Return the voters without a checksum, if they could outvote a usable copy's equals."""
+        """Return the voters without a checksum, if they are most of those that would stay."""
         report = reports.get(leaving.id)
         if report is None or report.checksum is None or report.condition:
             return []

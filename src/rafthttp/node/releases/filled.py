@@ -68,7 +68,8 @@ class FilledParts:
             self._warned.update(self._names)
             _log.warning(
                 "%s: commands have filled %s, which the active release lacks. The activation"
-                " will discard these values, and so will the start of another release. %s",
+                " will discard these values, and so will the start of another release or, without"
+                " a hold, any restart. %s",
                 self._server_id,
                 ", ".join(self._names),
                 KEEP_WRITES,

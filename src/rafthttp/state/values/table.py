@@ -50,7 +50,7 @@ class Table:
             ignore the type parameters with which an object was made.
         is_canonical: whether checksums ignore the order of a model's extra fields, and the text of
             an IPv6 address. A program that declares an extra field no longer knows its place, and
-            Python 3.13 writes `::ffff:1.2.3.4` where 3.11.7 writes `::ffff:102:304`.
+            Python 3.14 writes `::ffff:1.2.3.4` where 3.11.7 writes `::ffff:102:304`.
     """
 
     def __init__(

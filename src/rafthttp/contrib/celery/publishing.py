@@ -1,0 +1,140 @@
+"""The half of a channel of kombu that declares queues and publishes."""
+
+from __future__ import annotations
+
+import logging
+from typing import Any, Final
+
+from kombu.exceptions import EncodeError, OperationalError
+from kombu.transport import virtual
+
+from rafthttp.contrib.celery.messages import encode, put_options
+from rafthttp.contrib.celery.routes import BROADCAST, Binding, PrivateQueue, is_of_celery
+from rafthttp.contrib.celery.sequels import is_in_task, patiently
+from rafthttp.features.queues import calls
+from rafthttp.raft.errors import EntryTooLargeError, Outcome, QueueFullError, RaftError
+from rafthttp.raft.transport.bounded_log import BoundedLog
+
+_log: Final = BoundedLog(logging.getLogger("rafthttp.contrib.celery"))
+_TRANSIENT: Final = 1
+"""A `delivery_mode`."""
+
+
+class PublishingChannel(virtual.Channel):
+    """The base class only keeps the declared exchanges; the cluster does the rest.
+
+    Attributes:
+        lowest_priority_first: a transport option; the order of Redis.
+    """
+
+    lowest_priority_first = False
+    connection: Any
+
+    def __init__(self, connection: Any, **options: Any) -> None:
+        super().__init__(connection, **options)
+        self._cluster, self._prefix = connection.cluster, connection.prefix
+        self._bindings, self._private = connection.bindings, connection.private_queues
+        self._auto_delete: set[str] = set()
+
+    def queue_declare(self, queue: Any = None, passive: bool = False, **options: Any) -> Any:
+        """Return the name and the length of a queue. Queues exist without a declaration."""
+        declared = super().queue_declare(queue, passive, **options)
+        if options.get("auto_delete"):
+            self._auto_delete.add(declared.queue)
+        return declared
+
+    def queue_bind(
+        self, queue: str, exchange: Any = None, routing_key: str = "", *_: Any, **__: Any
+    ) -> None:
+        """Give a queue the messages of an exchange that match a key."""
+        binding = self._binding(queue, exchange, routing_key)
+        if not binding.is_private(auto_delete=queue in self._auto_delete):
+            self._bindings.add(binding)
+            return
+        if queue not in self._private:
+            ring = self.connection.bell.ring
+            self._private[queue] = PrivateQueue(self._cluster, self._prefix, ring)
+        self._private[queue].add(binding)
+        if not is_of_celery(binding.exchange):
+            self._bindings.add(binding._replace(queue=BROADCAST))
+
+    def queue_unbind(
+        self, queue: str, exchange: Any = None, routing_key: str = "", *_: Any, **__: Any
+    ) -> None:
+        """Undo `queue_bind`."""
+        binding = self._binding(queue, exchange, routing_key)
+        if queue in self._private:
+            self._private[queue].bindings.discard(binding)
+        else:
+            self._bindings.remove(binding)
+
+    def _binding(self, queue: str, exchange: str | None, key: str | None) -> Binding:
+        exchange = exchange or "amq.direct"
+        return Binding(exchange, str(self.typeof(exchange).type), key or "", queue)
+
+    def queue_delete(
+        self, queue: str, if_unused: bool = False, if_empty: bool = False, **_: Any
+    ) -> None:
+        """Remove a queue's waiting messages, and the bindings that this connection has declared."""
+        self._auto_delete.discard(queue)
+        if queue in self._private:
+            self._private.pop(queue).close()
+        elif not (if_empty and self._size(queue)):
+            for binding in [one for one in self._bindings.own if one.queue == queue]:
+                self._bindings.remove(binding)
+            self._purge(queue)
+
+    def _size(self, queue: str) -> int:
+        if queue in self._private:
+            return len(self._private[queue].arrived)
+        found = patiently(self._cluster.ask, calls.figures(self._prefix + queue))
+        return sum(one.waiting for one in found)
+
+    def _purge(self, queue: str) -> int:
+        return int(self._cluster.ask(calls.purge(self._prefix + queue)))
+
+    def basic_publish(self, message: Any, exchange: str, routing_key: str, **_: Any) -> None:
+        """Put a message into its queues, and return once a quorum has stored it.
+
+        Raises:
+            RaftError: nothing was done. kombu repeats the call after this error.
+            OperationalError: repeating the call is useless, or might double the message.
+            EncodeError: the message is too large.
+        """
+        message["properties"]["delivery_info"].update(exchange=exchange, routing_key=routing_key)
+        message["properties"].pop("body_encoding", None)  # of the broker that it comes from
+        body = encode(message)
+        queues = self._route(message, exchange, routing_key) if exchange else [routing_key]
+        options = put_options(message, lowest_first=self.lowest_priority_first)
+        try:
+            steps = [
+                calls.publish(self._prefix + exchange, body)
+                if exchange and queue == BROADCAST
+                else calls.put(self._prefix + queue, body, is_sequel=is_in_task(), **options)
+                for queue in queues
+            ]
+        except EntryTooLargeError as error:
+            raise EncodeError(str(error)) from error
+        for done, step in enumerate(steps):
+            try:
+                if is_of_celery(exchange):
+                    self._cluster.ask(step)
+                else:
+                    patiently(self._cluster.ask, step)
+            except RaftError as error:
+                if done:
+                    raise OperationalError(f"only {queues[:done]} have it: {error}") from error
+                if error.outcome is Outcome.UNKNOWN or isinstance(error, QueueFullError):
+                    raise OperationalError(str(error)) from error
+                raise
+
+    def _route(self, message: Any, exchange: str, key: str) -> list[str]:
+        if is_of_celery(exchange):
+            return [BROADCAST]
+        queues = sorted({one.queue for one in self._bindings.of(exchange) if one.matches(key)})
+        task = message["headers"].get("task")
+        is_kept = task or message["properties"].get("delivery_mode") != _TRANSIENT
+        if not queues and is_kept and self.typeof(exchange).type != "fanout":
+            text = "no queue is bound to the exchange %r with the key %r, so %s is dropped"
+            _log.warning(text, exchange, key, f"the task {task!r}" if task else "a message")
+        return queues

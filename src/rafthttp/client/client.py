@@ -41,6 +41,7 @@ from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.raft.support.effects import call_counted, counted
 from rafthttp.raft.support.generations import generation
+from rafthttp.state.sessions.patience import PATIENCE
 
 if TYPE_CHECKING:
     from rafthttp.node.node import Node
@@ -137,6 +138,7 @@ class Client(_BaseClient):
     def _ask(self, call: Decoding[R], guard: direct.Guard | None = None) -> R:
         """Return the result of a call whose refusals are definite errors."""
         background, use = self._background(), SendableUse(call)
+        guard = guard or PATIENCE.get()
         return call_counted(use.is_query, lambda: call.result(direct.send(background, use, guard)))
 
     def _send(self, call: Sendable, guard: direct.Guard | None = None) -> bytes:
@@ -263,7 +265,7 @@ class AsyncClient(_BaseClient):
         return await self._send(SendableUse(call), guard)
 
     async def _ask(self, call: Decoding[R], guard: direct.Guard | None = None) -> R:
-        sent = direct.send_on_loop(self._background(), SendableUse(call), guard)
+        sent = direct.send_on_loop(self._background(), SendableUse(call), guard or PATIENCE.get())
         return await counted(result_of(call, sent), call.operation.is_query)
 
     def _send(self, call: Sendable, guard: direct.Guard | None = None) -> Awaitable[bytes]:

@@ -18,16 +18,20 @@ from rafthttp.client.background import Background
 from rafthttp.client.connection import Connection, Frame
 from rafthttp.client.errand import closed_during_call
 from rafthttp.client.invocation import Sendable
+from rafthttp.client.patient_call import PatientCall
 from rafthttp.client.pool import Pool
 from rafthttp.client.sender import Sender
 from rafthttp.raft.errors import CommandError, EntryTooLargeError, Outcome, RaftError, ShutdownError
 from rafthttp.state.sessions.envelope import SessionRequest
+from rafthttp.state.sessions.patience import Patience
 
 _DIRECT_BYTES_MAX: Final = 512 << 10
 """Of the commands that callers send themselves. A link of 10 Mbit/s takes under half a second."""
 
-Guard: TypeAlias = Callable[[Sender, Callable[[], Awaitable[bytes]]], Coroutine[Any, Any, bytes]]
-"""Runs the attempts that `Sender` makes for a call, and may end them early."""
+Guard: TypeAlias = (
+    Patience | Callable[[Sender, Callable[[], Awaitable[bytes]]], Coroutine[Any, Any, bytes]]
+)
+"""Runs the attempts that `Sender` makes for a call, and may end them early or prolong them."""
 
 
 def send(background: Background, call: Sendable, guard: Guard | None = None) -> bytes:
@@ -120,5 +124,7 @@ class _Sending:
     def hand_over(self, guard: Guard | None, sender: Sender) -> Coroutine[Any, Any, bytes]:
         """Return the coroutine that makes all further attempts."""
         sender.direct_calls.discard(self._call)
+        if isinstance(guard, Patience):
+            return PatientCall(sender, self._call, self._number, self._failed).run(guard)
         work = partial(sender.send_call, self._call, self._deadline, self._failed)
         return work() if guard is None else guard(sender, work)

@@ -148,23 +148,38 @@ class Sender:
         return address, pool, connection
 
     async def send_call(
-        self, call: Sendable, deadline: float, failed: FailedAttempt | None = None
+        self,
+        call: Sendable,
+        deadline: float,
+        failed: FailedAttempt | None = None,
+        *,
+        keeps_number: bool = False,
     ) -> Any:
         """Send a command or query until a monotonic deadline; otherwise the same as `send`.
 
-        A command without a request id gets the next number of the session.
+        A command without a request id gets the next number of the session. If that has expired,
+        the command gets another number where this is safe, unless it `keeps_number`.
         """
+        send = self._send_invocation if keeps_number else self._send_call
         seconds = deadline - time.monotonic()
         # After an attempt of the caller, a refusal would no longer be definite.
         if call.is_query or failed or seconds <= 0:
-            return await self._send_call(call, deadline, failed)
+            return await send(call, deadline, failed)
         return await self.admission.run(
-            call.size_bytes, lambda *_: self._send_call(call, deadline, None), call, seconds
+            call.size_bytes, lambda *_: send(call, deadline, None), call, seconds
         )
 
     async def send_in_background(self, call: Sendable) -> Any:
         """Do the same as `send_call` without admission, for a call that keeps work going."""
         return await self._send_call(call, time.monotonic() + self.timeout, None)
+
+    async def take_number(self, call: Sendable, deadline: float) -> SessionRequest:
+        """Give a command the next number, for `numbering.end`. Open a session if there is none."""
+        async with self._opening:  # calls before this one have earlier deadlines
+            while (number := self.numbering.begin_for(call)) is None:
+                key = await self.send(Open(), deadline - time.monotonic())
+                self.numbering.session = ClientSession(key)
+        return number
 
     async def _send_call(
         self, call: Sendable, deadline: float, failed: FailedAttempt | None
@@ -175,10 +190,7 @@ class Sender:
         while True:
             try:
                 if call.request_id is None:
-                    async with self._opening:  # calls before this one have earlier deadlines
-                        while (number := self.numbering.begin_for(call)) is None:
-                            key = await self.send(Open(), deadline - time.monotonic())
-                            self.numbering.session = ClientSession(key)
+                    number = await self.take_number(call, deadline)
                 states_lost = self.states_lost if failed is None else failed.states_lost
                 return await self._send_invocation(call, deadline, failed)
             except SessionExpiredError as error:

@@ -9,6 +9,7 @@ from functools import cache, partial
 from typing import Any, Final, NamedTuple, TypeVar
 
 from rafthttp.client.client import AsyncClient, Client
+from rafthttp.client.direct import Guard
 from rafthttp.contrib.members import find_members, situation
 from rafthttp.contrib.memory import member_in_memory
 from rafthttp.contrib.outages import Outage
@@ -21,9 +22,10 @@ from rafthttp.features.requests import Decoding
 from rafthttp.http.address_lists import split_list
 from rafthttp.node.guesses import callers
 from rafthttp.node.guesses.runners import is_test_process
-from rafthttp.raft.errors import RaftError
+from rafthttp.raft.errors import RaftError, SessionExpiredError
 from rafthttp.raft.support.effects import note_effect
 from rafthttp.raft.support.generations import generation
+from rafthttp.state.sessions.patience import PATIENCE
 
 _T = TypeVar("_T")
 
@@ -46,6 +48,7 @@ class Caches:
     Attributes:
         blocking: for threads.
         on_loop: for coroutines.
+        for_results: like `blocking`, but within `patiently` its calls wait out an outage.
 
     Raises:
         ConfigError: an option is not valid.
@@ -58,6 +61,7 @@ class Caches:
         self._clients = _Clients(None, None, Client(**options), AsyncClient(**options), Outage())
         self._of_worker: tuple[int, _Clients | None, Reader | None] = _NO_WORKER
         self.blocking: Final = Cache(self._send, reader=self.reader)
+        self.for_results: Final = Cache(self._send_for_results)
         self.on_loop: Final = AsyncCache(self._send_on_loop, reader=self._reader_on_loop)
 
     def reader(self) -> Reader | None:
@@ -88,6 +92,17 @@ class Caches:
         outage.has_answered |= not request.is_stale
         return answer
 
+    def _send_for_results(self, request: Request[Any]) -> bytes:
+        if (patience := PATIENCE.get()) is None:
+            return self._send(request)
+        _, _, client, _, outage = self._current()
+        try:
+            answer = client._own_writes.send(client._use, request, patience)
+        except SessionExpiredError:  # unlike a message, a result can be stored twice
+            answer = client._own_writes.send(client._use, request, patience)
+        outage.has_answered |= not request.is_stale
+        return answer
+
     async def _send_on_loop(self, request: Request[Any]) -> bytes:
         try:
             _, _, blocking, client, outage = self._current()
@@ -112,11 +127,13 @@ class Caches:
         return self._current().on_loop
 
     def ask(self, call: Decoding[_T]) -> _T:
-        """Return the result of a call of a queue or a broadcast. It fails at once in an outage."""
+        """Return the result of a call of a queue or a broadcast.
+
+        In an outage it fails at once, except within `patiently`.
+        """
         with never_definite():
             _, _, client, _, outage = self._current()
-            admitted = outage.admit(is_query=call.operation.is_query)
-            result = client._ask(call, partial(outage.guard, admitted))
+            result = client._ask(call, _choose_guard(outage, call))
         outage.has_answered = True
         return result
 
@@ -124,8 +141,7 @@ class Caches:
         """Do the same as `ask`, and let the running event loop wait."""
         with never_definite():
             _, _, _, client, outage = self._current()
-            admitted = outage.admit(is_query=call.operation.is_query)
-            result = await client._ask(call, partial(outage.guard, admitted))
+            result = await client._ask(call, _choose_guard(outage, call))
         outage.has_answered = True
         return result
 
@@ -149,6 +165,10 @@ class Caches:
                 clients = _Clients(now, made_from, *pair, Outage(node))
             self._clients = clients
         return clients
+
+
+def _choose_guard(outage: Outage, call: Decoding[Any]) -> Guard:
+    return PATIENCE.get() or partial(outage.guard, outage.admit(is_query=call.operation.is_query))
 
 
 class _CachesInMemory(Caches):

@@ -74,6 +74,7 @@ from rafthttp.state.encoding.definition import KIND, QUERY
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.sessions.client import ClientSession
 from rafthttp.state.sessions.envelope import Payload, SessionRequest
+from rafthttp.state.sessions.patience import PATIENCE
 
 if TYPE_CHECKING:
     from wsgiref.types import WSGIApplication
@@ -530,7 +531,7 @@ class Node(Generic[M]):
             RaftError: its `outcome` says whether the task may still run.
             TypeError: the arguments do not fit, and nothing was sent.
         """
-        return await self._ask(
+        return await self._send_message(
             task_call(self.task.find(task), args, kwargs, delay, key, priority, expires)
         )
 
@@ -543,7 +544,7 @@ class Node(Generic[M]):
             RaftError: its `outcome` says whether subscribers may still get it.
             TypeError: the value cannot be kept, and nothing was sent.
         """
-        return await self._ask(publish_call(topic, value))
+        return await self._send_message(publish_call(topic, value))
 
     def subscribe(
         self, topic: str, kind: Any = Any, *, after: int | None = None
@@ -883,6 +884,18 @@ class Node(Generic[M]):
         feature = self._features(call.kind.subject).by_request[call.kind]
         asked = feature.answer(call.operation, self._call_timeout, None, "")
         return await counted(result_of(call, asked), call.operation.is_query)
+
+    async def _send_message(self, call: Decoding[R]) -> R:
+        """Do the same as `_ask`. Within a task, wait out an outage for as long as the node runs."""
+        patience = PATIENCE.get()
+        if patience is None or (serving := self._runner.serving) is None:
+            return await self._ask(call)
+        feature = self._features(call.kind.subject).by_request[call.kind]
+        asked = serving.requests.apply_patiently(
+            lambda number: feature.answer(call.operation, self._call_timeout, number, ""),
+            patience.until(lambda: self._runner.serving is not serving),
+        )
+        return await counted(result_of(call, asked))
 
     @refusable
     async def _use(self, call: FeatureCall) -> bytes:

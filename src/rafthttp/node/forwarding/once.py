@@ -24,6 +24,7 @@ from rafthttp.state.sessions import envelope
 from rafthttp.state.sessions.attempts import Effect
 from rafthttp.state.sessions.client import ClientSession, Numbering
 from rafthttp.state.sessions.envelope import Payload, SessionRequest, numbered
+from rafthttp.state.sessions.patience import Patience
 
 
 class OnceClient:
@@ -73,6 +74,17 @@ class OnceClient:
         if isinstance(request_id, SessionRequest):
             return self._send(numbered(request_id, payload, command), timeout)
         return self._send(envelope.once(request_id, payload, command), timeout)
+
+    async def apply_patiently(
+        self, send: Callable[[SessionRequest], Awaitable[bytes]], patience: Patience
+    ) -> bytes:
+        """Call `send` with one number of this node's session, until it returns the answer."""
+        return await patience.apply_once(send, self._take_number, self._numbering)
+
+    async def _take_number(self) -> SessionRequest:
+        while (request := self._numbering.begin()) is None:
+            await self._wait_opened(self._loop.time() + self._timeout)
+        return request
 
     async def open(self, timeout: float) -> ClientSession:
         """Open a session.

@@ -41,6 +41,7 @@ from rafthttp.state.builtin_client import is_urgent
 from rafthttp.state.sessions.attempts import IS_URGENT, Effect
 from rafthttp.state.sessions.client import ClientSession
 from rafthttp.state.sessions.envelope import Payload, SessionRequest, plain
+from rafthttp.state.sessions.patience import Patience
 
 _ATTEMPT_SECONDS_MIN: Final = 1.0
 """An attempt that may be repeated gets half of the time that is left, but at least this much."""
@@ -139,6 +140,13 @@ class BaseRequests(ABC):
             self.failures[error.outcome] += 1
             raise
         return result
+
+    async def apply_patiently(
+        self, send: Callable[[SessionRequest], Awaitable[bytes]], patience: Patience
+    ) -> bytes:
+        """Apply the command of a feature once, through an outage; see `OnceClient`."""
+        assert self._session_client is not None, "a node with features has sessions"
+        return await self._session_client.apply_patiently(send, patience)
 
     def _send_plain(
         self,

@@ -46,10 +46,10 @@ class ClientSession:
         return SessionRequest(self.key, sequence, self.lowest)
 
     def end(self, request: SessionRequest) -> None:
-        """Mark a request as answered or given up. It must not be sent again."""
+        """Mark a request as answered or given up. It must not be sent again. Idempotent."""
         if request.sequence == self.lowest:
             self.lowest += 1
-        else:
+        elif request.sequence > self.lowest:
             self._ended.add(request.sequence)
         while self.lowest in self._ended:
             self._ended.remove(self.lowest)

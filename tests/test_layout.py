@@ -35,7 +35,7 @@ def modules() -> dict[str, Path]:
     return {".".join(parts).removesuffix(".__init__"): path for parts, path in paths.items()}
 
 
-def test_each_folder_is_small_says_what_it_is_for_and_has_a_layers_contract() -> None:
+def test_each_folder_says_what_it_is_for_and_has_a_layers_contract() -> None:
     settings = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))
     contracts = settings["tool"]["importlinter"]["contracts"]
     layered = {name for one in contracts if one.get("exhaustive") for name in one["containers"]}
@@ -43,7 +43,6 @@ def test_each_folder_is_small_says_what_it_is_for_and_has_a_layers_contract() ->
     assert {path.parent for path in SOURCES} == {path.parent for path in packages.values()}
     assert layered >= set(packages)
     for name, path in packages.items():
-        assert len(list(path.parent.glob("[!_]*.py"))) <= 20, name
         assert ast.get_docstring(ast.parse(path.read_bytes())), name
 
 

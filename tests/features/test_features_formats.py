@@ -51,7 +51,7 @@ def used_state(activation=None):
 
 
 def test_the_schema_has_its_digest_and_its_commands():
-    assert TypedFSM(StateMachine).digest.hex() == "b99183426b9b34087191e1a1031880af"
+    assert TypedFSM(StateMachine).digest.hex() == "b0c34845ef42b51f3c77227425ab4c99"
     names = """acquire activate begin begin_attempt change_cache change_queues compare
         confirm_lease_members consume declare end end_attempt expire expire_all find_holders
         poll_clocks release renew report_clock rewind_cache share_cache trim_cache unshare_cache
@@ -60,7 +60,7 @@ def test_the_schema_has_its_digest_and_its_commands():
 
 
 def test_a_snapshot_has_its_bytes():
-    assert crc32(snapshot_of(used_state())) == 0x9C513A73
+    assert crc32(snapshot_of(used_state())) == 0xCEAABB94
 
 
 def test_a_snapshot_of_version_6_is_restored():
@@ -103,6 +103,12 @@ def test_a_snapshot_of_version_6_is_restored():
         (
             queues.Work("c", 1, 2, ({"q": 3}, 4), [(5, 7, "done", 6, "e")], ["r"], False),
             ["work", "c", 1, 2, [{"q": 3}, 4], [[5, 7, "done", 6, "e"]], ["r"], False],
+        ),
+        (
+            queues.Update(
+                "c", 1, 2, None, [queues.Settlement(5, 7, "lost")], [], False, 3, True, False
+            ),
+            ["update", "c", 1, 2, None, [[5, 7, "lost", 0, "", b""]], [], False, 3, True, False],
         ),
         (queues.Receive("c", 1, 2), ["receive", "c", 1, 2]),
         (queues.Listen(["t"], 1), ["listen", ["t"], 1]),

@@ -1,19 +1,18 @@
 """The rules by which messages wait, are handed out, come back and die."""
 
 import random
-from collections import Counter
-from io import BytesIO
+from typing import get_args
 from uuid import UUID
+from zlib import crc32
 
 import pytest
 
+from harness.queue_copy import QueueCopy
 from harness.sizes import some_quick
-from rafthttp import Log, QueueFullError, StateMachine, command
+from rafthttp import QueueFullError, StateMachine, command
 from rafthttp.features.queues import calls, dispatch, records, ring
-from rafthttp.features.queues.operations import Join, Work
-from rafthttp.raft.types import LogType
+from rafthttp.features.queues.operations import Event
 from rafthttp.state.builtin.state import ClusterState
-from rafthttp.state.replica.fsm import TypedFSM
 
 
 class Shop(StateMachine):
@@ -26,79 +25,9 @@ class Shop(StateMachine):
         self.enqueue("mail", bytes(records.BODY_SIZE_BYTES_MAX), key="k")
 
 
-class Copy:
-    """One copy of the state, whose clock the test moves."""
-
-    def __init__(self):
-        self.fsm, self.index, self.now_ns, self.turns = TypedFSM(Shop), 0, 10**18, Counter()
-        self.leader_error_ns = 0
-        self._apply(self.fsm.activation())
-
-    @property
-    def state(self):
-        return self.fsm.cluster
-
-    def _apply(self, entry):
-        self.index += 1
-        time_ns = self.now_ns + self.leader_error_ns
-        return self.fsm.apply(Log(self.index, 1, LogType.COMMAND, entry, appended_at_ns=time_ns))
-
-    def run(self, command, *args):
-        method, entry = self.fsm.encode(command, args, {})
-        return self.fsm.result(method, self._apply(entry))
-
-    def ask(self, call, command=ClusterState.change_queues):
-        return call.result(self.run(command, self.now_ns, call.data))
-
-    def put(self, body, queue="q", **options):
-        return self.ask(calls.put(queue, body, **options))
-
-    def join(self, name, limit=0, queues=("q",), held_max=0):
-        self.ask(calls.Call(Join(f"consumer/{name}", "n1", 10.0), int), ClusterState.consume)
-        self.turns[name] = 0
-        self.work(name, wish=(dict.fromkeys(queues, held_max), limit))
-
-    def consumer(self, name):
-        return self.state.consumers[f"consumer/{name}"]
-
-    def work(self, name, *settled, wish=None, fetches=(), leaves=False, step=1):
-        self.turns[name] += step
-        fence, turn = self.consumer(name).fence, self.turns[name]
-        numbers = {at: one.number for at, one in self.consumer(name).held.items()}
-        ends = [one if one[4:] else (one[0], numbers.get(one[0], 0), *one[1:]) for one in settled]
-        work = Work(f"consumer/{name}", fence, turn, wish, ends, list(fetches), leaves)
-        return self.ask(calls.Call(work, int), ClusterState.consume)
-
-    def settle(self, name, ending="done", pause=0):
-        self.work(name, *((one, ending, pause * 10**9, "") for one in self.consumer(name).held))
-
-    def lose(self, name):
-        fence = self.consumer(name).fence
-        assert self.run(ClusterState.expire, fence, self.state.claims[fence].renewed)
-
-    def held(self, name):
-        return [message.body for message in self.consumer(name).held.values()]
-
-    def wait(self, seconds):
-        self.now_ns += int(seconds * 1e9)
-        while self.state.has_removal(self.now_ns):
-            self.run(*self.state.removal(self.now_ns)[:1], self.now_ns)
-
-    def figures(self, queue="q"):
-        return self.state.figures_of(queue, self.now_ns / 1e9)
-
-    def snapshot(self):
-        self.fsm.snapshot().persist(sink := BytesIO())
-        return sink.getvalue()
-
-    def restart(self):
-        data, self.fsm = self.snapshot(), TypedFSM(Shop)
-        self.fsm.restore(BytesIO(data))
-
-
 @pytest.fixture
 def copy():
-    return Copy()
+    return QueueCopy(Shop)
 
 
 def test_the_highest_priority_comes_first_and_then_the_oldest_of_all_queues(copy):
@@ -374,6 +303,14 @@ def test_deliveries_have_numbers_of_63_bits_after_a_restore(copy):
     assert copy.figures().done == 1
 
 
+def could_get_more(state, consumer, queue):
+    waiting = queue.waiting.values()
+    if state._active_version < records.ENDINGS_SINCE:
+        lanes = {records.LANE_BY_LOSSES[message.losses] for message in waiting}
+        return consumer.has_room and lanes & set(consumer.open_lanes)
+    return consumer.has_room and not consumer.held and any(not message.label for message in waiting)
+
+
 def check(state):
     """Assert that the counts are right, and that no consumer could get another message."""
     held = [one for consumer in state.consumers.values() for one in consumer.held.values()]
@@ -388,9 +325,10 @@ def check(state):
         assert queue.size_bytes or queue.dead or queue.consumers
         assert all(one.due_ns > state.clock_ns for one in queue.delayed.values())
         assert not any(0 < one.expires_ns <= state.clock_ns for one in free)
-        lanes = {records.LANE_BY_LOSSES[one.losses] for one in queue.waiting.values()}
+        lanes = [*queue.lanes, *queue.side_lanes.values()]
+        assert {one.rank for one in queue.waiting.values()} <= set().union(*lanes)
         if not 0 < queue.held_max <= queue.held:
-            assert not any(one.has_room and lanes & set(one.open_lanes) for one in wanting)
+            assert not any(could_get_more(state, consumer, queue) for consumer in wanting)
     assert state.queued_bytes == sum(one.size_bytes for one in state.message_queues.values())
     assert len(held) == len({one.number for one in held})
     return {one.number for one in held} | {
@@ -398,8 +336,11 @@ def check(state):
     }
 
 
-def play(seed, *, restarts):
-    rng, copy, owed = random.Random(seed), Copy(), set()
+def play(copy, seed, *, restarts=False, updates=False):
+    """Apply random commands, and return a checksum of who has held what after each."""
+    rng = random.Random(seed)
+    owed = set()
+    checksum = 0
     for step in range(400):
         name, queue, choice = rng.choice("xyz"), rng.choice("qr"), rng.random()
         wanted = rng.sample("qr", rng.randrange(3))
@@ -423,16 +364,52 @@ def play(seed, *, restarts):
             copy.work(name, leaves=True)
         elif choice < 0.76:
             copy.work(name, wish=(dict.fromkeys(wanted, 0), rng.randrange(4)), fetches=[queue])
+        elif updates and (held := list(copy.consumer(name).held.values())):
+            position = rng.randrange(len(held))
+            event = rng.choice(get_args(Event))
+            owed -= {held[position].number} if event == "done" else set()
+            copy.end(name, event, position, pause_ns=10**9, label=rng.choice([b"a", b"b"]))
+            copy.update(name, concurrency=rng.randrange(3), takes_reports=name == "x")
         elif held := copy.consumer(name).held:
             number, ending = rng.choice(list(held)), rng.choice(["done", "retry", "return", "dead"])
             owed -= {held[number].number} if ending == "done" else set()
             copy.work(name, (number, ending, rng.choice([0, 10**9]), ""))
         assert owed <= check(copy.state) | set(copy.state.dead_letters)
+        holders = [
+            (owner, delivery, message.number, message.losses, message.attempts, message.error)
+            for owner, consumer in copy.state.consumers.items()
+            for delivery, message in consumer.held.items()
+        ]
+        figures = [copy.figures(name) for name in copy.state.message_queues]
+        checksum = crc32(
+            repr((holders, [(row.failures, row.dead) for row in figures])).encode(), checksum
+        )
         if restarts and step % 50 == 0:
             copy.restart()
-    return vars(copy.state)
+    return checksum
 
 
 @pytest.mark.parametrize("seed", some_quick(range(6), every=6))
 def test_random_commands_lose_no_message_leave_none_waiting_and_survive_restarts(seed):
-    assert play(seed, restarts=True) == play(seed, restarts=False)
+    steady = QueueCopy()
+    restarted = QueueCopy()
+    assert play(steady, seed, updates=True) == play(restarted, seed, restarts=True, updates=True)
+    assert vars(steady.state) == vars(restarted.state)
+
+
+CHECKSUMS_OF_0_6 = [1193767074, 204306876, 589177653, 611730951, 3752863560, 638749948]
+
+
+@pytest.mark.parametrize("seed", some_quick(range(6), every=6))
+def test_earlier_entries_replay_as_in_release_0_6_and_all_ends_after_the_upgrade(seed):
+    copy = QueueCopy(version=9)
+    assert play(copy, seed) == CHECKSUMS_OF_0_6[seed]
+    copy.upgrade()
+    play(copy, seed, updates=True)
+    for owner in list(copy.state.consumers):
+        copy.lose(owner.removeprefix("consumer/"))
+    copy.wait(9)
+    copy.start("last", 4, "qr", takes_reports=True)
+    while copy.held("last"):
+        copy.end("last")
+    assert copy.state.queued_bytes == 0

@@ -74,7 +74,8 @@ def put(
         expires: the time after which it is dropped, unless a consumer holds it.
         key: if a message with this key was not yet handed out, the call only returns its number.
         length_max: refuse it if so many messages wait; 0 for no such limit.
-        is_sequel: whether it continues accepted work. Then the limits in bytes count twice.
+        is_sequel: whether a running task sends it. Then the limits in bytes count twice.
+            If `length_max` is also `records.UNLIMITED`, no limit counts.
     """
     made = put_of(queue, _body(body), priority, delay, expires, key, length_max, is_sequel)
     return Call(made, int)

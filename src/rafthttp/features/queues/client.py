@@ -98,8 +98,10 @@ class ClientConsumer(Consumer):
         take: Callable[[Delivery], object],
         on_lost: Callable[[], object] | None = None,
         ttl: Duration = 10.0,
+        *,
+        takes_reports: bool = False,
     ) -> None:
-        super().__init__(take, on_lost, ttl)
+        super().__init__(take, on_lost, ttl, takes_reports=takes_reports)
         self._client, self._background = client, client._background()
         self._ended = asyncio.Event()
         self._background.post(self._start, starts=True)

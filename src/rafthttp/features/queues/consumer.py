@@ -1,6 +1,6 @@
 """`Consumer`: holds messages for one process, for as long as that lives.
 
-It sends one `Work` at a time, with all that has gathered meanwhile, and repeats it until a leader
+It sends one `Update` at a time, with all that has gathered meanwhile, and repeats it until a leader
 answers. Unlike a lock, it never gives up by itself: only the cluster ends it, so an outage repeats
 no task. While its lease has run out, it passes on no message. If it can write but not
 read, it leaves, or it would hold messages for ever that it cannot get.
@@ -16,15 +16,29 @@ from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Any, Final, get_args
+from functools import partial
+from hashlib import sha256
+from typing import Any, Final, Literal, get_args
+
+from msgspec.structs import astuple, replace
 
 from rafthttp.features.feature import shortened
 from rafthttp.features.locks.claims import check_ttl, read_clock
 from rafthttp.features.locks.leases import RELIED_ON, RENEWALS
 from rafthttp.features.queues import calls, records
 from rafthttp.features.queues.insisting import Insisting
-from rafthttp.features.queues.operations import Join, Listen, Receive, Received, Settled, Wish, Work
-from rafthttp.raft.errors import ConfigError
+from rafthttp.features.queues.operations import (
+    Event,
+    Join,
+    Listen,
+    Receive,
+    Received,
+    Settlement,
+    Update,
+    Wish,
+)
+from rafthttp.raft.errors import ConfigError, VersionError
+from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.support.durations import Duration
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.transport.bounded_log import BoundedLog
@@ -35,6 +49,17 @@ _bounded_log: Final = BoundedLog(_log)
 
 _BATCH_MAX: Final = 1000
 """Ends of deliveries in one entry: a few milliseconds of work."""
+
+_REFUSAL_PAUSES: Final = (1.0, 60.0)
+"""A refused message is tried again after these seconds, doubled from the first to the second."""
+_REFUSED_SECONDS_MAX: Final = 3600.0
+"""How long a refused message waits for another release, before it is a dead letter."""
+
+_UPGRADE_CHECK_SECONDS: Final = 10.0
+"""How often a consumer tries an `Update` while some members only know `Work`."""
+
+_NO_WISH: Final[Wish] = ({}, 0)
+_ENDINGS: Final = get_args(records.Ending)
 
 
 class _LostError(Exception):
@@ -47,10 +72,11 @@ class Life:
 
     Attributes:
         valid_until: until when no other consumer has its messages, by `read_clock`.
-        handed: the number of the latest delivery that a `Work` has reported.
+        handed: the number of the latest delivery that an `Update` has reported.
         taken: that of the latest one that was passed on.
         deaf_seconds: for how long it has been renewed without getting a delivery that it holds.
         held: the message of each delivery that was passed on, until its end is in `settled`.
+        timeouts: how each of those deliveries ends that has timed out.
     """
 
     name: str
@@ -61,7 +87,8 @@ class Life:
     deaf_seconds: float = 0.0
     is_lost: bool = False
     held: dict[int, int] = field(default_factory=dict)
-    settled: deque[Settled] = field(default_factory=deque)
+    settled: deque[Settlement] = field(default_factory=deque)
+    timeouts: dict[int, Settlement] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,6 +98,9 @@ class Delivery:
     Attributes:
         number: for `Consumer.settle`.
         message: the number of the message.
+        is_report: whether it is no task to run, but tells of a dead letter with this body.
+        error: with a report, why its message is a dead letter.
+        refused_seconds: the time since a consumer first refused it.
     """
 
     number: int
@@ -80,6 +110,9 @@ class Delivery:
     attempts: int
     losses: int
     times: int
+    is_report: bool
+    error: str
+    refused_seconds: float
     life: Life
 
     @property
@@ -89,12 +122,14 @@ class Delivery:
 
 
 class Consumer:
-    """Any thread may call `want`, `fetch`, `settle` and `leave`. They never wait.
+    """Any thread may call the methods that are no coroutines. They never wait.
 
     Args:
         take: gets each delivery, on the event loop of `run`.
         on_lost: called there if the cluster has removed the consumer, which then joins again.
         ttl: seconds without a renewal after which the cluster does so.
+        takes_reports: whether `take` also gets a report of each new dead letter of its queues.
+            "done" ends a report, and "dead" gives it up.
     """
 
     def __init__(
@@ -102,11 +137,17 @@ class Consumer:
         take: Callable[[Delivery], object],
         on_lost: Callable[[], object] | None = None,
         ttl: Duration = 10.0,
+        *,
+        takes_reports: bool = False,
     ) -> None:
         self._take, self._on_lost, self._ttl = take, on_lost, check_ttl(ttl)
         if self._ttl > records.LEASE_SECONDS_MAX:
             raise ConfigError(f"ttl is {ttl}; it must be at most {records.LEASE_SECONDS_MAX} s")
-        self._wish: Wish = ({}, 0)
+        self._wish = _NO_WISH
+        self._concurrency = 0
+        self._takes_reports = takes_reports
+        self._is_stopping = False
+        self._tries_update_at = -math.inf
         self._fetches: deque[str] = deque()
         self._leaves = False
         self._life = Life("")
@@ -115,17 +156,32 @@ class Consumer:
         self._sent = -1
         """The `changes` of `_requests` up to which all is in the log."""
 
-    def want(self, queues: Iterable[str] | Mapping[str, int], limit: int) -> None:
-        """Say which queues to get, perhaps with their `held_max`, and how many messages to hold."""
+    def want(
+        self, queues: Iterable[str] | Mapping[str, int], limit: int, concurrency: int | None = None
+    ) -> None:
+        """Say which messages to get. After `begin_stop`, this has no effect.
+
+        Args:
+            queues: their names, perhaps each with its `held_max`.
+            limit: how many messages to hold.
+            concurrency: how many of those run at a time, if the others are only prefetched.
+        """
         wanted = queues if isinstance(queues, Mapping) else dict.fromkeys(queues, 0)
         calls.checked_number(len(wanted), "the number of queues", most=records.QUEUES_MAX)
         wish = (
             {calls.checked_name(k): calls.checked_number(v, "a limit") for k, v in wanted.items()},
             calls.checked_number(limit, "the limit of a consumer", most=records.HELD_MAX),
         )
-        if wish != self._wish:
+        concurrency = min(calls.checked_number(concurrency or 0, "concurrency"), limit)
+        if wish != self._wish or concurrency != self._concurrency:
+            self._concurrency = concurrency
             self._wish = wish
             self._requests.wake()
+
+    def begin_stop(self) -> None:
+        """Take no more messages, because a stop was requested. A later kill counts for none."""
+        self._is_stopping = True
+        self._requests.wake()
 
     def fetch(self, queue: str) -> None:
         """Ask for one message of a queue, if one waits, whatever the consumer wants."""
@@ -136,16 +192,64 @@ class Consumer:
         self, number: int, ending: records.Ending, pause: Duration = 0, error: str = ""
     ) -> None:
         """End a delivery. After "retry" and "return", its message is delayed by `pause`."""
-        if ending not in get_args(records.Ending):
+        if ending not in _ENDINGS:
             raise ValueError(f"a delivery cannot end with {ending!r}")
+        self._end_delivery(number, ending, pause, error)
+
+    def time_out(
+        self, number: int, ending: Literal["retry", "dead"], pause: Duration = 0, error: str = ""
+    ) -> None:
+        """Count a failed attempt that still runs, and keep its message from other consumers.
+
+        This ending takes effect when the delivery is settled in any way, or the consumer ends.
+        Call it on the thread that settles the delivery.
+        """
+        life = self._life
+        message = life.held.get(number)
+        if message is None or number in life.timeouts:
+            return
         error = shortened(error, records.ERROR_LENGTH_MAX)
-        life, pause_ns = self._life, calls.ns_of(pause, "pause")
+        settlement = Settlement(number, message, ending, calls.ns_of(pause, "pause"), error)
+        life.timeouts[number] = settlement
+        event = "timeout" if ending == "retry" else "last timeout"
+        life.settled.append(replace(settlement, event=event))
+        self._requests.wake()
+
+    def refuse(self, delivery: Delivery, error: str, prefix: bytes = b"") -> bool:
+        """Leave a message to another release, because this one cannot run it.
+
+        Args:
+            delivery: the one to end.
+            error: the reason.
+            prefix: the beginning of the body that names the task. All messages that begin so are
+                set aside, too.
+
+        Returns:
+            Whether it has waited too long, and is now a dead letter.
+        """
+        label = prefix
+        if not 0 < len(prefix) <= records.LABEL_SIZE_BYTES_MAX:
+            label = sha256(error.encode(errors="replace")).digest()
+        is_dead = delivery.refused_seconds >= _REFUSED_SECONDS_MAX
+        pause = backoff(*_REFUSAL_PAUSES, delivery.times - 1)
+        self._end_delivery(delivery.number, "dead" if is_dead else "refused", pause, error, label)
+        return is_dead
+
+    def _end_delivery(
+        self, number: int, event: Event, pause: Duration = 0, error: str = "", label: bytes = b""
+    ) -> None:
+        error = shortened(error, records.ERROR_LENGTH_MAX)
+        pause_ns = calls.ns_of(pause, "pause")
+        life = self._life
         if (message := life.held.pop(number, None)) is not None:
-            life.settled.append((number, message, ending, pause_ns, error))
+            settlement = Settlement(number, message, event, pause_ns, error, label)
+            life.settled.append(life.timeouts.pop(number, settlement))
             self._requests.wake()
 
     def leave(self) -> None:
-        """Let `run` send what is left, return the other messages, and end."""
+        """Let `run` send what is left, return the other messages without counting, and end."""
+        for number in list(self._life.timeouts):
+            self._end_delivery(number, "return")
         self._leaves = True
         self._requests.wake()
 
@@ -158,6 +262,7 @@ class Consumer:
 
     async def run(self, ask: calls.Ask, owner: str) -> None:
         """Work until `leave`. `owner` is the name under which operators see this process."""
+        ask = partial(self._ask_any_release, ask)
         insist = Insisting(ask, f"{owner}: a consumer of queues cannot reach the cluster")
         while not self._leaves:
             self._life = life = Life(records.CLAIM_PREFIX + os.urandom(12).hex())
@@ -185,6 +290,17 @@ class Consumer:
             if self._on_lost is not None:
                 self._on_lost()
 
+    async def _ask_any_release(self, ask: calls.Ask, call: calls.Call[Any]) -> Any:
+        """Make a call. While some member does not know `Update`, send `Work` in its place."""
+        if not isinstance(call.operation, Update):
+            return await ask(call)
+        if read_clock() >= self._tries_update_at:
+            try:
+                return await ask(call)
+            except VersionError:
+                self._tries_update_at = read_clock() + _UPGRADE_CHECK_SECONDS
+        return await ask(calls.Call[int | None](call.operation.as_work(), int))
+
     async def _join(self, insist: Insisting, name: str, owner: str) -> int:
         # A process that can write but not read would only keep messages from the others.
         await insist(calls.Call[Any](Listen(None, None), Any))
@@ -204,15 +320,29 @@ class Consumer:
     async def _send(self, insist: Insisting, life: Life) -> None:
         turn, known, before = 0, None, read_clock()
         while True:
-            turn, asked, leaves, wish = turn + 1, self._requests.changes, self._leaves, self._wish
+            turn += 1
+            asked = self._requests.changes
+            leaves = self._leaves
+            wish = _NO_WISH if self._is_stopping else self._wish
             settled, fetches = _first_of(life.settled), _first_of(self._fetches)
             is_all = max(len(settled), len(fetches)) < _BATCH_MAX
             new, leaves = None if wish is known else wish, leaves and is_all
             if is_deaf := life.deaf_seconds >= self._ttl:
                 life.valid_until, life.is_lost = -math.inf, True
-            work = Work(life.name, life.fence, turn, new, settled, fetches, leaves or is_deaf)
+            update = Update(
+                life.name,
+                life.fence,
+                turn,
+                new,
+                settled,
+                fetches,
+                leaves or is_deaf,
+                self._concurrency,
+                self._takes_reports,
+                self._is_stopping,
+            )
             sent = read_clock()
-            handed = await insist(calls.Call[int | None](work, int))
+            handed = await insist(calls.Call[int | None](update, int))
             if leaves:
                 return
             if handed is None or is_deaf:
@@ -240,14 +370,14 @@ class Consumer:
                 raise _LostError
             for one in found:
                 await self._progress.until(lambda: read_clock() < life.valid_until)
-                life.taken, life.deaf_seconds = one[0], 0.0
+                life.taken, life.deaf_seconds = one.number, 0.0
                 if not self._leaves:
-                    self._pass_on(Delivery(*one, life))  # type: ignore[call-arg]  # it has seven
+                    self._pass_on(Delivery(*astuple(one), life))  # type: ignore[call-arg]  # the same fields
             self._progress.wake()
 
     def _pass_on(self, one: Delivery) -> None:
         if one.losses > 1:
-            text = "message %d of %r has lost %d consumers. The fifth loss makes it a dead letter"
+            text = "message %d of %r has lost %d consumers. Five or six make it a dead letter"
             _bounded_log.warning(text, one.message, one.queue, one.losses)
         one.life.held[one.number] = one.message
         self._take(one)

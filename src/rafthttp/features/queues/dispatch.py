@@ -1,27 +1,27 @@
 """`Dispatch`: the messages of all queues, and the rules by which they reach consumers.
 
 After each command, no consumer with room could get another message. So a new message only needs the
-first idle consumer of its queue, and a consumer with new room only needs its own queues. Only a
-consumer that seems dead is passed over, until it renews.
+first idle consumer of its queue, and a consumer with new room only needs its own queues. A consumer
+that seems dead, or must make room for a suspect, is passed over until it next writes.
 """
 
 from __future__ import annotations
 
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from collections.abc import Iterable
 from heapq import heapify, heappop, heappush
 from typing import Final
 
 from rafthttp.features.cache.state import CacheState
 from rafthttp.features.locks.state import Locks
-from rafthttp.features.queues import records
+from rafthttp.features.queues import lanes, records, refusals, suspects
+from rafthttp.features.queues.lanes import Choice
 from rafthttp.features.queues.records import (
     ALONE,
     LANE_BY_LOSSES,
     SUSPECT,
     USUAL,
     Consumer,
-    Ending,
     Message,
     Queue,
     number_in,
@@ -53,6 +53,10 @@ class Dispatch(Locks, CacheState):
     """0 for the default."""
     last_message: int
     last_delivery: int
+
+    @property
+    def _has_side_lanes(self) -> bool:
+        return self._active_version >= records.ENDINGS_SINCE
 
     def _queue(self, name: str) -> Queue:
         return self.message_queues.get(name) or self.message_queues.setdefault(name, Queue())
@@ -124,7 +128,10 @@ class Dispatch(Locks, CacheState):
             time_ns = min(time_ns or message.due_ns, message.due_ns)
         else:
             queue.waiting[message.number] = message
-            heappush(queue.lanes[LANE_BY_LOSSES[message.losses]], message.rank)
+            if self._has_side_lanes:
+                lanes.add_to_lane(queue, message)
+            else:
+                heappush(queue.lanes[LANE_BY_LOSSES[message.losses]], message.rank)
         if time_ns:
             self._set_timer(time_ns, message)
 
@@ -165,7 +172,7 @@ class Dispatch(Locks, CacheState):
                 names[message.queue] = None
         for name in names:
             queue = self.message_queues[name]
-            for lane in queue.lanes:
+            for lane in (*queue.lanes, *queue.side_lanes.values()):
                 if len(lane) > 2 * len(queue.waiting) + _SLACK:
                     lane[:] = [one for one in lane if number_in(one) in queue.waiting]
                     heapify(lane)
@@ -179,15 +186,37 @@ class Dispatch(Locks, CacheState):
             queue = self.message_queues.get(name)
             if queue is None:
                 continue
-            for owner in list(queue.idle) if queue.lanes[SUSPECT] or queue.lanes[ALONE] else ():
-                if self.consumers[owner].has_room:
-                    self._give_next(owner, queue)
-            while queue.idle and self._first(queue, USUAL) is not None:
-                owner, _ = queue.idle.popitem(last=False)
-                if self.consumers[owner].has_room:
-                    self._give_next(owner, queue)
-                    queue.idle[owner] = None
+            if queue.side_lanes or queue.refusals:
+                self._offer_all_lanes(queue)
+            else:
+                self._offer_earlier_suspects(queue)
+                self._offer_usual_lane(queue)
             self._forget_unused(name)
+
+    def _offer_usual_lane(self, queue: Queue) -> None:
+        lane = queue.lanes[USUAL]
+        while queue.idle and lanes.first_rank(queue, lane, self.clock_ns) is not None:
+            owner, _ = queue.idle.popitem(last=False)
+            if self.consumers[owner].has_room and self._give_next(owner, queue):
+                queue.idle[owner] = None
+
+    def _offer_all_lanes(self, queue: Queue) -> None:
+        """Ask every idle consumer, because each may have other lanes."""
+        owners = deque(queue.idle)
+        while owners and queue.waiting:
+            owner = owners.popleft()
+            if not self.consumers[owner].has_room:
+                del queue.idle[owner]
+            elif self._give_next(owner, queue):
+                queue.idle.move_to_end(owner)
+                owners.append(owner)
+
+    def _offer_earlier_suspects(self, queue: Queue) -> None:
+        """Serve the two lanes that are only used before `ENDINGS_SINCE`."""
+        if queue.lanes[SUSPECT] or queue.lanes[ALONE]:
+            for owner in list(queue.idle):
+                if self.consumers[owner].has_room:
+                    self._give_next(owner, queue)
 
     def _fill(self, owner: str) -> None:
         """Give a consumer all that it has room for, and let it be idle if room is left."""
@@ -195,44 +224,53 @@ class Dispatch(Locks, CacheState):
         if not consumer.has_room:
             return
         queues = [self.message_queues[name] for name in consumer.queues]
-        offers = [
-            (offer, at)
-            for at, queue in enumerate(queues)
-            if queue.waiting and (offer := self._best(consumer, queue))
+        ranks = [
+            (choice.rank, position)
+            for position, queue in enumerate(queues)
+            if queue.waiting and (choice := self._choose(owner, queue))
         ]
-        heapify(offers)
-        while offers and self.consumers[owner].has_room:
-            offer, at = heappop(offers)
-            if offer == self._best(consumer, queues[at]):  # else its lane was closed meanwhile
-                self._give_next(owner, queues[at])
-            if offer := self._best(consumer, queues[at]):
-                heappush(offers, (offer, at))
-        for queue in queues if self.consumers[owner].has_room else ():
-            queue.idle[owner] = None
+        heapify(ranks)
+        while ranks and self.consumers[owner].has_room:
+            rank, position = heappop(ranks)
+            queue = queues[position]
+            choice = self._choose(owner, queue)
+            if choice and choice.rank == rank:  # else its lane was closed meanwhile
+                if choice.must_wait:
+                    self._pause_consumer(owner)
+                    return
+                self._hand_out(owner, queue, choice)
+                choice = self._choose(owner, queue)
+            if choice:
+                heappush(ranks, (choice.rank, position))
+        if self.consumers[owner].has_room:
+            for queue in queues:
+                queue.idle[owner] = None
 
-    def _first(self, queue: Queue, lane: int) -> int | None:
-        """Return the rank of the message that a lane may hand out now."""
-        heap = queue.lanes[lane]
-        while heap and number_in(heap[0]) not in queue.waiting:
-            heappop(heap)
-        if not heap or 0 < queue.held_max <= queue.held:
-            return None
-        # If very many expire at once, the lane waits until `_pass_time` has dropped them.
-        has_expired = 0 < queue.waiting[number_in(heap[0])].expires_ns <= self.clock_ns
-        return None if has_expired else heap[0]
-
-    def _best(self, consumer: Consumer, queue: Queue) -> tuple[int, int] | None:
-        """Return the rank and the lane of the most urgent message that a consumer may have."""
-        firsts = ((self._first(queue, lane), lane) for lane in consumer.open_lanes)
-        return min(((rank, lane) for rank, lane in firsts if rank is not None), default=None)
-
-    def _give_next(self, owner: str, queue: Queue) -> None:
-        """Give a consumer that message, if there is one."""
+    def _choose(self, owner: str, queue: Queue, *, is_fetch: bool = False) -> Choice | None:
         consumer = self.consumers[owner]
-        if (offer := self._best(consumer, queue)) is None:
-            return
-        lane = offer[1]
-        message = queue.waiting.pop(number_in(heappop(queue.lanes[lane])))
+        if self._has_side_lanes:
+            return lanes.choose(queue, owner, consumer, self.clock_ns, is_fetch=is_fetch)
+        return lanes.choose_by_earlier_rules(queue, consumer, self.clock_ns)
+
+    def _give_next(self, owner: str, queue: Queue, *, is_fetch: bool = False) -> bool:
+        """Give a consumer the most urgent message that it may have. Return whether it got one."""
+        choice = self._choose(owner, queue, is_fetch=is_fetch)
+        if choice is None:
+            return False
+        if choice.must_wait:
+            self._pause_consumer(owner)
+            return False
+        self._hand_out(owner, queue, choice)
+        return True
+
+    def _pause_consumer(self, owner: str) -> None:
+        """Offer a consumer nothing of any queue, until it ends a delivery or renews."""
+        for name in self.consumers[owner].queues:
+            self.message_queues[name].idle.pop(owner, None)
+
+    def _hand_out(self, owner: str, queue: Queue, choice: Choice) -> None:
+        consumer = self.consumers[owner]
+        message = queue.waiting.pop(number_in(heappop(choice.lane)))
         if message.key:
             self._resize(queue, -len(message.key))
             del queue.keys[message.key]
@@ -240,11 +278,13 @@ class Dispatch(Locks, CacheState):
         message.times += 1
         queue.held += 1
         self.last_delivery = max(self.last_delivery + 1, self.entry.index << _DELIVERY_BITS)
-        consumer.last, consumer.lane = self.last_delivery, max(consumer.lane, lane)
+        consumer.last = self.last_delivery
         consumer.held[consumer.last] = message
+        if self._has_side_lanes:
+            suspects.note_delivery(queue, consumer, consumer.last)
+        else:
+            consumer.lane = max(consumer.lane, LANE_BY_LOSSES[message.losses])
         self.turns.hand_over(owner)
-
-    # -- taking back
 
     def _want(self, owner: str, wanted: dict[str, int], limit: int) -> list[str]:
         """Change a consumer's wish, and return the queues to `_offer` afterwards."""
@@ -254,35 +294,16 @@ class Dispatch(Locks, CacheState):
             queue = self.message_queues[name]
             queue.consumers -= 1
             queue.idle.pop(owner, None)
+            if name not in wanted:
+                refusals.forget_refusals(queue, owner)
+                suspects.cancel_drain(queue, owner)
         for name, held_max in wanted.items():
             queue = self._queue(name)
             queue.consumers += 1
             queue.held_max = held_max
+            if consumer.takes_reports:
+                queue.has_reports = True
         return [*before, *wanted]
-
-    def _end(
-        self, consumer: Consumer, delivery: int, ending: Ending, pause_ns: int = 0, error: str = ""
-    ) -> str:
-        """End a delivery, and return its queue."""
-        message = consumer.held.pop(delivery)
-        queue = self.message_queues[message.queue]
-        queue.held -= 1
-        if LANE_BY_LOSSES[message.losses] != USUAL:
-            consumer.lane = USUAL
-        if ending in ("retry", "dead"):
-            message.attempts += 1
-        if error or ending in ("retry", "dead"):
-            queue.failures += 1
-        message.error = error or message.error
-        if ending == "done":
-            queue.done += 1
-            self._drop(queue, message)
-        elif ending == "dead":
-            self._bury(queue, message)
-        else:
-            message.due_ns = pause_ns and self.clock_ns + pause_ns
-            self._place(queue, message)
-        return message.queue
 
     def _pass_over(self, names: Iterable[str], renewed_ns: int) -> None:
         """Offer nothing more to the consumers of some queues that have not renewed since a time.
@@ -294,44 +315,13 @@ class Dispatch(Locks, CacheState):
             for owner in [one for one in idle if self.consumers[one].renewed_ns < renewed_ns]:
                 del idle[owner]
 
-    def _lose(self, consumer: Consumer, is_stopping: bool) -> list[str]:
-        """Take back the messages of a consumer that was lost, and return their queues.
-
-        If it was stopping, they have not killed it, and count no loss.
-        """
-        messages, consumer.held = list(consumer.held.values()), {}
-        for message in messages:
-            queue = self.message_queues[message.queue]
-            queue.held -= 1
-            queue.failures += 1
-            message.losses += not is_stopping
-            message.error = "its consumer was lost"
-            if message.losses < len(LANE_BY_LOSSES):
-                self._place(queue, message)
-            else:
-                self._bury(queue, message)
-        return [message.queue for message in messages]
-
-    def _bury(self, queue: Queue, message: Message) -> None:
-        self._drop(queue, message)
-        message.since_ms = self.entry._time_ns // 10**6
-        self.dead_letters[message.number] = message
-        self.dead_bytes += message.cost
-        queue.dead += 1
-        queue.dead_bytes += message.cost
-        while len(self.dead_letters) > 1 and (
-            len(self.dead_letters) > records.DEAD_MAX or self.dead_bytes > records.DEAD_BYTES_MAX
-        ):
-            queues, name = self.message_queues, message.queue
-            if queue.dead_share < 1 / 2:
-                name = max(queues, key=lambda one: queues[one].dead_share)
-            self._unbury(next(at for at, one in self.dead_letters.items() if one.queue == name))
-            queues[name].expired += 1
-            self._forget_unused(name)
-
-    def _unbury(self, number: int) -> Message:
-        message = self.dead_letters.pop(number)
-        self.dead_bytes -= message.cost
-        queue = self.message_queues[message.queue]
-        queue.dead, queue.dead_bytes = queue.dead - 1, queue.dead_bytes - message.cost
-        return message
+    def _upgrade_lanes(self) -> None:
+        """Sort the messages that wait or are held by the rules of `ENDINGS_SINCE`."""
+        for queue in self.message_queues.values():
+            queue.lanes = Queue().lanes
+            for message in queue.waiting.values():
+                lanes.add_to_lane(queue, message)
+        for consumer in self.consumers.values():
+            consumer.lane = USUAL
+            for delivery, message in consumer.held.items():
+                suspects.note_delivery(self.message_queues[message.queue], consumer, delivery)

@@ -9,18 +9,19 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from itertools import chain, islice, takewhile
 from operator import call
-from typing import Final
+from typing import Final, TypeAlias
 
 from rafthttp.features.cache.feature import CacheFeature
 from rafthttp.features.feature import Counts, Family, Feature, Features
 from rafthttp.features.locks.feature import LockFeature
 from rafthttp.features.queues import operations, records, report
 from rafthttp.features.queues.listeners import Listeners
-from rafthttp.features.queues.operations import Count, Join, Listen, Peek, Receive, Received, Work
+from rafthttp.features.queues.operations import Count, Join, Listen, Peek, Receive, Update, Work
 from rafthttp.features.queues.records import Figures, Message, Peeked
 from rafthttp.features.queues.ring import ANSWER_BYTES, Heard
 from rafthttp.features.queues.state import ANY_TOPIC, QueueState
 from rafthttp.features.queues.subscription import Home
+from rafthttp.raft.errors import VersionError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.support.tasks import post
@@ -31,6 +32,9 @@ _WAIT_SECONDS_MAX: Final = 1.0
 """Then a member confirms that it has a quorum. If it has none, its client asks another one."""
 
 _PEEKED_BYTES: Final = 200
+
+_Received: TypeAlias = tuple[object, ...]
+"""The first fields of an `operations.Received`, or all."""
 
 
 class QueueFeature(Feature):
@@ -87,10 +91,19 @@ class QueueFeature(Feature):
             case Peek():
                 await cluster.read_index(timeout=seconds)
                 return operations.answer_with(self._peek(operation))
-            case Join() | Work():
+            case Join() | Work() | Update():
+                if isinstance(operation, Update):
+                    await self._check_knows_update(seconds)
                 with urgently():
                     return await self._change(QueueState.consume, operation, seconds, number)
         return await self._change(QueueState.change_queues, operation, seconds, number)
+
+    async def _check_knows_update(self, seconds: float) -> None:
+        """Unlike `wait_for_version`, this activates no release: the consumer has another way."""
+        if not self._cluster.has_version(records.ENDINGS_SINCE):
+            await self._cluster.read_index(timeout=seconds)
+            if not self._cluster.has_version(records.ENDINGS_SINCE):
+                raise VersionError("not all members know this call of a consumer. Nothing was done")
 
     async def _change(
         self,
@@ -105,7 +118,7 @@ class QueueFeature(Feature):
         applied = await self._cluster.calls.replicate(entry, seconds, number, None)
         return bytes(fsm.result(method, applied))
 
-    async def _receive(self, receive: Receive, seconds: float) -> list[Received] | None:
+    async def _receive(self, receive: Receive, seconds: float) -> list[_Received] | None:
         found = self._deliveries(receive)
         if not found and (found is not None or self._cluster.applied_index < receive.fence):
             await self._state.turns.changed([receive.consumer], _wait_within(seconds))
@@ -115,16 +128,21 @@ class QueueFeature(Feature):
             found = self._deliveries(receive)
         return found
 
-    def _deliveries(self, receive: Receive) -> list[Received] | None:
+    def _deliveries(self, receive: Receive) -> list[_Received] | None:
         consumer = self._state.consumer_of(receive.consumer, receive.fence)
         if consumer is None:
             return None
         new = list(takewhile(lambda one: one[0] > receive.after, reversed(consumer.held.items())))
-        found: list[Received] = []
+        found: list[_Received] = []
         size_bytes = 0
         while new and size_bytes <= ANSWER_BYTES:
             at, one = new.pop()
-            found.append((at, one.number, one.queue, one.body, one.attempts, one.losses, one.times))
+            fields: _Received = (at, one.number, one.queue, one.body)
+            fields += (one.attempts, one.losses, one.times)
+            if one.label and consumer.sends_updates:
+                refused_ns = self._state.clock_ns - one.refused_ns if one.refused_ns else 0
+                fields += (one.is_report, one.error, refused_ns / 1e9)
+            found.append(fields)
             size_bytes += len(one.body) + len(one.queue)
         return found
 

@@ -7,7 +7,7 @@ no query, because logs have it.
 
 from __future__ import annotations
 
-from typing import Annotated, Any, ClassVar, Final, TypeAlias
+from typing import Annotated, Any, ClassVar, Final, Literal, TypeAlias
 
 from msgspec import Meta, Struct, msgpack
 
@@ -29,13 +29,36 @@ _Ns: TypeAlias = Annotated[int, Meta(ge=0, le=TTL_SECONDS_MAX * 10**9)]
 _Error: TypeAlias = Annotated[str, Meta(max_length=records.ERROR_LENGTH_MAX)]
 _Consumer: TypeAlias = Annotated[str, Meta(pattern=f"^{records.CLAIM_PREFIX}", max_length=64)]
 
-Settled: TypeAlias = tuple[_Count, _Count, Ending, _Ns, _Error]
+EarlierEnding: TypeAlias = Literal["done", "retry", "return", "dead"]
+Settled: TypeAlias = tuple[_Count, _Count, EarlierEnding, _Ns, _Error]
 """The numbers of a delivery and its message, its ending, the pause before the next, its error."""
 Wish: TypeAlias = tuple[
     Annotated[dict[_Name, _Count], Meta(max_length=records.QUEUES_MAX)],
     Annotated[int, Meta(ge=0, le=records.HELD_MAX)],
 ]
 """The `Queue.held_max` of each queue that a consumer wants, and its `Consumer.limit`."""
+
+
+Event: TypeAlias = Literal[Ending, "refused", "timeout", "last timeout"]
+"""What happens to a delivery. After a timeout, it stays held until the next event."""
+
+
+class Settlement(Struct, array_like=True, frozen=True, forbid_unknown_fields=True):
+    """What a consumer says about one delivery.
+
+    Attributes:
+        delivery: its number.
+        message: the number of its message.
+        pause_ns: the time until the next attempt, or for which the label is refused.
+        label: with "refused", what messages like this one have in common (`refusals`).
+    """
+
+    delivery: _Count
+    message: _Count
+    event: Event
+    pause_ns: _Ns = 0
+    error: _Error = ""
+    label: Annotated[bytes, Meta(max_length=records.LABEL_SIZE_BYTES_MAX)] = b""
 
 
 class _Operation(Struct, array_like=True, tag=str.lower, forbid_unknown_fields=True):
@@ -115,6 +138,46 @@ class Work(_Operation):
     leaves: bool
 
 
+class Update(_Operation):
+    """Do the same as `Work`, with all events, from `records.ENDINGS_SINCE` on.
+
+    It also sets the last three fields in the `records.Consumer`.
+    """
+
+    consumer: _Consumer
+    fence: _Count
+    turn: _Count
+    wish: Wish | None
+    settled: Annotated[list[Settlement], Meta(max_length=records.HELD_MAX)]
+    fetches: Annotated[list[_Name], Meta(max_length=records.HELD_MAX)]
+    leaves: bool
+    concurrency: Annotated[int, Meta(ge=0, le=records.HELD_MAX)]
+    takes_reports: bool
+    is_stopping: bool
+
+    def as_work(self) -> Work:
+        """Return the nearest operation that earlier members know."""
+        settled = [
+            (said.delivery, said.message, _EARLIER_ENDINGS[said.event], said.pause_ns, said.error)
+            for said in self.settled
+            if said.event in _EARLIER_ENDINGS
+        ]
+        return Work(
+            self.consumer, self.fence, self.turn, self.wish, settled, self.fetches, self.leaves
+        )
+
+
+_EARLIER_ENDINGS: Final[dict[Event, EarlierEnding]] = {
+    "done": "done",
+    "retry": "retry",
+    "return": "return",
+    "dead": "dead",
+    "reported": "dead",
+    "lost": "retry",
+    "refused": "return",
+}
+
+
 class Receive(_Query):
     """Wait a short time for the deliveries of a consumer behind a number.
 
@@ -154,11 +217,26 @@ class Peek(_Query):
     count: Annotated[int, Meta(ge=0, le=LISTED_MAX)]
 
 
-Received: TypeAlias = tuple[int, int, str, bytes, int, int, int]
-"""The number of a delivery, and its message's number, queue, body, attempts, losses and times."""
+class Received(Struct, array_like=True, frozen=True):
+    """A delivery, with the fields of its `records.Message`.
+
+    Only a consumer that sends `Update` gets the fields with defaults.
+    """
+
+    number: int
+    message: int
+    queue: str
+    body: bytes
+    attempts: int
+    losses: int
+    times: int
+    is_report: bool = False
+    error: str = ""
+    refused_seconds: float = 0.0
+
 
 Change: TypeAlias = Put | Publish | Purge | Revive | Limit
-Operation: TypeAlias = Change | Join | Work | Receive | Listen | Count | Peek
+Operation: TypeAlias = Change | Join | Work | Update | Receive | Listen | Count | Peek
 
 
 class UseQueues(Use, frozen=True):
@@ -170,7 +248,7 @@ class UseQueues(Use, frozen=True):
 
 encode: Final = msgpack.Encoder().encode
 decode_change: Final = msgpack.Decoder(Change).decode
-decode_work: Final = msgpack.Decoder(Join | Work).decode
+decode_work: Final = msgpack.Decoder(Join | Work | Update).decode
 
 
 def answer_with(result: object, refusal: str = "") -> bytes:

@@ -13,6 +13,8 @@ from rafthttp.state.values.measures import Measure
 
 SINCE: Final = 8
 """The version of `ClusterState` that has queues and broadcasts."""
+ENDINGS_SINCE: Final = 11
+"""The version that has `operations.Update`, side lanes, reports of dead letters and `UNLIMITED`."""
 
 NAME_LENGTH_MAX: Final = 500
 KEY_LENGTH_MAX: Final = 1024
@@ -23,6 +25,10 @@ HELD_MAX: Final = 10_000
 """Messages with one consumer."""
 LEASE_SECONDS_MAX: Final = 3600
 QUEUES_MAX: Final = 10_000
+LABEL_SIZE_BYTES_MAX: Final = 1024
+
+UNLIMITED: Final = (1 << 63) - 1
+"""The `length_max` of a sequel that no limit may refuse. Earlier members can read it, too."""
 
 SIZE_BYTES_DEFAULT: Final = 64 << 20
 TOTAL_BYTES_DEFAULT: Final = 256 << 20
@@ -34,17 +40,28 @@ DEAD_BYTES_MAX: Final = 32 << 20
 """Of the dead letters of all queues. Beyond either, the queue with the most drops its oldest."""
 
 USUAL, SUSPECT, ALONE = LANES = range(3)
-"""A consumer holds only one message that is `SUSPECT`, and none beside one that must be `ALONE`.
-So a message that kills its consumers takes no other with it."""
+"""Before `ENDINGS_SINCE`, a consumer holds only one message that is `SUSPECT`, and none beside one
+that must be `ALONE`. From then on, side lanes take the place of these two."""
 LANE_BY_LOSSES: Final = (USUAL, USUAL, SUSPECT, SUSPECT, ALONE)
-"""After one more loss, a message is a dead letter."""
+"""Before `ENDINGS_SINCE`, one more loss makes a message a dead letter."""
+
+REPORT_LABEL: Final = b"\0report"
 
 CLAIM_PREFIX: Final = "consumer/"
 
 _NUMBER_BITS: Final = 47
 
 Place: TypeAlias = Literal["held", "waiting", "delayed", "dead"]
-Ending: TypeAlias = Literal["done", "retry", "return", "dead"]
+Ending: TypeAlias = Literal["done", "retry", "return", "dead", "reported", "lost"]
+"""How a worker ends a delivery.
+
+- "done": the message is removed.
+- "retry": an attempt has failed, and the message waits again.
+- "return": it waits again, and nothing counts.
+- "dead": it is a dead letter.
+- "reported": it is a dead letter that needs no report, because its failure is stored.
+- "lost": it had begun when an error ended its worker. This counts like the loss of the consumer.
+"""
 
 
 @dataclass(slots=True)
@@ -63,6 +80,8 @@ class Message(PartlyCompared):
         measure: counts in place of a body that a command has written, from `CHECKED_TASKS` on.
             It is a `Measure` as a plain tuple. With a new class here, release 0.6 would report
             a damaged snapshot, and not that it needs an upgrade.
+        label: `REPORT_LABEL`, or the one under which it was refused (`refusals`), or empty.
+        refused_ns: when it was first refused, by the log's clock; 0 if it was not.
     """
 
     number: int
@@ -78,6 +97,13 @@ class Message(PartlyCompared):
     losses: int = 0
     error: str = ""
     measure: tuple[int, int] | None = None
+    label: bytes = b""
+    refused_ns: int = 0
+
+    @property
+    def is_report(self) -> bool:
+        """Whether it tells a worker of a dead letter, whose body and error it has."""
+        return self.label == REPORT_LABEL
 
     def set_measure(self, measure: Measure | None) -> None:
         """Store the measure of its body."""
@@ -122,6 +148,11 @@ class Queue:
         size_bytes: of the messages that wait, are delayed or are held.
         size_bytes_max: 0 for the default.
         done: like `failures` and `expired`, a count since the queue exists.
+        side_lanes: further heaps of ranks, by the label and the losses of their messages.
+        refusals: for each label, the consumers that have refused it, and from when to when.
+        drain: the number of a message that must run alone, the consumer that gets nothing else
+            for its sake, and since when.
+        has_reports: whether a consumer that takes reports has wanted it.
     """
 
     waiting: dict[int, Message] = field(default_factory=dict)
@@ -139,6 +170,10 @@ class Queue:
     done: int = 0
     failures: int = 0
     expired: int = 0
+    side_lanes: dict[tuple[bytes, int], list[int]] = field(default_factory=dict)
+    refusals: dict[bytes, dict[str, tuple[int, int]]] = field(default_factory=dict)
+    drain: tuple[int, str, int] | None = None
+    has_reports: bool = False
 
     @property
     def dead_share(self) -> float:
@@ -157,8 +192,16 @@ class Consumer:
         limit: how many messages it may hold.
         held: by the numbers of their deliveries, which rise.
         last: the number of its latest delivery.
-        lane: the highest of the messages that it holds.
+        lane: the highest of the messages that it holds, before `ENDINGS_SINCE`.
         renewed_ns: the time of its latest `Work`, by the log's clock.
+        sends_updates: whether it has declared the next three fields; see `operations.Update`.
+        concurrency: how many messages it runs at a time; 0 for all that it holds.
+        takes_reports: whether it gets the reports of dead letters.
+        is_stopping: whether somebody has asked it to stop.
+        is_shared: whether it has held several messages at once, since it last held none.
+        suspects: the losses of its deliveries that have `suspects.GROUP_LOSSES` or more.
+        timeouts: the deliveries that have timed out, each with the pause before the next attempt,
+            or with None if that was the last.
     """
 
     fence: int
@@ -169,6 +212,18 @@ class Consumer:
     last: int = 0
     lane: int = USUAL
     renewed_ns: int = 0
+    sends_updates: bool = False
+    concurrency: int = 0
+    takes_reports: bool = False
+    is_stopping: bool = False
+    is_shared: bool = False
+    suspects: dict[int, int] = field(default_factory=dict)
+    timeouts: dict[int, int | None] = field(default_factory=dict)
+
+    @property
+    def slots(self) -> int:
+        """How many of its messages can run at a time."""
+        return self.concurrency or self.limit
 
     @property
     def has_room(self) -> bool:
@@ -177,7 +232,7 @@ class Consumer:
 
     @property
     def open_lanes(self) -> range:
-        """The lanes from which it may get its next message."""
+        """The lanes from which it may get its next message, before `ENDINGS_SINCE`."""
         if not self.held:
             return LANES
         return range((ALONE, SUSPECT, USUAL)[self.lane])

@@ -15,8 +15,17 @@ from rafthttp.features.locks.claims import CLAIMS_MAX, too_many_claims
 from rafthttp.features.queues import operations, records
 from rafthttp.features.queues.arguments import is_of_command, measure_arguments, put_in_command
 from rafthttp.features.queues.calls import stored_key
-from rafthttp.features.queues.dispatch import Dispatch
-from rafthttp.features.queues.operations import Limit, Publish, Purge, Put, Revive, Work
+from rafthttp.features.queues.endings import Endings
+from rafthttp.features.queues.operations import (
+    Limit,
+    Publish,
+    Purge,
+    Put,
+    Revive,
+    Settlement,
+    Update,
+    Work,
+)
 from rafthttp.features.queues.records import Consumer, Figures, Message, Queue
 from rafthttp.features.queues.ring import Ring
 from rafthttp.raft.errors import QueueFullError, VersionError, one_line
@@ -34,7 +43,7 @@ _BY_BODIES: Final = frozenset(
 """The fields that hold the bodies of messages, or depend on their sizes."""
 
 
-class QueueState(Dispatch):
+class QueueState(Endings):
     """The queues, their consumers, and the position of the broadcasts."""
 
     __slots__ = ("_ring",)
@@ -57,11 +66,11 @@ class QueueState(Dispatch):
 
     @command
     def consume(self, least_ns: int, operation: bytes) -> bytes:
-        """Apply a `Join` or a `Work`, and return its answer. No overload holds it up."""
+        """Apply a `Join`, `Work` or `Update`, and return its answer. No overload holds it up."""
         change = operations.decode_work(operation)
         self.advance_clock(least_ns)
         self._pass_time()
-        if isinstance(change, Work):
+        if isinstance(change, (Work, Update)):
             return operations.answer_with(self._work(change))
         if change.consumer not in self.consumers:
             if len(self.claims) >= CLAIMS_MAX:
@@ -94,10 +103,14 @@ class QueueState(Dispatch):
         application._put = partial(self._put_for, application, table)
 
     def upgrade(self, earlier_version: int) -> None:
-        """Give earlier messages the form of `CHECKED_TASKS` (`FeatureState.upgrade`)."""
+        """Give earlier messages the form of the active version (`FeatureState.upgrade`)."""
         super().upgrade(earlier_version)
-        if not earlier_version < CHECKED_TASKS <= self._active_version:
-            return
+        if earlier_version < CHECKED_TASKS <= self._active_version:
+            self._upgrade_measures()
+        if earlier_version < records.ENDINGS_SINCE <= self._active_version:
+            self._upgrade_lanes()
+
+    def _upgrade_measures(self) -> None:
         places = [consumer.held for consumer in self.consumers.values()]
         for queue in self.message_queues.values():
             places += (queue.waiting, queue.delayed)
@@ -176,7 +189,9 @@ class QueueState(Dispatch):
             case Put():
                 if self._active_version >= CHECKED_TASKS:
                     change.key = stored_key(change.key)
-                return self._put_message(change, self.clock_ns, may_refuse=True)
+                is_unlimited = change.is_sequel and change.length_max == records.UNLIMITED
+                may_refuse = not (is_unlimited and self._active_version >= records.ENDINGS_SINCE)
+                return self._put_message(change, self.clock_ns, may_refuse=may_refuse)
             case Publish(topic, body):
                 self._broadcast(topic, body)
                 return self.entry.index
@@ -279,6 +294,7 @@ class QueueState(Dispatch):
         else:
             messages = [*queue.waiting.values(), *queue.delayed.values()]
             queue.waiting, queue.delayed, queue.lanes = {}, {}, Queue().lanes
+            queue.side_lanes = {}
             for message in messages:
                 self._drop(queue, message)
         self._forget_unused(name)
@@ -297,11 +313,12 @@ class QueueState(Dispatch):
         self._offer([name])
         return len(dead)
 
-    def _work(self, work: Work) -> int | None:
+    def _work(self, work: Work | Update) -> int | None:
         owner, consumer = work.consumer, self.consumer_of(work.consumer, work.fence)
         if consumer is None:
             return None
-        if work.turn > consumer.turn + 1:  # a backup was restored, and the consumer is ahead of it
+        is_too_new = isinstance(work, Update) and not self._has_side_lanes
+        if work.turn > consumer.turn + 1 or is_too_new:  # an earlier backup was restored
             self._remove(work.fence)
             return None
         self.renew([work.fence])
@@ -309,31 +326,49 @@ class QueueState(Dispatch):
         if work.turn <= consumer.turn:
             return consumer.last
         consumer.turn, names = work.turn, []
-        for delivery, number, ending, pause_ns, error in work.settled:
-            if delivery in consumer.held and consumer.held[delivery].number == number:
-                names.append(self._end(consumer, delivery, ending, pause_ns, error))
+        if isinstance(work, Update):
+            self._store_declarations(consumer, work)
+            settlements = work.settled
+        else:
+            settlements = [Settlement(*fields) for fields in work.settled]
+        for settlement in settlements:
+            message = consumer.held.get(settlement.delivery)
+            if message is not None and message.number == settlement.message:
+                names.append(self._settle(owner, settlement))
             else:  # it has read a copy that differs, and may have missed true deliveries
                 self._remove(work.fence)
                 self._offer(dict.fromkeys(names))
                 return None
         if work.leaves:
-            names += [self._end(consumer, one, "return") for one in list(consumer.held)]
+            for delivery, message in list(consumer.held.items()):
+                names.append(self._settle(owner, Settlement(delivery, message.number, "return")))
             self._remove(work.fence)
         else:
             names += [] if work.wish is None else self._want(owner, *work.wish)
             for name in work.fetches:
                 if name in self.message_queues and len(consumer.held) < records.HELD_MAX:
-                    self._give_next(owner, self.message_queues[name])
+                    self._give_next(owner, self.message_queues[name], is_fetch=True)
             self._fill(owner)
         self._offer(dict.fromkeys(names))
         return consumer.last
+
+    def _store_declarations(self, consumer: Consumer, update: Update) -> None:
+        if update.takes_reports and not consumer.takes_reports:
+            for name in consumer.queues:
+                self.message_queues[name].has_reports = True
+        consumer.sends_updates = True
+        consumer.concurrency = update.concurrency
+        consumer.takes_reports = update.takes_reports
+        consumer.is_stopping = update.is_stopping
 
     def _remove(self, fence: int) -> None:
         """Remove a claim, and take back the messages of its consumer."""
         owner, ttl = self.claims[fence].name, self.claims[fence].ttl
         super()._remove(fence)
         if consumer := self.consumer_of(owner, fence):
-            is_stopping, names = not consumer.queues, self._want(owner, {}, 0)
+            # A worker of release 0.6 shows its stop only by wanting nothing.
+            is_stopping = consumer.is_stopping if consumer.sends_updates else not consumer.queues
+            names = self._want(owner, {}, 0)
             lost = dict.fromkeys(self._lose(consumer, is_stopping))
             self._pass_over(lost, consumer.renewed_ns + round(ttl * 10**9 / 2))
             del self.consumers[owner]

@@ -45,9 +45,9 @@ class Versions(StateMachine):
 class ClusterState(QueueState, Runs, CacheState, Versions, prefix="raft."):
     """State of the library, beside the application's."""
 
-    version = 10
+    version = 11
     """A release that only has format 1 has version 1, and stops when a later one becomes active.
     From version 3 on, a claim has its time. For version 4, see `SMALL_SAMPLES`. Version 5 has the
     cache. For version 6, see `CHECKED_REPLAYS`. For version 7, see `BY_SIZE` of the cache.
     Version 8 has queues and broadcasts. For version 9, see `LOCAL_READS` of the cache. For
-    version 10, see `CHECKED_TASKS`."""
+    version 10, see `CHECKED_TASKS`. For version 11, see `ENDINGS_SINCE` of the queues."""

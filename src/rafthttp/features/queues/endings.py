@@ -1,0 +1,164 @@
+"""`Endings`: what becomes of a message when its delivery ends, and the dead letters."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from rafthttp.features.queues import records, refusals, suspects
+from rafthttp.features.queues.dispatch import Dispatch
+from rafthttp.features.queues.operations import Settlement
+from rafthttp.features.queues.records import LANE_BY_LOSSES, USUAL, Consumer, Message, Queue
+
+_FAILED_ATTEMPTS: Final = frozenset({"retry", "dead", "reported", "timeout", "last timeout"})
+
+
+class Endings(Dispatch):
+    """Takes messages back from consumers. The caller offers their queues afterwards."""
+
+    def _settle(self, owner: str, settlement: Settlement) -> str:
+        """Apply what a consumer says about one of its deliveries, and return the queue's name."""
+        consumer = self.consumers[owner]
+        delivery = settlement.delivery
+        message = consumer.held[delivery]
+        queue = self.message_queues[message.queue]
+        consumer.suspects.pop(delivery, None)
+        if delivery in consumer.timeouts:
+            self._take_back(queue, consumer, delivery)
+            self._end_timeout(queue, message, consumer.timeouts.pop(delivery))
+            return message.queue
+        _count_failure(queue, message, settlement)
+        if settlement.event == "timeout":
+            consumer.timeouts[delivery] = settlement.pause_ns
+        elif settlement.event == "last timeout":
+            consumer.timeouts[delivery] = None
+        else:
+            self._take_back(queue, consumer, delivery)
+            self._end_delivery(owner, queue, message, settlement)
+        return message.queue
+
+    def _take_back(self, queue: Queue, consumer: Consumer, delivery: int) -> None:
+        message = consumer.held.pop(delivery)
+        queue.held -= 1
+        if consumer.lane != USUAL and LANE_BY_LOSSES[message.losses] != USUAL:
+            consumer.lane = USUAL
+
+    def _end_delivery(
+        self, owner: str, queue: Queue, message: Message, settlement: Settlement
+    ) -> None:
+        match settlement.event:
+            case "done":
+                if not message.is_report:
+                    queue.done += 1
+                self._drop(queue, message)
+            case "dead" | "reported":
+                if settlement.label and message.refused_ns:
+                    # Thousands may reach their end together, so others get a turn in between.
+                    self._refuse_label(owner, queue, message, 0)
+                self._bury(queue, message, is_reported=settlement.event == "reported")
+            case "lost":
+                self._count_loss(self.consumers[owner], queue, message)
+            case "refused" if settlement.label and not message.is_report:
+                refusals.label_refused(queue, message, settlement.label, self.clock_ns)
+                self._refuse_label(owner, queue, message, settlement.pause_ns)
+                self._requeue(queue, message, 0)
+            case _:
+                self._requeue(queue, message, settlement.pause_ns)
+
+    def _end_timeout(self, queue: Queue, message: Message, pause_ns: int | None) -> None:
+        if pause_ns is None:
+            self._bury(queue, message)
+        else:
+            self._requeue(queue, message, pause_ns)
+
+    def _refuse_label(self, owner: str, queue: Queue, message: Message, pause_ns: int) -> None:
+        if message.queue in self.consumers[owner].queues:
+            refusals.add_refusal(queue, message.label, owner, self.clock_ns, pause_ns)
+
+    def _requeue(self, queue: Queue, message: Message, pause_ns: int) -> None:
+        message.due_ns = self.clock_ns + pause_ns if pause_ns else 0
+        self._place(queue, message)
+
+    def _count_loss(self, consumer: Consumer, queue: Queue, message: Message) -> None:
+        message.losses += 1
+        if self._has_side_lanes:
+            is_dead = suspects.is_guilty(consumer, message.losses)
+        else:
+            is_dead = message.losses >= len(LANE_BY_LOSSES)
+        if is_dead:
+            self._bury(queue, message)
+        else:
+            self._place(queue, message)
+
+    def _lose(self, consumer: Consumer, is_stopping: bool) -> list[str]:
+        """Take back the messages of a consumer that was lost, and return their queues.
+
+        If it was stopping, they have not killed it, and count no loss.
+        """
+        held = consumer.held
+        consumer.held = {}
+        for delivery, message in held.items():
+            queue = self.message_queues[message.queue]
+            queue.held -= 1
+            if delivery in consumer.timeouts:
+                self._end_timeout(queue, message, consumer.timeouts[delivery])
+                continue
+            loss = Settlement(delivery, message.number, "lost", error="its consumer was lost")
+            _count_failure(queue, message, loss)
+            if is_stopping:
+                self._place(queue, message)
+            else:
+                self._count_loss(consumer, queue, message)
+        return [message.queue for message in held.values()]
+
+    def _bury(self, queue: Queue, message: Message, *, is_reported: bool = False) -> None:
+        self._drop(queue, message)
+        if message.is_report:  # its dead letter exists already
+            return
+        if queue.has_reports and not is_reported:
+            self._add_report(message)
+        message.since_ms = self.entry._time_ns // 10**6
+        self.dead_letters[message.number] = message
+        self.dead_bytes += message.cost
+        queue.dead += 1
+        queue.dead_bytes += message.cost
+        while len(self.dead_letters) > 1 and (
+            len(self.dead_letters) > records.DEAD_MAX or self.dead_bytes > records.DEAD_BYTES_MAX
+        ):
+            queues, name = self.message_queues, message.queue
+            if queue.dead_share < 1 / 2:
+                name = max(queues, key=lambda one: queues[one].dead_share)
+            self._unbury(next(at for at, one in self.dead_letters.items() if one.queue == name))
+            queues[name].expired += 1
+            self._forget_unused(name)
+
+    def _unbury(self, number: int) -> Message:
+        message = self.dead_letters.pop(number)
+        self.dead_bytes -= message.cost
+        queue = self.message_queues[message.queue]
+        queue.dead, queue.dead_bytes = queue.dead - 1, queue.dead_bytes - message.cost
+        return message
+
+    def _add_report(self, dead_letter: Message) -> None:
+        """Queue a copy of a dead letter for a worker that fails its result. No limit counts."""
+        self.last_message += 1
+        report = Message(
+            self.last_message,
+            dead_letter.queue,
+            dead_letter.body,
+            dead_letter.priority,
+            error=dead_letter.error,
+            measure=dead_letter.measure,
+            label=records.REPORT_LABEL,
+        )
+        self._admit(report, self.clock_ns)
+
+
+def _count_failure(queue: Queue, message: Message, settlement: Settlement) -> None:
+    """Update the counts and the error of a message, if its delivery has failed."""
+    is_failed_attempt = settlement.event in _FAILED_ATTEMPTS
+    if is_failed_attempt:
+        message.attempts += 1
+    if is_failed_attempt or settlement.error or settlement.event == "lost":
+        queue.failures += 1
+    if settlement.error and not message.is_report:  # a report keeps its dead letter's error
+        message.error = settlement.error

@@ -1,0 +1,117 @@
+"""Chooses the waiting message that a consumer gets next.
+
+Messages that the same consumers may have share a lane, which is a heap of their ranks. Nearly all
+are in the usual lane. Side lanes have reports of dead letters, `suspects` and `refusals`.
+"""
+
+from __future__ import annotations
+
+from heapq import heappop, heappush
+from typing import NamedTuple
+
+from rafthttp.features.queues import refusals, suspects
+from rafthttp.features.queues.records import (
+    REPORT_LABEL,
+    USUAL,
+    Consumer,
+    Message,
+    Queue,
+    number_in,
+)
+
+
+class Choice(NamedTuple):
+    """The most urgent message of a queue that a consumer may have.
+
+    Attributes:
+        rank: the `Message.rank`.
+        lane: the heap that has it first.
+        must_wait: whether the consumer is too busy for it. It then gets no less urgent message
+            either, or it would always stay so.
+    """
+
+    rank: int
+    lane: list[int]
+    must_wait: bool = False
+
+
+def add_to_lane(queue: Queue, message: Message) -> None:
+    """Enter a waiting message in the lane for its label and its losses."""
+    if message.label or message.losses:
+        lane = queue.side_lanes.setdefault((message.label, message.losses), [])
+    else:
+        lane = queue.lanes[USUAL]
+    heappush(lane, message.rank)
+
+
+def first_rank(queue: Queue, lane: list[int], now_ns: int) -> int | None:
+    """Return the rank of the message that a lane may hand out now."""
+    while lane and number_in(lane[0]) not in queue.waiting:
+        heappop(lane)
+    if not lane or 0 < queue.held_max <= queue.held:
+        return None
+    # If very many expire at once, the lane waits until the timers have dropped them.
+    has_expired = 0 < queue.waiting[number_in(lane[0])].expires_ns <= now_ns
+    return None if has_expired else lane[0]
+
+
+def choose(
+    queue: Queue, owner: str, consumer: Consumer, now_ns: int, *, is_fetch: bool = False
+) -> Choice | None:
+    """Return what a consumer gets next. One that fetches a message has a slot for it."""
+    if queue.refusals:
+        _set_refused_aside(queue, now_ns)
+    if not queue.side_lanes and not consumer.suspects:
+        rank = first_rank(queue, queue.lanes[USUAL], now_ns)
+        return None if rank is None else Choice(rank, queue.lanes[USUAL])
+    for choice in sorted(_open_choices(queue, owner, consumer, now_ns)):
+        message = queue.waiting[number_in(choice.rank)]
+        must_wait = not is_fetch and suspects.lacks_slot(consumer, message.losses)
+        if message.losses == suspects.ALONE_LOSSES and consumer.held:
+            if is_fetch:
+                continue
+            drained_ns = suspects.drain_for(queue, message.number, owner, now_ns)
+            if drained_ns is None:
+                continue
+            must_wait = must_wait or drained_ns < suspects.DRAIN_NS
+        return Choice(choice.rank, choice.lane, must_wait)
+    return None
+
+
+def choose_by_earlier_rules(queue: Queue, consumer: Consumer, now_ns: int) -> Choice | None:
+    """Do what `choose` does, for the entries before `records.ENDINGS_SINCE`."""
+    choices = []
+    for position in consumer.open_lanes:
+        rank = first_rank(queue, queue.lanes[position], now_ns)
+        if rank is not None:
+            choices.append(Choice(rank, queue.lanes[position]))
+    return min(choices, default=None)
+
+
+def _set_refused_aside(queue: Queue, now_ns: int) -> None:
+    """Move messages with a refused beginning from the front of the usual lane to side lanes."""
+    lane = queue.lanes[USUAL]
+    while (rank := first_rank(queue, lane, now_ns)) is not None:
+        message = queue.waiting[number_in(rank)]
+        refusals.label_by_body(queue, message, now_ns)
+        if not message.label:
+            return
+        heappop(lane)
+        add_to_lane(queue, message)
+
+
+def _open_choices(queue: Queue, owner: str, consumer: Consumer, now_ns: int) -> list[Choice]:
+    """Return the first message of each lane that is open to a consumer. Drop empty side lanes."""
+    choices = []
+    all_lanes = {(b"", 0): queue.lanes[USUAL], **queue.side_lanes}
+    for (label, losses), lane in all_lanes.items():
+        rank = first_rank(queue, lane, now_ns)
+        if not lane:
+            queue.side_lanes.pop((label, losses), None)
+        if rank is None or refusals.is_refused(queue, label, owner, now_ns):
+            continue
+        if label == REPORT_LABEL and not consumer.takes_reports:
+            continue
+        if suspects.admits(consumer, losses):
+            choices.append(Choice(rank, lane))
+    return choices

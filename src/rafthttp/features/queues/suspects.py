@@ -1,0 +1,91 @@
+"""How a message that kills its consumers is told from the harmless ones beside it.
+
+The cluster does not learn when a task begins, because that would cost a write. So the first loss
+counts for all that a consumer held. After it, a message is never prefetched: it only goes to a free
+slot, where it begins at once. Further losses put it into ever smaller groups, while other messages
+fill the rest of the pool.
+
+| losses | how many a consumer with 50 slots may hold |
+|---|---|
+| 0 | up to its limit of prefetched messages |
+| 1 or 2 | 50 |
+| 3 | 8, the square root of its slots |
+| 4 | 1. If it is lost and had no other message beside it, it is a dead letter. |
+| 5 | 1, and nothing else. If it is lost, it is a dead letter. |
+
+These rules are part of the stored format, from `records.ENDINGS_SINCE` on.
+"""
+
+from __future__ import annotations
+
+from math import isqrt
+from operator import countOf
+from typing import Final
+
+from rafthttp.features.queues.records import Consumer, Queue
+
+GROUP_LOSSES: Final = 3
+SINGLE_LOSSES: Final = 4
+ALONE_LOSSES: Final = 5
+
+DRAIN_NS: Final = 60 * 10**9
+"""How long a consumer gets nothing, so that a message can run there alone. A task that outlasts
+this may never end, so the message then runs beside it."""
+
+
+def admits(consumer: Consumer, losses: int) -> bool:
+    """Return whether a consumer's suspects allow it another message with so many losses."""
+    held_losses = consumer.suspects.values()
+    if ALONE_LOSSES in held_losses:
+        return False
+    if losses == GROUP_LOSSES:
+        group_size = isqrt(max(consumer.slots - 1, 0)) + 1
+        return countOf(held_losses, losses) < group_size
+    return losses not in held_losses
+
+
+def lacks_slot(consumer: Consumer, losses: int) -> bool:
+    """Return whether a message may not be prefetched, and the consumer could not begin it."""
+    needs_slot = losses > 0 or bool(consumer.suspects)
+    return needs_slot and len(consumer.held) >= consumer.slots
+
+
+def drain_for(queue: Queue, number: int, owner: str, now_ns: int) -> int | None:
+    """Reserve a busy consumer for a message that must run alone, unless another one is reserved.
+
+    Returns:
+        For how many nanoseconds this consumer has been reserved, or None if it is not.
+    """
+    if queue.drain is not None:
+        drained_number, drained_owner, since_ns = queue.drain
+        elapsed_ns = now_ns - since_ns
+        if drained_number == number and elapsed_ns >= 0:
+            if drained_owner == owner:
+                return elapsed_ns
+            if elapsed_ns < 2 * DRAIN_NS:  # after that, all its slots seem to be stuck
+                return None
+    queue.drain = (number, owner, now_ns)
+    return 0
+
+
+def cancel_drain(queue: Queue, owner: str) -> None:
+    """Let another consumer be reserved, because this one no longer wants the queue."""
+    if queue.drain is not None:
+        _, drained_owner, _ = queue.drain
+        if drained_owner == owner:
+            queue.drain = None
+
+
+def note_delivery(queue: Queue, consumer: Consumer, delivery: int) -> None:
+    """Record what these rules must know of a message that a consumer has just got."""
+    losses = consumer.held[delivery].losses
+    consumer.is_shared = len(consumer.held) > 1
+    if losses >= GROUP_LOSSES:
+        consumer.suspects[delivery] = losses
+    if losses == ALONE_LOSSES:
+        queue.drain = None
+
+
+def is_guilty(consumer: Consumer, losses: int) -> bool:
+    """Return whether a message is a dead letter. `losses` includes the loss of this consumer."""
+    return losses > ALONE_LOSSES or (losses == ALONE_LOSSES and not consumer.is_shared)

@@ -1,0 +1,67 @@
+"""Messages of a task that a worker does not know wait aside for one that does."""
+
+import pytest
+
+from harness.queue_copy import QueueCopy
+from rafthttp.features.queues import refusals
+
+PAUSE_NS = 60 * 10**9
+
+
+@pytest.fixture
+def copy():
+    """Return a copy in which the worker "x" has refused the first of 50 messages."""
+    copy = QueueCopy()
+    for number in range(50):
+        copy.put(b"old %d" % number)
+    copy.start("x", 1)
+    copy.end("x", "refused", label=b"old ", pause_ns=PAUSE_NS, error="unknown")
+    return copy
+
+
+def test_one_refusal_sets_aside_all_that_begin_alike(copy):
+    copy.put(b"old but later")
+    copy.put(b"mail")
+    assert copy.held("x") == [b"mail"]
+    assert (copy.figures().waiting, copy.figures().failures, copy.state.timers) == (51, 1, [])
+
+
+def test_any_other_worker_gets_them_at_once_and_in_order(copy):
+    copy.restart()
+    copy.start("y", 2)
+    copy.join("of 0.6", 1)
+    assert (copy.held("y"), copy.held("of 0.6")) == ([b"old 0", b"old 1"], [b"old 2"])
+
+
+def test_the_worker_tries_one_again_after_its_pause(copy):
+    copy.wait(60)
+    copy.update("x")
+    assert copy.held("x") == []
+    copy.wait(1)
+    copy.update("x")
+    assert copy.held("x") == [b"old 0"]
+
+
+def test_two_releases_do_not_pass_a_message_to_and_fro(copy):
+    copy.start("y", 1)
+    copy.end("y", "refused", label=b"another error", pause_ns=PAUSE_NS)
+    assert copy.held("x") == copy.held("y") == []
+
+
+def test_others_get_a_turn_while_they_become_dead_letters(copy):
+    copy.wait(3600)
+    copy.update("x")
+    copy.put(b"mail")
+    copy.end("x", "dead", label=b"old ")
+    assert (copy.held("x"), copy.dead()) == ([b"mail"], [b"old 0"])
+
+
+def test_the_labels_of_a_queue_are_bounded_and_end_with_their_worker(copy, monkeypatch):
+    monkeypatch.setattr(refusals, "_LABELS_MAX", 3)
+    queue = copy.state.message_queues["q"]
+    for letter in b"abcdefgh":
+        copy.put(bytes([letter]))
+        copy.end("x", "refused", label=bytes([letter]), pause_ns=PAUSE_NS)
+    assert (len(queue.refusals), len(queue.side_lanes), copy.held("x")) == (4, 4, [])
+    copy.lose("x")
+    assert queue.refusals == {}

@@ -121,10 +121,15 @@ class Cluster(ABC):
         """Stop a member if it runs, and start its process with this version."""
         if member in self.servers:
             self.servers[member].stop()
+        self.servers[member] = self.spawn(library, member, *self._program(member))
+        return self.servers[member]
+
+    def spawn(self, library: Library, member: str, module: str, *arguments: str) -> Server:
+        """Start a module with the variables of a member. It ends with the cluster at the latest."""
         name = f"{len(self._started)}-{library.name}-{self.id(member)}.log"
         with (self.directory / name).open("wb") as output:
             process = subprocess.Popen(  # noqa: S603 - our own program
-                library.command(*self._program(member)),
+                library.command(module, *arguments),
                 cwd=self.directory,
                 env=self.environment(library, member),
                 stdin=subprocess.DEVNULL,
@@ -132,7 +137,7 @@ class Cluster(ABC):
                 stderr=subprocess.STDOUT,
                 process_group=0,
             )
-        self.servers[member] = server = Server(process, self.directory / name)
+        server = Server(process, self.directory / name)
         self._started.append(server)
         return server
 

@@ -17,11 +17,13 @@ from django.utils import timezone
 
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import EntryTooLargeError, Outcome, QueueFullError, TimedOutError
+from rafthttp.client.sender import Sender
 from rafthttp.contrib.django import Tasks, tasks_worker
 from rafthttp.contrib.django.management.commands.rafthttp_worker import Command
 from rafthttp.contrib.django.tasks_api import TaskResultDoesNotExist, base, signals, task_backends
 from rafthttp.contrib.django.tasks_worker import Worker
-from rafthttp.features.queues import calls
+from rafthttp.features.queues import calls, consumer
+from rafthttp.features.queues.client import ClientConsumer
 
 THIS = sys.modules[__name__]
 runs = []
@@ -38,7 +40,13 @@ async def doubled(number):
     return 2 * number
 
 
-def fails_once(context):
+def sends(texts):
+    for text in texts:
+        echo.enqueue(text)
+
+
+def fails_once(context, *args):
+    runs.extend(args)
     if context.attempt == 1:
         raise ValueError("\x1b[2J" + "long" * 100_000)
     return context.task_result.id
@@ -66,7 +74,7 @@ def backend(monkeypatch):
     default["OPTIONS"] = {"NAMESPACE": uuid.uuid4().hex}
     aliases = {"default": default, "open": default | {"QUEUES": []}}
     monkeypatch.setitem(vars(task_backends), "settings", aliases)
-    for function in (echo, doubled, fails_once, misbehaves, held):
+    for function in (echo, doubled, fails_once, misbehaves, held, sends):
         task = base.task(takes_context=function is fails_once)(function)
         monkeypatch.setattr(THIS, function.__name__, task)
     runs.clear()
@@ -203,26 +211,86 @@ def test_only_a_task_is_called_and_an_unknown_one_waits_for_a_release_that_has_i
             backend, calls.put, json.dumps(record | {"task": path, "id": uuid.uuid4().hex}).encode()
         )
     ask(backend, calls.put, b"\xff no task")
-    monkeypatch.setattr(tasks_worker, "_UNKNOWN_SECONDS", 0.05)
-    with working(backend):
-        wait_until(lambda: counts(backend)[3] == 1)
+    monkeypatch.setattr(consumer, "_REFUSAL_PAUSES", (0.05, 60))
+    with working(backend) as worker:
+        wait_until(lambda: counts(backend) == (3, 0, 0, 1))
         assert runs == []
         monkeypatch.setattr(THIS, "plain", base.task(plain))
-        wait_until(lambda: runs)
+        wait_until(lambda: renew(worker) or runs)
     assert (runs, sum(counts(backend)[:2]), counts(backend)[3]) == (["plain"], 2, 1)
     assert [one.attempts for one in ask(backend, calls.peek)] == [0, 0]
 
 
+def renew(worker):
+    """Let a worker write now, as it does every few seconds."""
+    worker._consumer.fetch("nothing")
+
+
 def test_a_task_that_no_release_can_import_becomes_a_dead_letter(backend, monkeypatch):
-    record = backend._load(echo.enqueue().id)
-    ask(backend, calls.purge)
-    ask(backend, calls.put, json.dumps(record | {"task": "a_removed_module.send"}).encode())
-    monkeypatch.setattr(tasks_worker, "_UNKNOWN_SECONDS", 0.01)
-    monkeypatch.setattr(tasks_worker, "_UNKNOWN_TIMES_MAX", 3)
+    result = echo.enqueue()
+    monkeypatch.delattr(THIS, "echo")
+    monkeypatch.setattr(consumer, "_REFUSAL_PAUSES", (0, 0))
+    monkeypatch.setattr(consumer, "_REFUSED_SECONDS_MAX", 0.01)
+    with working(backend) as worker:
+        wait_until(lambda: renew(worker) or counts(backend) == (0, 0, 0, 1))
+    (letter,) = ask(backend, calls.peek, dead=True)
+    assert "echo" in letter.error
+    assert backend._load(result.id)["status"] == "FAILED"
+
+
+def test_one_delivery_sets_aside_all_messages_of_a_renamed_task(backend, monkeypatch):
+    for number in range(20):
+        doubled.enqueue(number)
+    monkeypatch.delattr(THIS, "doubled")
+    monkeypatch.setattr(consumer, "_REFUSAL_PAUSES", (600, 600))
+    with working(backend):
+        reaches(echo.enqueue(), "SUCCESSFUL")
+    (figures,) = ask(backend, calls.figures)
+    assert (figures.waiting, figures.failures) == (20, 1)
+
+
+@pytest.mark.parametrize(("stored", "shown"), [("RUNNING", "FAILED"), ("SUCCESSFUL",) * 2])
+def test_a_task_that_ends_its_workers_fails_unless_it_has_succeeded(backend, stored, shown):
+    def crash(delivery):
+        if not delivery.is_report:
+            crashing.settle(delivery.number, "lost", error="it crashed")
+
+    result = echo.enqueue()
+    backend._save(backend._load(result.id) | {"status": stored})
+    crashing = ClientConsumer(backend._cluster.client, crash, takes_reports=True)
+    crashing.want([f"{backend._prefix}default"], 1)
+    wait_until(lambda: ask(backend, calls.peek, dead=True))
+    crashing.close()
     with working(backend):
         wait_until(lambda: counts(backend) == (0, 0, 0, 1))
-    (letter,) = ask(backend, calls.peek, dead=True)
-    assert "a_removed_module" in letter.error
+        result.refresh()
+        assert (result.status, runs) == (shown, [])
+        assert any("it crashed" in error.traceback for error in result.errors) is (
+            shown == "FAILED"
+        )
+        ask(backend, calls.revive)
+        reaches(result, "SUCCESSFUL")
+
+
+def test_a_final_state_is_stored_without_arguments_that_do_not_fit(backend):
+    backend._results = backend._cluster.for_results.namespace(uuid.uuid4().hex, size_max="16KiB")
+    result = fails_once.enqueue("x" * 100_000)
+    with working(backend):
+        wait_until(lambda: counts(backend) == (0, 0, 0, 1))
+        assert "did not fit" in backend.get_result(result.id).args[0]
+        assert reaches(result, "FAILED").errors[0].exception_class is ValueError
+        ask(backend, calls.revive)
+        reaches(result, "SUCCESSFUL")
+    assert runs == ["x" * 100_000] * 2
+
+
+def test_a_full_queue_takes_the_next_step_of_a_task_but_not_all_that_it_sends(backend):
+    result = sends.enqueue(["next", "more"])
+    ask(backend, calls.limit, 1)
+    with working(backend):
+        wait_until(lambda: counts(backend) == (0, 0, 0, 1))
+    assert reaches(result, "FAILED").errors[0].exception_class is QueueFullError
+    assert runs == [("next",)]
 
 
 def test_a_stopped_worker_finishes_its_tasks_and_takes_no_more(backend):
@@ -261,33 +329,36 @@ def test_no_late_write_undoes_the_end_of_a_task(backend):
     assert runs == []
 
 
-def failing(function, times):
-    errors = [TimedOutError("no leader", outcome=Outcome.UNKNOWN)] * times
+def lose_answers(monkeypatch, is_lost):
+    """Let some calls take effect, and then time out."""
+    send = Sender.send_call
 
-    def call(*args):
-        if errors:
-            raise errors.pop()
-        return function(*args)
+    async def send_call(sender, call, *args, **options):
+        answer = await send(sender, call, *args, **options)
+        if not call.is_query and is_lost(call):
+            raise TimedOutError("no leader", outcome=Outcome.UNKNOWN)
+        return answer
 
-    return call
+    monkeypatch.setattr(Sender, "take_stream", lambda *_: None)
+    monkeypatch.setattr(Sender, "send_call", send_call)
 
 
-def test_a_task_runs_once_although_its_results_cannot_be_written_at_first(backend, monkeypatch):
-    monkeypatch.setattr(tasks_worker, "_PAUSE_SECONDS", 0)
-    for name in ("add", "set", "set_many"):
-        monkeypatch.setattr(backend._results, name, failing(getattr(backend._results, name), 2))
-    result = echo.enqueue()
+def test_a_task_and_what_it_sends_run_once_although_answers_are_lost(backend, monkeypatch):
+    attempts = []
+    result = sends.enqueue(["mail"])
+    lose_answers(monkeypatch, lambda call: attempts.append(call) or attempts.count(call) == 1)
     with working(backend):
         wait_until(lambda: counts(backend) == (0, 0, 0, 0))
-    assert (reaches(result, "SUCCESSFUL").attempts, runs) == (1, [()])
+    assert (reaches(result, "SUCCESSFUL").attempts, runs) == (1, [("mail",)])
+    assert len(attempts) == 2 * len(set(attempts)) > 0
 
 
 def test_a_worker_that_stops_during_an_outage_leaves_its_task_in_the_queue(backend, monkeypatch):
     monkeypatch.setattr(tasks_worker, "_STOP_SECONDS", -1)
-    monkeypatch.setattr(backend._results, "set_many", failing(None, 100))
     held.enqueue()
     with working(backend):
         wait_until(lambda: runs)
+        lose_answers(monkeypatch, lambda _: True)
     assert counts(backend) == (1, 0, 0, 0)
 
 

@@ -31,6 +31,7 @@ from rafthttp.contrib.django.tasks_api import (
     signals,
 )
 from rafthttp.features.queues import calls
+from rafthttp.features.queues.running import claim_room
 from rafthttp.raft.errors import ConfigError, EntryTooLargeError, RaftError
 from rafthttp.raft.support.durations import seconds_of
 from rafthttp.state.expiring import TTL_SECONDS_MAX
@@ -46,6 +47,8 @@ _CLIENT_OPTIONS: Final = {
 _OPTIONS: Final = ("NAMESPACE", "RESULT_TTL", "RESULT_SIZE_MAX", *_CLIENT_OPTIONS)
 _MESSAGE_SIZE_BYTES_MAX: Final = 2 << 20
 """Half of a value in the cache, so that the errors of a result always fit beside its arguments."""
+_LEFT_OUT: Final = "<the arguments did not fit into RESULT_SIZE_MAX>"
+_SHORT_TRACEBACK_LENGTH: Final = 200
 _ENDS: Final = ("FAILED", "SUCCESSFUL")
 _TIMES: Final = ("enqueued_at", "started_at", "last_attempted_at", "finished_at")
 
@@ -112,7 +115,7 @@ class Tasks(BaseTaskBackend):
                 raise ConfigError(f"RESULT_TTL must be above 0, and at most {TTL_SECONDS_MAX} s")
             given = {key: options[name] for name, key in _CLIENT_OPTIONS.items() if name in options}
             self._cluster = caches_for(params.get("LOCATION"), **given)
-            self._results = self._cluster.blocking.namespace(
+            self._results = self._cluster.for_results.namespace(
                 f"{self._prefix}tasks", size_max=options.get("RESULT_SIZE_MAX")
             )
         except (ConfigError, TypeError, OverflowError) as error:
@@ -152,7 +155,9 @@ class Tasks(BaseTaskBackend):
         result = self._result(json.loads(body))
         delay = max(0.0, due.timestamp() - time.time()) if due else 0.0
         queue = self._prefix + task.queue_name
-        self._cluster.ask(calls.put(queue, body, priority=record["priority"], delay=delay))
+        self._cluster.ask(
+            calls.put(queue, body, priority=record["priority"], delay=delay, **claim_room())
+        )
         try:
             self._results.add(result.id, body, min(delay + self._ttl, TTL_SECONDS_MAX))
         except RaftError as error:  # if this raised, the caller would enqueue the task again
@@ -180,6 +185,13 @@ class Tasks(BaseTaskBackend):
         return max(records, key=_rank, default=None)
 
     def _save(self, record: Record) -> None:
+        """Store a record, shortened if it is too large. Its return value is never shortened."""
+        try:
+            self._store(record)
+        except EntryTooLargeError:
+            self._store(_shorten(record))
+
+    def _store(self, record: Record) -> None:
         key, body = record["id"], json.dumps(record).encode()
         if record["status"] in _ENDS:  # no earlier record may outlast an evicted end
             self._results.set_many({key: b"", f"{key}/{record['status']}": body}, self._ttl)
@@ -190,7 +202,7 @@ class Tasks(BaseTaskBackend):
         def moment(name: str) -> datetime | None:
             return datetime.fromisoformat(record[name]) if record.get(name) else None
 
-        task = _import_task(record["task"]).using(
+        task = import_task(record["task"]).using(
             priority=record["priority"],
             queue_name=record["queue"],
             run_after=moment("run_after"),
@@ -200,8 +212,8 @@ class Tasks(BaseTaskBackend):
             task=task,
             id=record["id"],
             status=base.TaskResultStatus(record["status"]),
-            args=record["args"],
-            kwargs=record["kwargs"],
+            args=record.get("args", [_LEFT_OUT]),
+            kwargs=record.get("kwargs", {}),
             backend=self.alias,
             errors=[base.TaskError(**one) for one in record["errors"]],
             worker_ids=list(record["worker_ids"]),
@@ -214,7 +226,26 @@ def _rank(record: Record) -> tuple[bool, int, bool]:
     return record["status"] == "SUCCESSFUL", record["delivery"], record["status"] == "FAILED"
 
 
-def _import_task(path: str) -> base.Task[..., Any]:
+def _shorten(record: Record) -> Record:
+    """Return a record without its arguments, and with only the end of its last error.
+
+    Their keys are removed, because a worker of release 0.6 would call the task with a placeholder.
+    """
+    shortened = {name: value for name, value in record.items() if name not in ("args", "kwargs")}
+    shortened["errors"] = [
+        error | {"traceback": "…" + error["traceback"][-_SHORT_TRACEBACK_LENGTH:]}
+        for error in record["errors"][-1:]
+    ]
+    return shortened
+
+
+def body_prefix(path: str) -> bytes:
+    """Return the bytes with which each message of a task begins."""
+    return json.dumps({"task": path}).removesuffix("}").encode()
+
+
+def import_task(path: str) -> base.Task[..., Any]:
+    """Return the task with a dotted name, or raise `ImportError`."""
     task = None if "__main__" in path.split(".") else import_string(path)
     if not isinstance(task, base.Task):
         raise ImportError(f"{path!r} names no Task that a worker can import")

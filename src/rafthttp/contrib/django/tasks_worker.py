@@ -13,29 +13,26 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from queue import Empty, SimpleQueue
 from threading import Thread
-from typing import Final, TypeVar
+from typing import Final
 
 from django.db import close_old_connections, connections
 from django.utils import timezone
 
 from rafthttp.contrib.django.tasks_api import base, normalize_json, signals
-from rafthttp.contrib.django.tasks_backend import Record, Tasks
+from rafthttp.contrib.django.tasks_backend import Record, Tasks, body_prefix, import_task
 from rafthttp.features.queues.client import ClientConsumer
 from rafthttp.features.queues.consumer import Delivery
+from rafthttp.features.queues.running import running_task
 from rafthttp.raft.errors import EntryTooLargeError, RaftError, describe_error, one_line
 from rafthttp.raft.transport.bounded_log import BoundedLog
-
-_T = TypeVar("_T")
 
 _log: Final = logging.getLogger("rafthttp.contrib.django")
 _bounded_log: Final = BoundedLog(_log)
 
-_UNKNOWN_SECONDS: Final = 5.0
-"""A task that this release cannot import is offered again after so long."""
-_UNKNOWN_TIMES_MAX: Final = 720
 _PAUSE_SECONDS: Final = 0.5
 _STOP_SECONDS: Final = 20.0
-"""After `stop`, the worker tries for so long to store a result during an outage."""
+"""After `stop`, a task waits for so long for the end of an outage."""
+_REPORT_PAUSE_SECONDS: Final = 10.0
 _ERRORS_MAX: Final = 10
 _TRACEBACK_LENGTH_MAX: Final = 16_000
 
@@ -56,12 +53,14 @@ class Worker:
         self._threads = [Thread(target=self._work, daemon=True) for _ in range(concurrency)]
         self._inbox: SimpleQueue[Delivery | None] = SimpleQueue()
         self._stops: SimpleQueue[None] = SimpleQueue()
-        self._stopped_at = math.inf
-        self._consumer = ClientConsumer(backend._cluster.client, self._inbox.put, ttl=ttl)
+        self._is_stopping = False
+        self._consumer = ClientConsumer(
+            backend._cluster.client, self._inbox.put, ttl=ttl, takes_reports=True
+        )
 
     def stop(self) -> None:
         """Let `run` return once the running tasks have ended. A signal handler may call this."""
-        self._stopped_at = time.monotonic()
+        self._is_stopping = True
         self._stops.put(None)
 
     def run(self) -> None:
@@ -69,11 +68,11 @@ class Worker:
         self._consumer.want(self._queues, len(self._threads))
         for thread in self._threads:
             thread.start()
-        while self._stopped_at == math.inf:
+        while not self._is_stopping:
             with suppress(Empty):  # a signal that reaches another thread does not end this wait
                 self._stops.get(timeout=_PAUSE_SECONDS)
         _log.warning("the worker ends after its running tasks; a second signal interrupts them")
-        self._consumer.want((), 0)
+        self._consumer.begin_stop()
         for _ in self._threads:
             self._inbox.put(None)
         for thread in self._threads:
@@ -83,7 +82,11 @@ class Worker:
     def _work(self) -> None:
         while (delivery := self._inbox.get()) is not None:
             try:
-                self._take(delivery)
+                with running_task(self._limit_patience()):
+                    if delivery.is_report:
+                        self._take_report(delivery)
+                    else:
+                        self._take(delivery)
             except _GivenUpError:
                 _log.warning("the worker stops without a cluster, so its task will run again")
             except BaseException as error:  # noqa: BLE001 - the thread must go on
@@ -93,34 +96,75 @@ class Worker:
                 self._consumer.settle(delivery.number, "dead", error=_summary(error))
         connections.close_all()
 
-    def _take(self, delivery: Delivery) -> None:
-        backend, settle, record = self._backend, self._consumer.settle, json.loads(delivery.body)
-        path, result_id = record["task"], record["id"]
+    def _limit_patience(self) -> Callable[[], bool]:
+        """Return the condition for `patiently`. It raises, so that the task does not fail."""
+        deadline = math.inf
+
+        def gives_up() -> bool:
+            nonlocal deadline
+            if self._is_stopping:
+                deadline = min(deadline, time.monotonic() + _STOP_SECONDS)
+            if time.monotonic() > deadline:
+                raise _GivenUpError
+            return False
+
+        return gives_up
+
+    def _take_report(self, report: Delivery) -> None:
+        """Fail the result of a dead letter, unless it has ended."""
+        message = json.loads(report.body)
         try:
-            backend._result(record)
-        except Exception as error:
-            if delivery.times >= _UNKNOWN_TIMES_MAX:
-                raise
-            text = "task %r waits about an hour for a worker that can import it: %s"
-            summary = _summary(error)
-            _bounded_log.warning(text, path, summary)
-            return settle(delivery.number, "return", _UNKNOWN_SECONDS, summary)
-        record = self._insist(lambda: backend._load(result_id)) or record
+            record = message | (self._backend._load(message["id"]) or {})
+            if record["status"] not in ("SUCCESSFUL", "FAILED"):
+                error = RuntimeError(f"the task is a dead letter: {report.error}")
+                self._finish(_with_error(record, error) | {"delivery": report.number})
+        except EntryTooLargeError:
+            raise
+        except RaftError as error:
+            _bounded_log.warning("a dead letter will be reported later: %s", error)
+            self._consumer.settle(report.number, "retry", _REPORT_PAUSE_SECONDS)
+        else:
+            self._consumer.settle(report.number, "done")
+
+    def _refuse_if_unknown(self, delivery: Delivery, message: Record) -> bool:
+        """Leave a task that this release cannot run to another one. Return whether it did so."""
+        path = message["task"]
+        prefix = body_prefix(path)
+        try:
+            import_task(path)
+            prefix = b""  # a later error is one of this message alone
+            self._backend._result(message)
+        except Exception as error:  # noqa: BLE001 - whatever the application's modules raise
+            if self._consumer.refuse(delivery, _summary(error), prefix):
+                text = "task %r is a dead letter, because no worker could import it for an hour: %s"
+            else:
+                text = "task %r waits about an hour for a worker that can import it: %s"
+            _bounded_log.warning(text, path, _summary(error))
+            return True
+        return False
+
+    def _take(self, delivery: Delivery) -> None:
+        backend = self._backend
+        settle = self._consumer.settle
+        message = json.loads(delivery.body)
+        if self._refuse_if_unknown(delivery, message):
+            return None
+        record = message | (backend._load(message["id"]) or {})
         if record["status"] == "SUCCESSFUL":  # its worker was lost before it could report that
             return settle(delivery.number, "done")
-        if delivery.is_lost or self._stopped_at < math.inf:
+        if delivery.is_lost or self._is_stopping:
             return settle(delivery.number, "return")
         now = timezone.now().isoformat()
         record |= {"status": "RUNNING", "delivery": delivery.number, "finished_at": None}
         record |= {"started_at": record.get("started_at", now), "last_attempted_at": now}
         record["worker_ids"].append(self.id)
-        self._insist(lambda: backend._save(record))
+        backend._save(record)
         if delivery.is_lost:  # during an outage
             return settle(delivery.number, "return")  # type: ignore[unreachable]
         close_old_connections()
         try:
             failure = self._call(record)
-            settle(delivery.number, "dead" if failure else "done", error=failure)
+            settle(delivery.number, "reported" if failure else "done", error=failure)
         finally:
             close_old_connections()
         return None
@@ -136,38 +180,34 @@ class Worker:
         except _GivenUpError:
             raise
         except BaseException as error:  # noqa: BLE001 - also `sys.exit` only ends its own task
-            text, half = traceback.format_exc(), _TRACEBACK_LENGTH_MAX // 2
-            last = {
-                "exception_class_path": f"{type(error).__module__}.{type(error).__qualname__}",
-                "traceback": text if len(text) <= 2 * half else f"{text[:half]}…{text[-half:]}",
-            }
-            errors = [*record["errors"], last][-_ERRORS_MAX:]
             # Within the handler, so that Django logs the exception.
-            self._finish(record | {"status": "FAILED", "errors": errors})
+            self._finish(_with_error(record, error))
             return _summary(error)
         return ""
 
     def _finish(self, record: Record) -> None:
         record["finished_at"] = timezone.now().isoformat()
-        self._insist(lambda: self._backend._save(record))
-        result = self._backend._result(record)
-        signals.task_finished.send_robust(type(self._backend), task_result=result)
+        self._backend._save(record)
+        try:
+            result = self._backend._result(record)
+        except Exception as error:  # noqa: BLE001 - a report may be of a task that is unknown here
+            text = "task %r has ended without the signal task_finished: %s"
+            _bounded_log.warning(text, record["task"], _summary(error))
+        else:
+            signals.task_finished.send_robust(type(self._backend), task_result=result)
 
-    def _insist(self, call: Callable[[], _T]) -> _T:
-        """Repeat a call through an outage."""
-        began = None
-        while True:
-            try:
-                return call()
-            except EntryTooLargeError:
-                raise
-            except RaftError as error:
-                if began is None:
-                    began = time.monotonic()
-                    _log.warning("a task waits until the cluster answers: %s", error)
-                if time.monotonic() > max(began, self._stopped_at) + _STOP_SECONDS:
-                    raise _GivenUpError from None
-            time.sleep(_PAUSE_SECONDS)
+
+def _with_error(record: Record, error: BaseException) -> Record:
+    """Return the record of a task that has failed with an error."""
+    text = "".join(traceback.format_exception(error))
+    if len(text) > _TRACEBACK_LENGTH_MAX:
+        half = _TRACEBACK_LENGTH_MAX // 2
+        text = f"{text[:half]}…{text[-half:]}"
+    last = {
+        "exception_class_path": f"{type(error).__module__}.{type(error).__qualname__}",
+        "traceback": text,
+    }
+    return record | {"status": "FAILED", "errors": [*record["errors"], last][-_ERRORS_MAX:]}
 
 
 def _summary(error: BaseException) -> str:

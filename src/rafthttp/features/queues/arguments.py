@@ -22,6 +22,7 @@ from rafthttp.features.jobs.job import check_name
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.operations import Put
 from rafthttp.features.queues.parts import check_parts, drop_shared_defaults, parts_in
+from rafthttp.features.queues.running import claim_room
 from rafthttp.raft.support.durations import Duration
 from rafthttp.state.encoding.methods import Method, MethodSignature
 from rafthttp.state.values.annotations.declared import form_of
@@ -118,7 +119,9 @@ def task_call(
     """Return the call for `enqueue` of a node or a client."""
     queue, signature = _find(task)
     body = write_body(args, kwargs) if signature is None else signature.write(args, kwargs)
-    return calls.put(queue, body, priority=priority, delay=delay, expires=expires, key=key)
+    return calls.put(
+        queue, body, priority=priority, delay=delay, expires=expires, key=key, **claim_room()
+    )
 
 
 def put_in_command(

@@ -1,0 +1,63 @@
+"""What a running task of `Node.task` or of Django may do that other code may not.
+
+These tasks have no chains, so they continue their work by enqueueing. The first message of a run
+only takes the place of its own, so no limit refuses it. Further ones may fill a queue to twice its
+limit.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass
+from typing import Final, TypedDict
+
+from rafthttp.features.queues.records import UNLIMITED
+from rafthttp.state.sessions.patience import patiently
+
+
+class Room(TypedDict, total=False):
+    """The arguments of `calls.put` that say which limits count."""
+
+    is_sequel: bool
+    length_max: int
+
+
+@dataclass(slots=True)
+class _Run:
+    has_free_place: bool
+
+
+_RUN: Final = ContextVar[_Run | None]("rafthttp_task_run", default=None)
+
+
+@contextmanager
+def running_task(
+    gives_up: Callable[[], bool] | None = None, *, is_first_attempt: bool = True
+) -> Generator[None]:
+    """Let the calls of a task wait out an outage, and have more room in full queues.
+
+    Args:
+        gives_up: see `patiently`.
+        is_first_attempt: only that has a free place. Otherwise a task that enqueues itself and then
+            fails would multiply without a limit.
+    """
+    outer = _RUN.get()
+    _RUN.set(_Run(has_free_place=is_first_attempt))
+    try:
+        with patiently(gives_up):
+            yield
+    finally:
+        _RUN.set(outer)
+
+
+def claim_room() -> Room:
+    """Return the room for the next message that the caller enqueues."""
+    run = _RUN.get()
+    if run is None:
+        return Room()
+    if run.has_free_place:
+        run.has_free_place = False
+        return Room(is_sequel=True, length_max=UNLIMITED)
+    return Room(is_sequel=True)

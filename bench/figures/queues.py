@@ -35,7 +35,7 @@ from bench.peers.seats import start_redis
 from harness.servers.processes import serve_cluster
 from rafthttp import Log, StateMachine
 from rafthttp.features.queues import calls
-from rafthttp.features.queues.operations import Join, Work
+from rafthttp.features.queues.operations import Join, Settlement, Update
 from rafthttp.raft.types import LogType
 from rafthttp.state.builtin.state import ClusterState
 from rafthttp.state.replica.fsm import TypedFSM
@@ -173,7 +173,9 @@ class HandOuts:
 
     def _work(self, name: str, wish: Any, settled: list[Any]) -> None:
         consumer = self._state.consumers[name]
-        work = Work(name, consumer.fence, consumer.turn + 1, wish, settled, [], False)
+        work = Update(
+            name, consumer.fence, consumer.turn + 1, wish, settled, [], False, 0, True, False
+        )
         self._ask(ClusterState.consume, calls.Call[int](work, int))
 
     def microseconds(self, messages: int) -> float:
@@ -183,7 +185,7 @@ class HandOuts:
             name = next(iter(queue.idle or self._state.consumers))
             self._ask(ClusterState.change_queues, calls.put("q", b"body"))
             ((delivery, message),) = self._state.consumers[name].held.items()
-            self._work(name, None, [(delivery, message.number, "done", 0, "")])
+            self._work(name, None, [Settlement(delivery, message.number, "done")])
         seconds = time.perf_counter() - began
         assert queue.done % messages == 0, "each message was handed out"
         return seconds / messages * 1e6

@@ -7,7 +7,7 @@ import pytest
 from harness.waiting import until
 from rafthttp import AsyncClient, ConfigError, Node, TimedOutError
 from rafthttp.features.locks import turns
-from rafthttp.features.queues import calls
+from rafthttp.features.queues import calls, records
 from rafthttp.features.queues.client import ClientConsumer
 from rafthttp.features.queues.consumer import Consumer
 from rafthttp.features.queues.feature import QueueFeature
@@ -109,3 +109,25 @@ async def test_a_consumer_that_can_write_but_not_read_gives_its_messages_back(mo
             assert (now.waiting, now.consumers, now.failures) == (1, 0, 0)
         await until(lambda: got, "the delivery")
         await consumer.aclose()
+
+
+@pytest.mark.parametrize("version", [records.ENDINGS_SINCE - 1, records.ENDINGS_SINCE])
+async def test_each_way_to_end_a_delivery_works_before_and_after_an_upgrade(monkeypatch, version):
+    monkeypatch.setattr(ClusterState, "version", version)
+    async with consuming() as (node, consumer, got, losses):
+        for _ in range(5):
+            await node._ask(calls.put("q", b""))
+        consumer.want(["q"], 5)
+        await consumer.aflush()
+        consumer.begin_stop()
+        consumer.settle(got[0].number, "reported")
+        consumer.settle(got[1].number, "lost")
+        assert not consumer.refuse(got[2], "it does not fit")
+        consumer.time_out(got[3].number, "dead")
+        consumer.time_out(got[4].number, "dead")
+        await consumer.aflush()
+        assert (await figures(node)).held == 2
+        consumer.settle(got[3].number, "done")
+        await consumer.aclose()
+        now = await figures(node)
+        assert (now.waiting + now.delayed, now.dead, now.failures, losses) == (2, 3, 5, [])

@@ -48,7 +48,7 @@ EVENTS: Final = ("kill", "pause", "partition", "faults", "restart of all")
 TASK: Final = "work"
 _TTL_SECONDS: Final = 2.0
 _FAULTS_SECONDS: Final = 4.0
-_LOSSES_MAX: Final = 5
+_DEAD_LOSSES_MIN: Final = 5
 _BESIDE: Final = "beside"
 _POISON: Final = "poison"
 _FAULTS: Final = Faults(
@@ -155,7 +155,7 @@ class Tasks(Work):
             )
         is_retry = delivery.attempts > before.attempts
         self.hosts.seen["retry" if is_retry else "repetition"] += 1
-        is_stopping = not consumer._wish[1]
+        is_stopping = consumer._is_stopping or not consumer._wish[1]
         has_left = consumer._leaves or before.life.deaf_seconds >= _TTL_SECONDS
         is_interrupted = is_stopping or process.has_task_fault
         has_returned = is_interrupted and before.number not in before.life.held
@@ -248,12 +248,12 @@ class Tasks(Work):
     def _dead_from_crashes(self, node: Node) -> list[Message]:
         """Return the dead letters that faults explain. There are none while the poison runs."""
         restarts = sum(host.starts - 1 for host in self.hosts.all)
-        if not self.has_many_crashes or restarts < _LOSSES_MAX:
+        if not self.has_many_crashes or restarts < _DEAD_LOSSES_MIN:
             return []
         return [
             message
             for message in cluster_state(node).dead_letters.values()
-            if message.losses == _LOSSES_MAX
+            if message.losses >= _DEAD_LOSSES_MIN
             and not any(word.encode() in message.body for word in (_POISON, _BESIDE))
         ]
 

@@ -7,8 +7,9 @@ import pytest
 from harness.invariants import InvariantError
 from harness.server_simulator.cache import CLOCKS
 from harness.server_simulator.queues import simulate_queues
-from rafthttp.features.queues import consumer, dispatch, records
+from rafthttp.features.queues import consumer, suspects
 from rafthttp.features.queues.dispatch import Dispatch
+from rafthttp.features.queues.endings import Endings
 from rafthttp.features.queues.state import QueueState
 from rafthttp.features.queues.subscription import _Inbox
 
@@ -28,15 +29,17 @@ def test_no_seed_breaks_a_promise_of_tasks_or_broadcasts(clock, seed):
 
 
 def drop_what_a_lost_consumer_held(patch):
-    lose = Dispatch._lose
+    lose = Endings._lose
 
     def lose_and_drop(state, one, is_stopping):
         for number, message in list(one.held.items()):
             if b"task" in message.body:
-                state._end(one, number, "done")
+                queue = state.message_queues[message.queue]
+                state._take_back(queue, one, number)
+                state._drop(queue, message)
         return lose(state, one, is_stopping)
 
-    patch.setattr(Dispatch, "_lose", lose_and_drop)
+    patch.setattr(Endings, "_lose", lose_and_drop)
 
 
 def rely_on_a_lease_for_too_long(patch):
@@ -60,8 +63,8 @@ def ignore_delays(patch):
     )
 
 
-def let_suspects_share_a_consumer(patch):
-    patch.setattr(dispatch, "LANE_BY_LOSSES", (records.USUAL,) * 2)
+def blame_suspects_that_share_a_consumer(patch):
+    patch.setattr(suspects, "is_guilty", lambda _consumer, losses: losses >= 2)
 
 
 def pass_broadcasts_on_twice(patch):
@@ -85,7 +88,7 @@ def hide_gaps(patch):
         (rely_on_a_lease_for_too_long, "lease"),
         (refuse_some_tasks_of_commands, "together"),
         (ignore_delays, "early"),
-        (let_suspects_share_a_consumer, "dead letters"),
+        (blame_suspects_that_share_a_consumer, "dead letters"),
         (pass_broadcasts_on_twice, "order"),
         (hide_gaps, "gap"),
         (renew_too_often, "idle"),

@@ -12,10 +12,13 @@ from typing import Any
 from celery.signals import worker_init
 from kombu.transport import TRANSPORT_ALIASES
 
+from rafthttp.contrib.celery.main_process import become_main_process
+from rafthttp.contrib.celery.task_runs import connect_signals
 from rafthttp.contrib.clients import expect_blocked_loop
 
 TRANSPORT_ALIASES["rafthttp"] = f"{__name__}.transport:Transport"
 expect_blocked_loop()  # async views call `delay`, for which Celery has no coroutine
+connect_signals()
 
 
 @worker_init.connect
@@ -24,4 +27,5 @@ def _adapt_worker(sender: Any, **_: Any) -> None:
         if connection.transport.driver_type == "rafthttp":
             from rafthttp.contrib.celery.worker import adapt
 
+            become_main_process(sender.app)
             adapt(sender)

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import logging
+from functools import partial
 from typing import Any, Final
 
+from amqp.protocol import queue_declare_ok_t
 from kombu.exceptions import EncodeError, OperationalError
 from kombu.transport import virtual
 
+from rafthttp.contrib.celery.main_process import find_main_process, store_in_background
 from rafthttp.contrib.celery.messages import encode, put_options
 from rafthttp.contrib.celery.routes import BROADCAST, Binding, PrivateQueue, is_of_celery
-from rafthttp.contrib.celery.sequels import is_in_task, patiently
+from rafthttp.contrib.celery.sequels import is_continuing, room_options
 from rafthttp.features.queues import calls
 from rafthttp.raft.errors import EntryTooLargeError, Outcome, QueueFullError, RaftError
 from rafthttp.raft.transport.bounded_log import BoundedLog
@@ -35,9 +38,12 @@ class PublishingChannel(virtual.Channel):
         self._cluster, self._prefix = connection.cluster, connection.prefix
         self._bindings, self._private = connection.bindings, connection.private_queues
         self._auto_delete: set[str] = set()
+        self._has_sent_events = False
 
     def queue_declare(self, queue: Any = None, passive: bool = False, **options: Any) -> Any:
         """Return the name and the length of a queue. Queues exist without a declaration."""
+        if queue and not passive and not options.get("auto_delete") and _is_callback_of_loop():
+            return queue_declare_ok_t(queue, 0, 0)  # a producer does not read the length
         declared = super().queue_declare(queue, passive, **options)
         if options.get("auto_delete"):
             self._auto_delete.add(declared.queue)
@@ -49,7 +55,10 @@ class PublishingChannel(virtual.Channel):
         """Give a queue the messages of an exchange that match a key."""
         binding = self._binding(queue, exchange, routing_key)
         if not binding.is_private(auto_delete=queue in self._auto_delete):
-            self._bindings.add(binding)
+            if _is_callback_of_loop():
+                store_in_background(partial(self._bindings.add, binding))
+            else:
+                self._bindings.add(binding)
             return
         if queue not in self._private:
             ring = self.connection.bell.ring
@@ -87,7 +96,7 @@ class PublishingChannel(virtual.Channel):
     def _size(self, queue: str) -> int:
         if queue in self._private:
             return len(self._private[queue].arrived)
-        found = patiently(self._cluster.ask, calls.figures(self._prefix + queue))
+        found = self._cluster.ask(calls.figures(self._prefix + queue))
         return sum(one.waiting for one in found)
 
     def _purge(self, queue: str) -> int:
@@ -95,6 +104,8 @@ class PublishingChannel(virtual.Channel):
 
     def basic_publish(self, message: Any, exchange: str, routing_key: str, **_: Any) -> None:
         """Put a message into its queues, and return once a quorum has stored it.
+
+        A task waits out an outage here. The loop of a worker leaves that to its outboxes.
 
         Raises:
             RaftError: nothing was done. kombu repeats the call after this error.
@@ -104,23 +115,39 @@ class PublishingChannel(virtual.Channel):
         message["properties"]["delivery_info"].update(exchange=exchange, routing_key=routing_key)
         message["properties"].pop("body_encoding", None)  # of the broker that it comes from
         body = encode(message)
-        queues = self._route(message, exchange, routing_key) if exchange else [routing_key]
-        options = put_options(message, lowest_first=self.lowest_priority_first)
         try:
-            steps = [
-                calls.publish(self._prefix + exchange, body)
-                if exchange and queue == BROADCAST
-                else calls.put(self._prefix + queue, body, is_sequel=is_in_task(), **options)
-                for queue in queues
-            ]
+            calls._body(body)
         except EntryTooLargeError as error:
             raise EncodeError(str(error)) from error
+        is_fanout = self.typeof(exchange).type == "fanout"
+        send = partial(self._send_message, message, body, is_fanout=is_fanout)
+        if (main := find_main_process()) is None:
+            send()
+        elif exchange == main.event_exchange:
+            self._has_sent_events = True
+            main.send_event(send, routing_key)
+        elif is_of_celery(exchange):
+            main.send_command(send)
+        elif is_continuing():
+            main.store(send)
+        else:
+            send()
+
+    def _send_message(self, message: Any, body: bytes, *, is_fanout: bool) -> None:
+        """Do what `basic_publish` says, even if the channel was closed meanwhile."""
+        exchange = message["properties"]["delivery_info"]["exchange"]
+        key = message["properties"]["delivery_info"]["routing_key"]
+        queues = self._route(message, exchange, key, is_fanout=is_fanout) if exchange else [key]
+        options = put_options(message, lowest_first=self.lowest_priority_first)
+        steps = [
+            calls.publish(self._prefix + exchange, body)
+            if exchange and queue == BROADCAST
+            else calls.put(self._prefix + queue, body, **options, **room_options(message))
+            for queue in queues
+        ]
         for done, step in enumerate(steps):
             try:
-                if is_of_celery(exchange):
-                    self._cluster.ask(step)
-                else:
-                    patiently(self._cluster.ask, step)
+                self._cluster.ask(step)
             except RaftError as error:
                 if done:
                     raise OperationalError(f"only {queues[:done]} have it: {error}") from error
@@ -128,13 +155,24 @@ class PublishingChannel(virtual.Channel):
                     raise OperationalError(str(error)) from error
                 raise
 
-    def _route(self, message: Any, exchange: str, key: str) -> list[str]:
+    def _route(self, message: Any, exchange: str, key: str, *, is_fanout: bool) -> list[str]:
         if is_of_celery(exchange):
             return [BROADCAST]
         queues = sorted({one.queue for one in self._bindings.of(exchange) if one.matches(key)})
         task = message["headers"].get("task")
         is_kept = task or message["properties"].get("delivery_mode") != _TRANSIENT
-        if not queues and is_kept and self.typeof(exchange).type != "fanout":
+        if not queues and is_kept and not is_fanout:
             text = "no queue is bound to the exchange %r with the key %r, so %s is dropped"
             _log.warning(text, exchange, key, f"the task {task!r}" if task else "a message")
         return queues
+
+    def close(self) -> None:
+        """Send the last events, unless the cluster is away."""
+        if self._has_sent_events and (main := find_main_process()) is not None:
+            main.finish_events()
+        super().close()
+
+
+def _is_callback_of_loop() -> bool:
+    """Return whether a worker's loop continues a task, as with the error callback of a timeout."""
+    return is_continuing() and find_main_process() is not None

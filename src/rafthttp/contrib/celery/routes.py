@@ -19,9 +19,9 @@ from typing import Any, Final, NamedTuple
 
 from kombu.transport.virtual.exchange import STANDARD_EXCHANGE_TYPES
 
-from rafthttp.contrib.celery.sequels import patiently
 from rafthttp.contrib.clients import Caches
 from rafthttp.features.queues.client import ClientListener
+from rafthttp.state.sessions.patience import repeat_harmless
 
 NAMESPACE: Final = "celery-bindings"
 BROADCAST: Final = ""
@@ -71,9 +71,9 @@ class Bindings:
 
     def of(self, exchange: str) -> set[Binding]:
         """Return those of an exchange. Own ones that the cluster has lost are stored again."""
-        stored = patiently(self._read, exchange)
-        if missing := {one for one in self.own if one.exchange == exchange} - stored:
-            return patiently(self._change, exchange, lambda found: found | missing)
+        stored = repeat_harmless(lambda: self._read(exchange))
+        if missing := {one for one in self.own.copy() if one.exchange == exchange} - stored:
+            return repeat_harmless(lambda: self._change(exchange, lambda found: found | missing))
         return stored
 
     def add(self, binding: Binding) -> None:
@@ -84,7 +84,7 @@ class Bindings:
     def remove(self, binding: Binding) -> None:
         """Remove a binding."""
         self.own.discard(binding)
-        self._change(binding.exchange, lambda found: found - {binding})
+        repeat_harmless(lambda: self._change(binding.exchange, lambda found: found - {binding}))
 
     def _read(self, exchange: str) -> set[Binding]:
         rows = json.loads(str(self._cache.get(self._prefix + exchange, "[]")))
@@ -115,7 +115,7 @@ class PrivateQueue:
         if (exchange := binding.exchange) not in self._listeners:
             client = self._cluster.client
             self._listeners[exchange] = ClientListener(client, self._prefix + exchange, self._take)
-        self._listeners[exchange].wait()
+        repeat_harmless(self._listeners[exchange].wait)
 
     def _take(self, body: bytes | None) -> None:
         if len(self.arrived) == _BROADCASTS_MAX:

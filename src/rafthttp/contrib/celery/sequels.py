@@ -1,48 +1,81 @@
-"""What a running task sends: the next step of a chain, a retry, or the callback of a chord.
+"""Tell the steps that continue accepted work from the new tasks that a task sends.
 
-If that fails, Celery takes the task for failed, and acknowledges it. So it waits out an outage, and
-may exceed the limit of a full queue.
+A full queue must not refuse a retry, a replacement, a callback, a chain's next task or a chord's
+body. Celery sends most of them after the task's function has ended. So all that a worker sends for
+a task continues its work, except what that function sends: its *fan-out*, which may fill a queue to
+twice its limit.
 """
 
 from __future__ import annotations
 
-import logging
-import time
-from collections.abc import Callable
-from typing import Final, ParamSpec, TypeVar
+import functools
+import inspect
+from collections.abc import Callable, Generator, Mapping
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import Any, Final, Literal, TypeAlias
+from weakref import WeakSet
 
-from celery import current_task
+from rafthttp.features.queues.records import UNLIMITED
 
-from rafthttp.raft.errors import EntryTooLargeError, QueueFullError, RaftError
-from rafthttp.state.sessions.attempts import NoAccessError
+_Purpose: TypeAlias = Literal["new work", "fan-out", "continuation"]
 
-_log: Final = logging.getLogger("rafthttp.contrib.celery")
-
-_PATIENCE_SECONDS: Final = 300.0
-_PAUSE_SECONDS: Final = 0.5
-
-_P = ParamSpec("_P")
-_T = TypeVar("_T")
+_PURPOSE: Final = ContextVar[_Purpose]("rafthttp_purpose", default="new work")
+_REQUEST: Final = ContextVar[Any]("rafthttp_request", default=None)
+_marked_tasks: Final = WeakSet[Any]()
 
 
-def is_in_task() -> bool:
-    """Return whether a worker runs a task on this thread."""
-    task = current_task.app.current_worker_task if current_task else None
-    return task is not None and not task.request.is_eager
+@contextmanager
+def continuing(request: Any = None) -> Generator[None]:
+    """Let no full queue refuse what a block sends. `request` is that of the task that it runs."""
+    outer_purpose = _PURPOSE.set("continuation")
+    outer_request = _REQUEST.set(request)
+    try:
+        yield
+    finally:
+        _REQUEST.reset(outer_request)
+        _PURPOSE.reset(outer_purpose)
 
 
-def patiently(function: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
-    """Return the result of a call. In a task, repeat it during an outage, even if it may double."""
-    began = None
-    while True:
+def is_continuing() -> bool:
+    """Return whether the caller is within `continuing`, perhaps in the function of a task."""
+    return _PURPOSE.get() != "new work"
+
+
+def mark_fan_out(app: Any) -> None:
+    """Let the tasks of an application note while their function runs. Call this before they run."""
+    for task in app.tasks.values():
+        if task in _marked_tasks or task.name == "celery.chord_unlock":  # it sends a chord's body
+            continue
+        _marked_tasks.add(task)
+        if not inspect.iscoroutinefunction(task.run):  # other pools must still recognise it
+            task.run = _with_purpose(task.run, "fan-out")
+            task.on_replace = _with_purpose(task.on_replace, "continuation")
+
+
+def _with_purpose(function: Callable[..., Any], purpose: _Purpose) -> Callable[..., Any]:
+    @functools.wraps(function)
+    def call(*args: Any, **kwargs: Any) -> Any:
+        outer = _PURPOSE.set(purpose if is_continuing() else "new work")
         try:
             return function(*args, **kwargs)
-        except (EntryTooLargeError, QueueFullError, NoAccessError):
-            raise
-        except RaftError as error:
-            if not is_in_task() or (began and time.monotonic() > began + _PATIENCE_SECONDS):
-                raise
-            if began is None:
-                began = time.monotonic()
-                _log.warning("a task waits until the cluster answers: %s", error)
-        time.sleep(_PAUSE_SECONDS)
+        finally:
+            _PURPOSE.reset(outer)
+
+    return call
+
+
+def room_options(message: Mapping[str, Any]) -> dict[str, Any]:
+    """Return how far a message may exceed the limit of its queue, as arguments of `calls.put`."""
+    if _PURPOSE.get() == "continuation" or _is_awaited(message):
+        return {"is_sequel": True, "length_max": UNLIMITED}
+    return {"is_sequel": is_continuing()}
+
+
+def _is_awaited(message: Mapping[str, Any]) -> bool:
+    """Return whether a message is a retry of the running task, or a part added to its chord."""
+    if (request := _REQUEST.get()) is None:
+        return False
+    headers = message["headers"]
+    task_id = headers.get("id") or message["properties"].get("correlation_id")  # in protocol 1
+    return bool(task_id == request.id or (request.chord and headers.get("group") == request.group))

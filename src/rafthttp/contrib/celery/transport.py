@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import logging
 import time
+from functools import partial
 from typing import Any, Final
 
 from kombu.transport import virtual
 
 from rafthttp.contrib.celery.bell import Bell
 from rafthttp.contrib.celery.channel import Channel
+from rafthttp.contrib.celery.main_process import find_main_process, store_in_background
 from rafthttp.contrib.celery.routes import Bindings, PrivateQueue
-from rafthttp.contrib.celery.sequels import patiently
 from rafthttp.contrib.celery.urls import cluster_of, prefix_of
 from rafthttp.features.queues import calls
 from rafthttp.raft.errors import ConfigError, RaftError
@@ -68,8 +69,16 @@ class Transport(virtual.Transport):
         return self._bell
 
     def establish_connection(self) -> Any:
-        """Check that the cluster answers and has queues."""
-        patiently(self.cluster.ask, calls.figures(self.prefix))
+        """Check that the cluster answers and has queues.
+
+        A worker checks only once. It connects for its first event or reply on its loop, where kombu
+        would repeat a failed check without end.
+        """
+        main = find_main_process()
+        if main is None or self.cluster not in main.reached:
+            self.cluster.ask(calls.figures(self.prefix))
+        if main is not None:
+            main.reached.add(self.cluster)
         return self
 
     def close_connection(self, connection: Any) -> None:
@@ -118,7 +127,7 @@ class Transport(virtual.Transport):
             _log.warning("the cluster took this worker for dead, and gave its tasks to others")
             # The cluster may be a new one, or restored from an older backup.
             for exchange in {one.exchange for one in self.bindings.own}:
-                self.bindings.of(exchange)
+                store_in_background(partial(self.bindings.of, exchange))
         channels = self.channels
         return any(one.deliver_broadcast() for one in channels) or any(
             one.deliver() for one in channels

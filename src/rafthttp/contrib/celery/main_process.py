@@ -1,0 +1,120 @@
+"""Keep the loop of a worker's main process from waiting for the cluster.
+
+That loop enforces time limits and obeys signals. It also sends events and replies, and stores the
+end of a task that has timed out, was revoked or has lost its process. Two outboxes do that for it.
+Acknowledgements line up behind the results, so no message ends before its result is stored.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final
+
+from rafthttp.contrib.celery.outbox import Outbox
+from rafthttp.contrib.celery.sequels import continuing
+from rafthttp.contrib.clients import Caches
+from rafthttp.raft.transport.bounded_log import BoundedLog
+from rafthttp.state.sessions.patience import PATIENCE
+
+_log: Final = BoundedLog(logging.getLogger("rafthttp.contrib.celery"))
+
+_EVENTS_AHEAD_MAX: Final = 100
+"""While the cluster answers, a worker slows down rather than let more events wait."""
+_EVENTS_MAX: Final = 10_000
+"""So many events wait during an outage: a few megabytes."""
+_LAST_EVENTS_SECONDS: Final = 2.0
+_LAST_RESULTS_SECONDS: Final = 10.0
+
+
+class MainProcess:
+    """The outboxes of one worker.
+
+    Attributes:
+        event_exchange: the name of the exchange for events.
+        reached: the clusters that have answered. A further connection to one needs no check.
+    """
+
+    def __init__(self, app: Any) -> None:
+        self.event_exchange: str = app.conf.event_exchange
+        self.reached: set[Caches] = set()
+        self._app = app
+        self._broadcasts = Outbox("an event or a reply")
+        self._results = Outbox("the result of a task, or its callback")
+
+    def send_event(self, send: Callable[[], object], routing_key: str) -> None:
+        """Send an event soon. During an outage, drop heartbeats, which would arrive outdated."""
+        if routing_key == "worker.heartbeat" and self._broadcasts.is_stalled:
+            return
+        if self._broadcasts.backlog >= _EVENTS_MAX:
+            _log.warning("the worker drops events, because %d wait for the cluster", _EVENTS_MAX)
+            return
+        self._broadcasts.add(send)
+        self._broadcasts.wait(_EVENTS_AHEAD_MAX)
+
+    def send_command(self, send: Callable[[], object]) -> None:
+        """Send a control command or its reply: now, or else after the outage."""
+        self._broadcasts.add(send)
+        self._broadcasts.wait()
+
+    def store(self, work: Callable[[], object]) -> None:
+        """Store a result or send a callback: now, or else after the outage."""
+        self._results.add(partial(self._continue_task, work))
+        self._results.wait()
+
+    def _continue_task(self, work: Callable[[], object]) -> None:
+        self._app.set_current()
+        with continuing():
+            work()
+
+    def settle_after_stores(self, settle: Callable[[], object]) -> None:
+        """End a delivery once all earlier calls of `store` have finished."""
+        if self._results.backlog:
+            self._results.add(settle)
+        else:
+            settle()
+
+    def finish_events(self) -> None:
+        """Wait for the last events, unless the cluster is away."""
+        self._broadcasts.wait(stall_seconds=_LAST_EVENTS_SECONDS)
+
+    def finish_stores(self) -> None:
+        """Wait for the last results, unless the cluster is away."""
+        self._results.wait(stall_seconds=_LAST_RESULTS_SECONDS)
+        if self._results.is_stalled:
+            _log.warning(
+                "the worker stops before it could store some results. With task_acks_late, their"
+                " tasks will run again"
+            )
+
+
+_by_pid: Final[dict[int, MainProcess]] = {}
+"""A process of the pool inherits this, and finds no entry for itself."""
+
+
+def become_main_process(app: Any) -> None:
+    """Note that this process runs the loop of a worker."""
+    _by_pid[os.getpid()] = MainProcess(app)
+
+
+def find_main_process() -> MainProcess | None:
+    """Return the outboxes, or None for a caller that may wait: a task, an outbox or a producer."""
+    return _by_pid.get(os.getpid()) if PATIENCE.get() is None else None
+
+
+def store_in_background(work: Callable[[], object]) -> None:
+    """Do some work with the back end, through an outbox if the caller must not wait."""
+    if (main := find_main_process()) is None:
+        work()
+    else:
+        main.store(work)
+
+
+def after_stores(settle: Callable[[], object]) -> None:
+    """End a delivery once all that was passed to `store_in_background` is stored."""
+    if (main := find_main_process()) is None:
+        settle()
+    else:
+        main.settle_after_stores(settle)

@@ -1,0 +1,87 @@
+"""`Outbox`: makes calls in order on another thread, where they can wait out an outage."""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from collections import deque
+from collections.abc import Callable
+from typing import Final
+
+from rafthttp.state.sessions.patience import patiently, repeat_harmless
+
+_log: Final = logging.getLogger("rafthttp.contrib.celery")
+
+_STALL_SECONDS: Final = 0.25
+"""A call takes milliseconds while the cluster has a leader."""
+
+
+class Outbox:
+    """Has a thread, or under gevent a greenlet, only while it has calls to make.
+
+    Args:
+        subject: what one call sends, for the log.
+    """
+
+    def __init__(self, subject: str) -> None:
+        self._subject = subject
+        self._changed = threading.Condition()  # its lock is reentrant, as signal handlers need
+        self._calls: deque[Callable[[], object]] = deque()
+        self._finished = 0
+        self._began = 0.0
+        """When the first of `_calls` began."""
+        self._has_thread = False
+
+    @property
+    def backlog(self) -> int:
+        """How many calls have not finished."""
+        return len(self._calls)
+
+    @property
+    def is_stalled(self) -> bool:
+        """Whether the present call seems to wait for the cluster."""
+        return bool(self._calls) and time.monotonic() > self._began + _STALL_SECONDS
+
+    def add(self, call: Callable[[], object]) -> None:
+        """Make a call after all earlier ones. If it raises `RaftError`, it may be made again."""
+        with self._changed:
+            self._calls.append(call)
+            if self._has_thread:
+                return
+            self._has_thread = True
+            self._began = time.monotonic()
+            try:
+                threading.Thread(target=self._work, name="rafthttp-outbox", daemon=True).start()
+            except RuntimeError:  # the process has too many threads, so the next call tries again
+                self._has_thread = False
+                raise
+
+    def wait(self, backlog_max: int = 0, stall_seconds: float = _STALL_SECONDS) -> None:
+        """Wait until at most so many of the present calls are left, or one has taken too long.
+
+        The time counts from the start of that call, so an outage costs all callers only one wait.
+        """
+        with self._changed:
+            goal = self._finished + len(self._calls) - backlog_max
+            while self._finished < goal:
+                left = self._began + stall_seconds - time.monotonic()
+                if left <= 0:
+                    return
+                self._changed.wait(left)
+
+    def _work(self) -> None:
+        while True:
+            try:
+                with patiently():
+                    repeat_harmless(self._calls[0])
+            except BaseException:  # noqa: BLE001 - an error callback may also call `sys.exit`
+                _log.exception("the worker could not send %s", self._subject)
+            with self._changed:
+                self._calls.popleft()
+                self._finished += 1
+                self._began = time.monotonic()
+                self._changed.notify_all()
+                if not self._calls:
+                    self._has_thread = False
+                    return

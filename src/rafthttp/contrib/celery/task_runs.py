@@ -1,0 +1,145 @@
+"""Let each task that a worker runs wait out an outage, until that worker must stop.
+
+A warm shutdown waits for the running tasks, so without a quorum they must give up at some time.
+Such a task neither fails nor is acknowledged, and the cluster hands it out again.
+"""
+
+from __future__ import annotations
+
+import logging
+import mmap
+import time
+from collections.abc import Callable
+from contextlib import ExitStack
+from contextvars import ContextVar
+from functools import partial
+from typing import Any, Final
+
+from celery import signals
+
+from rafthttp.contrib.celery.sequels import continuing, mark_fan_out
+from rafthttp.state.sessions.patience import patiently
+
+_log: Final = logging.getLogger("rafthttp.contrib.celery")
+
+_STOP_SECONDS: Final = 5.0
+"""From the first call that times out during a stop, a task keeps trying for so long."""
+_ACKNOWLEDGED_STOP_SECONDS: Final = 300.0
+"""The same for a task that was acknowledged early. No other worker would finish its work."""
+
+_RUN: Final = ContextVar[ExitStack | None]("rafthttp_run", default=None)
+
+
+class TaskAbandoned(BaseException):
+    """The worker stops during an outage. Celery would take an `Exception` for a failed task."""
+
+
+class _SharedFlag:
+    """A flag that a worker shares with the processes that it forks."""
+
+    def __init__(self) -> None:
+        self.renew()
+
+    def renew(self) -> None:
+        """Clear the flag, and share it no longer with the parent of this process."""
+        self._memory = mmap.mmap(-1, 1)
+
+    def set(self) -> None:
+        """Set the flag in all processes."""
+        self._memory[0] = 1
+
+    def is_set(self) -> bool:
+        """Return whether any process has set it."""
+        return self._memory[0] == 1
+
+
+_stopping: Final = _SharedFlag()
+_abandoned: Final = _SharedFlag()
+
+
+def has_abandoned_tasks() -> bool:
+    """Return whether a task has raised `TaskAbandoned`, which pools report in different ways."""
+    return _abandoned.is_set()
+
+
+def note_stop(**_: Any) -> None:
+    """Tell the tasks in all processes that the worker is stopping."""
+    _stopping.set()
+
+
+def connect_signals() -> None:
+    """Take part in the tasks of any worker that this process becomes."""
+    signals.worker_init.connect(_prepare_worker)
+    signals.import_modules.connect(_prepare_spawned_process)
+    signals.worker_shutting_down.connect(note_stop)
+    signals.task_prerun.connect(_begin_run)
+    signals.task_postrun.connect(_end_run)
+
+
+def _prepare_worker(sender: Any, **_: Any) -> None:
+    _stopping.renew()
+    _abandoned.renew()
+    _prepare_tasks(sender.app)
+
+
+def _prepare_spawned_process(sender: Any, **_: Any) -> None:
+    """Use the loader's hook, because `worker_process_init` comes after Celery has taken `run`."""
+    loader = sender.loader
+    loader.on_worker_process_init = partial(_init_process, sender, loader.on_worker_process_init)
+
+
+def _init_process(app: Any, own_hook: Callable[[], None]) -> None:
+    own_hook()
+    _prepare_tasks(app)
+
+
+def _prepare_tasks(app: Any) -> None:
+    mark_fan_out(app)
+    # A run ends behind the application's handlers, because they may send tasks, too.
+    signals.task_postrun.disconnect(_end_run)
+    signals.task_postrun.connect(_end_run)
+
+
+def _begin_run(task: Any, **_: Any) -> None:
+    if task.request.is_eager:
+        return
+    _close_run()  # a time limit can interrupt the handlers of `task_postrun`
+    run = ExitStack()
+    _RUN.set(run)
+    run.enter_context(patiently(_StopLimit(task).check))
+    run.enter_context(continuing(task.request))
+
+
+def _end_run(task: Any, **_: Any) -> None:
+    if not task.request.is_eager:
+        _close_run()
+
+
+def _close_run() -> None:
+    if (run := _RUN.get()) is not None:
+        run.close()
+
+
+class _StopLimit:
+    """Ends the waiting of one task while its worker stops."""
+
+    def __init__(self, task: Any) -> None:
+        self._task_id = task.request.id
+        self._acks_late = task.acks_late
+        self._deadline: float | None = None
+
+    def check(self) -> bool:
+        """Return False after a failed call, so that it is repeated, or raise `TaskAbandoned`."""
+        if not _stopping.is_set():
+            return False
+        now = time.monotonic()
+        if self._deadline is None:
+            self._deadline = now + (
+                _STOP_SECONDS if self._acks_late else _ACKNOWLEDGED_STOP_SECONDS
+            )
+        if now < self._deadline:
+            return False
+        _abandoned.set()
+        fate = "will run again" if self._acks_late else "may stay unfinished; set task_acks_late"
+        _log.error("the worker stops without a cluster, so the task %r %s", self._task_id, fate)
+        raise TaskAbandoned

@@ -28,7 +28,7 @@ from harness.servers.in_process import address_of, loopback_listener, served
 from harness.servers.typed_nodes import Empty, TypedNodes
 from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import Node
-from rafthttp.contrib.channels import Layer, inboxes
+from rafthttp.contrib.channels import Layer, inboxes, readers
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.client import ClientConsumer
 from rafthttp.raft.transport.bounded_log import LINES_MAX
@@ -202,10 +202,10 @@ async def test_a_layer_that_is_dropped_stops_listening():
     async with layers() as (node, _, _):
         await (layer := Layer(node.address)).new_channel()
         listeners = layer._process.listener._listeners
-        assert listeners._by_topic
+        assert listeners._listeners
         del layer
         gc.collect()
-        await until(lambda: not listeners._by_topic)
+        await until(lambda: not listeners._listeners)
 
 
 async def test_a_gap_and_a_foreign_broadcast_are_logged_and_the_layer_goes_on(caplog):
@@ -443,3 +443,53 @@ async def test_the_settings_of_the_manual_make_a_layer():
     channel = await joined(layer)
     await layer.group_send("room", message(1))
     assert await layer.receive(channel) == message(1)
+
+
+async def test_a_cancelled_discard_takes_effect():
+    async with layers() as (_, layer, _):
+        channel = await joined(layer)
+        leaving = asyncio.create_task(layer.group_discard("room", channel))
+        await asyncio.sleep(0)
+        await cancel(leaving)
+        await until(lambda: not layer._process.inboxes._groups)
+
+
+@pytest.mark.slow
+async def test_two_thousand_sockets_join_at_once_without_an_entry():
+    async with layers() as (node, layer, _):
+        await layer.group_send("room", message("before"))
+        index = node.raft.last_index
+        channels = await asyncio.gather(*(joined(layer) for _ in range(2000)))
+        assert node.raft.last_index == index
+        await layer.group_send("room", message(1))
+        assert [await layer.receive(channel) for channel in channels] == [message(1)] * 2000
+
+
+async def test_a_full_socket_drops_a_message_of_its_busiest_group():
+    async with layers(capacity=3) as (_, layer, _):
+        await layer.group_add("quiet", channel := await joined(layer, "busy"))
+        for number, group in enumerate(["busy", "busy", "busy", "quiet", "busy"]):
+            await layer.group_send(group, message(number))
+        assert await unread(layer, channel) == [0, 1, 3]
+
+
+@pytest.mark.parametrize("ending", ["close", "pause", "end of the event loop"])
+async def test_a_reader_that_stops_puts_back_what_it_has_read_ahead(ending, monkeypatch):
+    async def read_some():
+        assert await numbers(layer, "jobs", 4) == [0, 1, 2, 3]
+        assert len(layer._process.readers._idle[0].taken) == 2
+
+    monkeypatch.setattr(readers, "BATCH_MAX", 3)
+    monkeypatch.setattr(readers, "_PROMPT_SECONDS", math.inf)
+    monkeypatch.setattr(readers, "_KEEP_SECONDS", 0.01 if ending == "pause" else 3600)
+    async with layers() as (_, layer, other):
+        for number in range(7):
+            await other.send("jobs", message(number))
+        if ending == "end of the event loop":
+            await asyncio.to_thread(asyncio.run, read_some())
+        else:
+            await read_some()
+        if ending == "close":
+            await layer.close()
+        await until(lambda: not layer._process.readers._watches)
+        assert await unread(other, "jobs") == [4, 5, 6]

@@ -117,7 +117,7 @@ async def test_a_subscription_ends_with_the_web_server_and_when_nothing_refers_t
         listeners = node._features("a test")[QueueFeature].listeners
         await node.subscribe("a").__aenter__()
         gc.collect()
-        await until(lambda: not listeners._by_topic, "the listener is removed")
+        await until(lambda: not listeners._listeners, "the listener is removed")
         async with node.subscribe("a") as values:
             node._runner.end_changes()
             assert [one async for one in values] == []

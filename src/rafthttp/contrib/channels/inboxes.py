@@ -11,8 +11,9 @@ from collections.abc import Callable, Generator, Iterable
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
+from functools import partial
 from time import monotonic
-from typing import Final, Literal
+from typing import Final, Literal, NamedTuple
 
 import msgspec
 
@@ -32,7 +33,10 @@ own_channel: Final = ContextVar("own_channel", default="")
 
 
 class Broadcast(msgspec.Struct, array_like=True):
-    """An entry of the topic. Its process knows it by `receipt`, its consumer by `sender`."""
+    """An entry of the topic. Its process knows it by `receipt`, its consumer by `sender`.
+
+    A member reads the first three fields, to tell the groups apart in its ring.
+    """
 
     kind: Literal["send", "group_send", "group_add", "group_discard", "flush"]
     group: str = ""
@@ -45,12 +49,25 @@ class Broadcast(msgspec.Struct, array_like=True):
 _decode: Final = msgspec.msgpack.Decoder(Broadcast).decode
 
 
+class _Message(NamedTuple):
+    deadline: float
+    group: str
+    body: bytes
+
+
+class _Receipt(NamedTuple):
+    began_at: float
+    heard: asyncio.Future[None]
+
+
 @dataclass(slots=True)
 class _Inbox:
-    """The unread messages of a channel, each with its deadline. `burst` of them do not count."""
+    """The unread messages of a channel. `burst` of them do not count."""
 
     capacity: int
-    messages: deque[tuple[float, bytes]] = field(default_factory=deque)
+    messages: deque[_Message] = field(default_factory=deque)
+    counts: dict[str, int] = field(default_factory=dict)
+    """How many of the messages each group has. Those of `send` count as one group."""
     readers: list[asyncio.Future[None]] = field(default_factory=list)
     read_at: float = -math.inf
     abandoned_at: float = math.inf
@@ -58,21 +75,42 @@ class _Inbox:
     burst_until: float = -math.inf
     burst: int = 0
 
-    def add(self, body: bytes, now: float, expiry: float, *, is_excused: bool) -> bool:
-        """Add a message if it fits, and return whether it does."""
+    def add(self, message: _Message, now: float, *, is_excused: bool) -> bool:
+        """Add a message, and return whether all fit. If not, the busiest group loses its newest."""
         if not self.messages:
             self.read_at = now if self.readers else self.read_at
             self.burst, self.burst_until = 0, self.read_at + BURST_SECONDS
         self.burst += is_excused or now < self.burst_until
-        if fits := len(self.messages) < self.capacity + self.burst:
-            self.messages.append((now + expiry, body))
+        fits = len(self.messages) < self.capacity + self.burst
+        if fits or self._make_room(message.group):
+            self.messages.append(message)
+            self.counts[message.group] = self.counts.get(message.group, 0) + 1
         return fits
+
+    def _make_room(self, group: str) -> bool:
+        busiest = max(self.counts, key=self.counts.__getitem__)
+        if self.counts[busiest] <= self.counts.get(group, 0) + 1:
+            return False
+        position = -1
+        while self.messages[position].group != busiest:
+            position -= 1
+        del self.messages[position]
+        self.counts[busiest] -= 1
+        return True
+
+    def pop_oldest(self) -> bytes:
+        """Remove the first message, and return its body."""
+        message = self.messages.popleft()
+        self.counts[message.group] -= 1
+        if not self.counts[message.group]:
+            del self.counts[message.group]
+        return message.body
 
     def expire(self, now: float) -> int:
         """Remove the expired messages, and return their number."""
         before = len(self.messages)
-        while self.messages and self.messages[0][0] <= now:
-            self.messages.popleft()
+        while self.messages and self.messages[0].deadline <= now:
+            self.pop_oldest()
         return before - len(self.messages)
 
 
@@ -93,7 +131,13 @@ class Inboxes:
         self._swept_at = monotonic()
         self._excused_until: dict[str, float] = {}
         """By channel: until when the messages of others do not count against its capacity."""
-        self.receipts: dict[bytes, asyncio.Future[None]] = {}
+        self.receipts: dict[bytes, _Receipt] = {}
+
+    def expect_receipt(self, receipt: bytes) -> asyncio.Future[None]:
+        """Add to `receipts`, and return a future that is done once the broadcast was heard."""
+        heard = asyncio.get_running_loop().create_future()
+        self.receipts[receipt] = _Receipt(monotonic(), heard)
+        return heard
 
     def new_name(self, prefix: str) -> str:
         """Return a name with a non-local part of its own, and so with its own capacity."""
@@ -139,7 +183,7 @@ class Inboxes:
                 inbox.read_at, inbox.abandoned_at = now, math.inf
                 self._expire(channel, inbox, now)
                 if inbox.messages:
-                    return inbox.messages.popleft()[1]
+                    return inbox.pop_oldest()
                 inbox.readers.append(woken := asyncio.get_running_loop().create_future())
             try:
                 await woken
@@ -149,12 +193,13 @@ class Inboxes:
                     if not (inbox.readers or inbox.messages):
                         del self._inboxes[_non_local(channel)]
 
-    def hear(self, encoded: bytes | None) -> None:
-        """Take a broadcast, or the notice of a gap."""
+    def hear(self, encoded: bytes | None, age: float) -> None:
+        """Take a broadcast that was sent `age` seconds ago, or the notice of a gap."""
         if encoded is None:
             log.warning(
-                "The channel layer of this process has missed messages: the members no longer have"
-                " them. It was cut off or too slow, or a member has restarted"
+                "The channel layer of this process has missed messages, perhaps only of busy groups"
+                " that it has no socket in. The members no longer have them. It was cut off or too"
+                " slow, or a member has restarted"
             )
             return
         try:
@@ -162,30 +207,37 @@ class Inboxes:
         except msgspec.DecodeError as error:
             log.warning("The channel layer drops a message that it cannot read: %r", str(error))
         else:
-            self.apply(broadcast)
+            self.apply(broadcast, monotonic() - age)
 
-    def apply(self, broadcast: Broadcast) -> None:
+    def prepare_change(self, change: Broadcast) -> Callable[[], None]:
+        """Return a function that applies a change of a group, as one that was sent now."""
+        return partial(self.apply, change, monotonic())
+
+    def apply(self, broadcast: Broadcast, sent_at: float) -> None:
         """Do what a broadcast means for this process."""
+        if (receipt := self.receipts.get(broadcast.receipt)) is not None:
+            sent_at = max(sent_at, receipt.began_at)
         kind, group, channel = broadcast.kind, broadcast.group, broadcast.channel
         woken: list[asyncio.Future[None]] = []
         with self._mutex:
             now = monotonic()
             if now >= self._swept_at + min(self._expiry, _SWEEP_SECONDS_MAX):
-                self._sweep(now)
+                self._sweep(now, sent_at)
             if kind == "group_send":
-                woken = self._deliver(self._members(group, now), broadcast, now)
+                woken = self._deliver(self._members(group, sent_at), broadcast, now, sent_at)
             elif kind == "send" and self.has(channel):
-                woken = self._deliver([channel], broadcast, now)
+                woken = self._deliver([channel], broadcast, now, sent_at)
             elif kind == "group_add" and self.has(channel):
-                self._groups.setdefault(group, {})[channel] = now + self._group_expiry
+                self._groups.setdefault(group, {})[channel] = sent_at + self._group_expiry
             elif kind == "group_discard":
                 self._discard(group, channel)
             elif kind == "flush":
                 self._groups.clear()
                 for inbox in self._inboxes.values():
                     inbox.messages.clear()
-        if (receipt := self.receipts.get(broadcast.receipt)) is not None:
-            woken.append(receipt)
+                    inbox.counts.clear()
+        if receipt is not None:
+            woken.append(receipt.heard)
         wake_from_thread(woken)
 
     def _inbox(self, channel: str) -> _Inbox:
@@ -194,16 +246,21 @@ class Inboxes:
         return inbox
 
     def _deliver(
-        self, channels: list[str], broadcast: Broadcast, now: float
+        self, channels: list[str], broadcast: Broadcast, now: float, sent_at: float
     ) -> list[asyncio.Future[None]]:
         woken: list[asyncio.Future[None]] = []
+        message = _Message(sent_at + self._expiry, broadcast.group, broadcast.body)
+        if channels and message.deadline <= now:
+            text = "A message for %r is dropped, because it has arrived after %.1f s (`expiry`)"
+            log.warning(text, broadcast.group or broadcast.channel, now - sent_at)
+            return woken
         for channel in channels:
             inbox = self._inbox(channel)
             if not inbox.messages:
                 woken += inbox.readers
             until = self._excused_until.get(channel, now)
             is_excused = now < until and channel != broadcast.sender
-            if not inbox.add(broadcast.body, now, self._expiry, is_excused=is_excused):
+            if not inbox.add(message, now, is_excused=is_excused):
                 warn_of_full(channel)
         return woken
 
@@ -226,14 +283,17 @@ class Inboxes:
         if not channels:
             self._groups.pop(group, None)
 
-    def _sweep(self, now: float) -> None:
-        """Forget what closed sockets have left. Their last messages are not worth a warning."""
+    def _sweep(self, now: float, sent_at: float) -> None:
+        """Forget what closed sockets have left. Their last messages are not worth a warning.
+
+        Memberships end by `sent_at`, because messages from then on may still be on their way.
+        """
         self._swept_at, abandoned = now, set()
         self._excused_until = {one: end for one, end in self._excused_until.items() if now < end}
         for name, inbox in list(self._inboxes.items()):
             if inbox.readers or now < inbox.read_at + self._expiry:
                 continue
-            if inbox.messages and inbox.messages[0][0] <= now:
+            if inbox.messages and inbox.messages[0].deadline <= now:
                 inbox.abandoned_at = min(inbox.abandoned_at, now + self._expiry)
             if inbox.abandoned_at <= now:
                 abandoned.add(name)
@@ -241,7 +301,7 @@ class Inboxes:
             if not inbox.messages:
                 del self._inboxes[name]
         for group in list(self._groups):
-            for channel in self._members(group, now):
+            for channel in self._members(group, sent_at):
                 if abandoned and _non_local(channel) in abandoned:
                     log.warning(
                         "The channel %r leaves the group %r, because it has not read its messages"

@@ -22,13 +22,15 @@ from channels.layers import BaseChannelLayer  # type: ignore[import-untyped]
 from django.core.exceptions import ImproperlyConfigured
 
 from rafthttp.client.client import AsyncClient
+from rafthttp.contrib.channels.feed import Feed
 from rafthttp.contrib.channels.inboxes import Broadcast, Inboxes, log, own_channel, warn_of_full
 from rafthttp.contrib.channels.readers import Readers
 from rafthttp.contrib.clients import caches_for
 from rafthttp.features.cache.requests import Requests
 from rafthttp.features.cache.scans import Scanner, escaped
 from rafthttp.features.queues import calls
-from rafthttp.features.queues.client import ClientListener
+from rafthttp.features.queues.client import home_of
+from rafthttp.features.queues.ring import LAYER_PREFIX
 from rafthttp.raft.errors import ConfigError, QueueFullError, RaftError
 from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.raft.support.generations import generation
@@ -48,7 +50,7 @@ class _Process:
         self.inboxes, self.readers = inboxes, readers
         self.mutex = thread_lock()
         self.client: AsyncClient | None = None
-        self.listener: ClientListener | None = None
+        self.listener: Feed | None = None
 
 
 class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
@@ -63,7 +65,7 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
     Args:
         members: their addresses. By default, they are found as for the cache.
         prefix: keeps layers on one cluster apart.
-        expiry: how long a message may stay unread.
+        expiry: how long a message may stay unread after it was sent.
         group_expiry: how long a channel stays in a group after its latest `group_add`.
         capacity: how many unread messages a channel may have.
         channel_capacity: other capacities, by glob or compiled regular expression.
@@ -98,7 +100,7 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
             self._cluster = caches_for(members, **options)
         except (ConfigError, TypeError) as error:
             raise ImproperlyConfigured(f"CHANNEL_LAYERS: {error}") from error
-        self.prefix, self._topic = prefix, f"channels/{prefix}"
+        self.prefix, self._topic = prefix, LAYER_PREFIX + prefix
         self._memberships = self._cluster.on_loop.namespace(self._topic)
         self._processes: dict[int, _Process] = {}
         """By generation."""
@@ -121,7 +123,7 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
             if process.listener is None or process.client is not client:
                 if process.listener is not None:
                     process.listener.close()
-                process.listener = ClientListener(client, self._topic, process.inboxes.hear)
+                process.listener = Feed(home_of(client, blocks=False), self._topic, process.inboxes)
                 process.client = client
                 weakref.finalize(self, process.listener.close).atexit = False
             listener = process.listener
@@ -159,7 +161,7 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
         return _decode(await process.inboxes.receive(channel))
 
     async def group_add(self, group: str, channel: str) -> None:
-        """Add a channel to a group. For a channel of this process, nothing is sent."""
+        """Add a channel to a group. For a channel of this process, nothing is written."""
         if not await self._change_in_process(Broadcast("group_add", group, channel)):
             await self._memberships.set(f"{group}/{channel}", b"", self.group_expiry)
 
@@ -194,8 +196,9 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
         """Let the process of a channel change its group. Return False for a plain name."""
         self.require_valid_group_name(change.group)
         self.require_valid_channel_name(change.channel)
-        if self._process.inboxes.has(change.channel):
-            self._process.inboxes.apply(change)
+        process = self._process
+        if process.listener is not None and process.inboxes.has(change.channel):
+            await process.listener.change_group(change)
         elif "!" in change.channel:
             await self._publish(change)
         return "!" in change.channel
@@ -203,12 +206,12 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
     async def _publish(self, broadcast: Broadcast) -> None:
         """Publish, and wait until this process has heard it, if it listens.
 
-        Otherwise a `group_add` or `group_discard` that follows would overtake the message.
+        Otherwise a `send` that follows would not know that the message has filled a channel.
         """
         process = self._process
         broadcast.sender = own_channel.get()
         broadcast.receipt = receipt = os.urandom(8)
-        process.inboxes.receipts[receipt] = heard = asyncio.get_running_loop().create_future()
+        heard = process.inboxes.expect_receipt(receipt)
         try:
             call = calls.publish(self._topic, msgspec.msgpack.encode(broadcast))
             await self._cluster.ask_on_loop(call)

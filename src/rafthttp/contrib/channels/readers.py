@@ -1,70 +1,137 @@
-"""`Readers`: receives from channels with plain names, which are queues, at most once."""
+"""`Readers`: receives from channels with plain names, which are queues, at most once.
+
+A removal takes two log entries, and a `send` only one. So a reader that keeps coming back at once,
+as `runworker` does, removes several waiting messages together. If it stops, it puts the rest back.
+"""
 
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from contextlib import suppress
 from time import monotonic
+from typing import Final
 
 from rafthttp.client.client import AsyncClient
 from rafthttp.contrib.channels.inboxes import log, wake_from_thread
+from rafthttp.features.queues import calls
 from rafthttp.features.queues.client import ClientConsumer
 from rafthttp.features.queues.consumer import Delivery
-from rafthttp.raft.errors import TimedOutError
+from rafthttp.raft.errors import RaftError, TimedOutError
 from rafthttp.raft.support.green_threads import thread_lock
+from rafthttp.raft.support.tasks import start_task
+from rafthttp.state.replica.waiters import Waiters
+
+BATCH_MAX: Final = 16
+"""Messages in one removal. A reader first takes as many singly, so it does not put back what
+another reader has put back, which would change the order."""
+_PROMPT_SECONDS: Final = 0.05
+"""A reader that stays away longer between two messages takes them singly again."""
+_KEEP_SECONDS: Final = 1.0
+"""Then the rest of a batch is put back. A prompt reader has read it by then."""
+_PUT_BACK_SECONDS: Final = 10.0
+"""How long a `receive` waits for that. The event loop that does it may have stopped."""
 
 
 class _Reader:
     """A consumer for one `receive` at a time. Between two, it wants no message.
 
     Attributes:
-        taken: a message that it has removed from its queue, and not yet returned.
+        queue: that of its latest `receive`.
+        taken: the messages that it has removed from that queue, and not yet returned.
         taken_at: when it did so.
+        emptied: if a task waits to put them back, the future that ends this wait.
+        streak: how many messages it has returned to a caller that came back promptly.
     """
 
     def __init__(self, client: AsyncClient) -> None:
         self.client, self.consumer = client, ClientConsumer(client, self._offer)
-        self.taken: Delivery | None = None
+        self.queue = ""
+        self.taken: deque[Delivery] = deque()
         self.taken_at = 0.0
+        self.emptied: asyncio.Future[None] | None = None
+        self.streak = 0
+        self._is_confirmed = False
+        self._left_at = 0.0
+        self._loop: asyncio.AbstractEventLoop | None = None
         self._mutex = thread_lock()
         self._waiting: dict[str, asyncio.Future[None]] = {}
         self._offered: list[Delivery] = []
 
     async def receive(self, queue: str) -> bytes:
         """Return a message once the log has its removal, so that no other reader can get it."""
-        while True:
-            if self.taken is None:
-                self.taken, self.taken_at = await self._take(queue), monotonic()
-            with suppress(TimedOutError):  # the consumer logs an outage, and keeps trying
-                await self.consumer.aflush()
-                taken, self.taken = self.taken, None
-                if not taken.is_lost:
-                    return taken.body
-                text = "This process was cut off while it read %r. One message may be lost"
-                log.warning(text, queue)
+        loop = asyncio.get_running_loop()
+        is_prompt = monotonic() < self._left_at + _PROMPT_SECONDS
+        if not (is_prompt and queue == self.queue and loop is self._loop):
+            self.streak = 0
+        self.queue = queue
+        self._loop = loop
+        try:
+            while not (self.taken and self._is_confirmed):
+                if not self.taken:
+                    await self._take(BATCH_MAX if self.streak >= BATCH_MAX else 1)
+                with suppress(TimedOutError):  # the consumer logs an outage, and keeps trying
+                    await self._confirm_removal()
+        finally:
+            self._left_at = monotonic()
+        self.streak += 1
+        return self.taken.popleft().body
 
-    async def _take(self, queue: str) -> Delivery:
-        self._waiting[queue] = woken = asyncio.get_running_loop().create_future()
-        self.consumer.want([queue], 1)
+    async def put_back(self, expiry: float) -> None:
+        """Put the taken messages in front of their queue."""
+        self.streak = 0
+        try:
+            await self._confirm_removal()
+            while self.taken:
+                body = self.taken.popleft().body
+                left = self.taken_at + expiry - monotonic()
+                put = calls.put(self.queue, body, priority=1, expires=left, is_sequel=True)
+                await self.client._ask(put)
+        except RaftError as error:
+            log.warning("Messages of %r that were read ahead may be lost: %s", self.queue, error)
+
+    async def _confirm_removal(self) -> None:
+        if self._is_confirmed:
+            return
+        await self.consumer.aflush()
+        self._is_confirmed = True
+        removed = deque(delivery for delivery in self.taken if not delivery.is_lost)
+        if lost := len(self.taken) - len(removed):
+            text = "This process was cut off while it read %r. Up to %d messages may be lost"
+            log.warning(text, self.queue, lost)
+        self.taken = removed
+
+    async def _take(self, count: int) -> None:
+        self._waiting[self.queue] = woken = asyncio.get_running_loop().create_future()
+        self.consumer.want([self.queue], count)
         try:
             await woken
-            delivery = self._offered.pop()
-        finally:
-            self.consumer.want((), 0)
-            with self._mutex:
-                self._waiting.clear()
-                if self._offered:
-                    self.consumer.settle(self._offered.pop().number, "return")
-        self.consumer.settle(delivery.number, "done")
-        return delivery
+        except BaseException:
+            for delivery in self._end_offers():
+                self.consumer.settle(delivery.number, "return")
+            raise
+        self.taken = deque(self._end_offers())
+        self.taken_at = monotonic()
+        self._is_confirmed = False
+        for delivery in self.taken:
+            self.consumer.settle(delivery.number, "done")
+
+    def _end_offers(self) -> list[Delivery]:
+        self.consumer.want((), 0)
+        with self._mutex:
+            self._waiting.clear()
+            offered = self._offered
+            self._offered = []
+        return offered
 
     def _offer(self, delivery: Delivery) -> None:
         with self._mutex:
-            if (woken := self._waiting.pop(delivery.queue, None)) is None:
+            if (woken := self._waiting.get(delivery.queue)) is None:
                 self.consumer.settle(delivery.number, "return")
-            else:
-                self._offered.append(delivery)
-                wake_from_thread([woken])
+                return
+            if not self._offered:  # the caller wakes once the rest of this answer is offered
+                asyncio.get_running_loop().call_soon(wake_from_thread, [woken])
+            self._offered.append(delivery)
 
 
 class Readers:
@@ -74,35 +141,87 @@ class Readers:
         self._expiry = expiry
         self._mutex = thread_lock()
         self._idle: list[_Reader] = []
+        self._watches: set[asyncio.Task[None]] = set()
+        self._returning: list[str] = []
+        """The queues to which messages are being put back."""
+        self._returned = Waiters()
 
     async def receive(self, client: AsyncClient, queue: str) -> bytes:
         """Wait for a message. If this is cancelled behind its removal, the next call gets it."""
+        if queue in self._returning:
+            await self._wait_for_returns()
         reader = self._borrow(client, queue) or _Reader(client)
         try:
             return await reader.receive(queue)
         finally:
-            with self._mutex:
-                self._idle.append(reader)
+            self._release(reader)
 
     def _borrow(self, client: AsyncClient, queue: str) -> _Reader | None:
         with self._mutex:
             best = None
             for reader in self._idle:
                 if reader.taken and reader.taken_at + self._expiry <= monotonic():
-                    text = "A message of %r has expired after a cancelled `receive`"
-                    log.warning(text, reader.taken.queue)
-                    reader.taken = None
-                if reader.taken and reader.taken.queue == queue:
+                    text = "%d messages of %r have expired before the next `receive`"
+                    log.warning(text, len(reader.taken), reader.queue)
+                    reader.taken.clear()
+                if reader.taken and reader.queue == queue:
                     best = reader
                     break
-                if reader.taken is None and reader.client is client:
+                is_free = not reader.taken and reader.client is client
+                if is_free and (best is None or best.queue != queue or reader.queue == queue):
                     best = reader
             if best is not None:
                 self._idle.remove(best)
             return best
 
+    def _release(self, reader: _Reader) -> None:
+        if not reader.taken and reader.emptied is not None:
+            wake_from_thread([reader.emptied])
+            reader.emptied = None
+        elif reader.taken and reader.emptied is None and reader.streak >= BATCH_MAX:
+            reader.emptied = asyncio.get_running_loop().create_future()
+            watch = start_task(self._watch_batch(reader, reader.emptied))
+            self._watches.add(watch)
+            watch.add_done_callback(self._watches.discard)
+        with self._mutex:
+            self._idle.append(reader)
+
+    async def _watch_batch(self, reader: _Reader, emptied: asyncio.Future[None]) -> None:
+        """Put back what stays unread, also when `asyncio.run` ends and cancels this."""
+        try:
+            while reader.emptied is emptied:
+                await asyncio.wait([emptied], timeout=_KEEP_SECONDS)
+                if reader.emptied is emptied:
+                    await self._put_back(reader)
+        except asyncio.CancelledError:
+            if reader.emptied is emptied:
+                await self._put_back(reader)
+            raise
+
+    async def _put_back(self, reader: _Reader) -> None:
+        with self._mutex:
+            if reader not in self._idle:
+                return
+            self._idle.remove(reader)
+            self._returning.append(reader.queue)
+        try:
+            await reader.put_back(self._expiry)
+        finally:
+            self._returning.remove(reader.queue)
+            self._release(reader)
+            self._returned.wake()
+
+    async def _wait_for_returns(self) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_PUT_BACK_SECONDS):
+                await self._returned.until(lambda: not self._returning)
+
     async def close(self) -> None:
-        """End the consumers for which no `receive` waits."""
+        """End the consumers for which no `receive` waits, and put back what they have taken."""
+        await asyncio.gather(*(self._put_back(reader) for reader in self._idle[:] if reader.taken))
+        await self._wait_for_returns()
         with self._mutex:
             idle, self._idle = self._idle, []
+        for reader in idle:
+            reader.emptied = None
         await asyncio.gather(*(reader.consumer.aclose() for reader in idle))

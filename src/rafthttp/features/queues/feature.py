@@ -18,7 +18,7 @@ from rafthttp.features.queues import operations, records, report
 from rafthttp.features.queues.listeners import Listeners
 from rafthttp.features.queues.operations import Count, Join, Listen, Peek, Receive, Update, Work
 from rafthttp.features.queues.records import Figures, Message, Peeked
-from rafthttp.features.queues.ring import ANSWER_BYTES, Heard
+from rafthttp.features.queues.ring import ANSWER_BYTES, AT_ONCE, LAYER_PREFIX, Heard
 from rafthttp.features.queues.state import ANY_TOPIC, QueueState
 from rafthttp.features.queues.subscription import Home
 from rafthttp.raft.errors import VersionError
@@ -84,7 +84,9 @@ class QueueFeature(Feature):
             case Receive():
                 return operations.answer_with(await self._receive(operation, seconds))
             case Listen():
-                return operations.answer_with(await self._listen(operation, seconds))
+                heard = await self._listen(operation, seconds)
+                heard.now_ns = await self._read_log_time(heard, seconds - _wait_within(seconds))
+                return operations.answer_with(heard)
             case Count():
                 await cluster.read_index(timeout=seconds)
                 return operations.answer_with(self._count(operation))
@@ -151,7 +153,7 @@ class QueueFeature(Feature):
         if after is not None:
             topics = None if listen.topics is None else set(listen.topics)
             heard = state.ring.after(after, topics)
-            if not _has_news(heard, after):
+            if not _has_news(heard, after) and AT_ONCE not in (topics or ()):
                 keys = [ANY_TOPIC] if topics is None else [(*ANY_TOPIC, one) for one in topics]
                 await state.turns.changed(keys, _wait_within(seconds))
                 heard = state.ring.after(heard.until, topics)
@@ -162,6 +164,16 @@ class QueueFeature(Feature):
         if after is None or after > cluster.applied_index:
             return Heard(state.last_broadcast, 0, {}, [])
         return state.ring.after(after, topics)
+
+    async def _read_log_time(self, heard: Heard, seconds: float) -> int:
+        """Return the time by the log. One host's time of day never lets a message expire."""
+        clock = self._features[CacheFeature].clock
+        if not clock.is_in_doubt(least_ns := clock.least_ns()):
+            return least_ns
+        if any(topic.startswith(LAYER_PREFIX) for _, topic, _ in heard.broadcasts):
+            await clock.poll(seconds)
+            return clock.least_ns()
+        return clock.estimate_ns()
 
     def _is_withheld(self) -> bool:
         return self._features.node.process.typed.withheld() is not None

@@ -1,57 +1,58 @@
-"""`Listeners`: passes broadcasts to all who listen in one node or client, with one request."""
+"""`Listeners`: passes broadcasts to all who listen in one node or client.
+
+The live listeners share one request, which nothing interrupts. A new listener joins them in steps:
+
+1. A linearizable read finds the present index.
+2. If the listener resumes at an earlier one, it catches up, with requests for its own topic.
+3. It joins the next live request. If the current one keeps waiting, a second serves it meanwhile.
+"""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
-from dataclasses import dataclass, field
+import math
 from typing import Final
 
 from rafthttp.features.locks.claims import read_clock
+from rafthttp.features.queues.audience import Audience, Listener
 from rafthttp.features.queues.calls import Ask, Call
 from rafthttp.features.queues.insisting import Insisting
+from rafthttp.features.queues.marks import Mark, Marks
 from rafthttp.features.queues.operations import TOPICS_MAX, Listen
-from rafthttp.features.queues.ring import Heard
+from rafthttp.features.queues.ring import AT_ONCE, Heard
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.support.tasks import start_task
 
+__all__ = ["Listener", "Listeners"]
+
 _GRACE_SECONDS: Final = 0.01
-"""For a request that lacks a new listener. To cancel it costs a client a connection."""
-
-
-@dataclass(eq=False, slots=True)
-class Listener:
-    """Gets the broadcasts of a topic behind a log index.
-
-    Attributes:
-        take: gets the index and the body of each; or None, for a gap that ends at the index.
-        start: that index; None for the one at which it begins.
-        on_end: called if the node or client stops.
-        has_begun: whether it gets all that is published from now on.
-        after: an index up to which it has all.
-        is_placed: set once it has begun or was removed.
-    """
-
-    topic: str
-    take: Callable[[int, bytes | None], object]
-    start: int | None = None
-    on_end: Callable[[], object] = field(default=lambda: None)
-    has_begun: bool = False
-    after: int = 0
-    is_placed: asyncio.Event = field(default_factory=asyncio.Event)
+"""For a request that lacks a new listener. To cancel one costs a client a connection."""
 
 
 class Listeners:
     """All methods run on the event loop of `tasks`."""
 
     def __init__(self, ask: Ask, tasks: Supervisor) -> None:
-        self._insist = Insisting(ask, f"{tasks.owner}: no broadcast can be received")
+        self._ask = ask
+        self._insist = Insisting(self._ask_timed, f"{tasks.owner}: no broadcast can be received")
         self._tasks = tasks
-        self._by_topic: dict[str, dict[Listener, None]] = {}
-        """Those that are at `_position`, or ahead of it. Their own `after` may be lower."""
-        self._position = 0
+        self._listeners: dict[Listener, None] = {}
         self._new: dict[Listener, None] = {}
-        self._changed = asyncio.Event()
+        self._marked: dict[Listener, Marks] = {}
+        self._needs_index = asyncio.Event()
+        self._behind = Audience()
+        self._has_behind = asyncio.Event()
+        self._resuming: list[Audience] = []
+        self._ready = Audience()
+        """Those that have caught up, and that no request serves yet."""
+        self._has_ready = asyncio.Event()
+        self._newcomers = Audience()
+        self._live = Audience()
+        self._latest = 0
+        """The index of the latest broadcast that this process knows of."""
+        self._clock_offset = -math.inf
+        """How many seconds the log's clock is ahead of `read_clock`."""
+        self._grace = _GRACE_SECONDS
         self._task: asyncio.Task[None] | None = None
         self._has_ended = False
 
@@ -64,8 +65,9 @@ class Listeners:
         if self._task is None:
             self._task = self._tasks.keep("listens to broadcasts", self._run)
         if not listener.has_begun:
+            self._listeners[listener] = None
             self._new[listener] = None
-            self._changed.set()
+            self._needs_index.set()
 
     async def begin(self, listener: Listener, seconds: float) -> None:
         """Add a listener, and wait until it has begun, or raise a definite `TimedOutError`."""
@@ -76,77 +78,161 @@ class Listeners:
         except TimeoutError:
             raise self._insist.too_late("the subscription has not begun", seconds) from None
 
+    def add_mark(self, listener: Listener, mark: Mark) -> None:
+        """Let a mark act among the broadcasts of a listener. Concurrent marks share one read."""
+        if listener.marks is None:
+            listener.marks = Marks()
+        listener.marks.add(mark)
+        if listener in self._listeners:
+            self._marked[listener] = listener.marks
+            self._needs_index.set()
+        else:
+            listener.marks.run_due(math.inf)
+
     def remove(self, listener: Listener) -> None:
         """Undo `add`. Idempotent."""
+        self._listeners.pop(listener, None)
         self._new.pop(listener, None)
+        listener.leave_audience()
         listener.is_placed.set()
-        same = self._by_topic.get(listener.topic, {})
-        same.pop(listener, None)
-        if not same:
-            self._by_topic.pop(listener.topic, None)
+        if (marks := self._marked.pop(listener, None)) is not None:
+            marks.run_due(math.inf)
 
     def end(self, *, for_good: bool = True) -> None:
         """Remove all listeners, and perhaps later ones, too."""
         self._has_ended |= for_good
-        for listener in [*self._new, *self._all()]:
+        for listener in list(self._listeners):
             self.remove(listener)
             listener.on_end()
 
-    def _all(self) -> list[Listener]:
-        return [one for same in self._by_topic.values() for one in same]
-
     async def _run(self) -> None:
-        grace = _GRACE_SECONDS
+        steps = (self._place_new, self._serve_resuming, self._serve_live)
+        await _wait_for_first(*(start_task(step()) for step in steps))
+
+    async def _place_new(self) -> None:
+        """Give the new listeners and marks their index."""
         while True:
-            self._changed.clear()
-            if self._new:
-                began = read_clock()
-                await self._begin()
-                grace = min(max(_GRACE_SECONDS, 2 * (read_clock() - began)), 1.0)
-            if not self._by_topic:
-                await self._changed.wait()
+            self._needs_index.clear()
+            new = list(self._new)
+            unread = {marks: list(marks.unread) for marks in self._marked.values() if marks.unread}
+            if not (new or unread):
+                await self._needs_index.wait()
                 continue
-            topics = list(self._by_topic) if len(self._by_topic) <= TOPICS_MAX else None
-            call = Call[Heard](Listen(topics, self._position), Heard)
-            request = start_task(self._insist.wait(call, lambda one: one.broadcasts))
-            changed = start_task(self._changed.wait())
-            try:
-                await asyncio.wait([request, changed], return_when=asyncio.FIRST_COMPLETED)
-                if not request.done():
-                    await asyncio.wait([request], timeout=grace)
-                if request.done():
-                    self._pass_on(request.result())
-            finally:
-                request.cancel()
-                changed.cancel()
+            began = read_clock()
+            self._latest = (await self._insist(Call[Heard](Listen(None, None), Heard))).until
+            self._grace = min(max(_GRACE_SECONDS, 2 * (read_clock() - began)), 1.0)
+            self._begin([listener for listener in new if listener in self._new], self._latest)
+            for marks, asked in unread.items():
+                marks.place(asked, self._latest)
+            self._run_marks()
 
-    async def _begin(self) -> None:
-        """Give the new listeners their place, and go back to the earliest."""
-        new = list(self._new)
-        now = (await self._insist(Call[Heard](Listen(None, None), Heard))).until
-        position = self._position if self._by_topic else now
-        starts = [now if one.start is None else min(one.start, now) for one in new]
-        if (earliest := min(position, *starts)) < position:
-            for one in self._all():
-                one.after = max(one.after, position)
-        self._position = earliest
-        for one, start in zip(new, starts, strict=True):
-            if self._new.pop(one, True) is None:
-                one.start, one.after, one.has_begun = start, start, True
-                self._by_topic.setdefault(one.topic, {})[one] = None
-                one.is_placed.set()
+    def _begin(self, listeners: list[Listener], now: int) -> None:
+        for listener in listeners:
+            del self._new[listener]
+            listener.start = now if listener.start is None else min(listener.start, now)
+            listener.after = listener.start
+            listener.has_begun = True
+            listener.is_placed.set()
+        self._make_ready([listener for listener in listeners if listener.after == now])
+        if behind := [listener for listener in listeners if listener.after < now]:
+            self._behind.admit(behind)
+            self._has_behind.set()
 
-    def _pass_on(self, heard: Heard) -> None:
-        has_lost_state = heard.until < self._position
-        if has_lost_state or heard.floor > self._position or heard.dropped:
-            for one in self._all():
-                missing = max(heard.floor, heard.dropped.get(one.topic, 0))
-                if has_lost_state or max(one.after, self._position) < missing:
-                    one.after = heard.until if has_lost_state else missing
-                    one.take(one.after, None)
-        for index, topic, body in heard.broadcasts:
-            for one in list(self._by_topic.get(topic, ())):
-                if index > one.after:
-                    one.after = index
-                    one.take(index, body)
-        self._position = heard.until
+    def _make_ready(self, listeners: list[Listener]) -> None:
+        if listeners:
+            self._ready.admit(listeners)
+            self._has_ready.set()
+
+    def _admit_ready(self, audience: Audience) -> None:
+        self._has_ready.clear()
+        audience.admit(self._ready.list_listeners())
+
+    async def _serve_resuming(self) -> None:
+        """Give each audience one answer in turn, so that none waits until another has caught up."""
+        while True:
+            self._has_behind.clear()
+            while some := list(self._behind.by_topic.values())[: TOPICS_MAX - 1]:
+                self._resuming.append(Audience())
+                self._resuming[-1].admit([listener for same in some for listener in same])
+            self._resuming = [audience for audience in self._resuming if audience.by_topic]
+            if not self._resuming:
+                await self._has_behind.wait()
+            for audience in self._resuming:
+                goal = self._latest
+                listen = Listen([*audience.by_topic, AT_ONCE], audience.position)
+                heard = await self._insist(Call[Heard](listen, Heard))
+                self._pass_on(audience, heard)
+                if heard.until >= goal or not heard.broadcasts:
+                    self._make_ready(audience.list_listeners())
+                await asyncio.sleep(0)  # a node answers itself without giving others a turn
+
+    async def _serve_live(self) -> None:
+        while True:
+            self._admit_ready(self._live)
+            self._live.admit(self._newcomers.list_listeners())
+            if self._live.by_topic:
+                request = start_task(self._listen(self._live))
+                await _wait_for_first(request, start_task(self._serve_newcomers()))
+            else:
+                await self._has_ready.wait()
+
+    async def _serve_newcomers(self) -> None:
+        while True:
+            if self._newcomers.by_topic:
+                request = start_task(self._listen(self._newcomers))
+                await _wait_for_first(request, start_task(self._wait_for_ready()))
+            else:
+                await self._wait_for_ready()
+            self._admit_ready(self._newcomers)
+
+    async def _wait_for_ready(self) -> None:
+        await self._has_ready.wait()
+        await asyncio.sleep(self._grace)
+
+    async def _listen(self, audience: Audience) -> None:
+        topics = list(audience.by_topic) if len(audience.by_topic) <= TOPICS_MAX else None
+        call = Call[Heard](Listen(topics, audience.position), Heard)
+        self._pass_on(audience, await self._insist.wait(call, lambda heard: heard.broadcasts))
+
+    async def _ask_timed(self, call: Call[Heard]) -> Heard:
+        """Ask, and correct the offset of the clocks only as far as the answer proves it wrong.
+
+        So an answer that has waited for a paused process does not pass for a fresh one.
+        """
+        asked_at = read_clock()
+        heard: Heard = await self._ask(call)
+        if heard.now_ns is not None:
+            least = heard.now_ns / 1e9 - read_clock()
+            most = heard.now_ns / 1e9 - asked_at
+            self._clock_offset = min(max(self._clock_offset, least), most)
+        return heard
+
+    def _pass_on(self, audience: Audience, heard: Heard) -> None:
+        if heard.now_ns is None:
+            times = [read_clock()] * len(heard.broadcasts)
+        else:
+            times = [time_ns / 1e9 - self._clock_offset for time_ns in heard.times_ns]
+        self._latest = max(self._latest, heard.until)
+        audience.pass_on(heard, times)
+        self._run_marks()
+
+    def _run_marks(self) -> None:
+        for listener, marks in self._marked.items():
+            marks.run_due(listener.position)
+
+
+async def _wait_for_first(*tasks: asyncio.Task[None]) -> None:
+    """Wait until one task ends, cancel the others, and raise the error of any."""
+    try:
+        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        for task in tasks:
+            if task.done():
+                task.result()
+    except asyncio.CancelledError:
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)  # none may outlast the node
+        raise
+    finally:
+        for task in tasks:
+            task.cancel()

@@ -1,38 +1,132 @@
-"""`Ring`: the last broadcasts that one copy has applied. It is in no snapshot."""
+"""`Ring`: the last broadcasts that one copy has applied. It is in no snapshot.
+
+The most recent broadcasts are always kept, so a burst reaches every subscriber that keeps up. Older
+ones move to a reserve of the same size, where the busiest *flow* loses its oldest first. A flow is
+a topic, one group or channel of a Channels layer, or all announcements of the cache together.
+"""
 
 from __future__ import annotations
 
 from collections import OrderedDict, deque
-from collections.abc import Container
-from itertools import takewhile
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass, field
+from itertools import chain, takewhile
+from operator import attrgetter
 from typing import Final, TypeAlias
 
-from msgspec import Struct
+from msgspec import DecodeError, Struct, msgpack
 
 BROADCASTS_MAX = 10_000
 SIZE_BYTES_MAX = 16 << 20
-"""How much is kept. Not `Final`, so that tests can lower them."""
+"""For the recent broadcasts, the reserve, and each flow. Not `Final`, so tests can lower them."""
 
 ANSWER_BYTES: Final = 2 << 20
 """An answer ends with the message or broadcast that exceeds this."""
 
+LAYER_PREFIX: Final = "channels/"
+"""Begins the topic of a Channels layer, which has all its groups."""
+_CACHE_PREFIX: Final = "cache/"
+"""Begins the topic of a key. Each result of Celery has its own."""
+AT_ONCE: Final = "at once"
+"""Among the topics of a `Listen`, this asks for an answer without a wait. Members of release 0.6
+take it for a silent topic, whereas they would refuse a new field."""
+
+_BUSY_SHARE: Final = 0.01
+"""A flow with more of a limit is busy. It is 100 broadcasts, the default capacity of a channel."""
+_STALE_NS: Final = 300 * 10**9
+_VERY_BUSY_SHARE: Final = 0.1
+"""Only such a flow yields to stale broadcasts. Otherwise topics that ended long ago would keep the
+reserve for ever."""
+
 Broadcast: TypeAlias = tuple[int, str, bytes]
 """Its log index, its topic and its body."""
+_FlowName: TypeAlias = str | tuple[str, str, str]
 
 
 class Heard(Struct, array_like=True):
-    """The broadcasts behind a log index.
+    """The broadcasts behind a log index. Release 0.6 knows only the first four fields.
 
     Attributes:
         until: the index up to which this is complete, apart from what is missing.
         floor: broadcasts of any topic may be missing up to this index.
         dropped: by topic, the index of a missing broadcast behind `floor`.
+        lower_floor: if given, it replaces `floor` for all topics but those of the cache.
+        times_ns: when each broadcast was sent, by the log's clock.
+        now_ns: the time of this answer by that clock.
     """
 
     until: int
     floor: int
     dropped: dict[str, int]
     broadcasts: list[Broadcast]
+    lower_floor: int | None = None
+    times_ns: list[int] = []
+    now_ns: int | None = None
+
+    def find_gap(self, topic: str) -> int:
+        """Return the index up to which broadcasts of a topic may be missing."""
+        floor = self.floor
+        if self.lower_floor is not None and not topic.startswith(_CACHE_PREFIX):
+            floor = self.lower_floor
+        return max(floor, self.dropped.get(topic, 0))
+
+
+class _Address(Struct, array_like=True):
+    """The first fields of a broadcast of a Channels layer."""
+
+    kind: str
+    group: str
+    channel: str
+
+
+_decode_address: Final = msgpack.Decoder(_Address).decode
+
+
+def _name_flow(topic: str, body: bytes) -> _FlowName:
+    if topic.startswith(_CACHE_PREFIX):
+        return _CACHE_PREFIX
+    if not topic.startswith(LAYER_PREFIX):
+        return topic
+    try:
+        address = _decode_address(body)
+    except (DecodeError, ValueError, RecursionError):  # the layer reports what it cannot read
+        return topic
+    return topic, address.kind, address.group or address.channel
+
+
+@dataclass(eq=False, slots=True)
+class _Kept:
+    index: int
+    topic: str
+    body: bytes
+    time_ns: int
+    flow: _FlowName
+
+
+@dataclass(eq=False, slots=True)
+class _Span:
+    """Some broadcasts, the oldest first."""
+
+    items: deque[_Kept] = field(default_factory=deque)
+    size_bytes: int = 0
+
+    def append(self, kept: _Kept) -> None:
+        self.items.append(kept)
+        self.size_bytes += len(kept.body)
+
+    def pop_oldest(self) -> _Kept:
+        kept = self.items.popleft()
+        self.size_bytes -= len(kept.body)
+        return kept
+
+    def share_of_count(self) -> float:
+        return len(self.items) / BROADCASTS_MAX
+
+    def share_of_bytes(self) -> float:
+        return self.size_bytes / SIZE_BYTES_MAX
+
+    def exceeds(self, share: float) -> bool:
+        return len(self.items) > share * BROADCASTS_MAX or self.size_bytes > share * SIZE_BYTES_MAX
 
 
 class Ring:
@@ -43,36 +137,100 @@ class Ring:
     """
 
     def __init__(self, floor: int) -> None:
-        self.last = self._floor = floor
-        self._broadcasts: deque[Broadcast] = deque()
-        self._size_bytes = 0
+        self.last = floor
+        self._recent = _Span()
+        self._reserve: OrderedDict[_Kept, None] = OrderedDict()
+        self._reserve_bytes = 0
+        self._flows: dict[_FlowName, _Span] = {}
+        self._busy: dict[_Span, None] = {}
+        self._floor = floor
+        self._cache_floor = floor
         self._dropped: OrderedDict[str, int] = OrderedDict()
         """So a busy topic causes no gap in the others."""
+        self._last_dropped = floor
 
-    def add(self, index: int, topic: str, body: bytes) -> None:
-        """Keep a broadcast, and drop the oldest ones beyond the limits."""
+    def add(self, index: int, topic: str, body: bytes, time_ns: int) -> None:
+        """Keep a broadcast, and drop others beyond the limits."""
         self.last = index
-        self._broadcasts.append((index, topic, body))
-        self._size_bytes += len(body)
-        while len(self._broadcasts) > BROADCASTS_MAX or self._size_bytes > SIZE_BYTES_MAX:
-            index, topic, body = self._broadcasts.popleft()
-            self._size_bytes -= len(body)
-            self._dropped[topic] = index
-            self._dropped.move_to_end(topic)
-            if len(self._dropped) > BROADCASTS_MAX:
-                _, self._floor = self._dropped.popitem(last=False)
+        kept = _Kept(index, topic, body, time_ns, _name_flow(topic, body))
+        if kept.flow not in self._flows:
+            self._flows[kept.flow] = _Span()
+        flow = self._flows[kept.flow]
+        flow.append(kept)
+        if flow.exceeds(_BUSY_SHARE):
+            self._busy[flow] = None
+        self._recent.append(kept)
+        while self._recent.exceeds(1):
+            older = self._recent.pop_oldest()
+            self._reserve[older] = None
+            self._reserve_bytes += len(older.body)
+        while flow.exceeds(1):
+            self._drop_oldest(flow)
+        while len(self._reserve) > BROADCASTS_MAX or self._reserve_bytes > SIZE_BYTES_MAX:
+            self._drop_oldest(self._choose_flow(time_ns))
 
-    def after(self, index: int, topics: Container[str] | None) -> Heard:
+    def _choose_flow(self, now_ns: int) -> _Span:
+        """Return the flow that must make room in the reserve."""
+        has_too_many = len(self._reserve) > BROADCASTS_MAX
+        share_of = _Span.share_of_count if has_too_many else _Span.share_of_bytes
+        in_reserve = (flow for flow in self._busy if flow.items[0] in self._reserve)
+        busiest = max(in_reserve, key=share_of, default=None)
+        oldest = next(iter(self._reserve))
+        share_max = _VERY_BUSY_SHARE if now_ns - oldest.time_ns > _STALE_NS else _BUSY_SHARE
+        if busiest is not None and share_of(busiest) > share_max:
+            return busiest
+        return self._flows[oldest.flow]
+
+    def _drop_oldest(self, flow: _Span) -> None:
+        kept = flow.pop_oldest()
+        del self._reserve[kept]
+        self._reserve_bytes -= len(kept.body)
+        if not flow.exceeds(_BUSY_SHARE):
+            self._busy.pop(flow, None)
+        if not flow.items:
+            del self._flows[kept.flow]
+        if kept.flow == _CACHE_PREFIX:
+            self._cache_floor = kept.index
+            return
+        self._last_dropped = max(self._last_dropped, kept.index)
+        self._dropped[kept.topic] = max(self._dropped.pop(kept.topic, 0), kept.index)
+        if len(self._dropped) > BROADCASTS_MAX:
+            _, forgotten = self._dropped.popitem(last=False)
+            self._floor = max(self._floor, forgotten)
+
+    def after(self, index: int, topics: Collection[str] | None) -> Heard:
         """Return what is behind an index, of some topics or of all."""
-        gone = takewhile(lambda one: one[1] > index, reversed(self._dropped.items()))
-        dropped = {topic: last for topic, last in gone if topics is None or topic in topics}
-        heard, size_bytes = Heard(max(index, self.last), self._floor, dropped, []), 0
-        new = list(takewhile(lambda one: one[0] > index, reversed(self._broadcasts)))
-        for one in reversed(new):
-            if size_bytes > ANSWER_BYTES and one[0] > heard.broadcasts[-1][0]:
+        heard = Heard(max(index, self.last), self._floor, {}, [])
+        if self._last_dropped > index:
+            for topic in self._dropped if topics is None else topics:
+                if self._dropped.get(topic, 0) > index:
+                    heard.dropped[topic] = self._dropped[topic]
+        if self._cache_floor > max(index, self._floor) and _may_have(topics, _CACHE_PREFIX):
+            heard.floor = self._cache_floor
+            heard.lower_floor = self._floor
+        size_bytes = 0
+        for kept in self._find(index, topics):
+            if size_bytes > ANSWER_BYTES and kept.index > heard.broadcasts[-1][0]:
                 heard.until = heard.broadcasts[-1][0]
                 break
-            if topics is None or one[1] in topics:
-                heard.broadcasts.append(one)
-                size_bytes += len(one[1]) + len(one[2])
+            heard.broadcasts.append((kept.index, kept.topic, kept.body))
+            heard.times_ns.append(kept.time_ns)
+            size_bytes += len(kept.topic) + len(kept.body)
         return heard
+
+    def _find(self, index: int, topics: Collection[str] | None) -> Iterable[_Kept]:
+        """Return them in order. If each topic is a flow, the other topics cost no time."""
+
+        def take_new(newest_first: Iterable[_Kept]) -> list[_Kept]:
+            return list(takewhile(lambda kept: kept.index > index, newest_first))
+
+        if topics is None or _may_have(topics, _CACHE_PREFIX, LAYER_PREFIX):
+            new = take_new(chain(reversed(self._recent.items), reversed(self._reserve)))
+            return (kept for kept in reversed(new) if topics is None or kept.topic in topics)
+        flows = (self._flows[topic] for topic in topics if topic in self._flows)
+        found = chain.from_iterable(take_new(reversed(flow.items)) for flow in flows)
+        return sorted(found, key=attrgetter("index"))
+
+
+def _may_have(topics: Collection[str] | None, *prefixes: str) -> bool:
+    return topics is None or any(topic.startswith(prefixes) for topic in topics)

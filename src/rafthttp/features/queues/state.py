@@ -207,7 +207,7 @@ class QueueState(Endings):
         return None
 
     def _broadcast(self, topic: str, body: bytes) -> None:
-        self.ring.add(self.entry.index, topic, body)
+        self.ring.add(self.entry.index, topic, body, self.clock_ns)
         self.last_broadcast = self.entry.index
         self.turns.wake(ANY_TOPIC)
         self.turns.hand_over((*ANY_TOPIC, topic))

@@ -1,0 +1,114 @@
+"""`Audience`: listeners that share a position in the log, and so one request."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+
+from rafthttp.features.queues.marks import Marks
+from rafthttp.features.queues.ring import LAYER_PREFIX, Heard
+
+
+@dataclass(eq=False, slots=True)
+class Listener:
+    """Gets the broadcasts of a topic behind a log index.
+
+    Attributes:
+        take: gets the index and the body of each; or None, for a gap that ends at the index.
+        start: that index; None for the one at which it begins.
+        on_end: called if the node or client stops.
+        has_begun: whether it gets all that is published from now on.
+        after: an index up to which it has all.
+        is_placed: set once it has begun or was removed.
+        sent_at: when the broadcast that `take` gets was sent, by `read_clock`.
+        gap: the end of the last gap that it was told of.
+    """
+
+    topic: str
+    take: Callable[[int, bytes | None], object]
+    start: int | None = None
+    on_end: Callable[[], object] = field(default=lambda: None)
+    has_begun: bool = False
+    after: int = 0
+    is_placed: asyncio.Event = field(default_factory=asyncio.Event)
+    sent_at: float = 0.0
+    gap: int = 0
+    marks: Marks | None = None
+    audience: Audience | None = None
+
+    @property
+    def position(self) -> int:
+        """The highest index up to which it has all."""
+        return self.after if self.audience is None else max(self.after, self.audience.position)
+
+    def leave_audience(self) -> None:
+        """Get nothing more until another audience admits it."""
+        if self.audience is not None:
+            self.after = self.position
+            by_topic = self.audience.by_topic
+            del by_topic[self.topic][self]
+            if not by_topic[self.topic]:
+                del by_topic[self.topic]
+            self.audience = None
+
+
+class Audience:
+    """Its listeners are at `position`, or ahead of it. Their own `after` may be lower."""
+
+    def __init__(self) -> None:
+        self.by_topic: dict[str, dict[Listener, None]] = {}
+        self.position = 0
+
+    def list_listeners(self) -> list[Listener]:
+        """Return a copy, so that listeners may leave while the caller iterates."""
+        return [listener for same in self.by_topic.values() for listener in same]
+
+    def admit(self, listeners: list[Listener]) -> None:
+        """Take listeners over, and go back to the earliest. No request may be under way."""
+        if not listeners:
+            return
+        earliest = min(listener.position for listener in listeners)
+        if earliest < self.position or not self.by_topic:
+            for listener in self.list_listeners():
+                listener.after = listener.position
+            self.position = earliest
+        for listener in listeners:
+            listener.leave_audience()
+            listener.audience = self
+            self.by_topic.setdefault(listener.topic, {})[listener] = None
+
+    def pass_on(self, heard: Heard, times: Iterable[float]) -> None:
+        """Give the listeners an answer, with the `Listener.sent_at` of each broadcast."""
+        if heard.until < self.position:
+            self._report_lost_state(heard.until)
+        elif heard.floor > self.position or heard.dropped:
+            self._report_gaps(heard)
+        for (index, topic, body), sent_at in zip(heard.broadcasts, times, strict=True):
+            for listener in list(self.by_topic.get(topic, ())):
+                if index > listener.after:
+                    if listener.marks is not None:
+                        listener.marks.run_due(index - 1, sent_at)
+                    listener.after = index
+                    listener.sent_at = sent_at
+                    listener.take(index, body)
+        self.position = heard.until
+
+    def _report_lost_state(self, index: int) -> None:
+        for listener in self.list_listeners():
+            if listener.marks is not None:
+                listener.marks.run_due(math.inf)
+            listener.after = index
+            listener.gap = index
+            listener.take(index, None)
+
+    def _report_gaps(self, heard: Heard) -> None:
+        for listener in self.list_listeners():
+            gap = heard.find_gap(listener.topic)
+            if gap > max(listener.position, listener.gap):
+                listener.gap = gap
+                # A layer still gets what its quiet groups were sent within the gap of a busy one.
+                if not listener.topic.startswith(LAYER_PREFIX):
+                    listener.after = gap
+                listener.take(gap, None)

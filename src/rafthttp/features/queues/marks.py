@@ -1,0 +1,91 @@
+"""`Marks`: lets a process act at the right place among the broadcasts, without a log entry.
+
+A mark comes after each broadcast that was committed when it was made, and before each one that is
+sent once it is placed. A linearizable read gives it that place. If no member answers the read, the
+times of the broadcasts decide instead, so that sockets open and close during an outage.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Final
+
+from rafthttp.features.locks.claims import read_clock
+
+WAIT_SECONDS: Final = 2.0
+"""For the read. It is enough for an election, and less than Daphne gives a handshake."""
+_WAIT_SECONDS_MIN: Final = 0.2
+"""For the read, if an earlier mark has waited in vain."""
+_MARKS_MAX: Final = 100_000
+"""Beyond so many, which take about 100 MB, the oldest mark acts early."""
+
+
+@dataclass(eq=False, slots=True)
+class Mark:
+    """An action that waits for its place.
+
+    Attributes:
+        index: it acts before any broadcast behind this log index.
+        time: it also acts before any broadcast that was sent later, by `read_clock`.
+        deadline: until when it waits for `index`.
+    """
+
+    act: Callable[[], object]
+    index: float = math.inf
+    time: float = math.inf
+    made_at: float = field(default_factory=read_clock)
+    deadline: float = math.inf
+    is_placed: asyncio.Event = field(default_factory=asyncio.Event)
+
+    def place_by_time(self) -> None:
+        """Take the middle of the wait, which leaves room for an error of the clocks either way."""
+        if not self.is_placed.is_set():
+            self.time = (self.made_at + self.deadline) / 2
+            self.is_placed.set()
+
+
+class Marks:
+    """The marks of one listener. They act in the order in which they were added.
+
+    Attributes:
+        waiting: those that have not acted.
+        unread: those of them that have no index.
+    """
+
+    def __init__(self) -> None:
+        self.waiting: deque[Mark] = deque()
+        self.unread: deque[Mark] = deque()
+
+    def add(self, mark: Mark) -> None:
+        """Keep a mark, and limit its wait."""
+        self.waiting.append(mark)
+        self.unread.append(mark)
+        now = read_clock()
+        mark.deadline = max(self.unread[0].made_at + WAIT_SECONDS, now + _WAIT_SECONDS_MIN)
+        asyncio.get_running_loop().call_later(mark.deadline - now, mark.place_by_time)
+        if len(self.waiting) > _MARKS_MAX:
+            self._run_first()
+
+    def place(self, marks: list[Mark], index: int) -> None:
+        """Give the result of a read to the marks that were `unread` when it began."""
+        for mark in marks:
+            if self.unread and self.unread[0] is mark:
+                self.unread.popleft()
+                mark.index = index
+                mark.is_placed.set()
+
+    def run_due(self, index: float, time: float = -math.inf) -> None:
+        """Let the marks act that lie at or before a log index, or a time."""
+        while self.waiting and (self.waiting[0].index <= index or self.waiting[0].time <= time):
+            self._run_first()
+
+    def _run_first(self) -> None:
+        mark = self.waiting.popleft()
+        if self.unread and self.unread[0] is mark:
+            self.unread.popleft()
+        mark.is_placed.set()
+        mark.act()

@@ -8,11 +8,19 @@ import sys
 import time
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
+from operator import attrgetter
 
 import celery
 import pytest
-from celery.exceptions import TaskRevokedError
-from kombu.exceptions import OperationalError
+from celery.exceptions import (
+    ChordError,
+    NotRegistered,
+    Reject,
+    TaskError,
+    TaskRevokedError,
+    WorkerLostError,
+)
+from kombu.exceptions import EncodeError, OperationalError
 
 from harness.celery_results import app_with
 from harness.hosts import Hosts, gunicorn, single, supervised, uvicorn
@@ -29,6 +37,12 @@ POOLS = [
     "prefork",
     *(pytest.param(one, marks=pytest.mark.soak) for one in ("threads", "gevent", "solo")),
 ]
+EVERY_POOL = [
+    *(pytest.param(pool, marks=pytest.mark.varying) for pool in ("prefork", "threads")),
+    "gevent",
+    "solo",
+]
+TWO_DELIVERIES = {"broker_transport_options": {"deliveries_max": 2}}
 ALONE = ("--without-mingle", "--without-gossip", "--without-heartbeat")
 
 
@@ -43,7 +57,7 @@ class Site:
         (directory / "runs").touch()
 
     def start(self, *arguments, **settings):
-        settings |= {"broker_url": self.url, "result_backend": self.url}
+        settings = {"broker_url": self.url, "result_backend": self.url} | settings
         variables = {"CELERY_SETTINGS": json.dumps(settings), "PYTHONPATH": str(APPLICATIONS)}
         process = subprocess.Popen(
             [sys.executable, "-m", "celery", "-A", "celery_tasks", *arguments],
@@ -65,6 +79,13 @@ class Site:
 
     def send(self, name, *arguments, **options):
         return self.app.send_task(name, arguments, **options)
+
+    def step(self, name, *arguments, **options):
+        return self.app.signature(name, arguments, immutable=True, **options)
+
+    def losses(self):
+        messages = self.ask(calls.peek("celery/celery"))
+        return [message.losses for message in sorted(messages, key=attrgetter("number"))]
 
     def runs(self):
         return (self.directory / "runs").read_text().split()[::2]
@@ -88,6 +109,12 @@ class Site:
 
 def value(result):
     return result.get(timeout=TIMEOUT_SECONDS)
+
+
+def failure(result):
+    wait_until(result.ready, "the task has a final state")
+    assert result.state == "FAILURE"
+    return result.result
 
 
 @pytest.fixture
@@ -257,10 +284,11 @@ def test_a_chain_goes_on_after_an_outage_and_into_a_full_queue(open_site, pool):
 @pytest.mark.soak
 def test_a_task_that_kills_its_process_of_the_pool_becomes_a_dead_letter(open_site):
     site = open_site()
-    site.send("poison")
+    poison = site.send("poison")
     settings = {"task_reject_on_worker_lost": True, "worker_lost_wait": 0.1}
     site.worker("prefork", broker_transport_options={"deliveries_max": 2}, **settings)
     site.wait_for(dead=1)
+    assert "requeued it 2 times" in str(failure(poison))
     assert value(site.send("work", "later")) == "later"
     assert site.runs() == ["poison", "poison", "later"]
 
@@ -268,13 +296,210 @@ def test_a_task_that_kills_its_process_of_the_pool_becomes_a_dead_letter(open_si
 @pytest.mark.soak
 def test_a_task_that_kills_its_worker_becomes_a_dead_letter_and_takes_no_other_along(open_site):
     site = open_site()
-    site.send("poison")
+    poison = site.send("poison")
     others = [site.send("work", text) for text in "abc"]
     for _ in range(5):
         assert site.worker("solo", **SHORT_LEASE).wait(TIMEOUT_SECONDS) == -signal.SIGKILL
     site.worker("solo")
     assert [value(one) for one in others] == ["a", "b", "c"]
+    assert isinstance(failure(poison), TaskError)
     site.wait_for(dead=1, held=0, waiting=0)
+
+
+@pytest.mark.parametrize("pool", EVERY_POOL)
+def test_a_dead_letter_fails_its_chord_and_chain_and_a_revival_runs_it_again(open_site, pool):
+    site = open_site()
+    app = site.app
+    parts = {
+        "requeues": site.step("misbehave", "requeues"),
+        "rejects": site.step("misbehave", "rejects"),
+        "raises": site.step("misbehave", "raises"),
+        "unknown": site.step("unknown"),
+        "unreadable": site.step("work", "pickled", serializer="pickle"),
+    }
+    chords = {}
+    for way, part in parts.items():
+        part.set(task_id=way).on_error(site.step("work", f"part-{way}"))
+        body = site.step("work", "body").on_error(site.step("work", f"chord-{way}"))
+        chords[way] = celery.chord([site.step("clock"), part], body, app=app).delay()
+    chain = celery.chain(site.step("misbehave", "requeues"), site.step("work", "next"), app=app)
+    last = chain.delay()
+    site.worker(pool, task_acks_on_failure_or_timeout=False, **TWO_DELIVERIES)
+    assert all(isinstance(failure(chord), ChordError) for chord in chords.values())
+    assert "requeued it 2 times" in str(failure(last))
+    site.wait_for(dead=6, waiting=0, held=0, delayed=0)
+    assert isinstance(failure(app.AsyncResult("requeues")), TaskError)
+    assert isinstance(failure(app.AsyncResult("raises")), KeyError)
+    assert isinstance(failure(app.AsyncResult("unknown")), NotRegistered)
+    assert "ContentDisallowed" in str(failure(app.AsyncResult("unreadable")))
+    errbacks = {f"{kind}-{way}" for kind in ("part", "chord") for way in parts}
+    errbacks.remove("part-unreadable")
+    assert sorted(run for run in site.runs() if "-" in run) == sorted(errbacks)
+
+    (site.directory / "mended").touch()
+    assert site.ask(calls.revive("celery/celery")) == 6
+    site.wait_for(dead=2, waiting=0, held=0)
+    assert value(app.AsyncResult("requeues")) == "requeues"
+    assert value(app.AsyncResult(last.id)) == "next"
+    assert {app.AsyncResult(chord.id).state for chord in chords.values()} == {"FAILURE"}
+    assert "body" not in site.runs()
+
+
+@pytest.mark.varying
+@pytest.mark.parametrize("backend", ["disabled", "rpc://", "file://{}"])
+def test_a_dead_letter_is_reported_to_any_back_end_beside_the_loop(open_site, tmp_path, backend):
+    site = open_site()
+    url = backend.format(tmp_path)
+    site.worker("solo", result_backend=url, **TWO_DELIVERIES)
+    (gate := tmp_path / "hold-alarm").touch()
+    with app_with(url, broker_url=site.url) as app:
+        broken = app.signature("alarm", kwargs={"unexpected": 1})
+        alarm = app.signature("alarm", kwargs={"text": "alarm"})
+        result = app.send_task("misbehave", ["requeues"], link_error=[broken, alarm])
+        wait_until(lambda: "alarm" in site.runs())
+        app.send_task("work", ["beside"])
+        wait_until(lambda: "beside" in site.runs())
+        gate.unlink()
+        if backend != "disabled":
+            with pytest.raises(TaskError, match="dead letter"):
+                value(result)
+    site.wait_for(dead=1, waiting=0, held=0, delayed=0)
+
+
+def test_a_report_is_repeated_until_the_back_end_takes_it(open_site, tmp_path):
+    site = open_site()
+    url = f"file://{tmp_path}"
+    (obstacle := tmp_path / "celery-task-meta-blocked").mkdir()
+    site.send("unknown", task_id="blocked")
+    worker = site.worker("solo", result_backend=url)
+    site.wait_for(dead=1, delayed=1)
+    obstacle.rmdir()
+    site.wait_for(dead=1, waiting=0, held=0, delayed=0)
+    assert isinstance(failure(app_with(url).AsyncResult("blocked")), NotRegistered)
+    assert worker.poll() is None
+
+
+@pytest.mark.varying
+def test_a_damaged_message_is_a_dead_letter_and_ends_no_worker(open_site):
+    site = open_site()
+    bodies = {"no-json": "{", "no-triple": "[1]", "no-list": "7"}
+    with site.app.producer_or_acquire() as producer:
+        for name, body in bodies.items():
+            headers = {"task": "work", "id": name}
+            producer.publish(body, "celery", content_type="application/json", headers=headers)
+        producer.publish([[], {}, {}], "celery", headers={"task": "work"})
+        producer.publish({"task": "unknown", "id": "protocol-1", "args": []}, "celery")
+    site.ask(calls.put("celery/celery", b"foreign"))
+    site.worker("solo", **TWO_DELIVERIES)
+    site.wait_for(dead=6, waiting=0, held=0, delayed=0)
+    assert all(isinstance(failure(site.app.AsyncResult(name)), TaskError) for name in bodies)
+    assert isinstance(failure(site.app.AsyncResult("protocol-1")), NotRegistered)
+    assert value(site.send("work", "later")) == "later"
+
+
+@pytest.mark.parametrize("pool", EVERY_POOL)
+def test_an_exit_fails_its_task_and_a_memory_error_counts_as_a_loss(open_site, pool):
+    site = open_site()
+    worker = site.worker(pool, worker_lost_wait=0.1)
+    assert isinstance(failure(site.send("misbehave", "exits")), WorkerLostError | SystemExit)
+    site.wait_for(waiting=0, held=0)
+    site.send("misbehave", "exhausts")
+    if pool in ("prefork", "solo"):
+        assert worker.wait(TIMEOUT_SECONDS) == 1
+        assert site.losses() == [1]
+    else:  # the error ends only a thread or a greenlet
+        site.wait_for(dead=1, waiting=0, held=0)
+        assert site.runs().count("exhausts") == 5
+
+
+@pytest.mark.varying
+def test_a_restart_of_the_consumer_counts_only_for_the_task_that_has_begun(open_site):
+    site = open_site()
+    with site.holding("running"):
+        site.send("work", "prefetched")
+        site.worker("prefork")
+        wait_until(site.runs)
+        site.app.control.broadcast("break_loop")
+        site.wait_for(failures=1, held=2)
+        assert site.losses() == [1, 0]
+
+
+@pytest.mark.parametrize(
+    ("pool", "way"),
+    [("solo", "TERM"), ("gevent", "TERM"), ("threads", "command"), ("prefork", "QUIT")],
+)
+def test_a_requested_stop_counts_for_no_task_even_if_a_kill_follows(open_site, pool, way):
+    site = open_site()
+    with site.holding("running"):
+        worker = site.worker(pool, **SHORT_LEASE)
+        wait_until(site.runs)
+        if way == "command":
+            site.app.control.shutdown()
+        else:
+            worker.send_signal(signal.Signals[f"SIG{way}"])
+        site.wait_for(consumers=0)
+        if way == "QUIT":
+            worker.wait(TIMEOUT_SECONDS)
+        site.kill(worker)
+        site.wait_for(waiting=1)
+    [message] = site.ask(calls.peek("celery/celery"))
+    assert (message.losses, message.attempts) == (0, 0)
+
+
+@pytest.mark.parametrize("pool", [EVERY_POOL[0], "gevent"])
+def test_a_task_that_always_exceeds_its_time_limit_becomes_a_dead_letter(open_site, pool):
+    site = open_site()
+    (site.directory / "hold-slow").touch()
+    slow = site.send("work", "slow", time_limit=0.5)
+    site.worker(pool, task_acks_on_failure_or_timeout=False, **TWO_DELIVERIES)
+    site.wait_for(dead=1, waiting=0, held=0)
+    assert "TimeLimitExceeded" in repr(failure(slow))
+    assert site.ask(calls.peek("celery/celery", dead=True))[0].attempts == 2
+
+
+@pytest.mark.parametrize("way", ["pool_grow", "autoscale"])
+def test_suspects_fill_the_pool_as_it_grows_and_are_not_prefetched(open_site, way):
+    site = open_site()
+    (site.directory / "hold-suspect").touch()
+    with site.app.connection_for_read() as connection:
+        for _ in range(6):
+            site.send("work", "suspect")
+        for message in [connection.default_channel.basic_get("celery") for _ in range(6)]:
+            message.settle("lost")
+    site.worker("prefork", "--autoscale=2,1" if way == "autoscale" else "--concurrency=2")
+    wait_until(lambda: len(site.runs()) == 2)
+    assert site.figures().held == 2
+    if way == "autoscale":
+        site.app.control.autoscale(3, 1)
+    else:
+        site.app.control.pool_grow(1)
+    site.wait_for(held=3, waiting=3)
+
+
+@pytest.mark.varying
+def test_no_size_ends_a_worker_or_leaves_a_task_pending(open_site):
+    site = open_site()
+    app = site.app
+    document = "x" * 5_000_000
+    events = []
+    with app.connection_for_read() as connection:
+        receiver = app.events.Receiver(connection, handlers={"task-failed": events.append})
+        with receiver.consumer_context(wakeup=False) as (listening, _, _):
+            flags = ("-E", "--loglevel=CRITICAL")
+            worker = site.worker("solo", *flags, result_extended=True, task_acks_late=False)
+            assert isinstance(failure(site.send("inflate", len(document), True)), KeyError)
+            while not events:
+                listening.drain_events(timeout=TIMEOUT_SECONDS)
+    assert "(shortened)" in events[0]["traceback"]
+    with pytest.raises(TaskRevokedError):
+        value(site.send("work", document, expires=0.001, countdown=0.1))
+    assert isinstance(failure(site.send("misbehave", "rejects", document)), Reject)
+    last = celery.chain(site.step("inflate", 9_000_000), app.signature("work"), app=app).delay()
+    assert isinstance(failure(last), EncodeError)
+    answered = {"reply": True, "limit": 1, "timeout": TIMEOUT_SECONDS}
+    assert "cannot be sent" in str(app.control.broadcast("echo", {"length": 9_000_000}, **answered))
+    assert value(site.send("work", "later", task_id="i" * 2000)) == "later"
+    assert worker.poll() is None
 
 
 MEMBER = supervised(None, listens=True)

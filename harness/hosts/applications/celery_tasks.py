@@ -10,11 +10,13 @@ import time
 from pathlib import Path
 
 from celery import Celery
+from celery.exceptions import Reject
+from celery.worker.control import control_command
 
 import rafthttp.contrib.celery  # noqa: F401 - registers the URL
 
 app = Celery(broker="rafthttp://", backend="rafthttp://", fixups=[])
-app.conf.update(task_acks_late=True, **json.loads(os.environ.get("CELERY_SETTINGS", "{}")))
+app.conf.update({"task_acks_late": True} | json.loads(os.environ.get("CELERY_SETTINGS", "{}")))
 
 
 async def _headers() -> dict[str, str]:
@@ -53,3 +55,48 @@ def poison() -> None:
     """Kill the process."""
     work("poison")
     os.kill(os.getpid(), signal.SIGKILL)
+
+
+@app.task(name="misbehave")
+def misbehave(way: str, *_) -> str:
+    """Note the run, and raise an error until the file `mended` exists."""
+    work(way)
+    if Path("mended").exists():
+        return way
+    raise {
+        "requeues": Reject("busy", requeue=True),
+        "rejects": Reject("never", requeue=False),
+        "raises": KeyError("missing"),
+        "exits": SystemExit(3),
+        "exhausts": MemoryError(),
+    }[way]
+
+
+@app.task(name="inflate")
+def inflate(length: int, raises: bool = False) -> str:
+    """Return or raise a long text."""
+    if raises:
+        raise KeyError("x" * length)
+    return "x" * length
+
+
+@app.task(name="alarm")
+def alarm(_request, _error, _traceback, text: str) -> None:
+    """Do as `work`, as an error callback that Celery calls without a message."""
+    work(text)
+
+
+@control_command()
+def break_loop(state) -> None:
+    """Raise an error in the worker's loop, which restarts its consumer."""
+
+    def fail() -> None:
+        raise state.consumer.connection_errors[0]("broken")
+
+    state.consumer.call_soon(fail)
+
+
+@control_command()
+def echo(_state, length: int) -> str:
+    """Reply with a long text."""
+    return "x" * length

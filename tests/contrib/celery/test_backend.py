@@ -13,8 +13,8 @@ from harness import celery_results
 from harness.celery_results import app_with
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import ConfigError, Outcome, TimedOutError
+from rafthttp.client.sender import Sender
 from rafthttp.contrib.celery import watch
-from rafthttp.features.cache.handles import Cache
 
 member = celery_results.member
 pytestmark = pytest.mark.usefixtures("member")
@@ -129,15 +129,16 @@ def test_a_waiter_for_a_failed_chord_gets_the_error_of_its_part(reads):
 
 def test_writes_and_waits_go_on_after_an_outage(monkeypatch):
     policy = {"max_retries": 2, "interval_step": 0, "interval_max": 0}
-    app, run = app_with(result_backend_transport_options={"retry_policy": policy}), Cache._run
+    app = app_with(result_backend_transport_options={"retry_policy": policy})
+    send = Sender.send_call
     failures = []
 
-    def fail(cache, request):
+    async def fail(*arguments, **options):
         if failures:
             raise TimedOutError(failures.pop(), outcome=Outcome.UNKNOWN)
-        return run(cache, request)
+        return await send(*arguments, **options)
 
-    monkeypatch.setattr(Cache, "_run", fail)
+    monkeypatch.setattr(Sender, "send_call", fail)
     failures += ["no leader"] * 2
     app.backend.mark_as_done("a", 1)
     failures += ["no leader"] * 2

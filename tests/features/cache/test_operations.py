@@ -17,6 +17,10 @@ def test_their_bytes_and_topics_stay_as_logs_have_them():
         Requests("n").append("k", "a", b"v", None, 9).data
         == b"\x98\xa6append\xa1n\x00\xa1k\xa1a\xc4\x02bv\xc0\t"
     )
+    assert (
+        Requests("n").exchange("k", None, b"v", None).data
+        == b"\x97\xa8exchange\xa1n\x00\x81\xa1k\xc4\x02bv\xc0\xc3\xc4\x00"
+    )
     assert topic_of("n", "k") == "cache/eb317748ab1468cc9bfa58f362916f3d"
 
 
@@ -30,6 +34,18 @@ def test_one_entry_stores_and_broadcasts_a_value():
     topic = topic_of("default", "k")
     assert copies.state.ring.after(0, None).broadcasts == [(3, topic, b"small"), (4, topic, b"")]
     assert (copies.cache.get("k"), copies.cache.ttl("k")) == (b"x" * 5000, 10)
+
+
+def test_an_exchange_stores_and_broadcasts_only_over_the_value_that_was_read():
+    copies = Copies()
+    copies.cache._exchange("k", None, b"first", None)
+    for key, old in ("k", None), ("k", b"other"), ("missing", b"first"):
+        with pytest.raises(KeyError):
+            copies.cache._exchange(key, old, b"refused", None)
+    copies.cache._exchange("k", b"first", b"second", None)
+    bodies = [body for _, _, body in copies.state.ring.after(0, None).broadcasts]
+    assert bodies == [b"first", b"second"]
+    assert copies.cache.get_many(["k", "missing"]) == {"k": b"second"}
 
 
 def test_a_list_has_each_name_once_and_evicts_nothing():

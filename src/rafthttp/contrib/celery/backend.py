@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import itertools
 import logging
 import math
 import time
-from collections.abc import Callable, Collection, Iterable, Iterator
-from contextlib import closing
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from collections.abc import Callable, Collection, Generator, Iterable, Iterator
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
+from contextvars import ContextVar
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
 
 from celery import exceptions, signature, states
 from celery.result import GroupResult
@@ -15,18 +18,19 @@ from kombu.exceptions import EncodeError, OperationalError
 from kombu.utils.functional import retry_over_time
 
 from rafthttp.contrib.celery.chords import Chords, read_all
+from rafthttp.contrib.celery.shortening import LENGTHS_MAX, Shortener, shorten_key
 from rafthttp.contrib.celery.urls import cluster_of, prefix_of
 from rafthttp.contrib.celery.watch import Watch
 from rafthttp.features.cache.arguments import checked_size
-from rafthttp.raft.errors import EntryTooLargeError, RaftError
+from rafthttp.features.cache.records import KEY_LENGTH_MAX
+from rafthttp.raft.errors import EntryTooLargeError, QueueFullError, RaftError, VersionError
 from rafthttp.state.sessions.attempts import NoAccessError
+from rafthttp.state.sessions.patience import PATIENCE, patiently, repeat_harmless
 
 if TYPE_CHECKING:  # the stubs lack most of it
     KeyValueStoreBackend = Any
 else:
     from celery.backends.base import KeyValueStoreBackend
-
-_T = TypeVar("_T")
 
 _log: Final = logging.getLogger("rafthttp.contrib")
 
@@ -38,6 +42,20 @@ _RETRY_POLICY: Final = {
 }
 _CHORD_SECONDS_MIN: Final = 7 * 86400
 """A chord's keys are not renewed, so a short `result_expires` would end a long chord."""
+_BODY_SIZE_BYTES_MAX: Final = 64 << 10
+"""A larger callback is not kept beside its chord, where it would take the room of results."""
+
+_SPARES_SUCCESSES: Final = ContextVar("rafthttp_spares_successes", default=False)
+
+
+@contextmanager
+def sparing_successes() -> Generator[None]:
+    """Let no write in a block replace a success. Celery's own check is not atomic."""
+    token = _SPARES_SUCCESSES.set(True)
+    try:
+        yield
+    finally:
+        _SPARES_SUCCESSES.reset(token)
 
 
 class Backend(KeyValueStoreBackend):  # type: ignore[misc]
@@ -58,9 +76,12 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
         super().__init__(app=app, url=url or "rafthttp://", **settings)
         options = app.conf.result_backend_transport_options or {}
         self.retry_policy = _RETRY_POLICY | options.get("retry_policy", {})
+        self._has_own_policy = "retry_policy" in options
+        self._bodies: dict[str, str | bytes] = {}
+        """The callback of each chord, from `apply_chord` until `set_chord_size`."""
         self._cluster, self._prefix = cluster_of(url, options), prefix_of(url)
         self._name = f"{self._prefix}results"
-        self._results = self._cluster.blocking.namespace(
+        self._results = self._cluster.for_results.namespace(
             self._name, size_max=options.get("size_max")
         )
         ttl = self.prepare_expires(app.conf.get("result_chord_expires"))
@@ -86,20 +107,21 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
             exc, EntryTooLargeError | NoAccessError
         )
 
-    def _patiently(self, function: Callable[..., _T], *args: Any, **kwargs: Any) -> _T:
-        """Repeat a call by `retry_policy`. Celery acknowledges a task even if the call fails."""
-
-        def pause(error: Exception, pauses: Iterator[float], retries: int) -> float:
-            if not (isinstance(error, OperationalError) or self.exception_safe_to_retry(error)):
-                raise error
-            if not retries:
-                _log.warning("Celery's result back end will repeat a call that failed: %s", error)
-            return next(pauses)
-
-        errors = RaftError, OperationalError
-        return retry_over_time(function, errors, args, kwargs, pause, **self.retry_policy)  # type: ignore[arg-type]
+    def _patiently(self) -> AbstractContextManager[None]:
+        """Wait out an outage for as long as a task does, or else by `retry_policy`."""
+        if PATIENCE.get() is not None and not self._has_own_policy:
+            return nullcontext()
+        if (retries := self.retry_policy["max_retries"]) is None:
+            return patiently()
+        ends = time.monotonic() + retries * self.retry_policy["interval_max"]
+        failures = itertools.count(1)
+        return patiently(lambda: next(failures) > retries and time.monotonic() >= ends)
 
     # -- results
+
+    def get_key_for_task(self, task_id: str, key: str = "") -> str:
+        """Return the key of a result, for an id of any length."""
+        return shorten_key(super().get_key_for_task(task_id, key), KEY_LENGTH_MAX)
 
     def get(self, key: str) -> Any:
         """Return a stored value, or None."""
@@ -111,20 +133,62 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
 
     def set(self, key: str, value: str | bytes) -> None:
         """Store a value, and wake those who wait for it."""
+        encoded = value.encode() if isinstance(value, str) else value
         try:
-            self._results._announce(
-                key, value.encode() if isinstance(value, str) else value, self.expires or None
-            )
+            if _SPARES_SUCCESSES.get():
+                with suppress(VersionError):  # the results may be in an older cluster
+                    self._set_unless_succeeded(key, encoded)
+                    return
+            self._results._announce(key, encoded, self.expires or None)
         except EntryTooLargeError as error:
             raise EncodeError(f"the result cannot be stored: {error}") from error  # the task fails
+
+    def _set_unless_succeeded(self, key: str, value: bytes) -> None:
+        while True:
+            old = self.get(key)
+            if old and self.decode(old).get("status") == states.SUCCESS:
+                return
+            with suppress(KeyError):  # another worker has written meanwhile
+                self._results._exchange(key, old, value, self.expires or None)
+                return
 
     def delete(self, key: str) -> None:
         """Remove a value."""
         self._results.delete(key)
 
-    def store_result(self, *args: Any, **kwargs: Any) -> Any:
-        """Store the state of a task, and wait out an outage."""
-        return self._patiently(super().store_result, *args, **kwargs)
+    def store_result(
+        self,
+        task_id: str,
+        result: Any,
+        state: str,
+        traceback: str | None = None,
+        request: Any = None,
+        **options: Any,
+    ) -> Any:
+        """Store the state of a task, shortened if need be, and wait out an outage.
+
+        Raises:
+            EncodeError: the value itself cannot be stored. A worker then stores this error.
+        """
+        store = partial(super().store_result, task_id, state=state, **options)
+        with self._patiently():
+            try:
+                return store(result, traceback=traceback, request=request)
+            except EncodeError as error:
+                refusal = error
+            is_error = state in states.EXCEPTION_STATES
+            for length_max in LENGTHS_MAX:
+                shortener = Shortener(self.encode, length_max)
+                with suppress(EncodeError):
+                    stored = store(
+                        shortener.shorten_error(result) if is_error else result,
+                        traceback=shortener.shorten_value(traceback),
+                        request=shortener.shorten_request(request),
+                    )
+                    text = "the state %s of the task %.200r was stored with shortened details: %s"
+                    _log.warning(text, state, task_id, refusal.__cause__ or refusal)
+                    return stored
+            raise refusal
 
     # -- waiting
 
@@ -155,7 +219,8 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
                     if now >= due:
                         due, rounds = now + interval, rounds + 1
                         if on_interval is not None:
-                            on_interval()
+                            with patiently(lambda: True):  # in a task, too, `timeout` holds
+                                on_interval()
                     changes = watch.changes(min(due, ends) - now)
                 except RaftError as error:
                     if not self.exception_safe_to_retry(failure := error):
@@ -194,11 +259,15 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
 
     def set_chord_size(self, group_id: str, chord_size: int) -> None:
         """Note how many parts a chord has."""
-        self._chords.set_size(self.get_key_for_chord(group_id), chord_size)
+        body = self._bodies.pop(group_id, None)
+        self._chords.set_size(self.get_key_for_chord(group_id), chord_size, body)
 
     def apply_chord(self, header_result_args: tuple[str, Any], body: Any, **_: Any) -> None:
-        """Note the shape of a header with nested groups. A lazy header is not consumed."""
+        """Note the callback, and the shape of nested groups. A lazy header is not consumed."""
         group_id, results = header_result_args
+        with suppress(EncodeError):  # the parts carry it, too, with the serializer of tasks
+            if len(encoded := self.encode(body)) <= _BODY_SIZE_BYTES_MAX:
+                self._bodies[group_id] = encoded
         if type(results) is list and any(isinstance(one, GroupResult) for one in results):
             self._chords.set_shape(
                 self.get_key_for_chord(group_id), self.encode(_shape_of(results))
@@ -206,7 +275,8 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
 
     def add_to_chord(self, chord_id: str, result: Any) -> None:
         """Let a chord wait for one more task."""
-        self._patiently(self._chords.expect, self.get_key_for_chord(chord_id), result.id)
+        with self._patiently():
+            self._chords.expect(self.get_key_for_chord(chord_id), result.id)
 
     def on_chord_part_return(self, request: Any, state: str, result: Any, **_: Any) -> None:
         """Keep a part, and send the callback if it is the last.
@@ -220,32 +290,53 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
 
         def add(state: str, result: Any, must_fit: bool) -> None:
             part = [request.group_index, request.id, state, self.encode_result(result, state)]
-            self._patiently(
-                self._chords.add, chord, request.id, self.encode(part), must_fit=must_fit
-            )
+            self._chords.add(chord, request.id, self.encode(part), must_fit=must_fit)
 
-        try:
-            add(state, result, True)
-        except EntryTooLargeError as error:
-            text = f"the chord has no room for this result (see chords_size_max): {error}"
-            add(states.FAILURE, exceptions.ChordError(text), False)
-        self._patiently(self._finish, chord, request.chord)
+        with self._patiently():
+            try:
+                add(state, result, True)
+            except EntryTooLargeError as error:
+                text = f"the chord has no room for this result (see chords_size_max): {error}"
+                add(states.FAILURE, exceptions.ChordError(text), False)
+            repeat_harmless(partial(self._finish, chord, request))
 
-    def _finish(self, chord: str, body: Any) -> None:
+    def _finish(self, chord: str, request: Any) -> None:
+        """Only the last part goes on, as an outage can end the lock. That part may run twice."""
         if not self._chords.is_complete(chord):
             return
         with self._cluster.client.lock(f"{self._prefix}{chord}"):
             if not self._chords.is_complete(chord):
                 return
-            callback, (parts, shape) = signature(body, app=self.app), self._chords.read(chord)
+            parts, shape = self._chords.read(chord)
+            if parts and None not in parts:
+                _, last_id, *_ = self.decode(parts[-1])
+                if str(last_id) != str(request.id):
+                    return
+            if (body := request.chord or self.decode(self._chords.read_body(chord))) is None:
+                _log.error("the chord %r has failed, and its callback cannot be read", chord)
+                return
+            callback = signature(body, app=self.app)
             try:
-                self._patiently(callback.delay, self._join(parts, shape))
+                self._send_callback(callback, self._join(parts, shape))
             except Exception as error:  # noqa: BLE001 - it is the result of the callback
                 _log.exception("the chord %r has failed, and its callback does not run", chord)
                 if not isinstance(failure := error, exceptions.ChordError):
                     failure = exceptions.ChordError(f"Callback error: {error!r}")
                 self.chord_error_from_stack(callback, failure)
-            self._patiently(self._chords.remove, chord)
+            self._chords.remove(chord)
+
+    def _send_callback(self, callback: Any, values: list[Any]) -> None:
+        """Repeat the call by `retry_policy` while another broker is away, or a queue is full."""
+
+        def pause(error: Exception, pauses: Iterator[float], retries: int) -> float:
+            cause = error.__cause__
+            if isinstance(cause, RaftError) and not isinstance(cause, QueueFullError):
+                raise error  # our broker has waited itself, and may have the message
+            if not retries:
+                _log.warning("Celery's result back end will repeat a call that failed: %s", error)
+            return next(pauses)
+
+        retry_over_time(callback.delay, OperationalError, (values,), {}, pause, **self.retry_policy)  # type: ignore[arg-type]
 
     def _join(self, encoded: list[Any], shape: Any) -> list[Any]:
         """Return the argument of the callback, or raise `ChordError`."""

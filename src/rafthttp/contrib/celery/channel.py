@@ -7,7 +7,7 @@ import logging
 from collections import deque
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, Protocol
 
 from rafthttp.contrib.celery.messages import Message
 from rafthttp.contrib.celery.publishing import PublishingChannel
@@ -15,7 +15,7 @@ from rafthttp.features.locks.claims import TTL_SECONDS_MIN
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.client import ClientConsumer
 from rafthttp.features.queues.consumer import Delivery
-from rafthttp.features.queues.records import LEASE_SECONDS_MAX
+from rafthttp.features.queues.records import LEASE_SECONDS_MAX, Ending
 from rafthttp.raft.errors import ConfigError, RaftError
 from rafthttp.raft.support.durations import seconds_of
 from rafthttp.raft.transport.bounded_log import BoundedLog
@@ -31,18 +31,35 @@ class _Reader(NamedTuple):
     callback: Callable[[Message], object]
 
 
+class Worker(Protocol):
+    """The Celery worker whose tasks a channel consumes."""
+
+    @property
+    def concurrency(self) -> int:
+        """How many tasks can run at a time."""
+
+    @property
+    def is_stop_requested(self) -> bool:
+        """Whether a signal or a command has asked the worker to stop."""
+
+    def take_report(self, message: Message) -> None:
+        """Store and settle the report of a dead letter, without blocking the caller."""
+
+
 class Channel(PublishingChannel):
     """The base class declares and publishes; this one consumes.
 
     Attributes:
         deliveries_max: a transport option; a message that is requeued so often is a dead letter.
         consumer_ttl: a transport option; the seconds after which a silent worker loses its tasks.
+        worker: None for any other consumer, such as a monitor. That gets no reports.
     """
 
     from_transport_options = ("lowest_priority_first", "deliveries_max", "consumer_ttl")
     deliveries_max = 10
     consumer_ttl = 10.0
     do_restore = False
+    worker: Worker | None = None
 
     @classmethod
     def check(cls, options: Mapping[str, Any]) -> None:
@@ -91,11 +108,22 @@ class Channel(PublishingChannel):
         self.qos.prefetch_count = prefetch_count
         self._want()
 
+    def declare_worker(self) -> None:
+        """Tell the cluster of a requested stop or a resized pool. Signal handlers may call this."""
+        if self._consumer is not None:
+            self._want()
+
     def _want(self) -> None:
+        worker = self.worker
+        if worker is not None and worker.is_stop_requested:
+            if self._consumer is not None:
+                self._consumer.begin_stop()
+            return
         queues = [self._prefix + one for one in self._readers if one not in self._private]
         if queues or self._consumer is not None:
             limit = min(self.qos.prefetch_count or _PREFETCH_MAX, _PREFETCH_MAX)
-            self._joined().want(queues, limit)
+            concurrency = min(worker.concurrency, limit) if worker and queues else None
+            self._joined().want(queues, limit, concurrency)
 
     def _joined(self) -> ClientConsumer:
         if self._consumer is None:
@@ -106,7 +134,9 @@ class Channel(PublishingChannel):
                 ring()
 
             client, on_lost = self._cluster.client, self.connection.on_lost
-            self._consumer = ClientConsumer(client, take, on_lost, ttl=self.consumer_ttl)
+            self._consumer = ClientConsumer(
+                client, take, on_lost, ttl=self.consumer_ttl, takes_reports=self.worker is not None
+            )
         return self._consumer
 
     def _queue_of(self, delivery: Delivery) -> str:
@@ -142,9 +172,26 @@ class Channel(PublishingChannel):
             if (reader := self._readers.get(self._queue_of(delivery))) is None:
                 self._joined().settle(delivery.number, "return")
             elif message := self._open(delivery, no_ack=reader.no_ack):
-                reader.callback(message)
+                if self.worker is None:
+                    reader.callback(message)
+                elif delivery.is_report:
+                    self.worker.take_report(message)
+                else:
+                    self._pass_to_worker(reader, message)
                 return True
         return False
+
+    def _pass_to_worker(self, reader: _Reader, message: Message) -> None:
+        """Count an error against its message. Celery would end the worker, and each next one."""
+        try:
+            reader.callback(message)
+        except self.connection.connection_errors:
+            raise
+        except Exception as error:
+            message.count_error(error)
+            if isinstance(error, MemoryError):
+                raise
+            _log.warning("a worker could not handle a message, and requeues it: %.500r", error)
 
     def _open(self, delivery: Delivery, *, no_ack: bool) -> Message | None:
         if delivery.is_lost:
@@ -152,7 +199,8 @@ class Channel(PublishingChannel):
         try:
             message = Message(delivery.body, self, tag := next(self._tags), delivery)
         except ValueError as error:
-            _log.warning("a message of %r is now a dead letter: %s", delivery.queue, error)
+            if not delivery.is_report:
+                _log.warning("a message of %r is now a dead letter: %s", delivery.queue, error)
             self._joined().settle(delivery.number, "dead", error=str(error))
             return None
         self._held[tag] = message
@@ -186,20 +234,32 @@ class Channel(PublishingChannel):
         for tag in list(self._held):
             self._settle(tag, "return")
 
-    def _settle(self, tag: str, outcome: Any) -> None:
+    def _settle(self, tag: str, outcome: Ending, error: str = "", pause: float = 0) -> None:
         message = self._held.pop(tag, None)
-        if message is None or (delivery := message.delivery) is None or self._consumer is None:
+        consumer = self._consumer
+        if message is None or (delivery := message.delivery) is None or consumer is None:
             return
-        error = ""
-        if outcome == "dead":
-            error = "a worker rejected it, for example because it does not know the task"
-        elif outcome == "retry" and delivery.attempts + 1 >= self.deliveries_max:
-            outcome, error = "dead", f"workers requeued it {delivery.attempts + 1} times"
-        self._consumer.settle(delivery.number, outcome, error=error)
+        is_last = delivery.attempts + 1 >= self.deliveries_max and not delivery.is_report
+        if outcome == "retry" and is_last:
+            outcome = "dead"
+            error = error or f"workers requeued it {delivery.attempts + 1} times"
+        elif outcome == "dead":
+            outcome = "reported" if message.is_failure_stored else "dead"
+            error = error or "a worker rejected it"
+        elif outcome == "lost" and self.worker is not None and self.worker.is_stop_requested:
+            outcome = "return"
+            error = ""
+        consumer.settle(delivery.number, outcome, pause, error)
 
     def close(self) -> None:
-        """Send the last acknowledgements, and return all other messages to their queues."""
+        """Send the last acknowledgements, and return all other messages to their queues.
+
+        That counts as a loss for those that have begun, unless the worker was asked to stop.
+        """
         super().close()
+        for message in list(self._held.values()):
+            if message.has_begun:
+                message.settle("lost", "an error has ended its worker, or restarted its consumer")
         consumer, self._consumer, self._readers = self._consumer, None, {}
         self._arrived.clear()
         self._held.clear()

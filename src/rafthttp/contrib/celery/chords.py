@@ -7,6 +7,7 @@ The keys of a chord begin with the key of its group:
 - `/parts` is a list (`operations.Append`) of their states and results, by task id.
 - `/added` is a list of the tasks of `add_to_chord`.
 - `/shape` has the ids of a header with nested groups.
+- `/body` is the callback, for the case that no worker can read the message of the last part.
 """
 
 from __future__ import annotations
@@ -14,10 +15,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final
 
+from rafthttp.contrib.celery.shortening import shorten_key
 from rafthttp.contrib.clients import Caches
 from rafthttp.features.cache.handles import Cache
 from rafthttp.features.cache.operations import list_keys
-from rafthttp.features.cache.records import INTEGER_MAX, KEYS_MAX
+from rafthttp.features.cache.records import INTEGER_MAX, KEY_LENGTH_MAX, KEYS_MAX
 from rafthttp.raft.errors import EntryTooLargeError
 
 _BATCH: Final = KEYS_MAX // 10
@@ -48,13 +50,20 @@ class Chords:
     """
 
     def __init__(self, cluster: Caches, name: str, room_bytes: int, ttl: float | None) -> None:
-        self._cache = cluster.blocking.namespace(name, size_max=INTEGER_MAX)
+        self._cache = cluster.for_results.namespace(name, size_max=INTEGER_MAX)
         self._room_bytes = room_bytes
         self._ttl = ttl
 
-    def set_size(self, chord: str, size: int) -> None:
-        """Note how many parts the header has."""
-        self._cache.set(f"{chord}/size", size, self._ttl)
+    def set_size(self, chord: str, size: int, body: str | bytes | None) -> None:
+        """Note how many parts the header has, and the callback."""
+        values: dict[str, Any] = {f"{chord}/size": size}
+        if body is not None:
+            values[f"{chord}/body"] = body
+        self._cache.set_many(values, self._ttl)
+
+    def read_body(self, chord: str) -> Any:
+        """Return the callback of `set_size`, or None."""
+        return self._cache.get(f"{chord}/body")
 
     def set_shape(self, chord: str, shape: str | bytes) -> None:
         """Note how the results of the parts are nested."""
@@ -71,7 +80,8 @@ class Chords:
             EntryTooLargeError: there is no room for it.
         """
         room_bytes = self._room_bytes if must_fit else INTEGER_MAX
-        self._cache._append(f"{chord}/parts", task_id, part, self._ttl, room_bytes)
+        name = shorten_key(str(task_id), KEY_LENGTH_MAX - len(f"{chord}/parts="))
+        self._cache._append(f"{chord}/parts", name, part, self._ttl, room_bytes)
 
     def is_complete(self, chord: str) -> bool:
         """Return whether all parts have returned, and the callback is still to be sent."""
@@ -88,7 +98,7 @@ class Chords:
 
     def remove(self, chord: str) -> None:
         """Remove all keys of a chord, its size first."""
-        keys = [f"{chord}/size", f"{chord}/shape"]
+        keys = [f"{chord}/size", f"{chord}/shape", f"{chord}/body"]
         for name in f"{chord}/parts", f"{chord}/added":
             places, members = self._keys_of(name)
             keys += [*members, *places, name]  # so a repetition finds those that are left

@@ -10,7 +10,7 @@ from kombu.utils.encoding import str_to_bytes
 from kombu.utils.json import dumps, loads
 
 from rafthttp.features.queues.consumer import Delivery
-from rafthttp.features.queues.records import PRIORITY_MAX
+from rafthttp.features.queues.records import PRIORITY_MAX, Ending
 
 
 class Message(virtual.Message):
@@ -18,12 +18,16 @@ class Message(virtual.Message):
 
     Attributes:
         delivery: None for a broadcast.
+        has_begun: whether a worker has begun its task.
+        is_failure_stored: whether its result has failed, so that a dead letter needs no report.
 
     Raises:
         ValueError: the bytes are not those of `encode`.
     """
 
     channel: Any
+    has_begun = False
+    is_failure_stored = False
 
     def __init__(self, data: bytes, channel: Any, tag: str, delivery: Delivery | None) -> None:
         self.delivery = delivery
@@ -41,6 +45,17 @@ class Message(virtual.Message):
     def is_lost(self) -> bool:
         """Whether it is back in its queue, so that another worker may have it."""
         return self.delivery is not None and (self.delivery.is_lost or self.channel.closed)
+
+    def settle(self, ending: Ending, error: str = "", pause: float = 0) -> None:
+        """End its delivery, from any thread. A later `ack` or `reject` changes nothing."""
+        self.channel._settle(self.delivery_tag, ending, error, pause)
+
+    def count_error(self, error: BaseException) -> None:
+        """End its delivery after an error that Celery has not handled."""
+        if isinstance(error, Exception) and not isinstance(error, MemoryError):
+            self.settle("retry", f"a worker could not handle it: {error!r}")
+        else:
+            self.settle("lost", f"it has ended its worker: {error!r}")
 
 
 def encode(message: dict[str, Any]) -> bytes:

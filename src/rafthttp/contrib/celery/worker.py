@@ -13,14 +13,18 @@ from celery.utils.imports import symbol_by_name
 from celery.worker import state
 from celery.worker.consumer import Gossip, Mingle
 
+from rafthttp.contrib.celery.request import SettlingRequest
+from rafthttp.contrib.celery.step import WorkerStep
+
 _log: Final = logging.getLogger("rafthttp.contrib.celery")
 
 
 def adapt(worker: Any) -> None:
-    """Turn on mingle and gossip, and keep prefetched tasks from beginning once they are lost."""
+    """Turn on mingle and gossip, and let each message that the worker takes reach an end."""
     Mingle.compatible_transports.add("rafthttp")
     Gossip.compatible_transports.add("rafthttp")
     worker.stats = partial(_as_json, worker.stats)
+    worker.app.steps["consumer"].add(WorkerStep)
     # Prefork keeps a task until a process is free. Other pools have a queue of their own.
     has_queue = not get_implementation(worker.pool_cls).uses_semaphore
     for task in worker.app.tasks.values():
@@ -39,7 +43,7 @@ def _as_json(stats: Callable[[], dict[str, Any]]) -> dict[str, Any]:
 
 @cache
 def _guarded(base: Any, has_queue: bool) -> type:
-    class Request(base):  # type: ignore[misc]
+    class Request(SettlingRequest, base):  # type: ignore[misc]
         unguarded = base
 
         def revoked(self) -> bool:
@@ -51,6 +55,14 @@ def _guarded(base: Any, has_queue: bool) -> type:
             if has_queue and self._drop_if_lost():
                 raise TaskRevokedError(self.id)
             super().on_accepted(pid, time_accepted)
+
+        def on_timeout(self, soft: bool, timeout: float) -> None:
+            """Requeue an unacknowledged task, which gevent's pool of Celery 5.5 would keep."""
+            try:
+                super().on_timeout(soft, timeout)
+            finally:
+                if has_queue and not soft:
+                    self.reject(requeue=True)
 
         def _drop_if_lost(self) -> bool:
             if not getattr(self.message, "is_lost", False):

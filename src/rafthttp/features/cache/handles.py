@@ -156,6 +156,9 @@ class Cache:
     def _announce(self, key: str, value: bytes, ttl: Duration | None) -> None:
         self._run(self._requests.announce(key, value, ttl))
 
+    def _exchange(self, key: str, old: bytes | None, value: bytes, ttl: Duration | None) -> None:
+        self._run(self._requests.exchange(key, old, value, ttl))
+
     def _append(self, key: str, name: str, value: Value, ttl: Duration | None, room: int) -> int:
         return self._run(self._requests.append(key, name, value, ttl, room))
 

@@ -208,6 +208,23 @@ class Announce(Store):
         ]
 
 
+class Exchange(Announce):
+    """Do as `Announce`, or raise `KeyError` unless each key has the value that the caller read."""
+
+    digest: Annotated[bytes, Meta(max_length=32)]
+    """The `digest_of` that value."""
+
+    since: ClassVar[int] = 11
+
+    def apply(self, space: Namespace, now_ns: int) -> bytes:
+        """Change a namespace, and return the result."""
+        for key in self.values:
+            record = space.find(key, now_ns)
+            if digest_of(None if record is None else record[VALUE_AT:]) != self.digest:
+                raise KeyError(key)
+        return super().apply(space, now_ns)
+
+
 class Append(_Change):
     """Add an item to a list, unless it has one of that name. The result is the list's length.
 
@@ -246,6 +263,11 @@ class Append(_Change):
         return length + 1
 
 
+def digest_of(value: bytes | None) -> bytes:
+    """Return what stands for an encoded value in an `Exchange`. None is a missing key."""
+    return b"" if value is None else hashlib.blake2s(value).digest()
+
+
 def topic_of(namespace: str, key: str) -> str:
     """Return the topic to which `Announce` broadcasts a key's values."""
     return "cache/" + hashlib.blake2s(encode((namespace, key)), digest_size=16).hexdigest()
@@ -256,7 +278,7 @@ def list_keys(key: str, length: int) -> list[str]:
     return [f"{key}#{place}" for place in range(length)]
 
 
-Change: TypeAlias = Store | Increase | Touch | Delete | Clear | Hit | Announce | Append
+Change: TypeAlias = Store | Increase | Touch | Delete | Clear | Hit | Announce | Exchange | Append
 Operation: TypeAlias = Get | Fetch | Scan | Change
 
 

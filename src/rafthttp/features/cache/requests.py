@@ -153,6 +153,16 @@ class Requests:
         values, size = {checked_key(key): arguments.encode_value(value)}, self.size_bytes_max
         return Request(operations.Announce(self.name, size, values, ttl_ns_of(ttl), True), any)
 
+    def exchange(
+        self, key: str, old: bytes | None, value: bytes, ttl: Duration | None
+    ) -> Request[bool]:
+        """Return the request that announces a value, if the key still has the old one."""
+        values = {checked_key(key): arguments.encode_value(value)}
+        digest = operations.digest_of(None if old is None else arguments.encode_value(old))
+        size = self.size_bytes_max
+        operation = operations.Exchange(self.name, size, values, ttl_ns_of(ttl), True, digest)
+        return Request(operation, any)
+
     def append(
         self, key: str, name: str, value: Value, ttl: Duration | None, room_bytes: int
     ) -> Request[int]:

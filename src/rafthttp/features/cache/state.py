@@ -123,7 +123,7 @@ class CacheState(Expiring, FeatureState):
             answer = operations.encode_refusal(error)
         else:
             answer = operations.encode_result(result)
-            if type(change) is operations.Announce:
+            if isinstance(change, operations.Announce):
                 for topic, body in change.broadcasts():
                     self._broadcast(topic, body)
             if is_by_size:

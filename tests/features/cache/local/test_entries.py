@@ -74,6 +74,7 @@ def random_request(rng):
         requests.delete(keys[:1]),
         requests.hit(MovingWindow, "window", 5, 3, 1),
         requests.announce(keys[0], b"v", ttl),
+        requests.exchange(keys[0], None, b"v", ttl),
         requests.append("list", keys[0], value, ttl, 3000),
     ]
     return rng.choice([*common * 5, requests.clear()])

@@ -9,7 +9,15 @@ from typing import Final, NamedTuple
 from msgspec import MsgspecError, Struct, msgpack
 
 from rafthttp.features.cache import operations
-from rafthttp.features.cache.operations import Announce, Delete, Hit, Increase, Store, Touch
+from rafthttp.features.cache.operations import (
+    Announce,
+    Delete,
+    Exchange,
+    Hit,
+    Increase,
+    Store,
+    Touch,
+)
 from rafthttp.features.cache.records import NEVER
 from rafthttp.raft.types import Log
 from rafthttp.state.encoding.methods import head_of
@@ -22,7 +30,7 @@ _POLLED: Final = "raft.report_clock"
 _EMPTYING: Final = ("raft.unshare_cache", "raft.rewind_cache")
 _TIMED: Final = (_CHANGE, _POLLED, "raft.trim_cache", "raft.change_queues", "raft.consume")
 """All commands of `ClusterState` that call `advance_clock`."""
-_NAMING_ALL: Final = frozenset({Store, Announce, Increase, Touch, Delete, Hit})
+_NAMING_ALL: Final = frozenset({Store, Announce, Exchange, Increase, Touch, Delete, Hit})
 """The operations that change only their `keys_of`. `Append` makes up further keys."""
 
 _NAMES: Final = {head_of(name): name for name in (*_TIMED, *_EMPTYING)}

@@ -1,0 +1,128 @@
+"""Fail a task that will not run, together with its chain and its chord, in any result back end."""
+
+from __future__ import annotations
+
+import logging
+from typing import Any, Final
+
+from celery import states
+from celery.app.task import Context
+from celery.backends.base import DisabledBackend
+from celery.backends.rpc import RPCBackend
+from celery.exceptions import NotRegistered, TaskError
+from kombu.exceptions import OperationalError
+from kombu.serialization import prepare_accept_content
+
+from rafthttp.contrib.celery.backend import Backend, sparing_successes
+from rafthttp.raft.errors import RaftError
+
+_log: Final = logging.getLogger("rafthttp.contrib.celery")
+
+
+def describe_unknown_task(name: object) -> str:
+    """Return the error of a dead letter whose task a worker did not know."""
+    return f"a worker does not know the task {name!r:.400}"
+
+
+def read_request(app: Any, message: Any) -> Any:
+    """Return Celery's context of a message. Its `args` are None if the body cannot be read."""
+    fields = dict(message.headers) if isinstance(message.headers, dict) else {}
+    message.accept = prepare_accept_content(app.conf.accept_content)
+    try:
+        payload = message.decode()
+        if isinstance(payload, dict):  # Celery's protocol 1
+            fields |= {"group": payload.get("taskset"), **payload}
+        else:
+            args, kwargs, workflow = payload
+            fields |= {"args": args, "kwargs": kwargs, **(workflow or {})}
+    except Exception as error:  # noqa: BLE001 - the headers still name the result
+        text = "the chain and the error callbacks of the task %.200r cannot be read: %.200r"
+        _log.warning(text, fields.get("id"), error)
+    return Context(
+        fields,
+        delivery_info=message.delivery_info,
+        reply_to=message.properties.get("reply_to"),
+        correlation_id=message.properties.get("correlation_id"),
+    )
+
+
+def fail_dead_letter(app: Any, message: Any) -> None:
+    """Fail the task that the report of a dead letter names, if it names one."""
+    request = read_request(app, message)
+    if not (request.id and isinstance(request.get("task"), str)):
+        return
+    cause = message.delivery.error
+    error: Exception = TaskError(f"the task is a dead letter: {cause}")
+    if cause == describe_unknown_task(request.task):
+        error = NotRegistered(request.task)
+    fail_task(app, request, error)
+
+
+def fail_task(app: Any, request: Any, error: BaseException) -> None:
+    """Store a failure and run the error callbacks, unless the task has succeeded."""
+    task = app.tasks.get(request.task)
+    backend = app.backend if task is None else task.backend
+    is_ours = isinstance(backend, Backend)
+    stores_error = _stores_errors(task, request)
+    record = _read_record(backend, request.id)
+    traceback = None
+    if record["status"] == states.FAILURE and type(record["result"]) is not TaskError:
+        error = record["result"]  # the task's own error says more
+        traceback = record.get("traceback")
+    with sparing_successes():
+        if is_ours and stores_error:  # this write decides a race with a success
+            backend.store_result(request.id, error, states.FAILURE, traceback, request)
+            record = _read_record(backend, request.id)
+        if record["status"] == states.SUCCESS:
+            if is_ours and request.chord:  # its worker may have died before this step
+                backend.on_chord_part_return(request, states.SUCCESS, record["result"])
+            return
+        backend.mark_as_failure(
+            request.id, error, traceback, request, store_result=stores_error, call_errbacks=False
+        )
+        if is_ours and request.args is None:  # only the body tells whether its group is a chord
+            backend.on_chord_part_return(request, states.FAILURE, error)
+    _call_errbacks(backend, request, error, traceback)
+
+
+def fail_next_step(app: Any, request: Any, error: BaseException) -> None:
+    """Fail the step of a chain that a failed task could not send. Celery 5.5 leaves it pending."""
+    if not request.chain:
+        return
+    step = request.chain[-1]
+    step_id = step["options"].get("task_id")
+    backend = app.tasks[request.task].backend
+    if step_id and _read_record(backend, step_id)["status"] == states.PENDING:
+        backend.mark_as_failure(
+            step_id,
+            error,
+            request=Context(chain=[step], reply_to=request.reply_to),
+            store_result=_stores_errors(app.tasks[request.task], request),
+        )
+
+
+def _stores_errors(task: Any, request: Any) -> bool:
+    if task is None:
+        return True
+    is_ignored = vars(request).get("ignore_result")
+    if is_ignored is None:
+        is_ignored = task.ignore_result
+    return bool(not is_ignored or task.store_errors_even_if_ignored)
+
+
+def _read_record(backend: Any, task_id: str) -> Any:
+    if isinstance(backend, DisabledBackend | RPCBackend):  # they keep nothing for a worker
+        return {"status": states.PENDING}
+    return backend.get_task_meta(task_id, cache=False)
+
+
+def _call_errbacks(backend: Any, request: Any, error: BaseException, traceback: str | None) -> None:
+    """Call each one apart, because Celery 5.5 stops at the first that raises."""
+    for errback in request.errbacks or ():
+        context = Context(vars(request), errbacks=[errback], chord=None, chain=None)
+        try:
+            backend.mark_as_failure(request.id, error, traceback, context, store_result=False)
+        except (OperationalError, RaftError):
+            raise  # it was not sent
+        except Exception:  # noqa: BLE001 - the application's error must not repeat the report
+            _log.exception("an error callback of the task %.200r has failed", request.id)

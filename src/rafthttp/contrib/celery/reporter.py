@@ -1,0 +1,69 @@
+"""`Reporter`: stores the failures of dead letters beside a worker's loop."""
+
+from __future__ import annotations
+
+import logging
+import threading
+from collections import deque
+from typing import Any, Final
+
+from rafthttp.contrib.celery.failures import fail_dead_letter
+from rafthttp.contrib.celery.sequels import continuing
+from rafthttp.state.sessions.patience import patiently
+
+_log: Final = logging.getLogger("rafthttp.contrib.celery")
+
+_THREADS_MAX: Final = 4
+"""More than one, so that a slow error callback does not hold up the other reports."""
+_PAUSE_SECONDS_MAX: Final = 60
+_ATTEMPTS_MAX: Final = 7 * 24 * 60
+"""About a week."""
+
+
+class Reporter:
+    """Works on the reports that a worker holds. Those that a stop interrupts return to the queue.
+
+    Its threads end when they are idle, so they keep no stale connection to a database.
+    """
+
+    def __init__(self, app: Any) -> None:
+        self._app = app
+        self._lock = threading.Lock()
+        self._waiting: deque[Any] = deque()
+        self._threads = 0
+
+    def take_report(self, message: Any) -> None:
+        """Store and settle a report soon. This does not wait."""
+        with self._lock:
+            self._waiting.append(message)
+            if self._threads < _THREADS_MAX:
+                threading.Thread(target=self._work, name="rafthttp-reports", daemon=True).start()
+                self._threads += 1
+
+    def _work(self) -> None:
+        self._app.set_current()
+        while True:
+            with self._lock:
+                if not self._waiting:
+                    self._threads -= 1
+                    return
+                message = self._waiting.popleft()
+            self._store_report(message)
+
+    def _store_report(self, message: Any) -> None:
+        delivery = message.delivery
+        try:
+            if not message.is_lost:
+                with patiently(lambda: message.is_lost), continuing():
+                    fail_dead_letter(self._app, message)
+        except BaseException:  # noqa: BLE001 - an error callback may also call `sys.exit`
+            pause = min(2**delivery.attempts, _PAUSE_SECONDS_MAX)
+            gives_up = delivery.attempts >= _ATTEMPTS_MAX
+            _log.exception(
+                "the failure of a dead letter of %r was not stored. %s",
+                delivery.queue,
+                "Its result stays pending" if gives_up else f"A worker tries again in {pause} s",
+            )
+            message.settle("dead" if gives_up else "retry", delivery.error, pause)
+        else:
+            message.settle("done")

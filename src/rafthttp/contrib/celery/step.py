@@ -1,0 +1,155 @@
+"""`WorkerStep`: tells the channel of a worker's tasks about the pool, and about requested stops."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from billiard.einfo import ExceptionInfo
+from celery.concurrency import solo, thread
+from celery.exceptions import WorkerShutdown, WorkerTerminate
+from celery.signals import worker_shutting_down
+from celery.worker import state
+from celery.worker.consumer import Control, Tasks
+from kombu.exceptions import EncodeError
+
+from rafthttp.contrib.celery.channel import Channel
+from rafthttp.contrib.celery.failures import describe_unknown_task
+from rafthttp.contrib.celery.messages import Message
+from rafthttp.contrib.celery.reporter import Reporter
+
+if TYPE_CHECKING:  # the stubs lack most of it
+    StartStopStep = Any
+else:
+    from celery.bootsteps import StartStopStep
+
+_log: Final = logging.getLogger("rafthttp.contrib.celery")
+
+
+class WorkerStep(StartStopStep):  # type: ignore[misc]
+    """A step of Celery's consumer, which starts again with it. It implements `channel.Worker`."""
+
+    requires = (Tasks,)
+
+    def __init__(self, consumer: Any, **options: Any) -> None:
+        super().__init__(consumer, **options)
+        self._consumer = consumer
+        self._channel: Channel | None = None
+        self._was_asked_to_stop = False
+        self.take_report = Reporter(consumer.app).take_report
+        worker_shutting_down.connect(self._note_stop)
+        consumer.on_decode_error = partial(_reject_undecodable, consumer.on_decode_error)
+        consumer.on_invalid_task = partial(_reject_invalid, consumer.on_invalid_task)
+        consumer.on_unknown_task = partial(_reject_unknown, consumer.on_unknown_task)
+        pool = consumer.pool
+        if pool.is_green or isinstance(pool, solo.TaskPool | thread.TaskPool):
+            pool.apply_async = partial(_apply_in_process, pool, pool.apply_async)
+
+    def start(self, consumer: Any) -> None:
+        """Take over the new channel, before it consumes."""
+        if not isinstance(channel := consumer.task_consumer.channel, Channel):
+            return
+        if self._channel is None:
+            for step in consumer.steps:
+                if isinstance(step, Control):
+                    self._adapt_commands(step.box.node)  # type: ignore[attr-defined]
+        self._channel = channel
+        channel.worker = self
+
+    @property
+    def concurrency(self) -> int:
+        """How many tasks can run at a time."""
+        pool = self._consumer.pool
+        if autoscaler := getattr(self._consumer.controller, "autoscaler", None):
+            return int(autoscaler.max_concurrency)
+        # In Celery 5.5, gevent's `num_processes` counts only the busy greenlets.
+        return int((pool.limit if pool.is_green else pool.num_processes) or 1)
+
+    @property
+    def is_stop_requested(self) -> bool:
+        """Whether a signal or a command has asked the worker to stop."""
+        exit_codes: tuple[object, ...] = (state.should_stop, state.should_terminate)
+        has_code = any(code is not None and code is not False for code in exit_codes)
+        return self._was_asked_to_stop or has_code
+
+    def _note_stop(self, **_: Any) -> None:
+        self._was_asked_to_stop = True
+        self._update_channel()
+
+    def _update_channel(self) -> None:
+        if self._channel is not None:
+            self._channel.declare_worker()
+
+    def _adapt_commands(self, node: Any) -> None:
+        node.dispatch = partial(self._dispatch_command, node.dispatch)
+        node.reply = partial(_send_reply, node.reply)
+
+    def _dispatch_command(self, dispatch: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+        try:
+            reply = dispatch(*args, **kwargs)
+        except SystemExit:
+            self._note_stop()
+            raise
+        self._update_channel()  # the pool may have a new size
+        return reply
+
+
+def _send_reply(send: Callable[..., None], reply: dict[str, Any], **route: Any) -> None:
+    try:
+        send(reply, **route)
+    except EncodeError as error:
+        text = f"the command has run, but its reply cannot be sent: {error}"
+        _log.warning("%s", text)
+        send({worker: {"error": text} for worker in reply}, **route)
+
+
+def _reject_undecodable(handle: Callable[..., None], message: Any, error: Exception) -> None:
+    """Keep a dead letter, where Celery would acknowledge the message."""
+    if isinstance(message, Message):
+        message.settle("dead", f"a worker cannot decode it: {error!r}")
+    handle(message, error)
+
+
+def _reject_invalid(handle: Callable[..., None], body: Any, message: Any, error: Exception) -> None:
+    if isinstance(message, Message):
+        message.settle("dead", f"a worker does not accept it: {error!r}")
+    handle(body, message, error)
+
+
+def _reject_unknown(handle: Callable[..., None], body: Any, message: Any, error: KeyError) -> None:
+    if isinstance(message, Message):
+        message.settle("dead", describe_unknown_task(error.args[0]))
+    handle(body, message, error)
+
+
+def _apply_in_process(
+    pool: Any, apply: Callable[..., Any], target: Callable[..., Any], *args: Any, **options: Any
+) -> Any:
+    """Pass an error that escapes Celery's tracer, such as `SystemExit`, to the request.
+
+    Prefork does so. The other pools would drop the error, and hold the message for ever.
+    """
+    on_success = options.get("callback")
+    on_failure = options.get("error_callback")
+    if on_success is None or on_failure is None:
+        return apply(target, *args, **options)
+
+    def run(*args: Any, **kwargs: Any) -> Any:
+        try:
+            return target(*args, **kwargs)
+        except (WorkerShutdown, WorkerTerminate) as error:
+            if not isinstance(pool, thread.TaskPool):
+                raise
+            raise SystemExit(error.code) from error  # it would end only this thread
+        except Exception:  # noqa: BLE001 - `on_failure` gets it
+            return ExceptionInfo()
+
+    def finish(outcome: Any) -> None:
+        if isinstance(outcome, ExceptionInfo):
+            on_failure(outcome)
+        else:
+            on_success(outcome)
+
+    return apply(run, *args, **{**options, "callback": finish})

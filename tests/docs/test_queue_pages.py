@@ -24,12 +24,12 @@ node = Node()
 app = node.mount(FastAPI())
 
 @node.task(attempts=1)
-async def receipt() -> None:
+async def receipt(to: str, password: str) -> None:
     raise ConnectionError("no mail server")
 
 @app.post("/")
 async def order() -> None:
-    await node.enqueue(receipt)
+    await node.enqueue(receipt, "ada", "made-up")
 """
 
 DJANGO_TASKS = """

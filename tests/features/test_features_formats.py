@@ -113,6 +113,7 @@ def test_a_snapshot_of_version_6_is_restored():
         (queues.Receive("c", 1, 2), ["receive", "c", 1, 2]),
         (queues.Listen(["t"], 1), ["listen", ["t"], 1]),
         (queues.Count(None, "p", "a"), ["count", None, "p", "a"]),
+        (queues.Find("q", 1), ["find", "q", 1]),
         (queues.Peek("q", True, 1), ["peek", "q", True, 1]),
     ],
 )

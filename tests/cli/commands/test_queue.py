@@ -4,14 +4,20 @@ import asyncio
 import json
 import queue
 import re
+import sys
+from base64 import b64decode
 from contextlib import asynccontextmanager
 
 import pytest
+from pydantic import SecretStr
 
+from harness.release_clusters import TypedCluster
+from harness.releases import FIRST_WITH_QUEUES, build
 from harness.servers.typed_nodes import Empty, TypedNodes
-from harness.waiting import TIMEOUT_SECONDS
-from rafthttp import AsyncClient, QueueFullError, cli
+from harness.waiting import TIMEOUT_SECONDS, until
+from rafthttp import AsyncClient, Client, QueueFullError, cli
 from rafthttp.features.queues import calls
+from rafthttp.features.queues.arguments import write_body
 from rafthttp.features.queues.client import ClientConsumer
 from rafthttp.http import Role, new_secret, read_secrets, role_key, write_secret
 
@@ -68,7 +74,7 @@ async def test_an_operator_reads_revives_and_purges_and_sees_only_text(tmp_path,
         ]
 
         _, letter = await run("queue", "show", ODD, "--dead", "--count=1")
-        assert letter.endswith(rf"secret{SHOWN} private\xff{SHOWN}")
+        assert letter.endswith(rf"secret{SHOWN} - private\xff{SHOWN}")
         first, second = map(json.loads, await run("queue", "show", "mail", "--json"))
         assert (first["priority"], first["size_bytes"], first["body"]) == (7, 300, "x" * 200)
         assert second["state"] == "delayed"
@@ -85,6 +91,108 @@ async def test_an_operator_reads_revives_and_purges_and_sees_only_text(tmp_path,
         for verb in ("show", "revive", "purge"):
             assert (await run("queue", verb, "mial", code=1))[0].endswith("Did you mean 'mail'?")
         assert (await run("queue", "limit", "1MB", "mial"))[0].startswith("There is no queue mial")
+
+
+async def test_secrets_are_masked_in_text_and_json_unless_raw_is_given(tmp_path, capsys):
+    async with operating(tmp_path, capsys) as (operator, _):
+        body = write_body(["x" * 300, SecretStr("hunter2")], {"to": ODD})
+        await operator.node._ask(calls.put("task/mail", body))
+        await operator.kill("task/mail", 1, "OSError: hunter2 is wrong")
+        show = "queue", "show", "task/mail", "--dead"
+        arguments = f"('{'x' * 200}…', ***, to='{SHOWN}')"
+        assert (await operator.run(*show))[1].endswith(f"OSError: *** is wrong mail {arguments}")
+        (line,) = await operator.run(*show, "--json")
+        assert "hunter2" not in line
+        assert json.loads(line).items() >= {"task": "mail", "body": arguments}.items()
+        assert (await operator.run(*show, "--raw"))[1].count("hunter2") == 2
+        (line,) = await operator.run(*show, "--raw", "--json")
+        assert b64decode(json.loads(line)["body_base64"]) == body
+
+
+async def test_a_number_finds_a_message_in_every_state_but_in_no_other_queue(tmp_path, capsys):
+    async with operating(tmp_path, capsys) as (operator, _):
+        node = operator.node
+        states = ("dead", "held", "waiting")
+        numbers = {state: await node._ask(calls.put("mail", b"")) for state in states}
+        numbers["delayed"] = await node._ask(calls.put("mail", b"", delay=3600))
+        await node._ask(calls.put("other", b""))
+        await operator.kill("mail", 1, "")
+        async with AsyncClient([node.address], key_file=operator.key_file) as client:
+            taken = []
+            consumer = ClientConsumer(client, taken.append)
+            consumer.want(["mail"], 1)
+            await until(lambda: taken, "a message is held")
+            for state, number in numbers.items():
+                _, row = await operator.run("queue", "show", "mail", f"--message={number}")
+                assert row.startswith(f"{number} {state} 0")
+                (line,) = await operator.run(
+                    "queue", "show", "other", f"--message={number}", code=1
+                )
+                assert line.endswith(f"other has no message or dead letter {number}")
+            await consumer.aclose()
+
+
+async def test_the_report_of_a_dead_letter_is_shown_as_such(tmp_path, capsys):
+    async with operating(tmp_path, capsys) as (operator, _):
+        await operator.node._ask(calls.put("mail", b"letter"))
+        async with AsyncClient([operator.node.address], key_file=operator.key_file) as client:
+            taken = []
+            consumer = ClientConsumer(client, taken.append, takes_reports=True)
+            consumer.want(["mail"], 1)
+            await until(lambda: taken, "the message is held")
+            consumer.settle(taken[0].number, "dead", error="rejected")
+            await until(lambda: taken[1:], "its report is held")
+            await consumer.aclose()
+        _, row = await operator.run("queue", "show", "mail")
+        assert re.fullmatch(r"\d+ waiting report .* rejected - letter", row)
+        for flags, expected in (([], ("waiting", True)), (["--dead"], ("dead", False))):
+            (fields,) = map(
+                json.loads, await operator.run("queue", "show", "mail", "--json", *flags)
+            )
+            assert (fields["state"], fields["is_report"]) == expected
+
+
+@pytest.mark.slow
+async def test_a_pipe_gets_the_largest_body_exactly_and_a_terminal_only_text(
+    tmp_path, capsysbinary, monkeypatch
+):
+    async with operating(tmp_path, capsysbinary) as (operator, _):
+
+        async def show_raw(body):
+            number = await operator.node._ask(calls.put("mail", body))
+            at = "--url", operator.node.address, "--secret-file", str(operator.key_file)
+            words = ["queue", "show", "mail", "--raw", f"--message={number}", *at]
+            assert await asyncio.to_thread(cli.run, words) == 0
+            return capsysbinary.readouterr().out
+
+        largest = bytes(range(256)) * (32 << 10)
+        assert await show_raw(largest) == largest
+        monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
+        assert await show_raw(ODD.encode()) == f"{SHOWN}\n".encode()
+
+
+@pytest.mark.slow
+@pytest.mark.process
+def test_a_member_of_release_0_6_gives_beginnings_without_secrets(tmp_path, capsys, monkeypatch):
+    monkeypatch.setenv("RAFTHTTP_SECRET_FILE", str(tmp_path / "secret"))
+    with TypedCluster(tmp_path, module="theatre") as cluster, Client(cluster.members) as client:
+        cluster.start(build(FIRST_WITH_QUEUES))
+        cluster.write(1)
+        short = client.enqueue("mail", "ada", SecretStr("hunter2"))
+        long = client.enqueue("mail", "bob", SecretStr("hunter2" * 50))
+
+        def show(*flags, code=0):
+            words = ["queue", "show", "task/mail", "--url", cluster.members[0], *flags]
+            assert cli.run(words) == code
+            return capsys.readouterr()
+
+        shown = show("--json")
+        bodies = [json.loads(line)["body"] for line in shown.out.splitlines()]
+        assert bodies == ["('ada', ***)", "('bob', ***, …)"]
+        assert "first 200 bytes" in shown.err
+        assert "hunter2" in show(f"--message={short}", "--raw", "--json").out
+        assert show(f"--message={long}", "--raw", code=1).out == ""
+        assert "among the first 1,000" in show("--message=99", code=1).err
 
 
 @pytest.mark.slow

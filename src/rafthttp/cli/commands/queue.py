@@ -3,23 +3,41 @@
 from __future__ import annotations
 
 import json
+import sys
 from argparse import Namespace
-from collections.abc import Generator, Iterable
+from base64 import b64encode
+from collections.abc import Generator, Iterable, Iterator
 from contextlib import contextmanager
 from difflib import get_close_matches
 from typing import Any, Final
 
 from msgspec.structs import asdict
 
-from rafthttp import Client, Outcome, RaftError, TimedOutError
+from rafthttp import Client, Outcome, RaftError, TimedOutError, VersionError
 from rafthttp.cli.commands.members import add_member_options, member_url
 from rafthttp.cli.options import number, number_between, size_bytes
-from rafthttp.cli.output import CommandFailedError, ExitCode, duration_text, out, size_text, table
+from rafthttp.cli.output import (
+    CommandFailedError,
+    ExitCode,
+    duration_text,
+    note,
+    out,
+    size_text,
+    table,
+)
 from rafthttp.cli.parser import Parser
 from rafthttp.features.queues import calls
+from rafthttp.features.queues.bodies.formats import describe_message
+from rafthttp.features.queues.bodies.masking import text_of
+from rafthttp.features.queues.operations import LISTED_MAX
+from rafthttp.features.queues.records import Peeked
 from rafthttp.features.queues.terminal import queue_table
 
 _COLUMNS: Final = ("message", "state", "priority", "attempts", "losses", "age", "size", "error")
+_CUT_OFF: Final = (
+    "a member of release 0.6 sends only the first 200 bytes of a body. Upgrade all members to see"
+    " the rest"
+)
 _ADVICE_TO_CLIENTS: Final = (
     "make one with `rafthttp secret --client`, and set RAFTHTTP_CLIENT_KEY_FILE"
 )
@@ -48,26 +66,85 @@ def show_options(parser: Parser) -> None:
     _add_queue(parser)
     parser.switch("--dead", "show the dead letters instead")
     parser.option("--count", "N", "how many to show", number_between(1, 1000), 20)
+    parser.option("--message", "N", "only the message or dead letter with this number", number)
+    text = "print whole bodies and errors, with their secrets; with --message only the body's bytes"
+    parser.switch("--raw", text)
     parser.switch("--json", "print a line of JSON for each message")
 
 
 def show(options: Namespace) -> None:
-    """Print messages with the beginnings of their bodies. No consumer notices it."""
+    """Print messages with their tasks, arguments and errors. No consumer notices it."""
     with _client(options) as client:
         _check_exists(client, options.queue)
-        found = client._ask(calls.peek(options.queue, dead=options.dead, count=options.count))
-    messages = [
-        asdict(one) | {"body": one.body.decode("utf-8", "backslashreplace")} for one in found
-    ]
-    lines = table((*_COLUMNS, "body"), [_row(one) for one in messages])
-    kind = "dead letters" if options.dead else "messages"
-    _print(options, messages, lines, f"{options.queue} has no {kind}")
+        if options.message is None:
+            found = [*_read_first_messages(client, options)]
+        else:
+            found = [_read_message(client, options.queue, options.message)]
+    is_cut_off = any(len(message.body) < message.size_bytes for message in found)
+    if not options.raw or options.json or options.message is None:
+        messages = [_make_fields(message, options) for message in found]
+        lines = table((*_COLUMNS, "task", "body"), [_row(message) for message in messages])
+        kind = "dead letters" if options.dead else "messages"
+        _print(options, messages, lines, f"{options.queue} has no {kind}")
+    elif not is_cut_off:
+        _write_body(found[0].body)
+    if is_cut_off and options.raw:
+        raise CommandFailedError(_CUT_OFF)
+    if is_cut_off:
+        note(f"rafthttp: {_CUT_OFF}. An error that may repeat a secret there needs --raw")
+
+
+def _read_first_messages(client: Client, options: Namespace) -> Iterator[Peeked]:
+    """Yield messages with whole bodies, if the member can send them. Skip any that has ended."""
+    can_find = True
+    for listed in client._ask(calls.peek(options.queue, dead=options.dead, count=options.count)):
+        message: Peeked | None = listed
+        if can_find and len(listed.body) < listed.size_bytes:
+            try:
+                message = client._ask(calls.find(options.queue, listed.number))
+            except VersionError:
+                can_find = False
+        if message is not None:
+            yield message
+
+
+def _read_message(client: Client, queue: str, message_number: int) -> Peeked:
+    missing = f"{queue} has no message or dead letter {message_number}"
+    try:
+        if message := client._ask(calls.find(queue, message_number)):
+            return message
+    except VersionError:
+        for is_dead in (True, False):
+            for listed in client._ask(calls.peek(queue, dead=is_dead, count=LISTED_MAX)):
+                if listed.number == message_number:
+                    return listed
+        missing += f" among the first {LISTED_MAX:,}, and a member of release 0.6 lists no more"
+    raise CommandFailedError(missing)
+
+
+def _make_fields(message: Peeked, options: Namespace) -> dict[str, Any]:
+    description = describe_message(options.queue, message)
+    fields = asdict(message) | {"task": description.task}
+    if options.raw:
+        exact = b64encode(message.body).decode()
+        return fields | {"body": text_of(message.body), "body_base64": exact}
+    return fields | {"body": description.arguments, "error": description.error}
 
 
 def _row(one: dict[str, Any]) -> tuple[object, ...]:
-    first = [one[key] for key in ("number", "state", "priority", "attempts", "losses")]
+    state = f"{one['state']} report" if one["is_report"] else one["state"]
+    counts = [one[key] for key in ("priority", "attempts", "losses")]
     age, size = duration_text(one["age"]), size_text(one["size_bytes"])
-    return *first, age, size, one["error"] or None, one["body"]
+    return one["number"], state, *counts, age, size, one["error"] or None, one["task"], one["body"]
+
+
+def _write_body(body: bytes) -> None:
+    """Write the exact bytes, but escape them for a terminal, which they could control."""
+    if sys.stdout.isatty():
+        out(text_of(body))
+    else:
+        sys.stdout.buffer.write(body)
+        sys.stdout.buffer.flush()
 
 
 def revive_options(parser: Parser) -> None:

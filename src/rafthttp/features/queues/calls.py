@@ -143,6 +143,12 @@ def peek(queue: str, *, dead: bool = False, count: int = 20) -> Call[list[record
     return Call(operations.Peek(checked_name(queue), bool(dead), count), list[records.Peeked])
 
 
+def find(queue: str, number: int) -> Call[records.Peeked | None]:
+    """Return the call that reads a whole message or dead letter. Release 0.6 does not know it."""
+    number = checked_number(number, "a message's number")
+    return Call(operations.Find(checked_name(queue), number), records.Peeked)
+
+
 def checked_name(
     name: object, what: str = "the name of the queue", length_max: int = records.NAME_LENGTH_MAX
 ) -> str:

@@ -90,6 +90,9 @@ class QueueFeature(Feature):
             case Count():
                 await cluster.read_index(timeout=seconds)
                 return operations.answer_with(self._count(operation))
+            case operations.Find():
+                await cluster.read_index(timeout=seconds)
+                return operations.answer_with(self._find_message(operation))
             case Peek():
                 await cluster.read_index(timeout=seconds)
                 return operations.answer_with(self._peek(operation))
@@ -200,6 +203,21 @@ class QueueFeature(Feature):
         )
         return list(islice(found, peek.count))
 
+    def _find_message(self, find: operations.Find) -> Peeked | None:
+        state = self._state
+        queue = state.message_queues.get(find.queue) or records.Queue()
+        held = chain.from_iterable(owner.held.values() for owner in state.consumers.values())
+        places: dict[records.Place, Message | None] = {
+            "waiting": queue.waiting.get(find.number),
+            "delayed": queue.delayed.get(find.number),
+            "held": next((message for message in held if message.number == find.number), None),
+            "dead": state.dead_letters.get(find.number),
+        }
+        for place, message in places.items():
+            if message is not None and message.queue == find.queue:
+                return _peeked(message, place, len(message.body))
+        return None
+
     def summarize(self, unix_now: float, others: list[Counts]) -> tuple[object, str | None]:
         """Return the `QueueSummary` (`Feature.summarize`)."""
         summary = report.summarize_queues(self._state, unix_now)
@@ -218,8 +236,8 @@ def _has_news(heard: Heard, after: int) -> bool:
     return bool(heard.broadcasts or heard.dropped) or heard.floor > after
 
 
-def _peeked(one: Message, state: records.Place) -> Peeked:
-    age, body = max(time.time() - one.since_ms / 1000, 0.0), one.body[:_PEEKED_BYTES]
+def _peeked(one: Message, state: records.Place, size_bytes_max: int = _PEEKED_BYTES) -> Peeked:
+    age, body = max(time.time() - one.since_ms / 1000, 0.0), one.body[:size_bytes_max]
     return Peeked(
         one.number,
         state,
@@ -230,6 +248,7 @@ def _peeked(one: Message, state: records.Place) -> Peeked:
         one.error,
         len(one.body),
         body,
+        one.is_report,
     )
 
 

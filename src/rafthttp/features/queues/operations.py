@@ -209,6 +209,13 @@ class Count(_Query):
     after: _Text
 
 
+class Find(_Query):
+    """Read one message or dead letter of a queue, as `Peeked` with its whole body, or nil."""
+
+    queue: _Name
+    number: _Count
+
+
 class Peek(_Query):
     """Read the first messages or dead letters of a queue, as `Peeked`."""
 
@@ -236,7 +243,7 @@ class Received(Struct, array_like=True, frozen=True):
 
 
 Change: TypeAlias = Put | Publish | Purge | Revive | Limit
-Operation: TypeAlias = Change | Join | Work | Update | Receive | Listen | Count | Peek
+Operation: TypeAlias = Change | Join | Work | Update | Receive | Listen | Count | Find | Peek
 
 
 class UseQueues(Use, frozen=True):

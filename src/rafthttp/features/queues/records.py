@@ -262,7 +262,7 @@ class Figures(Struct, frozen=True):
 
 
 class Peeked(Struct, frozen=True):
-    """One message, for operators. `body` is only the beginning of its `size_bytes`."""
+    """One message, for operators. `body` may be only the beginning of its `size_bytes`."""
 
     number: int
     state: Place
@@ -273,3 +273,4 @@ class Peeked(Struct, frozen=True):
     error: str
     size_bytes: int
     body: bytes
+    is_report: bool = False

@@ -1,0 +1,233 @@
+"""`Secrets`: those of one message, which are masked wherever a text repeats them."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterable, Iterator
+from functools import lru_cache
+from typing import Final, TypeAlias
+from urllib.parse import quote, quote_plus, unquote
+
+from rafthttp.raft.errors import one_line
+
+MASK: Final = "***"
+
+_Span: TypeAlias = tuple[int, int]
+
+_NAME_LENGTH_MAX: Final = 100
+_SECRET_LENGTH_MAX: Final = 4000
+"""No shown text is longer, so it can only have the beginning or the end of a longer secret."""
+_DISTINCT_LENGTH: Final = 4
+"""A shorter secret is masked only as a whole word, and a shorter piece of a secret is not."""
+
+_WORD_IN_NAME: Final = re.compile(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])")
+_SECRET_NAME: Final = re.compile(
+    r"pass ?(w|phrase|code)|secret(?!ar)|credential|authorization|card ?number|credit ?card"
+    r"|(token|cookie|(api|access|private) ?key|session ?id"
+    r"|\b(key|pass|pwd?|auth|signature|sig|jwt|bearer|t?otp|pin|cv[cv]))s?"
+    r"( (value|header|hash|code|str|string|bytes|data|pem))?$"
+)
+_ASSIGNMENT: Final = re.compile(
+    r"""(?<![\w-])([\w-]++)\\?["']?\ ?[:=]\ *  # name=, "name":
+    | [(\[]b?["']([\w-]++)["'],\ *             # a header as a pair
+    | (?<![\w-])(--[\w-]++)(?:["'],)?\ +       # a flag""",
+    re.VERBOSE,
+)
+_QUOTED: Final = re.compile(
+    r"""b?(\\?["'])((?:\\.|.)*?)(?:\1(?=[,:;&)\]}>]| \w+=|$)|\Z)""", re.DOTALL
+)
+"""Celery does not escape every quote, so one only ends a text before a delimiter."""
+_OPENING: Final = re.compile(r"[\w.]*+[(\[{<]")
+_BRACKET_OR_QUOTED: Final = re.compile(rf"{_QUOTED.pattern}|[(\[{{<>}}\])]", re.DOTALL)
+_UNQUOTED: Final = re.compile(
+    r"""(?i:(?:bearer|basic|token) )?((?:; (?=[\w-]+=)|(?![,'")\]}]{1,20}(?:\s|$)|&\w+=)\S)++)"""
+)
+_CREDENTIALS: Final = (
+    re.compile(r"://[^\s:/]*+:(?!\d++/)((?:(?!://)\S)+)@"),  # the password in a URL
+    re.compile(r"://[^\s:/\[]*+:(?!\d++(?:\W|$))([^\s/@]++)$"),  # the same, cut off
+    re.compile(r"://([^\s:/@]{16,}+):?@"),  # a token in place of the user
+    re.compile(r"Bearer ([\w.~+/=-]{8,})"),
+    re.compile(r"PRIVATE KEY-----([^-]+)"),
+)
+_PART_OF_HEADER: Final = re.compile(r"(?:^\w+ |\w=)([^\s;]{8,}+)(?:;|$)")
+"""The credentials behind their scheme, or the value of a cookie."""
+_OMISSION: Final = re.compile(r"\.\.\.|…|(?<=.{100})\Z", re.DOTALL)
+"""Where a text may have been shortened. A long error just ends."""
+_ERROR_CLASS: Final = re.compile(r"[\w.]+(: |$)")
+
+
+def text_of(value: object) -> str:
+    """Return a scalar as text."""
+    if isinstance(value, bytes):
+        return value.decode(errors="backslashreplace")
+    try:
+        return str(value)
+    except ValueError:  # Python limits the digits of an integer
+        return f"{value:#x}"
+
+
+def is_secret_name(name: object) -> bool:
+    """Return whether the name of an argument, a field or a key suggests a secret."""
+    return isinstance(name, str | bytes) and _has_secret_word(text_of(name[-_NAME_LENGTH_MAX:]))
+
+
+@lru_cache(maxsize=1024)
+def _has_secret_word(name: str) -> bool:
+    words = " ".join(_WORD_IN_NAME.findall(name)).lower()
+    return _SECRET_NAME.search(words) is not None
+
+
+class Secrets:
+    """Collects the secrets of one message, and then masks them.
+
+    Attributes:
+        unread: the part of the body that was not searched, or that its sender has hidden.
+        is_incomplete: whether there are arguments that are neither searched nor in `unread`.
+    """
+
+    def __init__(self) -> None:
+        self.unread = b""
+        self.is_incomplete = False
+        self._spellings: set[str] = set()
+
+    def add_value(self, value: object) -> None:
+        """Add a secret scalar, in each spelling that an error is likely to have."""
+        text = text_of(value)
+        self.search_text(text)
+        if isinstance(value, bytes):
+            beginning = value[:_SECRET_LENGTH_MAX]
+            self._spellings.update((repr(beginning)[2:-1], beginning.hex()))
+        self._add_spellings(text)
+        for part in _PART_OF_HEADER.findall(text[:_SECRET_LENGTH_MAX]):
+            self._add_spellings(part)
+
+    def search_text(self, text: str) -> None:
+        """Add the secrets in a text, such as the password of a URL."""
+        for found in {text[start:end] for start, end in _find_credentials(text)}:
+            self._add_spellings(found)
+            for quoted in _QUOTED.finditer(found):
+                self._add_spellings(quoted[2])
+
+    def _add_spellings(self, secret: str) -> None:
+        for text in {secret[:_SECRET_LENGTH_MAX], secret[-_SECRET_LENGTH_MAX:]}:
+            data = text.encode(errors="backslashreplace")
+            self._spellings.update(
+                (text, text.strip(), one_line(text), text.replace("'", r"\'")),
+                (repr(text)[1:-1], ascii(text)[1:-1], repr(data)[2:-1], json.dumps(text)[1:-1]),
+                (quote(data), quote(data, safe=""), quote_plus(data), unquote(text)),
+            )
+        self._spellings.discard("")
+
+    def mask_text(self, text: str, length_max: int) -> str:
+        """Return a text without secrets, and shortened to a length."""
+        if len(text) > length_max:
+            text = text[:length_max] + "…"
+        spans = [*_find_credentials(text), *self._find_whole(text), *self._find_pieces(text)]
+        return _mask_spans(text, spans)
+
+    def mask_error(self, error: str, arguments: str) -> str:
+        """Return an error without what may be secret. `arguments` are shown beside it."""
+        match = _ERROR_CLASS.match(error)
+        kind = match[0] if match else ""
+        text = error.removeprefix(kind)
+        if kind and text and self.is_incomplete:
+            return kind + MASK
+        text = self.mask_text(text, len(text))
+        spans = [
+            chunk.span()
+            for chunk in re.finditer(r"\S+", text)
+            if self.unread and self._is_unread(chunk[0], arguments)
+        ]
+        return _mask_spans(kind, self._find_whole(kind)) + _mask_spans(text, spans)
+
+    def _is_unread(self, chunk: str, arguments: str) -> bool:
+        """Return whether some text has a word that only the unread part of the body may have."""
+        return any(
+            (word.isdigit() and len(word) >= _DISTINCT_LENGTH)  # the body may have it in binary
+            or word.encode() in self.unread
+            or json.dumps(word)[1:-1].encode() in self.unread
+            for word in re.findall(r"\w{3,}", chunk)
+            if word not in arguments
+        )
+
+    def _find_whole(self, text: str) -> Iterator[_Span]:
+        for secret in self._spellings:
+            if secret in text:
+                pattern = re.escape(secret)
+                if len(secret) < _DISTINCT_LENGTH:
+                    pattern = rf"(?<!\w){pattern}(?!\w)"
+                yield from (match.span() for match in re.finditer(pattern, text))
+
+    def _find_pieces(self, text: str) -> Iterator[_Span]:
+        """Yield the beginning of a secret before an omission, and the end of one behind it."""
+        if not _OMISSION.search(text):
+            return
+        candidates = [
+            secret
+            for secret in self._spellings
+            if secret[:_DISTINCT_LENGTH] in text or secret[-_DISTINCT_LENGTH:] in text
+        ]
+        for omission in _OMISSION.finditer(text):
+            start, end = omission.span()
+            before = text[:start]
+            reversed_behind = text[end:][::-1]
+            for secret in candidates:
+                if length := _measure_overlap(before, secret):
+                    yield start - length, start
+                if length := _measure_overlap(reversed_behind, secret[::-1]):
+                    yield end, end + length
+
+
+def _measure_overlap(text: str, secret: str) -> int:
+    """Return the length of the longest beginning of a secret with which a text ends."""
+    head = secret[:_DISTINCT_LENGTH]
+    start = text.find(head, -len(secret))
+    while start >= 0:
+        if secret.startswith(text[start:]):
+            return len(text) - start
+        start = text.find(head, start + 1)
+    return 0
+
+
+def _find_credentials(text: str) -> Iterator[_Span]:
+    """Yield the places that a text itself marks as secret."""
+    for pattern in _CREDENTIALS:
+        yield from (match.span(1) for match in pattern.finditer(text))
+    position = 0
+    while assignment := _ASSIGNMENT.search(text, position):
+        position = assignment.end()
+        if any(map(is_secret_name, assignment.groups())):
+            start, end = _find_value(text, position)
+            yield start, end
+            position = max(position, end - _NAME_LENGTH_MAX)  # the value may have ended earlier
+
+
+def _find_value(text: str, start: int) -> _Span:
+    """Return the place of the value that begins at `start`, without its quotes."""
+    if quoted := _QUOTED.match(text, start):
+        return quoted.span(2)
+    if not _OPENING.match(text, start):
+        unquoted = _UNQUOTED.match(text, start)
+        return unquoted.span(1) if unquoted else (start, start)
+    depth = 0
+    for token in _BRACKET_OR_QUOTED.finditer(text, start):
+        if token[0] in "([{<":
+            depth += 1
+        elif token[0] in ")]}>":
+            depth -= 1
+        if depth == 0:
+            rest = _UNQUOTED.match(text, token.end())
+            return start, (rest or token).end()
+    return start, len(text)
+
+
+def _mask_spans(text: str, spans: Iterable[_Span]) -> str:
+    pieces: list[str] = []
+    position = 0
+    for start, end in sorted(spans):
+        if start < end:
+            if start > position or not pieces:
+                pieces += (text[position:start], MASK)
+            position = max(position, end)
+    return "".join(pieces) + text[position:]

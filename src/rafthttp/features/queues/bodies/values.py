@@ -1,0 +1,148 @@
+"""Find the secrets in decoded values, and write the values as Python would, within limits."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from rafthttp.features.queues.bodies.decoding import CUT
+from rafthttp.features.queues.bodies.masking import MASK, Secrets, is_secret_name, text_of
+
+TEXT_LENGTH_MAX: Final = 200
+TOTAL_LENGTH_MAX: Final = 2000
+"""About a screen of a terminal."""
+_ITEMS_MAX: Final = 30
+_DEPTH_MAX: Final = 8
+
+
+@dataclass(slots=True, eq=False)
+class Compound:
+    """A container, an object, or the arguments of a call. Its keys and items may form cycles.
+
+    Attributes:
+        name: of its class; empty for a list, a tuple or a dictionary.
+        brackets: the opening and the closing one. Within round ones, keys are written as names.
+        keys: by the positions of the items that have one.
+    """
+
+    name: str = ""
+    brackets: str = "()"
+    items: list[Any] = field(default_factory=list)
+    keys: dict[int, Any] = field(default_factory=dict)
+    is_secret: bool = False
+
+    def add_item(self, key: Any, item: Any) -> None:
+        """Add an item with a key."""
+        self.keys[len(self.items)] = key
+        self.items.append(item)
+
+    def has_secret_at(self, position: int) -> bool:
+        """Return whether an item is secret by its key, as a header's value, or behind a flag."""
+        item = self.items[position]
+        if self.is_secret:
+            return True
+        if item is None or isinstance(item, bool):
+            return False
+        if position in self.keys:
+            key = self.keys[position]
+            names = key.items if isinstance(key, Compound) else [key]  # such as an enum
+            return any(map(is_secret_name, names))
+        if position == 0 or not is_secret_name(self.items[position - 1]):
+            return False
+        name = text_of(self.items[position - 1])
+        is_pair = len(self.items) == 2 and name.replace("-", "_").isidentifier()
+        return is_pair or name.startswith("--")
+
+
+def convert_plain(value: Any) -> Any:
+    """Return a decoded value with a `Compound` for each list and dictionary."""
+    if isinstance(value, list):
+        return Compound("", "[]", list(map(convert_plain, value)))
+    if isinstance(value, dict):
+        return Compound("", "{}", list(map(convert_plain, value.values())), dict(enumerate(value)))
+    return value
+
+
+def walk_scalars(root: Compound) -> Iterator[tuple[Any, bool]]:
+    """Yield each scalar and whether it is secret. Mark each `Compound` inside a secret."""
+    seen: set[tuple[Compound, bool]] = set()
+    waiting: list[tuple[Any, bool]] = [(root, False)]
+    while waiting:
+        value, is_secret = waiting.pop()
+        if not isinstance(value, Compound):
+            yield value, is_secret
+            continue
+        value.is_secret = value.is_secret or is_secret
+        if (value, value.is_secret) not in seen:
+            seen.add((value, value.is_secret))
+            waiting += [(key, False) for key in value.keys.values()]
+            waiting += [(item, value.has_secret_at(at)) for at, item in enumerate(value.items)]
+
+
+def collect_secrets(root: Compound, secrets: Secrets) -> bool:
+    """Add the secrets in a value, and return whether the value is whole."""
+    is_whole = True
+    for value, is_secret in set(walk_scalars(root)):
+        if value is CUT:
+            is_whole = False
+        elif is_secret and value is not None:
+            secrets.add_value(value)
+        elif isinstance(value, str | bytes):
+            secrets.search_text(text_of(value))
+    return is_whole
+
+
+class Formatter:
+    """Writes one value, after `collect_secrets`."""
+
+    def __init__(self, secrets: Secrets) -> None:
+        self._secrets = secrets
+        self._length_left = TOTAL_LENGTH_MAX
+        self._parents: list[Compound] = []
+
+    def format_value(self, value: Any) -> str:
+        """Return a value as text. `…` stands for what is left out."""
+        if value is CUT:
+            return "…"
+        if isinstance(value, Compound):
+            return self._format_compound(value)
+        text = self._secrets.mask_text(text_of(value), TEXT_LENGTH_MAX)
+        if isinstance(value, str):
+            text = repr(text)
+        elif isinstance(value, bytes):
+            text = "b" + repr(text).replace(r"\\x", r"\x")
+        return self._count_text(text)
+
+    def _format_compound(self, compound: Compound) -> str:
+        if compound.is_secret:
+            return self._count_text(MASK)
+        if compound in self._parents or len(self._parents) > _DEPTH_MAX:
+            return "…"
+        opening = self._count_text(compound.name[:TEXT_LENGTH_MAX] + compound.brackets[0])
+        self._parents.append(compound)
+        texts = []
+        for position in range(len(compound.items)):
+            if position == _ITEMS_MAX or self._length_left <= 0:
+                texts.append("…")
+                break
+            self._count_text(", ")
+            texts.append(self._format_item(compound, position))
+        self._parents.pop()
+        return opening + ", ".join(texts) + compound.brackets[1]
+
+    def _format_item(self, compound: Compound, position: int) -> str:
+        key = compound.keys.get(position, CUT)
+        if key is CUT:
+            label = ""
+        elif compound.brackets == "()" and isinstance(key, str) and key.isidentifier():
+            label = self._count_text(f"{key[:TEXT_LENGTH_MAX]}=")
+        else:
+            label = f"{self.format_value(key)}: "
+        if compound.has_secret_at(position):
+            return label + self._count_text(MASK)
+        return label + self.format_value(compound.items[position])
+
+    def _count_text(self, text: str) -> str:
+        self._length_left -= len(text)
+        return text

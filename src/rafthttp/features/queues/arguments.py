@@ -155,7 +155,7 @@ def put_in_command(
 def measure_arguments(table: Table, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Measure:
     """Return the measure of arguments that `put_in_command` has accepted."""
     names = sorted(kwargs)
-    return measure(table, [len(args), *args, *names, *(kwargs[name] for name in names)])
+    return measure(table, [len(args), *args, *names, *map(kwargs.get, names)])
 
 
 def is_of_command(queue: str, body: bytes) -> bool:

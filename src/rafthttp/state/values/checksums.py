@@ -75,10 +75,21 @@ def opened(table: Table, value: Any) -> Opened:
     kind = type(value)
     if kind in SCALARS:
         return whole_as_int(value) if table.is_tolerant else value, None, ()
+    if kind is list:
+        return [".list", ()], None, value
+    if kind is dict:
+        return [".dict", ()], value.keys(), value.values()
+    return _open_object(table, value)
+
+
+def _open_object(table: Table, value: Any) -> Opened:
+    kind = type(value)
     try:
         if table.is_tolerant and isinstance(value, tzinfo) and value.utcoffset(None) is not None:
             return "offset", None, [value.utcoffset(None)]
-        record = table.record_of(kind) if table.is_checked else table.records.get(kind)
+        record = table.records.get(kind)
+        if record is None and table.is_checked and kind not in table.rows:
+            record = table.record_of(kind)
         if record is not None:
             return _opened_record(table, record, value)
         if kind is defaultdict:
@@ -96,7 +107,8 @@ def opened(table: Table, value: Any) -> Opened:
         parts = list(row.parts(value))
         if table.is_canonical and kind in _IPV6:
             parts = _ipv6_parts(parts[0])
-        leave_out_new_items(table, value, parts)
+        if table.new_parts:
+            leave_out_new_items(table, value, parts)
     except MemoryError:
         raise
     except Exception:  # noqa: BLE001 - a snapshot reports it, unless the field is filled again
@@ -203,24 +215,20 @@ class _Object:
 
     __slots__ = ("references", "tree", "unread", "value")
 
-    def __init__(self, table: Table, value: Any, content: Opened) -> None:
-        label, keys, items = content
+    def __init__(self, value: Any, label: Any, keys: list[Any] | None, items: list[Any]) -> None:
         self.value = value  # so that no other object gets its id
         self.references: list[tuple[list[int | None], Any]] = []
-        self.tree = [
-            label,
-            None if keys is None else self._row(table, keys),
-            self._row(table, items),
-        ]
+        self.tree = [label, keys, items]
+        for row in (keys, items) if keys else (items,):
+            for at, inner in enumerate(row):
+                if type(inner) not in SCALARS:
+                    row[at] = [None]
+                    self.references.append((row[at], inner))
         self.unread: Iterator[tuple[list[int | None], Any]] = iter(self.references)
 
-    def _row(self, table: Table, values: Collection[Any]) -> list[Any]:
-        row = [as_compared(table, one) for one in values] if table.is_tolerant else list(values)
-        for at, value in enumerate(row):
-            if type(value) not in SCALARS:
-                row[at] = [None]
-                self.references.append((row[at], value))
-        return row
+
+def _list_compared(table: Table, values: Collection[Any]) -> list[Any]:
+    return [as_compared(table, value) for value in values] if table.is_tolerant else list(values)
 
 
 class Checksums:
@@ -240,6 +248,23 @@ class Checksums:
     def _open(self, value: Any) -> Opened:
         return opened(self._table, value)
 
+    def _note_content(self, value: Any, content: Opened, is_flat: bool) -> None:
+        """Let a subclass see each object once. A flat one has only scalars in it."""
+
+    def _begin_object(self, value: Any) -> _Object | None:
+        """Take the checksum of an object that has only scalars in it, or else return it."""
+        table = self._table
+        label, keys, items = self._open(value)
+        key_row = None if keys is None else _list_compared(table, keys)
+        item_row = _list_compared(table, items)
+        content = label, key_row, item_row
+        is_flat = SCALARS.issuperset(map(type, key_row + item_row if key_row else item_row))
+        self._note_content(value, content, is_flat)
+        if not is_flat:
+            return _Object(value, *content)
+        self._known[id(value)] = (value, crc32(pack(content)))
+        return None
+
     def _checksum(self, value: Any, cyclic: dict[int, _Object]) -> int:
         if cyclic:
             return _checksum_with_cycles(cyclic, id(value))
@@ -247,14 +272,20 @@ class Checksums:
 
     def _read(self, value: Any) -> dict[int, _Object]:
         """Take the checksums of the objects in a value. Return those that lead to a cycle."""
-        known, stack = self._known, [_Object(self._table, value, self._open(value))]
-        unfinished = {id(value): stack[0]}
+        root = self._begin_object(value)
+        if root is None:
+            return {}
+        known = self._known
+        stack = [root]
+        unfinished = {id(value): root}
         while stack:
             top = stack[-1]
             for _, inner in top.unread:
-                if id(inner) not in known and id(inner) not in unfinished:
-                    stack.append(_Object(self._table, inner, self._open(inner)))
-                    unfinished[id(inner)] = stack[-1]
+                key = id(inner)
+                is_new = key not in known and key not in unfinished
+                if is_new and (begun := self._begin_object(inner)):
+                    stack.append(begun)
+                    unfinished[key] = begun
                     break
             else:
                 stack.pop()

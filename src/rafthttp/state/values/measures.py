@@ -7,15 +7,16 @@ checksum, and limits count the size. A change of either needs a higher `ClusterS
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections import defaultdict
 from datetime import datetime, timedelta
 from typing import Any, Final, NamedTuple
 from zlib import crc32
 
+from msgspec import Struct
+
 from rafthttp.state.values.checksums import (
     Checksums,
     Opened,
-    as_compared,
     filled_entries,
     grows_by_reads,
     opened,
@@ -50,7 +51,7 @@ def measure(table: Table, values: list[Any]) -> Measure:
     return _Measurer(table).measure(values)
 
 
-class _Content(NamedTuple):
+class _Content(Struct, frozen=True, gc=False):
     """The size of an object without the objects in it, and the number of those."""
 
     size_bytes: int
@@ -69,6 +70,8 @@ class _Measurer(Checksums):
         cyclic = self._read(values)
         checksum = self._checksum(values, cyclic)
         contents = self._contents
+        if len(contents) == 1 and not cyclic:  # only scalars, as most tasks have
+            return Measure(checksum, contents[id(values)].size_bytes)
         distinct = {(own, contents[key]) for key, (_, own) in self._known.items()}
         distinct.update((crc32(pack(one.tree)), contents[key]) for key, one in cyclic.items())
         size_bytes = sum(content.size_bytes for _, content in distinct)
@@ -79,27 +82,29 @@ class _Measurer(Checksums):
     def _open(self, value: Any) -> Opened:
         table = self._table
         label, keys, items = opened(table, value)
-        if grows_by_reads(table, value):
-            keys, items = filled_entries(table, value, len(value))
-        elif (record := table.record_of(type(value))) is not None and record.custom:
+        kind = type(value)
+        if kind is defaultdict and grows_by_reads(table, value):
+            return label, *filled_entries(table, value, len(value))
+        is_container = kind is list or kind is dict
+        record = None if is_container or kind in table.rows else table.record_of(kind)
+        if record is not None and record.custom:
             items = [
                 self._as_written(record.kind, name, item) if name in record.custom else item
                 for name, item in zip(label[1], items, strict=True)
             ]
-        if isinstance(value, datetime) and value.utcoffset() == timedelta(0):
-            self._contents[id(value)] = _Content(_TIMESTAMP_SIZE_BYTES, 0)
-        else:
-            self._contents[id(value)] = self._content(label, [*(keys or ()), *items])
         return label, keys, items
 
-    def _content(self, label: Any, values: Collection[Any]) -> _Content:
-        if self._table.is_tolerant:
-            values = [as_compared(self._table, value) for value in values]
-        scalars = [value for value in values if type(value) in SCALARS]
+    def _note_content(self, value: Any, content: Opened, is_flat: bool) -> None:
+        if isinstance(value, datetime) and value.utcoffset() == timedelta(0):
+            self._contents[id(value)] = _Content(_TIMESTAMP_SIZE_BYTES, 0)
+            return
+        label, keys, items = content
+        values = [*keys, *items] if keys else items
+        scalars = values if is_flat else [item for item in values if type(item) in SCALARS]
         size_bytes = len(pack(scalars))
         if label[0] not in (".list", ".dict"):  # msgpack needs no name for these
             size_bytes += len(pack(label)) - _LABEL_FRAME_BYTES
-        return _Content(size_bytes, len(values) - len(scalars))
+        self._contents[id(value)] = _Content(size_bytes, len(values) - len(scalars))
 
     def _as_written(self, model: type, name: str, value: Any) -> Any:
         """Return the value of a model's field, or its JSON if only pydantic can write it."""

@@ -1,5 +1,5 @@
-# Three pods, in each of which nginx ends TLS and passes on to gunicorn. Change `image` and `command`.
-# See docs/how-to/operating/gunicorn.md.
+# Three pods, in each of which nginx ends TLS and passes on to gunicorn. A further container runs the
+# tasks. Change `image` and `command` of member and worker. See docs/how-to/operating/gunicorn.md.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -19,6 +19,8 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
+      # RAFTHTTP_TASK_STOP_TIMEOUT, 15 s for the rest of the worker's stop, and 45 s for the member.
+      terminationGracePeriodSeconds: 90
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
@@ -49,12 +51,12 @@ spec:
             - {name: tls, mountPath: /etc/nginx/tls, readOnly: true}
             - {name: run, mountPath: /run/rafthttp}
             - {name: nginx-tmp, mountPath: /tmp}
-      containers:
         - name: member
+          restartPolicy: Always  # it stops after the worker, whose last tasks it must record
           image: registry.example.com/theatre:1
           command: [rafthttp, member, "theatre.raft:node", --,
             gunicorn, theatre.wsgi, --workers, "4", --threads, "4", --bind, "unix:/run/rafthttp/gunicorn.sock"]
-          env:
+          env: &variables
             - name: RAFTHTTP_ID
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
@@ -65,6 +67,8 @@ spec:
             - {name: RAFTHTTP_DATA_DIR, value: /data/raft}
             - {name: RAFTHTTP_SECRET_FILE, value: /secrets/secret}
             - {name: RAFTHTTP_TLS_CA, value: /authority/ca.crt}
+            - {name: RAFTHTTP_RUN_TASKS, value: "0"}  # `rafthttp worker` ignores it
+            - {name: RAFTHTTP_TASK_STOP_TIMEOUT, value: "30"}
             - {name: XDG_RUNTIME_DIR, value: /run/rafthttp}  # for gunicorn's control socket
           # gunicorn starts once the member has read its whole state. This allows ten minutes.
           startupProbe:
@@ -90,12 +94,25 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
-          volumeMounts:
+          volumeMounts: &mounts
             - {name: data, mountPath: /data}
             - {name: secrets, mountPath: /secrets, readOnly: true}
             - {name: authority, mountPath: /authority, readOnly: true}
             - {name: run, mountPath: /run/rafthttp}
             - {name: tmp, mountPath: /tmp}
+      containers:
+        - name: worker
+          image: registry.example.com/theatre:1
+          command: [rafthttp, worker, "theatre.raft:node"]
+          env: *variables
+          resources:
+            requests: {cpu: 100m, memory: 1Gi}
+            limits: {memory: 1Gi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts: *mounts  # the member's socket is in /data/raft
       volumes:
         - name: nginx
           configMap: {name: rafthttp-nginx}

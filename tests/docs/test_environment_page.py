@@ -81,6 +81,8 @@ async def test_each_default_is_that_of_the_code(tmp_path):
         "TRUST": shown(settings.trust),
         "WORKERS": shown(Node().process._host.uses_workers),
         "ROLE": shown(defined("given_role")()),
+        "RUN_TASKS": shown(defined("TaskSettings").from_environment().runs_tasks),
+        "TASK_STOP_TIMEOUT": shown(defined("TaskSettings").from_environment().stop_seconds),
         "SNAPSHOT_FORK": shown(defined("_is_allowed")()),
         "CLOSE_SILENT_CONNECTIONS": shown(defined("closes_silent_connections")()),
         "ACCEPT_REPLAY": shown(defined("read_accepted_index")()),

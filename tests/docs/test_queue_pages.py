@@ -156,3 +156,18 @@ def start_member(terminal):
         f" rafthttp member member:node --listen {address}"
     )
     terminal.ready("127.0.0.1:8101")
+
+
+@pytest.mark.slow
+@pytest.mark.process
+def test_a_task_runs_in_the_worker_beside_its_member(tmp_path):
+    (tmp_path / "orders.py").write_text(block(TASK, "class Shop"))
+    export, member, worker = block(TASK, "$ rafthttp worker").splitlines()
+    variables = f"PYTHONUNBUFFERED=1 {export.removeprefix('$ export ')}"
+    with Terminal(tmp_path) as terminal:
+        terminal.start(member.replace("$", variables))
+        tasks = terminal.start(worker.replace("$", variables))
+        tasks.wait_for("runs the tasks receipt")
+        enqueue = 'import orders, rafthttp; rafthttp.Client(orders.node).enqueue("receipt", "tea")'
+        terminal.run(f"$ env {variables} python -c '{enqueue}'")
+        tasks.wait_for("receipt for tea")

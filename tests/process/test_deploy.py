@@ -18,6 +18,7 @@ import yaml
 
 from harness.pages import Terminal, block, blocks
 from harness.pages.markdown import ROOT
+from rafthttp.node.supervision.task_supervisor import _END_SECONDS
 
 SYSTEMD = "docs/how-to/operating/systemd.md"
 KUBERNETES = "docs/how-to/operating/kubernetes.md"
@@ -70,7 +71,7 @@ def test_the_unit_starts_a_cluster(tmp_path: Path, application: bool) -> None:
         terminal.run(block(SYSTEMD, "rafthttp secret"))
         terminal.run(block(SYSTEMD, "systemd/rafthttp.service"))
         files = sorted(one for one in (tmp_path / "etc/systemd").rglob("*") if one.is_file())
-        unit = "".join(file.read_text() for file in files)
+        unit = "".join(file.read_text() for file in files if "worker" not in file.name)
         for file in files:
             file.write_text(terminal.local(file.read_text()))
         verify = "$ systemd-analyze verify --recursive-errors=no /etc/systemd/system/*.service"
@@ -210,3 +211,20 @@ def test_the_manifests_start_and_restore_a_cluster(tmp_path: Path, application: 
         pods.namespace = "second"
         pods.follow(block(KUBERNETES, "rafthttp restore"))
         assert write(terminal, tmp_path / "tokens", application=application) in {409, 412}
+
+
+@pytest.mark.parametrize("folder", ["gunicorn", "systemd"])
+def test_the_unit_of_the_tasks_fits_that_of_the_member(folder: str) -> None:
+    def read_settings(*patterns: str) -> dict[str, str]:
+        files = [file for pattern in patterns for file in (ROOT / "deploy" / folder).glob(pattern)]
+        text = "".join(file.read_text() for file in files)
+        return dict(re.findall(r"^(?:Environment=)?(\w+)=(.*)", text, re.MULTILINE))
+
+    member = read_settings("rafthttp.service", "application.conf")
+    worker = read_settings("rafthttp-worker.service")
+    for name in ("User", "DynamicUser", "StateDirectory", "RAFTHTTP_DATA_DIR", "EnvironmentFile"):
+        assert worker[name] == member[name]
+    assert worker["ExecStart"].split()[2] == member["ExecStart"].split()[2]
+    assert member["RAFTHTTP_RUN_TASKS"] == "0"
+    assert "rafthttp-worker.service" in member["Wants"]
+    assert int(worker["TimeoutStopSec"]) >= int(worker["RAFTHTTP_TASK_STOP_TIMEOUT"]) + _END_SECONDS

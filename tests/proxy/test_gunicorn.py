@@ -102,20 +102,21 @@ def site() -> Iterator[Site]:
         yield Site(Path(directory), stack)
 
 
-def start_unit(site: Site, host: str, bind: str = SOCKET) -> None:
-    """Start the command of the unit with the variables and credentials that systemd gives it."""
-    unit = (FILES / "rafthttp.service").read_text().replace("%t", "/run").replace("%S", "/data")
+def read_unit(name: str, host: str) -> tuple[dict[str, str], str]:
+    """Return the variables that systemd gives a unit, and its command."""
+    unit = (FILES / f"{name}.service").read_text().replace("%t", "/run").replace("%S", "/data")
 
     def values(key: str) -> list[str]:
         return re.findall(rf"^{key}=(.*)", unit, re.MULTILINE)
 
-    for name, source in (value.split(":") for value in values("LoadCredential")):
-        unit = unit.replace(f"%d/{name}", source)
+    for credential, source in (value.split(":") for value in values("LoadCredential")):
+        unit = unit.replace(f"%d/{credential}", source)
     assert values("EnvironmentFile") == ["/etc/rafthttp/environment"]
-    assert values("RuntimeDirectory") == values("StateDirectory") == ["rafthttp"]
+    assert values("RuntimeDirectory") == [name]
+    assert values("User") == values("StateDirectory") == ["rafthttp"]
     file = block(PAGE, "RAFTHTTP_ADDRESS=").replace(HOSTS[0], host, 1)
     variables = dict(line.split("=") for line in (*values("Environment"), *file.split()))
-    site.start(host, variables, values("ExecStart")[0], bind)
+    return variables, values("ExecStart")[0]
 
 
 def check_strangers_are_refused(site: Site) -> None:
@@ -134,15 +135,15 @@ def test_the_unit_serves_by_a_unix_socket_and_by_tcp_and_survives_reloads(site: 
     terminal = site.terminal
     *install, enable, _, probe = block(PAGE, "systemctl enable").splitlines()
     terminal.run("\n".join(install))
-    unit = site.directory / "etc/systemd/system/rafthttp.service"
-    unit.write_text(terminal.local(unit.read_text()))
+    for unit in (site.directory / "etc/systemd/system").glob("*.service"):
+        unit.write_text(terminal.local(unit.read_text()))
     assert (
         terminal.run("$ systemd-analyze verify --recursive-errors=no /etc/systemd/system/*.service")
         == ""
     )
     terminal.run(enable.replace("--now", f"--root {site.directory}"))
     for host, bind in zip(HOSTS, (SOCKET, SOCKET, f"{HOSTS[2]}:8000"), strict=True):
-        start_unit(site, host, bind)
+        site.start(host, *read_unit("rafthttp", host), bind)
     terminal.run(probe)
     site.wait_for("/raft/readyz")
     site.sell("A")
@@ -154,6 +155,12 @@ def test_the_unit_serves_by_a_unix_socket_and_by_tcp_and_survives_reloads(site: 
     site.wait_for("/raft/readyz")
     site.sell("B")
     assert len(site.request("GET", HOSTS[2], "/seats").json()) == 24
+
+    variables, command = read_unit("rafthttp-worker", HOSTS[0])
+    assignments = shlex.join(f"{name}={value}" for name, value in variables.items())
+    assignments = assignments.replace("=/data/", f"={site.directory}/host1/data/")
+    worker = terminal.start(f"-C /opt/rafthttp/app {assignments} {command}")
+    worker.wait_for(terminal.local(f"{HOSTS[0]}:443 (worker "))  # it has the id from its member
 
 
 def manifest() -> dict[str, Any]:
@@ -190,7 +197,7 @@ def test_the_manifest_is_valid_and_gets_its_files_from_the_commands_of_the_page(
 @pytest.mark.soak
 @pytest.mark.parametrize("worker", ["gthread", "sync", "gevent"])
 def test_the_manifest_starts_a_cluster(site: Site, worker: str) -> None:
-    container = manifest()["StatefulSet/rafthttp"]["template"]["spec"]["containers"][0]
+    container = manifest()["StatefulSet/rafthttp"]["template"]["spec"]["initContainers"][1]
     command = shlex.join(container["command"])
     if worker != "gthread":
         command += f" --threads 1 --worker-class {worker}"

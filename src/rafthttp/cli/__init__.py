@@ -24,7 +24,8 @@ _OLD_WITH_URL: Final = ("status", "leave", "transfer")
 
 def main(arguments: list[str] | None = None) -> None:
     """Run the command line, then raise `SystemExit` with its exit code."""
-    if arguments is None and sys.argv[1:2] == ["member"] and hasattr(signal, "pthread_sigmask"):
+    is_supervisor = arguments is None and sys.argv[1:2] in (["member"], ["worker"])
+    if is_supervisor and hasattr(signal, "pthread_sigmask"):
         signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGHUP])  # until it can reload
     sys.exit(run(sys.argv[1:] if arguments is None else arguments))
 

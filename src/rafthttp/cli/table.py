@@ -23,7 +23,8 @@ class Command(NamedTuple):
 
 COMMANDS: Final = {
     "member": Command("commands.member", "Run your application's member, and its web server."),
-    "reload": Command("commands.member", "Make a running `rafthttp member` load new code."),
+    "worker": Command("commands.member", "Run your application's tasks, apart from its member."),
+    "reload": Command("commands.member", "Make a running `member` or `worker` load new code."),
     "dev": Command("commands.dev", "Run your application as several processes, to try failures."),
     "secret": Command("commands.secret", "Make a new random secret for the members of a cluster."),
     "status": Command("commands.status", "Show leader, servers, jobs, locks, cache and queues."),

@@ -44,6 +44,7 @@ from rafthttp.node.membership.health import ClusterHealth
 from rafthttp.node.monitoring.overview import Overview
 from rafthttp.node.parts import HAND_OVER_SECONDS
 from rafthttp.node.process import NodeProcess
+from rafthttp.node.role import is_task_worker
 from rafthttp.node.runner import Runner
 from rafthttp.node.settings import NodeSettings
 from rafthttp.node.stores import own_stores
@@ -290,8 +291,12 @@ class Node(Generic[M]):
         await self.start()
         return self
 
-    async def __aexit__(self, *_: object) -> None:
-        await self.stop()
+    async def __aexit__(self, _kind: object = None, error: object = None, *_: object) -> None:
+        try:
+            if isinstance(error, Exception):
+                await self.job.stop(is_requested=False)
+        finally:
+            await self.stop()
 
     def __enter__(self) -> Self:
         """Run the member on a thread of this process, for `Client(node)` in a test."""
@@ -767,11 +772,11 @@ class Node(Generic[M]):
 
     @property
     def in_member_process(self) -> bool:
-        """Whether this is the member process of workers, which imports the node's module again.
+        """Whether this is a member process or a task worker, which import the node again.
 
         Code that must not run there, such as a scheduler or a server of metrics, can ask this.
         """
-        return Host.is_member_process
+        return Host.is_member_process or is_task_worker()
 
     @property
     def leader(self) -> Leader | None:

@@ -31,6 +31,8 @@ class Role(StrEnum):
     """It serves an ASGI application, has a copy of the state, and runs the jobs."""
     WORKER_WITHOUT_COPY = "worker-without-copy"
     """It serves an application whose views call the member."""
+    TASK_WORKER = "task-worker"
+    """It has a copy of the state, runs only tasks, and never starts a member."""
     GUEST = "guest"
     """It has a copy of the state, but runs no jobs, and never starts a member."""
     CLIENT = "client"
@@ -40,7 +42,7 @@ class Role(StrEnum):
 
 
 WITH_MEMBER: Final = (Role.MEMBER, Role.MEMBER_PROCESS, Role.TEST)
-WITH_LINK: Final = (Role.WORKER, Role.GUEST)
+WITH_LINK: Final = (Role.WORKER, Role.TASK_WORKER, Role.GUEST)
 _GIVEN: Final = (Role.MEMBER, Role.WORKER, Role.GUEST, Role.CLIENT, Role.TEST)
 
 
@@ -88,7 +90,7 @@ class Facts:
 
     Attributes:
         occasion: see `Occasion`.
-        given: the role in `VARIABLE`, or that of the pytest fixture.
+        given: the role in `VARIABLE`, or that of the pytest fixture or of `rafthttp worker`.
         guesses: they count only if no role is given.
         workers: the argument or the variable of this name, or None if neither is set.
         data_dir: that of the node, or "".
@@ -234,6 +236,11 @@ def given_role() -> Role | None:
         return _given_here[-1]
     text = os.environ.get(VARIABLE)
     return Role(parse_choice(text, _GIVEN, VARIABLE)) if text and unquoted(text) else None
+
+
+def is_task_worker() -> bool:
+    """Return whether `rafthttp worker` runs this process, also while it imports the node."""
+    return Role.TASK_WORKER in _given_here
 
 
 @contextmanager

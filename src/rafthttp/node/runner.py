@@ -15,6 +15,7 @@ from typing import Final
 from rafthttp.features.answered import Answered
 from rafthttp.features.feature import Features
 from rafthttp.features.jobs.jobs import Jobs
+from rafthttp.features.jobs.task_settings import TaskSettings
 from rafthttp.node.assembly import Arguments, Assembly, InMemory, MemberSetup
 from rafthttp.node.copies.snapshot_times import STOP_SECONDS
 from rafthttp.node.given_state import GivenState, SavedInitialState, TypedState
@@ -61,6 +62,7 @@ class Runner:
         has_client: whether it was given to a `Client`.
         generation: of the process that has started it. A forked child has only a copy of its parts.
         is_mounted: whether an application starts the jobs, after its own start-up.
+        delays_tasks: whether task workers that attach must wait; see `FirstUse`.
         start_error: why a request could not start the node, or None.
         admission: a `MemberSetup`, which may be replaced before the first start.
         lifetime: the task that runs each start and stop.
@@ -93,6 +95,7 @@ class Runner:
         self.mount_has_copy = True
         self.generation = 0
         self.is_mounted = False
+        self.delays_tasks = False
         self.start_error: str | None = None
         self.admission = MemberSetup()
         self.hands_over = True
@@ -259,6 +262,9 @@ class Runner:
         host, tasks = self._host, Supervisor(self._name, self._is_stopping)
         if host.run_role is None:  # a member process and a member's thread have theirs
             self._take_role(stack)
+        self._jobs.task_settings = (
+            TaskSettings() if host.run_role is Role.TEST else TaskSettings.from_environment()
+        )
         if host.run_role in WITH_LINK:
             await self._start_worker(stack, tasks)
         else:
@@ -289,7 +295,7 @@ class Runner:
     async def _start_worker(self, stack: AsyncExitStack, tasks: Supervisor) -> None:
         typed, node = self._typed, self._node
         assert typed is not None, "`Host.check` refuses an FSM"
-        if self._host.mark() is None:
+        if self._host.mark() is None and self._host.run_role is not Role.TASK_WORKER:
             settings = self.admission.complete(
                 self.arguments.settings, keeps_data=False, is_typed=True
             )
@@ -316,7 +322,7 @@ class Runner:
         """End all work if no `stop` has done so, as when `asyncio.run` cancels the node."""
         for feature in () if features is None else features.by_name.values():
             feature.abandon()
-        await self._jobs.stop()
+        await self._jobs.stop(is_requested=False)
 
     def _is_stopping(self) -> bool:
         """Return whether the node or its server stops, which ends the background tasks."""

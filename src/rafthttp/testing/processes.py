@@ -168,6 +168,7 @@ class TestCluster:
             {
                 **os.environ,
                 "PYTHONPATH": os.pathsep.join(sys.path),  # so that it finds the same modules
+                "RAFTHTTP_RUN_TASKS": "1",  # these hosts have no `rafthttp worker`
                 **member.environment,
             },
             directory,

@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
@@ -25,9 +26,11 @@ from rafthttp import (
     command,
     query,
 )
+from rafthttp.features.jobs import jobs
 from rafthttp.features.jobs import runner as job_runner
-from rafthttp.features.queues import calls, runner
+from rafthttp.features.queues import calls
 from rafthttp.raft.support.effects import Effects, current_effects
+from rafthttp.state.sessions.patience import PATIENCE
 from rafthttp.testing import enqueued
 
 
@@ -67,7 +70,7 @@ ORDER = Order(id=UUID(int=7), price="9.90", card="4111", at=datetime(2026, 1, 1,
 @pytest.fixture(autouse=True)
 def short_pauses(monkeypatch):
     monkeypatch.setattr(job_runner, "PAUSE_SECONDS", 1e-10)
-    monkeypatch.setattr(runner, "_FINISH_SECONDS", 0.05)
+    monkeypatch.setenv("RAFTHTTP_TASK_STOP_TIMEOUT", "50ms")
 
 
 def queue_of(node, name):
@@ -218,10 +221,7 @@ async def test_a_full_queue_refuses_a_caller_definitely_and_never_a_command():
 
 
 @pytest.mark.slow
-async def test_a_message_waits_for_a_release_that_knows_its_task_and_its_arguments(
-    tmp_path, monkeypatch
-):
-    monkeypatch.setattr(runner, "pause_after", lambda _: 0.3)
+async def test_a_message_waits_for_a_release_that_knows_its_task_and_its_arguments(tmp_path):
     got = []
 
     async def old(number: int) -> None: ...
@@ -233,8 +233,7 @@ async def test_a_message_waits_for_a_release_that_knows_its_task_and_its_argumen
     node = Node(data_dir=tmp_path)
     node.task(name="weigh", attempts=1)(old)
     async with node:
-        await until(lambda: (queue := queue_of(node, "weigh")) and queue.delayed, "the return")
-        assert queue_of(node, "weigh").failures
+        await until(lambda: (queue := queue_of(node, "weigh")) and queue.refusals, "the refusal")
     node = Node(data_dir=tmp_path)
     node.task(name="weigh")(new)
     async with node:
@@ -255,6 +254,90 @@ async def test_a_stop_returns_a_running_task_without_counting_an_attempt(tmp_pat
     async with Node(data_dir=tmp_path) as node:
         (message,) = await node._ask(calls.peek("task/long"))
         assert (message.attempts, message.losses, node._typed.cluster.state.claims) == (0, 0, {})
+
+
+async def test_an_error_that_ends_the_node_counts_for_its_running_task(tmp_path):
+    node = Node(data_dir=tmp_path)
+    begun = asyncio.Event()
+
+    @node.task
+    async def long() -> None:
+        begun.set()
+        await asyncio.Event().wait()
+
+    with suppress(MemoryError):
+        async with node:
+            await node.enqueue(long)
+            await until(begun.is_set, "the run")
+            raise MemoryError
+    async with Node(data_dir=tmp_path) as node:
+        (message,) = await node._ask(calls.peek("task/long"))
+        assert (message.attempts, message.losses) == (0, 1)
+
+
+@pytest.mark.parametrize("name", ["block", "swallow"])
+async def test_a_timeout_counts_while_its_task_goes_on_and_holds_the_message(name):
+    node = Node()
+    gate = threading.Event()
+    patiences = []
+
+    @node.task(attempts=1, timeout=0.01)
+    def block() -> None:
+        patiences.append(PATIENCE.get())
+        gate.wait(60)
+
+    @node.task(attempts=1, timeout=0.01)
+    async def swallow() -> None:
+        patiences.append(PATIENCE.get())
+        while not gate.is_set():
+            with suppress(asyncio.CancelledError):
+                await asyncio.sleep(0.01)
+
+    async with node:
+        await node.enqueue(name)
+        try:
+            await until(lambda: patiences and queue_of(node, name).failures, "the timeout counts")
+            (message,) = await node._ask(calls.peek(f"task/{name}"))
+            assert (message.state, message.attempts) == ("held", 1)
+            assert [gives_up() for gives_up in patiences[0].conditions] == [True]
+        finally:
+            gate.set()
+        assert [letter.attempts for letter in await dead_letters(node, name)] == [1]
+
+
+async def test_a_running_task_may_enqueue_into_a_full_queue():
+    node = Node()
+
+    @node.task(attempts=1)
+    async def charge() -> None:
+        await node.enqueue("ship")
+
+    async with node:
+        await node._ask(calls.limit("task/ship", 1))
+        await node.enqueue(charge)
+        await until(lambda: queue_of(node, "ship").waiting, "the next step is accepted")
+
+
+async def test_a_stop_does_not_return_the_message_of_a_thread_that_goes_on(monkeypatch):
+    monkeypatch.setattr(jobs, "_STOP_SECONDS_MAX", 0.1)
+    node = Node()
+    begun = threading.Event()
+    gate = threading.Event()
+
+    @node.task
+    def block() -> None:
+        begun.set()
+        gate.wait(60)
+
+    async with node:
+        await node.enqueue(block)
+        await until(begun.is_set, "the run")
+        (running,) = [task for task in asyncio.all_tasks() if task.get_name() == "runs tasks"]
+        await node.job.stop()
+        await asyncio.wait([running], timeout=1)
+        (message,) = await node._ask(calls.peek("task/block"))
+        gate.set()
+        assert message.state == "held"
 
 
 async def test_a_thread_that_succeeds_during_a_stop_is_not_repeated(tmp_path):

@@ -1,4 +1,4 @@
-"""`rafthttp member` runs this host's member and a command; `rafthttp reload` renews their code."""
+"""`rafthttp member` and `worker` run an application's processes; `reload` renews their code."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from ipaddress import ip_network
 from rafthttp.cli.options import add_token_file, file_path, number_between, one_address, seconds
 from rafthttp.cli.output import CommandFailedError, ExitCode, out
 from rafthttp.cli.parser import Parser
+from rafthttp.features.jobs.task_settings import STOP_SECONDS, STOP_TIMEOUT, parse_stop_timeout
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.inputs import unquoted
 
@@ -34,10 +35,7 @@ def member(options: Namespace) -> int:
     """Run until the command has ended, and return its exit code."""
     if os.name != "posix":
         raise CommandFailedError("a member process cannot run on Windows. Use WSL")
-    if not options.watchdog >= 2:
-        raise CommandFailedError(
-            f"--watchdog is {options.watchdog:g}; it must be at least 2 s", ExitCode.USAGE
-        )
+    _check_watchdog(options)
     if options.allow and options.listen is None:
         raise CommandFailedError("--allow needs --listen", ExitCode.USAGE)
     signal.signal(signal.SIGTERM, _exit)  # the first process of a container would ignore it
@@ -55,9 +53,42 @@ def member(options: Namespace) -> int:
     )
 
 
+def worker_options(parser: Parser) -> None:
+    """Add the options."""
+    parser.argument("target", "MODULE:NODE", "the node, such as shop.raft:node", _target)
+    text = "a further module that declares tasks"
+    parser.option("--import", "MODULE", text, _modules, (), repeated=True)
+    text = "an ASGI application whose lifespan opens what the tasks need"
+    parser.option("--lifespan", "MODULE:APP", text, _application)
+    text = f"how long a stop lets running tasks go on ({STOP_SECONDS:g})"
+    parser.option("--stop-timeout", "DURATION", text, parse_stop_timeout, variable=STOP_TIMEOUT)
+    text = "the directory of the application. A link in it is followed again at each reload"
+    parser.option("--chdir", "DIR", text, file_path)
+    text = "how long a task may block the event loop before its process is replaced"
+    parser.option("--watchdog", "DURATION", text, seconds, 30.0)
+
+
+def worker(options: Namespace) -> int:
+    """Run the tasks until a signal."""
+    if os.name != "posix":
+        raise CommandFailedError("a task worker cannot run on Windows. Use WSL")
+    _check_watchdog(options)
+    signal.signal(signal.SIGTERM, _exit)  # the first process of a container would ignore it
+    from rafthttp.node.supervision.task_supervisor import supervise_tasks
+
+    return supervise_tasks(
+        options.target,
+        directory=None if options.chdir is None else os.fspath(options.chdir),
+        watchdog=options.watchdog,
+        imports=tuple(getattr(options, "import")),
+        lifespan=options.lifespan,
+        task_stop_seconds=options.stop_timeout,
+    )
+
+
 def reload_options(parser: Parser) -> None:
     """Add the options."""
-    text = "the process id of `rafthttp member`; $MAINPID in a unit of systemd"
+    text = "the process id of `rafthttp member` or `worker`; $MAINPID in a unit of systemd"
     parser.argument("pid", "PID", text, number_between(1, 2**31 - 1))
 
 
@@ -79,20 +110,36 @@ def reload(options: Namespace) -> None:
     out("reloaded")
 
 
+def _check_watchdog(options: Namespace) -> None:
+    if not options.watchdog >= 2:
+        raise CommandFailedError(
+            f"--watchdog is {options.watchdog:g}; it must be at least 2 s", ExitCode.USAGE
+        )
+
+
 def _exit(number: int, _: object) -> None:
     raise SystemExit(128 + number)
 
 
-def _target(text: str, name: str) -> str:
+def _application(text: str, name: str) -> str:
+    return _target(text, name, default="app", example="shop.main:app")
+
+
+def _modules(text: str, name: str) -> list[str]:
+    targets = (_target(part, name, example="shop.tasks") for part in unquoted(text).split(","))
+    return [target.partition(":")[0] for target in targets]
+
+
+def _target(text: str, name: str, default: str = "node", example: str = "shop.raft:node") -> str:
     """Read `MODULE:NODE`. The module may be named by its file, and `node` may be left out."""
     module, _, attribute = (part.strip() for part in unquoted(text).partition(":"))
     if module.endswith(".py"):
         module = os.path.relpath(module).removesuffix(".py").replace(os.sep, ".")
-    attribute = attribute or "node"
+    attribute = attribute or default
     if not all(
         part.replace("-", "_").isidentifier() for part in f"{module}.{attribute}".split(".")
     ):
-        raise ConfigError(f"{name} is {text!r:.100}; it must be like shop.raft:node")
+        raise ConfigError(f"{name} is {text!r:.100}; it must be like {example}")
     return f"{module}:{attribute}"
 
 

@@ -93,8 +93,11 @@ class JobCall:
         self.ending: Ending | None = None
         self.error: BaseException | None = None
 
-    async def run(self, tasks: Supervisor) -> None:
-        """Call the function. A cancellation is passed on to it, and raised when it has ended."""
+    async def run(self, tasks: Supervisor, on_timeout: Callable[[], None] | None = None) -> None:
+        """Call the function. A cancellation is passed on to it, and raised when it has ended.
+
+        `on_timeout` is called at the timeout, because the function may never end.
+        """
         task = tasks.start(f"calls the job {self._job.name}", self._call())
         try:
             await self._watch(task)
@@ -103,6 +106,8 @@ class JobCall:
             raise
         if self._is_busy(task):
             self.ending, self.stack = "timed out", _stack_of_threads(self._lock)
+            if on_timeout is not None:
+                on_timeout()
         elif self.ending is None and not self._lock.cancelled:  # cancelled before it began
             self.ending, self.error = "failed", asyncio.CancelledError()
         await self._end(task)

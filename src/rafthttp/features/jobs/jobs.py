@@ -22,6 +22,7 @@ from rafthttp.features.jobs.job import Job, check_name, name_of, timeout_of
 from rafthttp.features.jobs.runner import JobRunner, Shared, TakeLock
 from rafthttp.features.jobs.schedules import Cron, Every, Once, Schedule, zone_of
 from rafthttp.features.jobs.status import JobStatus, status_of
+from rafthttp.features.jobs.task_settings import RUN_TASKS, TaskSettings
 from rafthttp.features.locks.claims import check_ttl, read_clock
 from rafthttp.features.locks.keeper import LockKeeper
 from rafthttp.features.locks.lock import Lock
@@ -72,6 +73,10 @@ class Jobs:
     Attributes:
         are_idle: whether `start` starts none of them in this process.
         on_new_module: called when a further module has declared a job.
+        task_names: those of the tasks that this process has declared.
+        task_settings: those of the node's latest start.
+        tasks_paused_until: the time of the event loop before which this process takes no task.
+        is_stop_requested: whether the jobs were stopped, and not because of an error.
     """
 
     def __init__(self, cluster: ClusterClient | None, take_lock: TakeLock) -> None:
@@ -83,6 +88,10 @@ class Jobs:
         self._run_tasks: Callable[[Supervisor], Awaitable[None]] | None = None
         self._wrapper: Callable[[Job], Callable[..., Any]] | None = None
         self.are_idle = False
+        self.task_names: list[str] = []
+        self.task_settings = TaskSettings()
+        self.tasks_paused_until = -math.inf
+        self.is_stop_requested = False
         self.on_new_module: Callable[[], object] = lambda: None
         self._node_tasks = Supervisor("this node")
         self._keeper: LockKeeper | None = None
@@ -209,6 +218,7 @@ class Jobs:
         if self._shared is not None:
             raise RuntimeError(f"declare the task {name} before its node starts")
         self._names[f"task {name}"], self._run_tasks = None, run
+        self.task_names.append(name)
         self._note_module(function)
 
     def _note_module(self, function: object) -> None:
@@ -220,6 +230,11 @@ class Jobs:
     def names(self) -> KeysView[str]:
         """The names of the jobs that this process has declared, and "task NAME" for each task."""
         return self._names.keys()
+
+    @property
+    def runs_tasks(self) -> bool:
+        """Whether this process takes tasks now, or will after its pause."""
+        return _TASKS in self._running
 
     def status(self) -> list[JobStatus]:
         """Return the status of each job that this process has declared, by its own copy."""
@@ -248,8 +263,8 @@ class Jobs:
         """Take the supervisor and the locks of the node, each time that it starts."""
         self._node_tasks, self._keeper = tasks, keeper
 
-    def start(self) -> None:
-        """Run all jobs in the background."""
+    def start(self, *, only_tasks: bool = False) -> None:
+        """Run all jobs and tasks in the background."""
         if self._cluster is None or self._shared is not None or self.are_idle:
             return
         wall, clock = time.time(), read_clock()
@@ -263,16 +278,25 @@ class Jobs:
             started=lambda: min(wall, time.time() - (read_clock() - clock)),  # it may be set back
             locks=self._locks,
         )
-        if self._run_tasks is not None:
+        self.is_stop_requested = False
+        if self._run_tasks is not None and self.task_settings.runs_tasks:
             self._running[_TASKS] = tasks.keep("runs tasks", partial(self._run_tasks, tasks))
-        if self._jobs:
+        elif self._run_tasks is not None:
+            _log.info("%s leaves its tasks to `rafthttp worker`: %s is off", tasks.owner, RUN_TASKS)
+        if self._jobs and not only_tasks:
             runners = [JobRunner(job, shared) for job in self._jobs.values()]
             self._node_tasks.keep(_STARTER, partial(self._start_runners, shared, runners))
 
-    async def stop(self) -> None:
-        """Cancel all jobs and wait for their end. A second caller waits for the same end."""
+    async def stop(self, *, is_requested: bool = True) -> None:
+        """Cancel all jobs and wait for their end. A second caller waits for the same end.
+
+        Args:
+            is_requested: false after an error. An interrupted task then counts as lost.
+        """
         if self._shared is not None:
-            self._stop = _Stop(self._shared.tasks, self._running)
+            self.is_stop_requested = is_requested
+            seconds = _STOP_SECONDS_MAX + self.task_settings.extra_stop_seconds
+            self._stop = _Stop(self._shared.tasks, self._running, seconds)
             self._shared, self._running = None, {}
         if (stop := self._stop) is not None:
             await self._node_tasks.stop(_STARTER)
@@ -282,8 +306,8 @@ class Jobs:
         self.start()
         return self
 
-    async def __aexit__(self, *_: object) -> None:
-        await self.stop()
+    async def __aexit__(self, _kind: object = None, error: object = None, *_: object) -> None:
+        await self.stop(is_requested=not isinstance(error, Exception))
         # The node waits for threads, too, but only after the application has closed what they use.
         if self._keeper is not None:
             await self._keeper.wait_for_threads(cancels_blocks=False)
@@ -337,11 +361,14 @@ class Jobs:
 class _Stop:
     """Cancels the runners of one start. Any number of callers may wait for their end."""
 
-    def __init__(self, tasks: Supervisor, running: dict[str, asyncio.Task[None]]) -> None:
+    def __init__(
+        self, tasks: Supervisor, running: dict[str, asyncio.Task[None]], seconds: float
+    ) -> None:
         self._tasks = tasks
+        self._seconds = seconds
         # A runner that was started again has a new task.
         self._jobs = {task.get_name(): name for name, task in running.items()}
-        self._deadline = asyncio.get_running_loop().time() + _STOP_SECONDS_MAX
+        self._deadline = asyncio.get_running_loop().time() + seconds
         self._has_ended = False
         for task in self._runners():
             task.cancel()
@@ -362,7 +389,7 @@ class _Stop:
                 " waiting for it, and another process may begin it again. This process may not exit"
                 " until the job ends",
                 self._jobs[task.get_name()],
-                _STOP_SECONDS_MAX,
+                self._seconds,
             )
 
     def _runners(self) -> list[asyncio.Task[None]]:

@@ -15,13 +15,16 @@ from typing import Any, Final
 
 from rafthttp.features.jobs.call import JobCall
 from rafthttp.features.jobs.job import Job, is_async
+from rafthttp.features.jobs.jobs import Jobs
 from rafthttp.features.jobs.runner import pause_after, short_error
+from rafthttp.features.jobs.task_settings import STOP_SECONDS
 from rafthttp.features.locks.hold import Hold
 from rafthttp.features.locks.leases import Lease
 from rafthttp.features.locks.lock import Lock
 from rafthttp.features.queues import calls, records
 from rafthttp.features.queues.arguments import Signature
 from rafthttp.features.queues.consumer import Consumer, Delivery
+from rafthttp.features.queues.running import running_task
 from rafthttp.raft.errors import one_line
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.support.tasks import post, start_task
@@ -29,15 +32,11 @@ from rafthttp.state.builtin_client import ClusterClient
 
 _log: Final = logging.getLogger("rafthttp.queues")
 
-_FINISH_SECONDS: Final = 1.2
-"""How long a stop lets tasks go on before it cancels them."""
-_STOP_SECONDS: Final = 1.8
-"""Until then it waits for the cluster, too. A member process has 2 s for its end."""
+_LEAVE_SECONDS: Final = 0.6
+"""How long a stop waits for the cluster. A member process has 0.8 s more than its tasks."""
 
-_UNFIT_TIMES_MAX: Final = 65
-"""With its pauses, a message whose arguments do not fit waits an hour for another release."""
 _REMINDER_SECONDS: Final = 60.0
-"""Between two log lines about such messages of one task."""
+"""Between two log lines about messages whose arguments do not fit one task."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +57,7 @@ class TaskRunner:
         declared: the tasks, by their queues.
         cluster: has the table of the application's state machine.
         tasks: owns the runs.
-        wrapped: see `Jobs.wrapped`.
+        jobs: starts and stops this runner, and has its settings.
     """
 
     def __init__(
@@ -66,17 +65,19 @@ class TaskRunner:
         declared: Mapping[str, Task],
         cluster: ClusterClient,
         tasks: Supervisor,
-        wrapped: Callable[[Job], Job],
+        jobs: Jobs,
     ) -> None:
-        self._declared, self._fsm, self._tasks, self._wrapped = (
-            declared,
-            cluster.fsm,
-            tasks,
-            wrapped,
-        )
+        self._declared = declared
+        self._fsm = cluster.fsm
+        self._tasks = tasks
+        self._jobs = jobs
+        self._stop_seconds = jobs.task_settings.stop_seconds
         self._consumer = Consumer(self._take)
         self._runs: set[asyncio.Task[None]] = set()
         self._is_stopping = False
+        self._is_stop_requested = False
+        self._has_cancelled_runs = False
+        self._has_abandoned_thread = False
         self._remind_at: dict[str, float] = {}
 
     async def run(self, ask: calls.Ask) -> None:
@@ -88,23 +89,39 @@ class TaskRunner:
             await asyncio.shield(consuming)
         finally:
             try:
-                ends = time.monotonic() + _STOP_SECONDS
-                await self._end_runs()
-                self._consumer.leave()
-                left = max(ends - time.monotonic(), _STOP_SECONDS - _FINISH_SECONDS)
-                await asyncio.wait([consuming], timeout=left)
+                await self._stop(consuming)
             finally:
                 consuming.cancel()
 
-    async def _end_runs(self) -> None:
+    async def _stop(self, consuming: asyncio.Task[None]) -> None:
         self._is_stopping = True
+        self._is_stop_requested = self._jobs.is_stop_requested
+        if consuming.done():  # its lease runs out, which counts as a loss
+            self._cancel_runs()
+            return
+        # Without a quorum, an idle process should not sit out a long stop timeout.
+        deadline = time.monotonic() + (self._stop_seconds if self._runs else STOP_SECONDS)
         if self._runs:
+            await self._end_runs()
+        if not self._has_abandoned_thread:  # else its message stays held as long as the lease lasts
+            self._consumer.leave()
+            left = max(deadline - time.monotonic(), 0)
+            await asyncio.wait([consuming], timeout=left + _LEAVE_SECONDS)
+
+    async def _end_runs(self) -> None:
+        if self._is_stop_requested:
+            self._consumer.begin_stop()
+        else:
             self._consumer.want((), 0)
-            _, left = await asyncio.wait(self._runs, timeout=_FINISH_SECONDS)
-            for run in left:
-                run.cancel()
-            if left:
-                await asyncio.wait(left)
+        _, left = await asyncio.wait(self._runs, timeout=self._stop_seconds)
+        if left:
+            self._cancel_runs()
+            await asyncio.wait(left)
+
+    def _cancel_runs(self) -> None:
+        self._has_cancelled_runs = True
+        for run in self._runs:
+            run.cancel()
 
     def _take(self, delivery: Delivery) -> None:
         if self._is_stopping:
@@ -124,13 +141,15 @@ class TaskRunner:
         except Exception as error:  # noqa: BLE001 - also of the application's annotations
             self._put_off(task, delivery, error)
             return
-        job, hold = self._wrapped(_job_of(task, values, returned)), _endless_hold(delivery)
+        job, hold = self._jobs.wrapped(_job_of(task, values, returned)), _endless_hold(delivery)
         call = JobCall(job, Lock._of(hold), None)
+
+        def gives_up() -> bool:
+            return call.ending is not None or self._has_cancelled_runs
+
         try:
-            await call.run(self._tasks)
-            if call.stack is not None:
-                text = "the task %s timed out, and keeps message %d until its thread returns:\n%s"
-                _log.error(text, job.name, delivery.message, call.stack)
+            with running_task(gives_up, is_first_attempt=delivery.attempts == 0):
+                await call.run(self._tasks, partial(self._count_failure, task, delivery, job, call))
         except asyncio.CancelledError:
             text = "the stop interrupts the task %s (message %d). Unless it ends, it runs again"
             _log.warning(text, job.name, delivery.message)
@@ -145,13 +164,22 @@ class TaskRunner:
             finally:
                 if call.ending is None and returned.is_set():  # its thread outlasted a stop
                     call.ending = "done"
-                if not hold.threads:
+                if hold.threads:
+                    self._has_abandoned_thread = True
+                else:
                     self._settle(task, delivery, job, call)
 
     def _settle(self, task: Task, delivery: Delivery, job: Job, call: JobCall) -> None:
-        if call.ending is None or call.ending == "done":
-            self._consumer.settle(delivery.number, call.ending or "return")
-            return
+        if call.ending == "done":
+            self._consumer.settle(delivery.number, "done")
+        elif call.ending == "failed":
+            self._count_failure(task, delivery, job, call)
+        elif call.ending == "timed out" or self._is_stop_requested:  # a timeout has counted before
+            self._consumer.settle(delivery.number, "return")
+        else:
+            self._consumer.settle(delivery.number, "lost", error="an error has ended its worker")
+
+    def _count_failure(self, task: Task, delivery: Delivery, job: Job, call: JobCall) -> None:
         attempt, error = delivery.attempts + 1, short_error(job, call) or ""
         is_last, pause = attempt >= task.attempts, pause_after(attempt)
         _log.error(
@@ -164,10 +192,14 @@ class TaskRunner:
             _dead(delivery) if is_last else f"It is tried again in {pause:g} s",
             exc_info=call.error,
         )
-        self._consumer.settle(delivery.number, "dead" if is_last else "retry", pause, error)
+        if call.stack is not None:
+            text = "the task %s timed out, and keeps message %d until its thread returns:\n%s"
+            _log.error(text, job.name, delivery.message, call.stack)
+        count = self._consumer.time_out if call.ending == "timed out" else self._consumer.settle
+        count(delivery.number, "dead" if is_last else "retry", pause, error)
 
     def _put_off(self, task: Task, delivery: Delivery, error: Exception) -> None:
-        is_last, pause = delivery.times >= _UNFIT_TIMES_MAX, pause_after(delivery.times)
+        is_last = self._consumer.refuse(delivery, str(error))
         if is_last or time.monotonic() >= self._remind_at.get(delivery.queue, -math.inf):
             self._remind_at[delivery.queue] = time.monotonic() + _REMINDER_SECONDS
             _log.error(
@@ -179,7 +211,6 @@ class TaskRunner:
                 if is_last
                 else "It waits for about an hour for a release that fits",
             )
-        self._consumer.settle(delivery.number, "dead" if is_last else "return", pause, str(error))
 
 
 def _dead(delivery: Delivery) -> str:

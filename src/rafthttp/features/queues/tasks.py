@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
+import logging
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, TypeVar, overload
+from typing import Any, Final, TypeVar, overload
 
 from rafthttp.features.jobs.job import check_name, check_not_generator, name_of, timeout_of
 from rafthttp.features.jobs.jobs import Jobs
+from rafthttp.features.jobs.task_settings import RUN_TASKS
 from rafthttp.features.queues import calls, records
 from rafthttp.features.queues.arguments import DECLARED, QUEUE_PREFIX, Signature
 from rafthttp.features.queues.runner import Task, TaskRunner
@@ -15,6 +18,8 @@ from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.durations import Duration
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.state.builtin_client import ClusterClient
+
+_log: Final = logging.getLogger("rafthttp.queues")
 
 _F = TypeVar("_F", bound=Callable[..., Any])
 
@@ -60,8 +65,9 @@ class Tasks:
             @node.task(attempts=3, timeout=30)
             async def receipt(order: Order) -> None: ...
 
-        It runs where jobs run, and a plain `def` on a thread. Its arguments have the types that
-        those of a command may have. A run may be repeated after a crash, even if it was complete.
+        It runs in `rafthttp worker`, and where jobs run unless RAFTHTTP_RUN_TASKS is off. A plain
+        `def` runs on a thread. Its arguments have the types that those of a command may have. A run
+        may be repeated after a crash, even if it was complete.
 
         Whatever the function raises is logged. It is tried again after a pause that grows from a
         second to a minute. After the last attempt, its message is a dead letter.
@@ -111,4 +117,13 @@ class Tasks:
 
     async def _run(self, tasks: Supervisor) -> None:
         assert self._cluster is not None, "only then can a task be declared"
-        await TaskRunner(self._tasks, self._cluster, tasks, self._jobs.wrapped).run(self._ask)
+        if (pause := self._jobs.tasks_paused_until - asyncio.get_running_loop().time()) > 0:
+            _log.warning(
+                "%s takes no tasks for %.0f s, because one may have ended its last member process."
+                " To keep tasks out of the member, set %s=0 and run `rafthttp worker`",
+                tasks.owner,
+                pause,
+                RUN_TASKS,
+            )
+            await asyncio.sleep(pause)
+        await TaskRunner(self._tasks, self._cluster, tasks, self._jobs).run(self._ask)

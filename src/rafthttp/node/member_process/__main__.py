@@ -1,6 +1,7 @@
 """The program of the member process: import the application's node, and run it.
 
-`workers/launch.py` starts it for a worker, and `node/supervision` for `rafthttp member`.
+`workers/launch.py` starts it for a worker, and `node/supervision` for `rafthttp member`. For
+`rafthttp worker`, the same program runs a `TaskWorker` in place of the member.
 """
 
 from __future__ import annotations
@@ -34,7 +35,8 @@ from rafthttp.node.member_process.automatic import AutomaticMember
 from rafthttp.node.member_process.log_relay import LogRelay
 from rafthttp.node.member_process.member import STOP_SECONDS_MAX, Member
 from rafthttp.node.member_process.supervised import SupervisedMember
-from rafthttp.node.role import Decision, Role
+from rafthttp.node.member_process.task_worker import TaskWorker
+from rafthttp.node.role import Decision, Role, giving
 from rafthttp.node.served import ServedNode
 from rafthttp.node.workers.forks import keep_from_children
 from rafthttp.node.workers.host import Host
@@ -61,7 +63,6 @@ _SERVER_SIGNALS: Final = (
 )
 """These are meant for the web server, but `systemctl kill` sends them to all."""
 
-_FAILED: Final = "the member process did not start"
 _REASON_LENGTH_MAX: Final = 4000
 
 
@@ -77,7 +78,14 @@ def main() -> NoReturn:
     if not line.endswith(b"\n"):  # the worker was killed
         _exit(1)
     order = msgspec.convert(json.loads(line), Order)
+    if order.is_for_task_worker:
+        with giving(Role.TASK_WORKER):
+            _carry_out(order)
     Host.is_member_process, Host.server_of_member = True, order.hello.master
+    _carry_out(order)
+
+
+def _carry_out(order: Order) -> NoReturn:
     starter = (
         _Worker(order) if order.supervision is None else _Supervisor(order.supervision.control)
     )
@@ -93,9 +101,15 @@ def main() -> NoReturn:
         if not isinstance(error, RaftHttpError | SystemExit):
             with suppress(OSError):
                 traceback.print_exception(error)
-        starter.fail(f"{_FAILED}: {why_not_started(error, order)}")
+        starter.fail(f"{_name_failure(order)}: {why_not_started(error, order)}")
         _exit(1)
     _exit(0)
+
+
+def _name_failure(order: Order) -> str:
+    if order.is_for_task_worker:
+        return "the task worker has failed"
+    return "the member process did not start"
 
 
 class _Worker:
@@ -120,7 +134,7 @@ class _Worker:
 
 
 class _Supervisor:
-    """The starter of a `SupervisedMember`."""
+    """The starter of a `SupervisedMember` or a `TaskWorker`."""
 
     def __init__(self, descriptor: int) -> None:
         os.set_inheritable(descriptor, False)
@@ -133,6 +147,11 @@ class _Supervisor:
 
     async def run(self, node: ServedNode, order: Order) -> None:
         _log_without_configuration()
+        if order.is_for_task_worker:
+            worker = TaskWorker(node, order, self._control)
+            _handle_signals(worker)
+            await worker.run(_end_soon)
+            return
         with node._host.running_as(Decision(Role.MEMBER_PROCESS, "`rafthttp member` runs it")):
             member = SupervisedMember(node, order, self._control)
             _handle_signals(member)
@@ -156,7 +175,7 @@ def _log_without_configuration() -> None:
         logger.setLevel(logger.level or logging.INFO)
 
 
-def _handle_signals(member: Member) -> None:
+def _handle_signals(member: Member | TaskWorker) -> None:
     for number in _STOP_SIGNALS:
         asyncio.get_running_loop().add_signal_handler(number, member.terminate)
     _ignore_server_signals()  # the imports may have set handlers that are meant for a worker
@@ -183,7 +202,7 @@ def _restore_signals() -> None:
 def _import_in_time(order: Order, fail: Callable[[str], None]) -> ServedNode:
     def give_up(_: int, frame: FrameType | None) -> None:
         fail(
-            f"{_FAILED}: its imports took more than {_IMPORT_SECONDS_MAX} s"
+            f"{_name_failure(order)}: its imports took more than {_IMPORT_SECONDS_MAX} s"
             f"{where(traceback.extract_stack(frame))}. Move slow work out of the import"
         )
         os._exit(1)
@@ -212,8 +231,8 @@ def _begin_again(order: Order, environment: dict[str, str]) -> NoReturn:
     os.execve(sys.executable, sys.orig_argv, environment)  # noqa: S606 - this interpreter
 
 
-def _end_soon() -> None:
-    _end_within(STOP_SECONDS_MAX)
+def _end_soon(extra_seconds: float) -> None:
+    _end_within(STOP_SECONDS_MAX + extra_seconds)
 
 
 def _end_within(seconds: float) -> None:

@@ -76,15 +76,7 @@ def _import_target(supervision: Supervision) -> ServedNode:
     if settings is not None and not has_django():
         os.environ.setdefault(SETTINGS, settings)
         importlib.import_module("django").setup()
-    try:
-        module = importlib.import_module(name)
-    except ModuleNotFoundError as error:
-        if not f"{name}.".startswith(f"{error.name}."):
-            raise
-        raise ConfigError(
-            f"there is no module {name} in {os.getcwd()} or on Python's path. Run the command in"
-            " the directory of your project, or give --chdir"
-        ) from None
+    module = _import_named(name)
     node: Any = module
     for part in attribute.split("."):
         node = getattr(node, part, None)
@@ -99,13 +91,33 @@ def _import_target(supervision: Supervision) -> ServedNode:
             )
         )
     if (failure := import_django_urls()) is not None:
+        if supervision.is_task_worker:  # it would never learn of the tasks in views
+            raise failure
         _log.warning(
             "the member could not import Django's URLs, so jobs in views begin only after a"
             " request: %s",
             describe_error(failure),
         )
+    for further in supervision.imports:
+        _import_named(further)
+    if supervision.lifespan is not None:
+        _import_named(supervision.lifespan.partition(":")[0])
+        pkgutil.resolve_name(supervision.lifespan)
     found: ServedNode = node
     return found
+
+
+def _import_named(name: str) -> ModuleType:
+    """Import a module that the command line names."""
+    try:
+        return importlib.import_module(name)
+    except ModuleNotFoundError as error:
+        if not f"{name}.".startswith(f"{error.name}."):
+            raise
+        raise ConfigError(
+            f"there is no module {name} in {os.getcwd()} or on Python's path. Run the command in"
+            " the directory of your project, or give --chdir"
+        ) from None
 
 
 def why_not_started(error: BaseException, order: Order) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import faulthandler
 import logging
 import math
 import os
@@ -26,6 +27,9 @@ _log: Final = logging.getLogger("rafthttp.workers")
 
 HAND_OVER_AFTER_SECONDS = 30.0
 """From the last worker's end, while its master lives. Other members may not reach this one."""
+
+WATCHDOG_SECONDS = 30.0
+"""How long a task may block the event loop. It is the default of `rafthttp member`, too."""
 
 _KNOCK_SECONDS: Final = 1.0
 _RETURN_SECONDS: Final = 1.0
@@ -79,7 +83,15 @@ class AutomaticMember(Member):
                 ", ".join(missing),
             )
 
+    async def _feed_watchdog(self) -> None:
+        """End this process with its stacks if its loop is blocked. No supervisor would do that."""
+        while not self._is_stopping:  # a stop sets the same timer
+            faulthandler.dump_traceback_later(WATCHDOG_SECONDS, exit=True, file=2)
+            await asyncio.sleep(messages.REPORT_SECONDS)
+
     async def _live(self) -> str:
+        if self._node.job.runs_tasks:
+            self._tasks.start("feeds its watchdog", self._feed_watchdog())
         alone_since = knocked_at = time.monotonic()
         while not self._is_stopping:
             if self._workers:

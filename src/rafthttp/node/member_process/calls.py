@@ -27,7 +27,7 @@ async def answer_call(node: ServedNode, name: str, body: bytes) -> bytes:
         value = await _answer(parts, name, question)
     except RaftHttpError as error:
         return encode(Reply(failure=Failure.of(error)))
-    return encode(Reply(value, status=member_status(parts)))
+    return encode(Reply(value, status=member_status(parts, delays_tasks=node._runner.delays_tasks)))
 
 
 async def serve_question(node: ServedNode, sock: socket.socket, _: list[int]) -> None:

@@ -113,6 +113,7 @@ class FirstUse:
                 _JOBS_SECONDS,
             )
         self.delays_jobs = delays_jobs
+        self._runner.delays_tasks = delays_jobs
 
     def _note_booting(self, hello: Hello) -> None:
         if not self._has_booted:

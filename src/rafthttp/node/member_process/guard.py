@@ -1,6 +1,8 @@
 """A small process that ends a process group behind its owner, whatever blocks that group.
 
-    python -I -S guard.py -GROUP     # as for kill(1): a positive number is one process, 0 its group
+    python -I -S guard.py -GROUP [EXTRA_SECONDS]
+
+As for kill(1), a positive number is one process, and 0 its own group.
 
 When its standard input ends, it sends the group SIGTERM, and later SIGKILL. Each line there names
 the processes of a web server: once all of them have gone, the group has `END_SECONDS` to end by
@@ -16,13 +18,13 @@ import sys
 import time
 
 END_SECONDS = 4.5
-"""So no job runs five seconds after its server has gone."""
+"""So no job runs five seconds after its server has gone. EXTRA_SECONDS are added, for tasks."""
 
 _LOOK_SECONDS = 0.2
 _END_LOOK_SECONDS = 0.02
 
 
-def main(group: int) -> None:
+def main(group: int, extra_seconds: float = 0.0) -> None:
     """Wait for the end of the owner or of the server, and then for that of the group."""
     for number in (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM):
         signal.signal(number, signal.SIG_IGN)  # a unit of systemd sends them to all its processes
@@ -33,7 +35,8 @@ def main(group: int) -> None:
         if select.select([0], [], [], _LOOK_SECONDS)[0]:
             has_owner = bool(more := os.read(0, 1 << 16))
             text = b"\n".join((text + more).split(b"\n")[-2:])
-    deadline, is_told = time.monotonic() + END_SECONDS, False
+    seconds = END_SECONDS + extra_seconds
+    deadline, is_told = time.monotonic() + seconds, False
     while time.monotonic() < deadline:
         if not is_told and select.select([0], [], [], 0)[0] and not os.read(0, 1 << 16):
             is_told = _send(group, signal.SIGTERM) and _send(group, signal.SIGCONT)
@@ -41,7 +44,7 @@ def main(group: int) -> None:
             return
         time.sleep(_END_LOOK_SECONDS)
     if _is_running(pid := abs(group)):
-        line = f"rafthttp: process {pid} still ran {END_SECONDS} s after its server; killed it"
+        line = f"rafthttp: process {pid} still ran {seconds:g} s after its server; killed it"
         _send(group, signal.SIGKILL)
         os.write(2, f"{line}\n".encode())
     _send(group, signal.SIGKILL)
@@ -73,4 +76,4 @@ def _send(group: int, number: int) -> bool:
 
 
 if __name__ == "__main__":
-    main(int(sys.argv[1]))
+    main(int(sys.argv[1]), *map(float, sys.argv[2:]))

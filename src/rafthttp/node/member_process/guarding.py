@@ -15,9 +15,16 @@ from rafthttp.node.workers.launch import python
 class Guard:
     """Ends a process, or the group that it leads, when this process has ended in any way."""
 
-    def __init__(self, pid: int, *, is_group: bool = True) -> None:
+    def __init__(self, pid: int, extra_seconds: float, *, is_group: bool = True) -> None:
         self._process = subprocess.Popen(  # noqa: S603 - this interpreter
-            [python(), "-I", "-S", guard.__file__, str(-pid if is_group else pid)],
+            [
+                python(),
+                "-I",
+                "-S",
+                guard.__file__,
+                str(-pid if is_group else pid),
+                str(extra_seconds),
+            ],
             bufsize=0,
             stdin=subprocess.PIPE,
             stdout=subprocess.DEVNULL,

@@ -19,6 +19,7 @@ from typing import Final
 
 import msgspec
 
+from rafthttp.features.jobs.task_settings import TaskSettings
 from rafthttp.http.security.identity import Identity
 from rafthttp.http.security.secret_files import read_lines, shared_secret_file
 from rafthttp.node.data_dirs import write_link
@@ -35,11 +36,12 @@ from rafthttp.node.member_process.spare_streams import keep_spare_streams
 from rafthttp.node.parts import HAND_OVER_SECONDS
 from rafthttp.node.served import ServedNode
 from rafthttp.node.workers import messages
+from rafthttp.node.workers.crashes import Crashes
 from rafthttp.node.workers.launch import Order
 from rafthttp.node.workers.messages import Hello, Welcome
 from rafthttp.node.workers.place import Occupation, Place
 from rafthttp.node.workers.processes import Process
-from rafthttp.node.workers.starting import RESTART_PAUSES, SERIES_SECONDS, Starting
+from rafthttp.node.workers.starting import RESTART_PAUSES, SERIES_SECONDS, LastMember, Starting
 from rafthttp.node.workers.trial import try_code
 from rafthttp.raft.errors import ConfigError, DirectoryInUseError, RaftError, describe_failure
 from rafthttp.raft.raft import is_only_voter
@@ -91,7 +93,8 @@ class Member(ABC):
         self._is_terminated = False
         self._is_replaced = False
         self._is_stopping = False
-        self._job_seconds = JOB_SECONDS
+        self._extra_stop_seconds = TaskSettings.from_environment().extra_stop_seconds
+        self._job_seconds = JOB_SECONDS + self._extra_stop_seconds
         self._has_cut_jobs = False
         self._stopped_by: str | None = None
         """The failure for which this process ends, so that its starter starts another."""
@@ -104,8 +107,11 @@ class Member(ABC):
             lines = read_lines(self._settings.secret_file or shared_secret_file())
             Identity(ServerID("unused"), lines)
 
-    async def run(self, starting: Starting, on_stopping: Callable[[], None]) -> None:
-        """Replace an outdated member, and serve until this one is no longer needed."""
+    async def run(self, starting: Starting, on_stopping: Callable[[float], None]) -> None:
+        """Replace an outdated member, and serve until this one is no longer needed.
+
+        `on_stopping` then gets the extra seconds that the stop may take.
+        """
         node = self._node
         predecessor = await self._greet_predecessor()
         if predecessor is not None and predecessor.refusal is not None:
@@ -113,7 +119,7 @@ class Member(ABC):
         if predecessor is not None and not predecessor.is_outdated:
             return
         if os.getpgrp() == os.getpid():  # `TestCluster` guards the group of a whole host
-            self._guard = Guard(os.getpid())
+            self._guard = Guard(os.getpid(), self._extra_stop_seconds)
             self._guard.watch(self._server_pids())
         self._feeds.begin(is_successor=predecessor is not None)
         async with AsyncExitStack() as stack:
@@ -132,6 +138,7 @@ class Member(ABC):
                 messages.SUCCESSOR: self._serve_successor,
                 **await self._open_services(stack),
             }
+            record = self._pause_tasks(starting.read().last_member, predecessor)
             noting = self._tasks.start("notes its progress", self._note_progress(starting))
             try:
                 await self._start_node(has_predecessor=predecessor is not None)
@@ -153,6 +160,7 @@ class Member(ABC):
             if self._order.supervision is None or self._order.supervision.restarts_stopped:
                 ending = self._end_after_failure(starting.read().earlier_starts)
                 self._tasks.start("watches for a failure", ending)
+            starting.note_member(record)
             starting.end(is_serving=True)
             self._report_start(predecessor)
             reason = await self._live()
@@ -160,7 +168,7 @@ class Member(ABC):
                 reason = "it has stopped itself"
             _log.info("%s: the member process %d ends: %s", self._name, os.getpid(), reason)
             self._is_stopping = True
-            on_stopping()
+            on_stopping(self._extra_stop_seconds)
             if self._is_replaced:
                 self._spare_replay()
             else:
@@ -225,6 +233,7 @@ class Member(ABC):
     async def _occupy(self) -> Occupation:
         """Wait until the member before this one has closed its stores."""
         deadline = time.monotonic() + STOP_SECONDS_MAX + _OTHER_PROCESS_SECONDS
+        deadline += self._place.extra_stop_seconds()
         while True:
             self._place.prepare()  # that member removes a temporary directory
             with suppress(FileNotFoundError):
@@ -236,6 +245,20 @@ class Member(ABC):
                     " answers nor ends. Kill that process"
                 )
             await asyncio.sleep(0.005)
+
+    def _pause_tasks(self, last: LastMember, predecessor: Welcome | None) -> LastMember:
+        """Take no tasks for a time after a crash. Return the record for the next member.
+
+        Any end counts that neither the server's end nor a successor has caused.
+        """
+        now = time.monotonic()
+        crashes = Crashes()
+        if last.server is not None and last.server.is_running():
+            crashes = last.crashes.with_crash(now) if predecessor is None else last.crashes
+        pause = crashes.pause_left(now)
+        self._node.job.tasks_paused_until = asyncio.get_running_loop().time() + pause
+        server = self._first.master or Process.of(self._first.pid)
+        return LastMember(server, crashes, self._extra_stop_seconds)
 
     async def _start_node(self, *, has_predecessor: bool) -> None:
         self._keep_data_dir()
@@ -351,13 +374,14 @@ class Member(ABC):
 
     async def _end_jobs(self) -> None:
         """Wait a short time for the jobs. If one goes on, shut the server down without it."""
-        parts, deadline = self._node._runner.parts(), time.monotonic() + END_SECONDS
+        parts = self._node._runner.parts()
+        deadline = time.monotonic() + END_SECONDS + self._extra_stop_seconds
         features, copy = parts.features, parts.copy
         assert features is not None, "a node with an FSM has no member process"
         assert copy is not None, "as above"
 
         async def end() -> None:
-            await self._node.job.stop()
+            await self._node.job.stop(is_requested=self._stopped_by is None)
             await features.close(HAND_OVER_SECONDS)
 
         ending = start_task(end())

@@ -13,10 +13,10 @@ from rafthttp.raft.errors import ShutdownError
 
 def status_of(node: ServedNode) -> bytes:
     """Return the encoded status of a node, or raise `ShutdownError` if it does not run."""
-    return encode(member_status(node._runner.parts()))
+    return encode(member_status(node._runner.parts(), delays_tasks=node._runner.delays_tasks))
 
 
-def member_status(parts: NodeParts) -> MemberStatus:
+def member_status(parts: NodeParts, *, delays_tasks: bool) -> MemberStatus:
     """Return the present status of a member."""
     return MemberStatus(
         os.getpid(),
@@ -27,6 +27,7 @@ def member_status(parts: NodeParts) -> MemberStatus:
         parts.standing(),
         parts.health(),
         parts.raft.applied_index if answers_stale_reads(parts) else None,
+        delays_tasks,
     )
 
 

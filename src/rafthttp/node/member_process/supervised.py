@@ -1,11 +1,6 @@
 """`SupervisedMember`: a member that `rafthttp member` has started, and alone may replace or stop.
 
-    member:      a `Report` with its place, after its imports
-    supervisor:  BEGIN; or the end of the connection, if this member is not needed
-    member:      a `Report` every second, which also shows that its event loop runs
-    supervisor:  STOP; the end of the connection without it means that the supervisor was killed
-
-`node/supervision` is the other end.
+`control.py` has their conversation.
 """
 
 from __future__ import annotations
@@ -22,6 +17,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from rafthttp.node.member_process.control import Control
 from rafthttp.node.member_process.first_use import FirstUse
 from rafthttp.node.member_process.local_server import Serve
 from rafthttp.node.member_process.member import TICK_SECONDS, Member
@@ -36,8 +32,7 @@ from rafthttp.node.workers.place import Mark
 from rafthttp.node.workers.starting import Starting, is_locked
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.storage.lock import LOCK_FILE
-from rafthttp.raft.support.frames import framed, receive_frame
-from rafthttp.raft.support.tasks import start_task
+from rafthttp.raft.support.frames import receive_frame
 
 _log: Final = logging.getLogger("rafthttp.workers")
 
@@ -75,10 +70,9 @@ class SupervisedMember(Member):
         order = replace(order, origin=node._host.origin, hello=hello)
         super().__init__(node, order, self._supervision.began)
         self._first_use = FirstUse(node, hello, self._supervision)
-        self._control = control
-        control.setblocking(False)
+        report = Report(has_new_workers=False, extra_stop_seconds=self._extra_stop_seconds)
+        self._control = Control(control, report)
         self._port = None if self._supervision.listen is None else OwnPort(node, self._supervision)
-        self._report = Report(has_new_workers=False)
         self._notices: list[Hello] = []
         self._noticed_at = -math.inf
         self._compared = 0.0
@@ -89,25 +83,27 @@ class SupervisedMember(Member):
         """From then on, an application that has shown no ASGI worker has none."""
         self._other_files = {hello.file, ""}
 
-    async def supervise(self, on_stopping: Callable[[], None]) -> None:
+    async def supervise(self, on_stopping: Callable[[float], None]) -> None:
         """Ask the supervisor whether this member is needed, and run it if so."""
-        loop, place = asyncio.get_running_loop(), self._place
+        place = self._place
         place.prepare()
-        self._tell(
+        self._control.tell(
             directory=os.fsencode(place.directory),
             data_dir=None if place.data_dir is None else os.fsencode(place.data_dir),
             is_beside_server=self._supervision.has_command and await self._is_beside_server(),
         )
-        if await loop.sock_recv(self._control, 1) != messages.BEGIN:
+        if not await self._control.may_begin():
             return
         reporting = self._tasks.start("reports to its supervisor", self._keep_reporting())
         place.prepare()
         while (starting := Starting.lock(place.starting)) is None:  # noqa: ASYNC110 - a file lock
             await asyncio.sleep(TICK_SECONDS)
 
-        def stopping() -> None:
-            on_stopping()
-            self._tell(is_stopping=True, is_replaced=self._is_replaced, stopped_by=self._stopped_by)
+        def stopping(extra_seconds: float) -> None:
+            on_stopping(extra_seconds)
+            self._control.tell(
+                is_stopping=True, is_replaced=self._is_replaced, stopped_by=self._stopped_by
+            )
 
         with closing(starting):
             starting.write(starting.read().following(time.time()))
@@ -117,7 +113,7 @@ class SupervisedMember(Member):
     def terminate(self) -> None:
         """Hand over and end the jobs now. The supervisor says when to stop."""
         super().terminate()
-        self._tell(is_terminated=True)
+        self._control.tell(is_terminated=True)
 
     # -- the start
 
@@ -141,7 +137,8 @@ class SupervisedMember(Member):
             return is_locked(place.data_dir / LOCK_FILE)
 
     async def _greet_predecessor(self) -> Welcome | None:
-        seconds = None if self._supervision.watches_predecessor else SILENT_SECONDS
+        silent_seconds = SILENT_SECONDS + self._place.extra_stop_seconds()
+        seconds = None if self._supervision.watches_predecessor else silent_seconds
         with suppress(TimeoutError):
             await self._try_code(seconds)
             async with asyncio.timeout(seconds):
@@ -164,25 +161,13 @@ class SupervisedMember(Member):
         return {messages.NOTICE: self._serve_notice}
 
     def _report_start(self, predecessor: Welcome | None) -> None:
-        self._tell(is_serving=True)
+        self._control.tell(is_serving=True)
         super()._report_start(predecessor)
 
     # -- the supervisor
 
-    def _tell(self, **changes: object) -> None:
-        self._report = replace(self._report, **changes)
-        with suppress(OSError):  # it has ended, which `_keep_reporting` sees; or it is stopped
-            self._control.send(framed(self._report))
-
     async def _keep_reporting(self) -> None:
-        # A read that a timeout cancels may have taken its byte.
-        reading = start_task(asyncio.get_running_loop().sock_recv(self._control, 1))
-        try:
-            while not (await asyncio.wait([reading], timeout=REPORT_SECONDS))[0]:
-                self._tell()
-        finally:
-            reading.cancel()
-        if reading.exception() is not None or reading.result() != messages.STOP:
+        if not await self._control.report_until_stop():
             self._job_seconds = _KILLED_JOB_SECONDS
         self._is_stopping = True
         self._changed.set()
@@ -197,8 +182,8 @@ class SupervisedMember(Member):
             self._changed.clear()
             self._first_use.update()
             has_new_workers = self._first_use.has_new_workers(self._workers.values())
-            if has_new_workers != self._report.has_new_workers:
-                self._tell(has_new_workers=has_new_workers)
+            if has_new_workers != self._control.report.has_new_workers:
+                self._control.tell(has_new_workers=has_new_workers)
             where = await self._place_jobs(where)
             with suppress(TimeoutError):
                 async with asyncio.timeout(REPORT_SECONDS):
@@ -220,8 +205,8 @@ class SupervisedMember(Member):
         if workers:
             self._wait_for_workers()
             self._jobs_in_workers = any(one.has_copy for one in workers)
-            if self._report.jobs_in_workers != self._jobs_in_workers:
-                self._tell(jobs_in_workers=self._jobs_in_workers)
+            if self._control.report.jobs_in_workers != self._jobs_in_workers:
+                self._control.tell(jobs_in_workers=self._jobs_in_workers)
         elif time.monotonic() > self._known_at and (
             self._jobs_in_workers is None or self._looks_like_wsgi
         ):
@@ -250,8 +235,8 @@ class SupervisedMember(Member):
             hellos = [one for one in hellos if one.code_time > released]
         own = (one for one in hellos if one.file == self._first.file)
         missing = self._code.lacks(*own) - {*MAIN_NAMES}
-        if not missing <= {*self._report.modules}:
-            self._tell(modules=tuple(sorted(missing)))
+        if not missing <= {*self._control.report.modules}:
+            self._control.tell(modules=tuple(sorted(missing)))
 
     # -- workers
 
@@ -299,7 +284,7 @@ class SupervisedMember(Member):
                 self._jobs_in_workers = hello.has_copy
             self._first_use.note_notice(hello)
             if hello.master is not None:
-                self._tell(has_notice=True)
+                self._control.tell(has_notice=True)
             others = [one for one in self._notices if one.modules != hello.modules]
             self._notices = [*others[-_NOTICES_MAX:], hello]
             self._noticed_at = time.monotonic()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import ctypes
+import logging
 import os
 import signal
 import subprocess
@@ -14,6 +15,8 @@ from contextlib import suppress
 from typing import Any, Final
 
 from rafthttp.node.workers.processes import children
+
+_log: Final = logging.getLogger("rafthttp.workers")
 
 _SET_CHILD_SUBREAPER: Final = 36
 """Of prctl(2): the orphans of descendants become children of this process."""
@@ -76,8 +79,8 @@ class Children:
         self._started[child.pid] = child
         return child
 
-    async def end_all(self, seconds: float, spared: Collection[int]) -> list[int]:
-        """Send SIGTERM to all but some, and kill what is left after a time. Return the latter."""
+    async def end_all(self, seconds: float, spared: Collection[int]) -> None:
+        """Send SIGTERM to all but some, and kill what is left after a time."""
         deadline, told, killed = time.monotonic() + seconds, set(spared), set[int]()
         while self._collect() and (now := time.monotonic()) < deadline + _KILL_SECONDS:
             left = {*children(), *self._started} - self._inherited
@@ -92,7 +95,12 @@ class Children:
                         told.add(pid)
                         os.kill(pid, signal.SIGTERM)
             await asyncio.sleep(_LOOK_SECONDS)
-        return sorted(killed)
+        if killed:
+            _log.warning(
+                "these processes had not ended after %g s, and were killed: %s",
+                seconds,
+                ", ".join(map(str, sorted(killed))),
+            )
 
     def _collect(self) -> bool:
         """Collect the children that have ended, and return whether others are left."""

@@ -35,7 +35,8 @@ _TERMINATED_SECONDS: Final = 0.5
 """A member that has got SIGTERM is replaced, unless the supervisor gets it within this time."""
 _ENDS_MAX: Final = 5
 _ENDS_SECONDS: Final = 60.0
-"""After so many ends within this time, a member that dies is not replaced again."""
+"""After so many ends within this time, a member that dies is not replaced again. The pauses of
+`workers/crashes.py` keep tasks from causing that."""
 
 _MARKED: Final = "from now on, no web server starts the member here. To undo that, remove %s"
 
@@ -54,6 +55,7 @@ class Keeper:
         is_beside_server: whether that is the member of a web server, which this leaves alone.
         is_ending: whether the supervisor has got a signal to stop.
         has_worker: whether its command has had a worker.
+        extra_stop_seconds: the most that a member has reported; see `TaskSettings`.
     """
 
     def __init__(
@@ -65,6 +67,7 @@ class Keeper:
         self.is_beside_server = False
         self.is_ending = False
         self.has_worker = False
+        self.extra_stop_seconds = 0.0
         self._has_notice = False
         self._booted_release_time = 0.0
         """`Release.time` of the latest release that the workers have had."""
@@ -414,6 +417,7 @@ class Keeper:
     def _note_reports(self) -> None:
         """Keep what members have seen of workers, because their successors do not learn it."""
         for member in self._members:
+            self.extra_stop_seconds = max(self.extra_stop_seconds, member.report.extra_stop_seconds)
             self._has_notice |= member.report.has_notice
             if member.report.has_new_workers:
                 self._booted_release_time = max(self._booted_release_time, member.release.time)

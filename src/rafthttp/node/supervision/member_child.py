@@ -1,4 +1,4 @@
-"""`MemberChild`: the supervisor's end of one member process (`member_process/supervised.py`)."""
+"""`MemberChild`: the supervisor's end of one child (`member_process/control.py`)."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from rafthttp.raft.support.tasks import start_task
 
 
 class MemberChild:
-    """Starts a member process, and kills it if it falls silent.
+    """Starts a member process or a task worker, and kills it if it falls silent.
 
     Args:
         children: of this process.
@@ -61,14 +61,18 @@ class MemberChild:
         self.has_stopped_itself = False
         self.end: str | None = None
         self._watchdog = watchdog
+        self._name = supervision.process_name
         self._on_change = on_change
         self._has_begun = False
         self._control, theirs = socket.socketpair()
         with theirs:
             order = _order(supervision, release, theirs.fileno())
+            command = member_command(order.origin.module)
+            if supervision.is_task_worker:
+                command.append("task-worker")  # for those who look at it
             try:
                 self.child = children.start(
-                    member_command(order.origin.module),
+                    command,
                     cwd=release.directory,
                     env={**os.environ, "PYTHONPATH": os.pathsep.join(release.path)},
                     stdin=subprocess.PIPE,
@@ -77,7 +81,7 @@ class MemberChild:
                 )
             except OSError as error:
                 self._control.close()
-                raise ConfigError(f"the member process did not start: {error}") from None
+                raise ConfigError(f"{self._name} did not start: {error}") from None
         assert self.child.process.stdin is not None, "it is a pipe"
         with suppress(OSError), self.child.process.stdin as stdin:
             stdin.write(order.line())
@@ -137,13 +141,13 @@ class MemberChild:
             self._control.close()
 
     def _describe(self, code: int, *, is_killed: bool) -> str:
-        name = f"the member process {self.child.pid}"
+        name = f"{self._name} {self.child.pid}"
         if self.report.stopped_by is not None:
             return f"{name} has stopped itself: {self.report.stopped_by}"
         if is_killed:
             return (
                 f"{name} has not answered for {self._watchdog:g} s, and was killed. A command,"
-                " query or async job has blocked it"
+                " query, async job or async task has blocked it"
             )
         if code > 128:
             return f"{name} was ended by signal {code - 128} ({signal.strsignal(code - 128)})"

@@ -9,6 +9,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
+from rafthttp.raft.errors import ConfigError
+
 _PATH_IN_COMMAND: Final = re.compile(r"""(?<![^\s='"])/[^\s'";&|]+""")
 
 
@@ -33,6 +35,17 @@ class Release(NamedTuple):
         inherited = sys.path if sys.flags.safe_path else sys.path[1:]  # without this program's own
         path = tuple(dict.fromkeys(map(os.path.realpath, (name, *inherited))))
         return cls(path[0], path, time)
+
+
+def enter_directory(directory: str | None, command: Sequence[str]) -> str:
+    """Change to the application's directory, and return its name, or raise `ConfigError`."""
+    name = name_of_directory(command) if directory is None else os.path.abspath(directory)
+    try:
+        os.chdir(name)
+    except OSError as error:
+        raise ConfigError(f"cannot change to {name}: {error.strerror}") from None
+    os.environ["PWD"] = name  # gunicorn follows it, too
+    return name
 
 
 def name_of_directory(command: Sequence[str]) -> str:

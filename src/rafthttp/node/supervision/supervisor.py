@@ -19,13 +19,13 @@ from rafthttp.node.member_process.guarding import Guard
 from rafthttp.node.supervision.children import Child, Children
 from rafthttp.node.supervision.hang_up import HANDLER_SECONDS, HangUp
 from rafthttp.node.supervision.keeper import Keeper
-from rafthttp.node.supervision.release import Release, name_of_directory
+from rafthttp.node.supervision.release import Release, enter_directory
 from rafthttp.node.supervision.reloads import serve_reloads
 from rafthttp.node.supervision.systemd import Systemd, pass_sockets_on
 from rafthttp.node.workers.log_lines import LOG_FORMAT
 from rafthttp.node.workers.messages import Supervision
 from rafthttp.node.workers.processes import SUPERVISOR
-from rafthttp.raft.errors import ConfigError, one_line
+from rafthttp.raft.errors import one_line
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.support.tasks import start_task
 
@@ -82,12 +82,7 @@ def supervise(
     """
     logging.basicConfig(format=LOG_FORMAT)
     logging.getLogger("rafthttp").setLevel(logging.INFO)
-    name = name_of_directory(command) if directory is None else os.path.abspath(directory)
-    try:
-        os.chdir(name)
-    except OSError as error:
-        raise ConfigError(f"cannot change to {name}: {error.strerror}") from None
-    os.environ["PWD"] = name  # gunicorn follows it, too
+    name = enter_directory(directory, command)
     os.environ[SUPERVISOR] = str(os.getpid())
     is_asgi = bool(_ASGI_SERVERS.search(" ".join(command)))
     supervision = Supervision(
@@ -190,7 +185,9 @@ class _Run:
             return _NOT_FOUND if isinstance(error, FileNotFoundError) else _NOT_RUN
         self._hang_up = HangUp(self._command.pid, self._directory, lambda: self._keeper.has_worker)
         self._tasks.start("watches the link", self._hang_up.watch_link())
-        self._guard = Guard(self._command.pid, is_group=not has_terminal)
+        self._guard = Guard(
+            self._command.pid, self._keeper.extra_stop_seconds, is_group=not has_terminal
+        )
         self._shares_terminal = has_terminal
         if has_terminal and sys.platform == "linux":
             self._tasks.start("passes signals on", self._pass_on_unless_typed(self._command))
@@ -209,7 +206,8 @@ class _Run:
             self._stop.set_result(number)
         if number == signal.SIGTERM or (number in _STOPS and command is None):
             if command is not None and not self._keeper.is_ending:
-                self._tasks.start("waits for the command", _warn_if_it_stays(command))
+                seconds = _OUTLIVES_SECONDS + self._keeper.extra_stop_seconds
+                self._tasks.start("waits for the command", _warn_if_it_stays(command, seconds))
             self._systemd.notify("STOPPING=1")
             self._keeper.prepare_stop()
         if command is not None and not (self._shares_terminal and number in _FROM_TERMINAL):
@@ -305,13 +303,14 @@ class _Run:
         if not self._keeper.expects_workers:
             await asyncio.sleep(_SURVIVAL_SECONDS)
             return None
+        seconds = _NEW_WORKER_SECONDS + self._keeper.extra_stop_seconds
         with suppress(TimeoutError):
-            async with asyncio.timeout(_NEW_WORKER_SECONDS):
+            async with asyncio.timeout(seconds):
                 await self._keeper.wait_for_workers(release)
                 return None
         return (
             "the member has the new code, but the server has not given it to its workers within"
-            f" {_NEW_WORKER_SECONDS:g} s. See the server's log. With --preload, restart"
+            f" {seconds:g} s. See the server's log. With --preload, restart"
             " `rafthttp member`"
         )
 
@@ -338,7 +337,8 @@ class _Run:
     async def _stop_command(self) -> None:
         if self._command is not None:
             self._command.send(signal.SIGTERM)
-            await asyncio.wait([self._command.ended], timeout=_COMMAND_STOP_SECONDS)
+            seconds = _COMMAND_STOP_SECONDS + self._keeper.extra_stop_seconds
+            await asyncio.wait([self._command.ended], timeout=seconds)
 
     async def _end_all(self) -> None:
         self._keeper.is_ending = True
@@ -353,13 +353,8 @@ class _Run:
             deadline = time.monotonic() + _LEFT_SECONDS
             while self._command.send_to_group(0) and time.monotonic() < deadline:  # noqa: ASYNC110 - they are no children
                 await asyncio.sleep(_LEFT_SECONDS / 10)
-        killed = await self._children.end_all(END_SECONDS, spared=self._keeper.stop())
-        if killed:
-            _log.warning(
-                "these processes had not ended after %g s, and were killed: %s",
-                END_SECONDS,
-                ", ".join(map(str, killed)),
-            )
+        seconds = END_SECONDS + self._keeper.extra_stop_seconds
+        await self._children.end_all(seconds, spared=self._keeper.stop())
         self._keeper.close()
 
 
@@ -367,12 +362,12 @@ async def _first_of(*futures: asyncio.Future[Any]) -> None:
     await asyncio.wait(futures, return_when=asyncio.FIRST_COMPLETED)
 
 
-async def _warn_if_it_stays(command: Child) -> None:
-    if not (await asyncio.wait([command.ended], timeout=_OUTLIVES_SECONDS))[0]:
+async def _warn_if_it_stays(command: Child, seconds: float) -> None:
+    if not (await asyncio.wait([command.ended], timeout=seconds))[0]:
         _log.warning(
             "the command still runs %g s after TERM, and the jobs of this host stay stopped."
             " uWSGI needs --die-on-term",
-            _OUTLIVES_SECONDS,
+            seconds,
         )
 
 

@@ -118,7 +118,10 @@ class _Silence:
                 self._place.socket,
                 _SLOW_SECONDS,
             )
-        if seconds > SILENT_SECONDS and (server := self._server) is not None:
+        if (
+            seconds > SILENT_SECONDS + self._place.extra_stop_seconds()
+            and (server := self._server) is not None
+        ):
             self._server, occupant = None, self._place.occupant()
             if occupant is not None and occupant.is_older_than(server):
                 kill_silent(occupant)

@@ -35,6 +35,7 @@ from rafthttp.node.role import (
     Role,
     decide,
     given_role,
+    is_task_worker,
 )
 from rafthttp.node.settings import NodeSettings
 from rafthttp.node.workers.greeting import LOOK_SECONDS, greet
@@ -253,6 +254,8 @@ class Host:
                 "this uWSGI lets no thread run between requests, and a worker needs one to replace"
                 " its member. Add `enable-threads = true`, or use uWSGI 2.0.27 or newer"
             )
+        if is_task_worker():  # no member process imports this node for it
+            return
         try:
             self.origin.check()
         except ConfigError:
@@ -356,7 +359,7 @@ class Host:
 
     def announce(self, *, has_copy: bool) -> None:
         """Let the member of `rafthttp member` know of the application before its first request."""
-        if not Host.is_member_process and self.mark() is not None:
+        if not (Host.is_member_process or is_task_worker()) and self.mark() is not None:
             with suppress(OSError, ConfigError), self.place().connect(LOOK_SECONDS) as sock:
                 hello = self.hello(has_copy=has_copy)
                 if hello.master is not None:  # else it may be a migration
@@ -395,7 +398,8 @@ class Host:
         """
         stop = stop or threading.Event()
         log_to_server()
-        failures, is_guest = 0, has_copy and self.run_role is Role.GUEST
+        failures = 0
+        is_guest = has_copy and self.run_role in (Role.GUEST, Role.TASK_WORKER)
         patient_until = time.monotonic() + (0 if is_guest or not is_first else _AWAY_SECONDS)
         while not stop.is_set():
             try:
@@ -407,7 +411,8 @@ class Host:
                     continue
                 # A worker that fails at its start may end a server that has served so far.
                 is_restart = self._pinned is not None and isinstance(error, _StartError | OSError)
-                if is_first and (is_guest or not is_restart):
+                may_come_later = is_away and self.run_role is Role.TASK_WORKER
+                if is_first and (is_guest or not is_restart) and not may_come_later:
                     raise ConfigError(str(error)) from None
                 if str(error) != self.failure:
                     _log.error("this worker has no member, and tries again: %s", error)
@@ -463,6 +468,11 @@ class Host:
         while sock is None:
             if not place.expects_member():
                 remedy = self.why_away() or f"{START_IT}, or start the web server"
+                if self.run_role is Role.TASK_WORKER:
+                    raise _AwayError(
+                        f"no member process listens in {place.directory}. {START_IT}, as the same"
+                        " user and with the same RAFTHTTP_DATA_DIR"
+                    )
                 raise _AwayError(f"no member runs here. {remedy}")
             self.failure = None
             stop.wait(POLL_SECONDS)

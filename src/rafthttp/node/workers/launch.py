@@ -72,6 +72,11 @@ class Order(msgspec.Struct, frozen=True):
     imports_entry: bool = False
     supervision: Supervision | None = None
 
+    @property
+    def is_for_task_worker(self) -> bool:
+        """Whether `rafthttp worker` has given this order."""
+        return self.supervision is not None and self.supervision.is_task_worker
+
     def line(self) -> bytes:
         """Return that line."""
         return json.dumps(msgspec.to_builtins(self)).encode() + b"\n"  # a path may be no UTF-8

@@ -31,7 +31,7 @@ FEATURE: Final = b"F"
 
 BEGIN: Final = b"B"
 STOP: Final = b"S"
-"""These two are from `rafthttp member` to its member (`member_process/supervised.py`)."""
+"""These two are from `rafthttp member` to its member (`member_process/control.py`)."""
 
 REPORT_SECONDS: Final = 1.0
 """Between two reports of that member."""
@@ -102,7 +102,7 @@ class Welcome(msgspec.Struct, frozen=True):
 
 
 class Supervision(msgspec.Struct, frozen=True):
-    """What `rafthttp member` orders of a member process.
+    """What `rafthttp member` orders of a member process, or `rafthttp worker` of a task worker.
 
     Attributes:
         target: `MODULE:NODE`.
@@ -122,6 +122,10 @@ class Supervision(msgspec.Struct, frozen=True):
         awaits_worker: whether such a server gets HUP once this member serves, and its new workers
             will send a `NOTICE`.
         watches_predecessor: whether its watchdog ends the member before this one, if that hangs.
+        is_task_worker: whether the process only runs tasks. The following fields are for that one.
+        imports: further modules that declare tasks.
+        lifespan: the `MODULE:APP` whose lifespan runs around the tasks.
+        task_stop_seconds: replaces the variable for `TaskSettings.stop_seconds`.
     """
 
     target: str
@@ -138,10 +142,19 @@ class Supervision(msgspec.Struct, frozen=True):
     has_gunicorn: bool = False
     awaits_worker: bool = False
     watches_predecessor: bool = False
+    is_task_worker: bool = False
+    imports: tuple[str, ...] = ()
+    lifespan: str | None = None
+    task_stop_seconds: float | None = None
+
+    @property
+    def process_name(self) -> str:
+        """The supervised process, for log lines and errors."""
+        return "the task worker" if self.is_task_worker else "the member process"
 
 
 class Report(msgspec.Struct, frozen=True):
-    """All that a member process has to say to `rafthttp member` so far.
+    """All that a member process or a task worker has to say to its supervisor so far.
 
     Attributes:
         directory: that of its `Place`, once it has imported the node.
@@ -157,6 +170,9 @@ class Report(msgspec.Struct, frozen=True):
         modules: those with jobs that a successor must import, too.
         has_notice: whether a worker with a master has sent a `NOTICE`.
         has_new_workers: see `FirstUse`; None from a member of release 0.6.
+        extra_stop_seconds: see `TaskSettings`. The application's imports may set the variables.
+        member_pid: of the member to which a task worker has last attached.
+        is_outdated: whether the files of that worker's code had changed by then.
     """
 
     directory: bytes | None = None
@@ -172,3 +188,6 @@ class Report(msgspec.Struct, frozen=True):
     modules: tuple[str, ...] = ()
     has_notice: bool = False
     has_new_workers: bool | None = None
+    extra_stop_seconds: float = 0.0
+    member_pid: int = 0
+    is_outdated: bool = False

@@ -129,6 +129,10 @@ class Place:
             return None
         return attempt.progress
 
+    def extra_stop_seconds(self) -> float:
+        """Return how much longer than usual the member here may take to stop, for its tasks."""
+        return read_attempt(self.starting).last_member.extra_stop_seconds
+
     def prepare(self) -> None:
         """Create the directories.
 

@@ -41,6 +41,7 @@ class MemberStatus(msgspec.Struct, frozen=True):
         clock: when it made this status, by the host's `time.monotonic`.
         stale_read_index: the last entry that the member has applied, or None if it would not answer
             a stale read. A member of release 0.6 does not send it.
+        delays_tasks: whether a new task worker must wait for the first use of its release.
     """
 
     pid: int
@@ -51,6 +52,7 @@ class MemberStatus(msgspec.Struct, frozen=True):
     standing: Standing
     health: ClusterHealth | None
     stale_read_index: int | None = 0
+    delays_tasks: bool = False
 
 
 class Question(msgspec.Struct, frozen=True):

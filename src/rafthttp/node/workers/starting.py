@@ -11,7 +11,9 @@ from typing import Final
 
 import msgspec
 
+from rafthttp.node.workers.crashes import Crashes
 from rafthttp.node.workers.forks import keep_from_children
+from rafthttp.node.workers.processes import Process
 from rafthttp.raft.storage.private_files import open_file
 from rafthttp.raft.storage.system import lock_file, read_start, write_at
 
@@ -22,6 +24,20 @@ RESTART_PAUSES: Final = (1.0, 30.0)
 """The first and the longest pause, in seconds, before a member that has failed starts again."""
 SERIES_SECONDS: Final = 60.0
 """A member that has served so long ends a series of starts. It exceeds the pauses between them."""
+
+
+class LastMember(msgspec.Struct, frozen=True):
+    """What the last member process that has served leaves for its successors.
+
+    Attributes:
+        server: its supervisor or web server.
+        crashes: of the members before it.
+        extra_stop_seconds: see `TaskSettings`.
+    """
+
+    server: Process | None = None
+    crashes: Crashes = Crashes()
+    extra_stop_seconds: float = 0.0
 
 
 class Attempt(msgspec.Struct, frozen=True):
@@ -35,6 +51,7 @@ class Attempt(msgspec.Struct, frozen=True):
         pid: of the last member process that has served.
         earlier_starts: how many starts have come before it in a series.
         progress: how far the member has read its data, once that takes long.
+        last_member: see `LastMember`.
     """
 
     began: float = 0.0
@@ -44,12 +61,15 @@ class Attempt(msgspec.Struct, frozen=True):
     pid: int = 0
     earlier_starts: int = 0
     progress: str | None = None
+    last_member: LastMember = LastMember()
 
     def following(self, now: float, number: int = 1) -> Attempt:
         """Return the attempt that begins after this one."""
         is_in_series = now - (self.ended or self.began) < SERIES_SECONDS
         earlier_starts = self.earlier_starts + 1 if is_in_series else 0
-        return Attempt(now, number, pid=self.pid, earlier_starts=earlier_starts)
+        return Attempt(
+            now, number, pid=self.pid, earlier_starts=earlier_starts, last_member=self.last_member
+        )
 
 
 def read_attempt(path: Path) -> Attempt:
@@ -116,6 +136,11 @@ class Starting:
         """Let the workers know how far the start is."""
         with suppress(OSError):  # the disk is full
             self.write(msgspec.structs.replace(self.read(), progress=progress))
+
+    def note_member(self, member: LastMember) -> None:
+        """Store what the successors of this process need to know."""
+        with suppress(OSError):  # the disk is full
+            self.write(msgspec.structs.replace(self.read(), last_member=member))
 
     def end(self, reason: str | None = None, *, is_serving: bool = False) -> None:
         """Note that the member serves, or why it does not, and close. A second call is ignored."""

@@ -1,0 +1,53 @@
+"""`TaskSettings`: whether a process runs the tasks of `Node.task`, and their time at a stop."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import dataclass
+from typing import Final
+
+from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.support.inputs import parse_duration, parse_switch, unquoted
+
+RUN_TASKS: Final = "RAFTHTTP_RUN_TASKS"
+STOP_TIMEOUT: Final = "RAFTHTTP_TASK_STOP_TIMEOUT"
+
+STOP_SECONDS: Final = 1.2
+"""The default, for which the deadlines of all supervisors leave room."""
+_STOP_SECONDS_MAX: Final = 24 * 3600.0
+
+
+@dataclass(frozen=True, slots=True)
+class TaskSettings:
+    """The settings of one process.
+
+    Attributes:
+        runs_tasks: whether it takes tasks.
+        stop_seconds: how long a stop lets tasks go on before it cancels them.
+    """
+
+    runs_tasks: bool = True
+    stop_seconds: float = STOP_SECONDS
+
+    @classmethod
+    def from_environment(cls) -> TaskSettings:
+        """Read the variables, or raise `ConfigError` if one is malformed."""
+        switch = unquoted(os.environ.get(RUN_TASKS, ""))
+        timeout = unquoted(os.environ.get(STOP_TIMEOUT, ""))
+        return cls(
+            parse_switch(switch, RUN_TASKS) if switch else True,
+            parse_stop_timeout(timeout, STOP_TIMEOUT) if timeout else STOP_SECONDS,
+        )
+
+    @property
+    def extra_stop_seconds(self) -> float:
+        """The time to add to each deadline for the end of this process."""
+        return max(self.stop_seconds - STOP_SECONDS, 0.0) if self.runs_tasks else 0.0
+
+
+def parse_stop_timeout(text: str, name: str) -> float:
+    """Return the seconds of the flag or variable with this name, or raise `ConfigError`."""
+    seconds = parse_duration(text, name)
+    if not 0 <= seconds <= _STOP_SECONDS_MAX:
+        raise ConfigError(f"{name} is {text!r:.100}; it must be between 0 and 24h")
+    return seconds

@@ -1,0 +1,124 @@
+"""`TaskWorker`: the process in which `rafthttp worker` runs the tasks.
+
+It imports the application as a member process does, and then attaches as a guest. So it neither
+starts a member nor keeps one alive, and the jobs of its host stay where they are.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+import os
+import pkgutil
+import socket
+from collections.abc import Callable
+from contextlib import AsyncExitStack
+from typing import Final, NoReturn
+
+from rafthttp.features.jobs.task_settings import TaskSettings
+from rafthttp.node.member_process.control import Control
+from rafthttp.node.member_process.guarding import Guard
+from rafthttp.node.member_process.loaded_code import LoadedCode
+from rafthttp.node.member_process.task_lifespan import running_lifespan
+from rafthttp.node.served import ServedNode
+from rafthttp.node.workers.launch import Order
+from rafthttp.node.workers.messages import Report
+from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.support.tasks import start_task
+
+_log: Final = logging.getLogger("rafthttp.workers")
+
+_LOOK_SECONDS: Final = 0.2
+"""Between two looks at the status that the member has sent."""
+
+
+class TaskWorker:
+    """Runs the tasks of a node until its supervisor or a signal stops it.
+
+    Args:
+        node: the node, whose modules were imported.
+        order: of the supervisor.
+        control: the connection to the supervisor.
+    """
+
+    def __init__(self, node: ServedNode, order: Order, control: socket.socket) -> None:
+        assert order.supervision is not None, "only such an order is given to it"
+        self._node = node
+        self._supervision = order.supervision
+        self._supervisor_pid = order.hello.pid
+        seconds = self._supervision.task_stop_seconds
+        if seconds is None:
+            seconds = TaskSettings.from_environment().stop_seconds
+        self._settings = TaskSettings(stop_seconds=seconds)
+        report = Report(extra_stop_seconds=self._settings.extra_stop_seconds)
+        self._control = Control(control, report)
+        self._code = LoadedCode(order.hello, self._supervision.began, ())
+        self._guard: Guard | None = None
+        self._is_terminated = asyncio.Event()
+
+    def terminate(self) -> None:
+        """Begin to stop."""
+        self._is_terminated.set()
+
+    async def run(self, on_stopping: Callable[[float], None]) -> None:
+        """Work until a stop. `on_stopping` then gets the extra seconds that it may take."""
+        self._node._host.check()
+        self._control.tell(directory=os.fsencode(self._node._host.place().directory))
+        if not await self._control.may_begin():
+            return
+        self._guard = Guard(os.getpid(), self._settings.extra_stop_seconds)
+        self._guard.watch([self._supervisor_pid])
+        async with AsyncExitStack() as stack:
+            working = start_task(self._work(stack))
+            reporting = start_task(self._control.report_until_stop())
+            terminated = start_task(self._is_terminated.wait())
+            await asyncio.wait([working, reporting, terminated], return_when="FIRST_COMPLETED")
+            on_stopping(self._settings.extra_stop_seconds)
+            self._control.tell(is_stopping=True)
+            for task in (working, reporting, terminated):
+                task.cancel()
+            await asyncio.wait([working])
+            await self._node.job.stop(is_requested=working.cancelled())
+            if not working.cancelled():
+                working.result()
+
+    async def _work(self, stack: AsyncExitStack) -> NoReturn:
+        node = self._node
+        node._runner.is_mounted = True  # `_follow_member` starts the tasks
+        await node.start()
+        stack.push_async_callback(node.stop)
+        node.job.task_settings = self._settings
+        if (name := self._supervision.lifespan) is not None:
+            await stack.enter_async_context(running_lifespan(pkgutil.resolve_name(name), name))
+        await self._follow_member()
+
+    async def _follow_member(self) -> NoReturn:
+        """Start the tasks once the member allows it, and report each new member."""
+        parts = self._node._runner.worker
+        assert parts is not None, "its role has a link"
+        has_started = False
+        while parts.failure is None:
+            if parts.status.pid != self._control.report.member_pid:
+                is_outdated = self._code.changed_at() < math.inf
+                self._control.tell(
+                    is_serving=True, member_pid=parts.status.pid, is_outdated=is_outdated
+                )
+            if not (has_started or parts.status.delays_tasks):
+                has_started = True
+                self._start_tasks(parts.name)
+            await asyncio.sleep(_LOOK_SECONDS)
+        raise ConfigError(parts.failure)
+
+    def _start_tasks(self, name: str) -> None:
+        jobs = self._node.job
+        jobs.start(only_tasks=True)
+        if jobs.task_names:
+            _log.info("%s runs the tasks %s", name, ", ".join(jobs.task_names))
+        else:
+            _log.warning(
+                "%s has nothing to run: the import of %s declares no @node.task. Name the modules"
+                " that do with --import",
+                name,
+                self._supervision.target,
+            )

@@ -1,0 +1,184 @@
+"""`supervise_tasks`: keeps one task worker running for `rafthttp worker`.
+
+This process imports no code of the application, so no task can end it. That matters in Kubernetes,
+where a container that keeps ending takes its whole pod out of service.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import signal
+from collections.abc import Callable
+from typing import Any, Final
+
+from rafthttp.node.supervision.children import Children
+from rafthttp.node.supervision.member_child import MemberChild
+from rafthttp.node.supervision.release import Release, enter_directory
+from rafthttp.node.supervision.reloads import serve_reloads
+from rafthttp.node.workers.log_lines import LOG_FORMAT
+from rafthttp.node.workers.messages import Supervision
+from rafthttp.node.workers.starting import RESTART_PAUSES
+from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.support.backoff import backoff
+from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.tasks import start_task
+
+_log: Final = logging.getLogger("rafthttp.workers")
+
+_END_SECONDS: Final = 15.0
+"""By default, a stop waits 5 s for tasks. The rest is for the application's shutdown."""
+
+
+def supervise_tasks(target: str, *, directory: str | None, watchdog: float, **options: Any) -> int:
+    """Run until a signal, and return the exit code.
+
+    Args:
+        target: `MODULE:NODE`.
+        directory: the working directory, whose links are followed again at each reload.
+        watchdog: for how many seconds a task may block the event loop.
+        options: the fields of `Supervision` for a task worker.
+
+    Raises:
+        ConfigError: the first task worker does not start.
+    """
+    logging.basicConfig(format=LOG_FORMAT)
+    logging.getLogger("rafthttp").setLevel(logging.INFO)
+    name = enter_directory(directory, ())
+    supervision = Supervision(target, is_task_worker=True, **options)
+
+    async def run() -> int:
+        return await _TaskSupervisor(supervision, name, watchdog).run()
+
+    return asyncio.run(run())
+
+
+class _TaskSupervisor:
+    def __init__(self, supervision: Supervision, directory: str, watchdog: float) -> None:
+        self._supervision = supervision
+        self._directory = directory
+        self._watchdog = watchdog
+        self._children = Children()
+        self._tasks = Supervisor("rafthttp worker")
+        self._workers: list[MemberChild] = []
+        """The present one, and those that start or finish their tasks."""
+        self._reloads: list[asyncio.Future[str | None]] = []
+        self._member_pid = 0
+        """The latest member whose arrival was handled."""
+        self._changed = asyncio.Event()
+        self._exit_code = 0
+        self._keeping = start_task(self._keep_worker())
+        loop = asyncio.get_running_loop()
+        for number in (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT):
+            loop.add_signal_handler(number, self._handle_stop_signal, number)
+        loop.add_signal_handler(signal.SIGHUP, self._request_reload)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGHUP])  # see `cli.main`
+
+    async def run(self) -> int:
+        self._tasks.start("answers requests to reload", serve_reloads(self._request_reload))
+        await asyncio.wait([self._keeping])
+        await self._tasks.close()
+        await self._stop_workers()
+        if not self._keeping.cancelled():
+            self._keeping.result()
+        return self._exit_code
+
+    def _handle_stop_signal(self, number: signal.Signals) -> None:
+        if self._keeping.cancel():
+            _log.info("stopping once the running tasks have had their time. Ctrl-C ends them now")
+        elif number != signal.SIGTERM:  # a supervisor may send TERM twice
+            self._exit_code = 128 + number
+            for worker in self._workers:
+                worker.child.send(signal.SIGKILL)
+
+    def _request_reload(self) -> asyncio.Future[str | None]:
+        """Return a future that gets the reason if the reload fails, and else None."""
+        outcome = asyncio.Future[str | None]()
+        self._reloads.append(outcome)
+        self._changed.set()
+        return outcome
+
+    async def _keep_worker(self) -> None:
+        worker = await self._start_worker(Release.in_directory(self._directory))
+        while True:
+            self._changed.clear()
+            if worker.report.member_pid not in (0, self._member_pid):
+                self._follow_member(worker)
+            elif self._reloads:
+                worker = await self._reload_worker(worker)
+            elif worker.end is not None:
+                worker = await self._replace_worker(worker)
+            else:
+                await self._changed.wait()
+
+    def _follow_member(self, worker: MemberChild) -> None:
+        """Load new code after the member has: an older copy of the state prevents an activation."""
+        self._member_pid = worker.report.member_pid
+        if worker.report.is_outdated or worker.release != Release.in_directory(self._directory):
+            _log.info("the member is new and the code has changed, so the task worker loads it")
+            self._request_reload()
+
+    async def _reload_worker(self, worker: MemberChild) -> MemberChild:
+        """Return a successor with the present code, or the old worker if that does not start."""
+        outcomes = self._reloads
+        self._reloads = []
+        failure = None
+        try:
+            successor = await self._start_worker(Release.in_directory(self._directory))
+        except ConfigError as error:
+            failure = f"the tasks keep their old code: {error}"
+            _log.error("%s", failure)
+        else:
+            worker.stop()
+            worker = successor
+        for outcome in outcomes:
+            if not outcome.done():
+                outcome.set_result(failure)
+        return worker
+
+    async def _replace_worker(self, worker: MemberChild) -> MemberChild:
+        """Return a successor, or the worker that has ended once a reload is requested."""
+        reason = worker.end
+        release = worker.release
+        failures = 0
+        while not self._reloads:
+            pause = backoff(*RESTART_PAUSES, failures)
+            _log.error("%s. Starting another one in %g s", reason, pause)
+            await asyncio.sleep(pause)
+            try:
+                return await self._start_worker(release)
+            except ConfigError as error:
+                reason = str(error)
+            failures += 1
+            release = Release.in_directory(self._directory)  # the old one may not fit the state
+        return worker
+
+    async def _start_worker(self, release: Release) -> MemberChild:
+        """Return a further task worker once it has attached, or raise `ConfigError`."""
+        worker = MemberChild(
+            self._children, self._supervision, release, self._watchdog, self._changed.set
+        )
+        self._workers = [*(other for other in self._workers if other.end is None), worker]
+        await self._wait_until(lambda: worker.place is not None or worker.end is not None)
+        worker.begin()
+        await self._wait_until(lambda: worker.report.is_serving or worker.end is not None)
+        if not worker.report.is_serving:
+            raise ConfigError(worker.end)
+        return worker
+
+    async def _stop_workers(self) -> None:
+        running = [worker for worker in self._workers if worker.end is None]
+        for worker in running:
+            worker.stop()
+        extra = max((worker.report.extra_stop_seconds for worker in running), default=0.0)
+        pids = [worker.child.pid for worker in running]
+        await self._children.end_all(_END_SECONDS + extra, spared=pids)
+        for worker in running:
+            if worker.report.failure is not None:
+                _log.error("%s", worker.report.failure)
+                self._exit_code = 1
+
+    async def _wait_until(self, condition: Callable[[], bool]) -> None:
+        while not condition():
+            self._changed.clear()
+            await self._changed.wait()

@@ -1,0 +1,288 @@
+"""`rafthttp worker`, the settings for tasks, and members that a task ends or blocks."""
+
+import re
+import signal
+import subprocess
+import sys
+from contextlib import ExitStack
+from dataclasses import replace
+
+import pytest
+
+from harness.hosts import DJANGO, Hosts, gunicorn, is_running, kill, supervised, uvicorn
+from harness.waiting import TIMEOUT_SECONDS, wait_until
+from rafthttp.node.workers.starting import read_attempt
+
+NODE = "node = Node(Ledger)"
+APPEND = "        self.writes.append(text)\n"
+ENQUEUE = """\
+        if ":" in text:
+            self.enqueue(*text.split(":"))
+"""
+TASKS = """
+import asyncio, ctypes, functools, resource
+from rafthttp import Client
+from rafthttp.features.queues import consumer, runner
+from rafthttp.node.member_process import automatic
+from rafthttp.node.workers import crashes
+
+resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+runner.Consumer = functools.partial(consumer.Consumer, ttl=float(os.environ.get("TTL", 60)))
+automatic.WATCHDOG_SECONDS = float(os.environ.get("WATCHDOG", 30))
+crashes.PAUSES = (1.0, 2.0)
+RELEASE = "first"
+
+@node.task
+async def note(text: str) -> None:
+    await node.call(Ledger.write, f"{text} {node.process.role} {RELEASE}")
+
+@node.task
+def nap(seconds: str) -> None:
+    print(f"naps in {os.getpid()}.")
+    while not os.path.exists("stopping"):
+        time.sleep(0.05)
+    time.sleep(float(seconds))
+    with Client(node) as client:
+        client.call(Ledger.write, "awake")
+    print("has napped")
+
+@node.task
+async def harm(how: str) -> None:
+    if not os.path.exists("cured"):
+        time.sleep(600) if how == "block" else ctypes.string_at(0)
+    await note("cured")
+"""
+LIFESPAN = """
+from contextlib import asynccontextmanager
+from fastapi import FastAPI
+import shared
+
+@asynccontextmanager
+async def lifespan(app):
+    shared.RELEASE = "opened"
+    yield
+    print("has closed")
+
+app = shared.node.mount(FastAPI(lifespan=lifespan))
+broken = FastAPI(lifespan=lambda app: 1 / 0)
+"""
+WORKER = ("-m", "rafthttp", "worker")
+RUNS = "runs the tasks note, nap, harm"
+WSGI = gunicorn(workers=1)
+
+
+@pytest.fixture
+def server():
+    return supervised(WSGI)
+
+
+@pytest.fixture
+def host(tmp_path, server):
+    with Hosts(tmp_path, server, size=1, starts=False) as (only,):
+        if DJANGO not in server.command:
+            (only.code / "manage.py").unlink()
+        only.edit("shared.py", APPEND, APPEND + ENQUEUE)
+        only.edit("shared.py", NODE, NODE + TASKS)
+        (only.code / "opening.py").write_text(LIFESPAN)
+        yield only
+
+
+@pytest.fixture
+def start_worker(host):
+    host.variables["RAFTHTTP_RUN_TASKS"] = "off"
+    with ExitStack() as stack, host.log.open("ab") as log:
+
+        def start(*flags):
+            command = [sys.executable, *WORKER, "shared:node", *flags]
+            worker = subprocess.Popen(
+                command, cwd=host.code, env=host.environment(), stdout=log, stderr=log
+            )
+            stack.callback(stop, worker)
+            return worker
+
+        yield start
+
+
+def stop(process):
+    process.terminate()
+    return process.wait(TIMEOUT_SECONDS)
+
+
+def start_site(host):
+    host.start()
+    host.wait_ready()
+
+
+def wait_for_text(host, text):
+    path = "/call/written"
+    wait_until(lambda: text in host.request("POST", path, b"[]", timeout=2).text, text)
+
+
+def member_pids(host):
+    return [pid for pid in host.members() if "task-worker" not in host.processes().get(pid, "")]
+
+
+def begin_nap(host, seconds):
+    """Return the process of a task that ends so long after the file `stopping` appears."""
+    host.write(f"nap:{seconds}")
+    return int(wait_until(lambda: re.search(r"naps in (\d+)\.", host.output()))[1])
+
+
+@pytest.mark.parametrize(
+    "server",
+    [WSGI, supervised(gunicorn(app=DJANGO, workers=1)), supervised(uvicorn(workers=1))],
+    ids=["automatic", "Django", "ASGI"],
+)
+def test_a_worker_waits_for_its_member_follows_a_restart_and_takes_no_job(host, start_worker):
+    job = "@node.job(once=True)\ndef job(lock): print(f'a job in {node.process.role}')\n"
+    host.edit("shared.py", "RELEASE = ", job + "RELEASE = ")
+    worker = start_worker()
+    host.wait_for_output(f"no member process listens in {host.data_dir}")
+    assert member_pids(host) == []
+    for text in ("a", "b"):
+        start_site(host)
+        host.write(f"note:{text}")
+        wait_for_text(host, f"{text} task-worker first")
+        host.wait_for_output("a job in ")
+        stop(host.process)
+        wait_until(lambda: not member_pids(host), "the member ends with its server")
+    assert "a job in task-worker" not in host.output()
+    assert (stop(worker), host.output().count(RUNS)) == (0, 1)
+
+
+@pytest.mark.parametrize(("how", "cause"), [("crash", "signal 11"), ("block", "has blocked it")])
+def test_a_harmful_task_ends_only_its_own_process(host, start_worker, how, cause):
+    host.variables["TTL"] = "2"
+    start_site(host)
+    site = (member_pids(host), host.workers())
+    worker = start_worker("--watchdog", "5s")
+    host.write(f"harm:{how}")
+    host.wait_for_output(cause)
+    (host.code / "cured").touch()
+    wait_for_text(host, "cured task-worker")
+    assert (member_pids(host), host.workers()) == site
+    worker.kill()
+    wait_until(lambda: host.members() == site[0], "the task worker ends with its supervisor")
+
+
+def test_a_worker_refuses_broken_code_and_loads_a_release_after_its_member(host, start_worker):
+    start_site(host)
+    worker = start_worker()
+    host.wait_for_output(RUNS)
+    worker.send_signal(signal.SIGHUP)
+    host.wait_for_output(RUNS, 2)
+    host.edit("shared.py", '"first"', "missing_name")
+    refused = host.run("-m", "rafthttp", "reload", str(worker.pid))
+    assert (refused.returncode, "missing_name" in refused.stderr) == (1, True)
+    host.write("note:a")
+    wait_for_text(host, "a task-worker first")
+
+    host.edit("shared.py", "missing_name", '"second"')
+    added = "    @command\n    def added(self) -> int:\n        return 7\n\n"
+    host.edit("shared.py", "    @command\n    def write(", added + "    @command\n    def write(")
+    host.send(signal.SIGHUP)
+    host.wait_for_output(RUNS, 3)
+    wait_until(lambda: host.try_call("added").status == 200, "the release is active")
+    host.write("note:b")
+    wait_for_text(host, "b task-worker second")
+
+
+def test_a_worker_of_a_new_release_waits_for_the_migration(host, start_worker):
+    start_site(host)
+    host.write("note:a")
+    host.stop()
+    host.edit("shared.py", "    writes: list[str]", "    added: int = 0\n    writes: list[str]")
+    migration = ("sh", "-c", 'until [ -e migrated ]; do sleep 0.1; done; exec "$@"', "-")
+    host.start(supervised(replace(WSGI, command=(*migration, *WSGI.command))))
+    host.wait_for_output("for the first use of the new release")
+    worker = start_worker()
+    host.wait_for_output("has the role task-worker")
+    assert host.run("-m", "rafthttp", "reload", str(worker.pid)).returncode == 0  # it has attached
+    assert RUNS not in host.output()
+    (host.code / "migrated").touch()
+    wait_for_text(host, "a task-worker")
+
+
+def test_a_lifespan_lasts_until_the_tasks_have_had_their_stop_timeout(host, start_worker):
+    start_site(host)
+    refused = host.run(*WORKER, "shared", "--lifespan", "opening:broken")
+    assert refused.returncode == 1
+    assert "at its startup: ZeroDivisionError" in refused.stderr.splitlines()[-1]
+    worker = start_worker("--lifespan", "opening.py", "--stop-timeout", "2m")
+    host.write("note:a")
+    wait_for_text(host, "a task-worker opened")
+    begin_nap(host, 6)
+    (host.code / "stopping").touch()
+    assert stop(worker) == 0
+    assert re.findall("has napped|has closed", host.output()) == ["has napped", "has closed"]
+
+
+@pytest.mark.parametrize(("timeout", "code"), [("0", 0), ("1h", 130)])
+def test_a_thread_that_hangs_ends_at_the_timeout_or_at_ctrl_c(host, start_worker, timeout, code):
+    start_site(host)
+    worker = start_worker("--stop-timeout", timeout)
+    pid = begin_nap(host, 0)
+    worker.terminate()
+    host.wait_for_output("Ctrl-C ends them now")
+    worker.send_signal(signal.SIGINT if code else signal.SIGTERM)
+    assert (worker.wait(TIMEOUT_SECONDS), is_running(pid)) == (code, False)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "code", "text"),
+    [
+        (["shared:Ledger"], 1, "is no Node. Write shared:node"),
+        (["shared", "--import", "json, missing"], 1, "there is no module missing"),
+        (["shared", "--stop-timeout", "-1"], 2, "--stop-timeout is '-1'"),
+    ],
+)
+def test_a_mistake_is_named(host, arguments, code, text):
+    done = host.run(*WORKER, *arguments)
+    assert (done.returncode, text in done.stderr.splitlines()[-1]) == (code, True), done.stderr
+
+
+@pytest.mark.parametrize(
+    "server",
+    [supervised(WSGI), WSGI, supervised(uvicorn(workers=1))],
+    ids=["supervised", "automatic", "ASGI"],
+)
+def test_no_supervisor_cuts_a_stop_timeout_that_the_application_has_set(host):
+    host.edit("shared.py", NODE, f"os.environ['RAFTHTTP_TASK_STOP_TIMEOUT'] = '2m'\n{NODE}")
+    start_site(host)
+    begin_nap(host, 7)
+    (host.code / "stopping").touch()
+    host.stop()
+    assert "has napped" in host.output()
+    assert "the stop interrupts" not in host.output()
+
+
+@pytest.mark.parametrize(
+    ("server", "how", "ends"),
+    [(supervised(WSGI), "crash", 2), (WSGI, "crash", 2), (WSGI, "block", 1)],
+)
+def test_a_member_that_a_task_has_ended_pauses_its_tasks_longer_each_time(host, how, ends):
+    host.variables |= {"TTL": "2", "WATCHDOG": "5"}
+    start_site(host)
+    workers = host.workers()
+    assert "takes no tasks" not in host.output()
+    host.try_call("write", f"harm:{how}")
+    starting = host.data_dir / "starting"
+    wait_until(lambda: read_attempt(starting).last_member.crashes.count >= ends, "the crashes")
+    (host.code / "cured").touch()
+    wait_for_text(host, "cured member-process")
+    assert host.workers() == workers
+
+
+def test_a_reload_keeps_the_pause_and_a_restart_ends_it(host):
+    host.edit("shared.py", "(1.0, 2.0)", "(600.0, 600.0)")
+    start_site(host)
+    kill(host.member())
+    host.wait_for_output("takes no tasks for")
+    host.send(signal.SIGHUP)
+    host.wait_for_output("takes no tasks for", 2)
+    host.wait_ready()
+    host.write("note:a")
+    assert host.read() == ["note:a"]
+    host.stop()
+    start_site(host)
+    wait_for_text(host, "a member-process")

@@ -16,6 +16,7 @@ from harness.mutants import (
     sessions,
     site,
     storage,
+    tasks,
     transport,
 )
 from harness.mutants.mutant import Mutant
@@ -42,7 +43,10 @@ MUTANTS: Final = (
     ),
     *(Mutant(plant.__name__, plant, failing_test=test) for plant, test in found_by_tests.BUGS),
     *(Mutant(plant.__name__, plant, expected_release=found) for plant, found in releases.BUGS),
-    *(Mutant(plant.__name__, plant, expected_site=found) for plant, found in site.BUGS),
+    *(
+        Mutant(plant.__name__, plant, expected_site=found)
+        for plant, found in (*site.BUGS, *tasks.BUGS)
+    ),
     *(
         Mutant(plant.__name__, plant, lease_seed=seed, explorer_scenario=scenario)
         for plant, seed, scenario in host_leases.BUGS

@@ -41,6 +41,7 @@ from rafthttp import Node, StateMachine, command
 from rafthttp.features.locks.claims import read_clock
 from rafthttp.features.locks.leases import RENEWALS
 from rafthttp.features.queues import calls, runner
+from rafthttp.features.queues.arguments import QUEUE_PREFIX
 from rafthttp.features.queues.consumer import Consumer, Delivery
 from rafthttp.features.queues.records import Message
 
@@ -241,7 +242,8 @@ class Tasks(Work):
             if crashed := self._dead_from_crashes(node):
                 await self.hosts.run_in(leader, self._revive(node, crashed[0]))
                 continue
-            if not cluster_state(node).queued_bytes:
+            queues = cluster_state(node).message_queues
+            if not any(queues[name].size_bytes for name in queues if name.startswith(QUEUE_PREFIX)):
                 return node
         raise InvariantError(f"lost: these never end: {cluster_state(node).message_queues}")
 
@@ -252,7 +254,7 @@ class Tasks(Work):
             return []
         return [
             message
-            for message in cluster_state(node).dead_letters.values()
+            for message in _dead_tasks(node)
             if message.losses >= _DEAD_LOSSES_MIN
             and not any(word.encode() in message.body for word in (_POISON, _BESIDE))
         ]
@@ -279,7 +281,7 @@ class Tasks(Work):
         """See `Work`."""
         node = await self.drain()
         poisons = self._accepted & {f"order {_POISON}"}
-        dead = list(cluster_state(node).dead_letters.values())
+        dead = _dead_tasks(node)
         if [_POISON.encode() in one.body for one in dead] != [True] * len(poisons):
             raise InvariantError(f"dead letters: they are {dead}")
         orders = sorted(line.text for line in node.state.lines)
@@ -300,8 +302,17 @@ class Tasks(Work):
             raise InvariantError(f"idle: {entries} entries within one lease")
 
     def _count_entries(self, node: Node) -> int:
-        """Return how many entries the consumers have written."""
-        return sum(consumer.turn for consumer in cluster_state(node).consumers.values())
+        """Return how many entries the consumers of these tasks have written."""
+        consumers = cluster_state(node).consumers.values()
+        return sum(
+            consumer.turn for consumer in consumers if QUEUE_PREFIX + TASK in consumer.queues
+        )
+
+
+def _dead_tasks(node: Node) -> list[Message]:
+    """Return the dead letters of `Node.task`."""
+    dead_letters = cluster_state(node).dead_letters.values()
+    return [message for message in dead_letters if message.queue.startswith(QUEUE_PREFIX)]
 
 
 class _Run(Tasks):

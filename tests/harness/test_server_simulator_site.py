@@ -11,9 +11,10 @@ from harness.mutants.detection import caught_by_site
 from harness.mutants.driver import pauses_count_as_silence
 from harness.mutants.mutant import planted
 from harness.server_simulator.overload import Numbers
+from harness.server_simulator.pools.worker import EXITS
 from harness.server_simulator.releases import Step
 from harness.server_simulator.site import Plan, simulate_site
-from harness.server_simulator.site.plan import OPERATIONS, WORK, draw_plan
+from harness.server_simulator.site.plan import OPERATIONS, POOL_STEPS, WORK, draw_plan
 from harness.simulate import main
 from harness.simulator.faults import Faults
 from rafthttp import Node, OverloadedError
@@ -41,6 +42,7 @@ def test_seeds_combine_each_kind_of_work_with_each_operation():
         for step in plan.steps
     }
     assert pairs >= {(work, step) for work in WORK for step in ("release", *OPERATIONS)}
+    assert pairs >= {("pools", step) for step in ("release", *OPERATIONS, *POOL_STEPS)}
     assert {plan.members for plan in plans} == {1, 2, 3, 4, 5}
 
 
@@ -53,10 +55,18 @@ def test_a_site_keeps_all_promises(seed):
 @pytest.mark.slow
 def test_all_kinds_of_work_go_on_through_all_operations():
     steps = [step for step in OPERATIONS if step != "aimed_faults"]
-    seen = simulate_site(0, Plan(1, WORK, ("poison", *steps))).seen
+    seen = simulate_site(0, Plan(1, (*WORK, "pools"), ("poison", *steps))).seen
     exercised = ("acknowledged", "retry", "broadcast", "local read", "stale hit", "task_fault")
     assert [name for name in exercised if not seen[name]] == []
     assert seen["stored"]
+
+
+@pytest.mark.slow
+def test_two_pools_go_on_through_bad_messages():
+    seen = simulate_site(0, Plan(2, ("pools",), POOL_STEPS)).seen
+    exits = [f"worker's exit: {way}" for way in EXITS]
+    exercised = ("report", "refused message", "task's timeout", "step of a chain", *exits)
+    assert [name for name in exercised if not seen[name]] == []
 
 
 @pytest.mark.slow

@@ -109,6 +109,8 @@ class SiteOperator(Operator):
                 await heal(site, site.all[0].release, self._on_outvoted)
             await self._give_votes_back()
         await site.wait(max((work.quiet_seconds for work in site.works), default=0))
+        if site.pools in site.works:
+            await site.pools.drain()
         await site.tasks.drain()
         await site.catch_up()
         for work in site.works:
@@ -340,3 +342,15 @@ class SiteOperator(Operator):
         """Enqueue a task that kills each process that runs it."""
         self._count("poison")
         await self._site.tasks.poison()
+
+    async def worker_exits(self) -> None:
+        """End the workers of the pools in each way, while they run tasks."""
+        self._count("worker_exits")
+        self._site.set_busy(False)  # this takes long, and other work would only make it dear
+        await self._site.pools.end_workers()
+
+    async def busy_poison(self) -> None:
+        """Send the pools a message that kills each worker, while they are never idle."""
+        self._count("busy_poison")
+        self._site.set_busy(False)
+        await self._site.pools.poison_busy_workers()

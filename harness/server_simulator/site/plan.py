@@ -30,6 +30,11 @@ OPERATIONS: Final = {
 }
 """Methods of `SiteOperator`, and how often each is chosen. A release is a `Step`."""
 
+POOL_STEPS: Final = ("worker_exits", "busy_poison")
+"""Methods of `SiteOperator` that need the work `pools`, which a seed may add to `tasks`."""
+
+_POOLS_CHANCE: Final = 0.7
+_POOL_STEP_CHANCE: Final = 0.3
 _WORK_CHANCE: Final = 0.45
 _RELEASE_CHANCE: Final = 0.35
 # `Faults.swarm` is made for two seconds, and for timeouts that are a third as long.
@@ -41,8 +46,8 @@ class Plan(NamedTuple):
 
     Attributes:
         members: how many there are at first.
-        work: of `WORK`.
-        steps: releases, `OPERATIONS`, and at most one `poison`, which needs `enqueue`.
+        work: of `WORK`, and `pools`.
+        steps: releases, `OPERATIONS`, `POOL_STEPS`, and at most one `poison` (with `enqueue`).
         faults: what happens during the steps.
         clock: one of `CLOCKS`, for one server. With a wrong one, three or more members stay.
     """
@@ -69,6 +74,10 @@ def draw_plan(rng: random.Random) -> Plan:
         steps.insert(rng.randrange(len(steps)), "poison")
     faults = _draw_faults(rng) if rng.random() < 0.8 else Faults()
     clock = rng.choice(list(CLOCKS)) if members >= 3 and rng.random() < 0.3 else "right"
+    if "tasks" in work and rng.random() < _POOLS_CHANCE:
+        work += ("pools",)
+        if rng.random() < _POOL_STEP_CHANCE:
+            steps.insert(rng.randrange(len(steps)), rng.choice(POOL_STEPS))
     return Plan(members, work, tuple(steps), faults, clock)
 
 

@@ -22,6 +22,7 @@ from harness.server_simulator.locks import Jobs, Locks
 from harness.server_simulator.loop import VirtualLoop
 from harness.server_simulator.memory import check_buffers
 from harness.server_simulator.overload import Floods, Load
+from harness.server_simulator.pools import Pools
 from harness.server_simulator.releases.shop import Call, Effect, shop_class
 from harness.server_simulator.releases.shops import ShopHost, Shops
 from harness.server_simulator.run import draw_config, stop_all
@@ -59,6 +60,7 @@ class Site(Shops):
         spare: the other servers.
         works: what their processes do beside the shop.
         tasks: one of `works`, if the plan has `enqueue` or `tasks`.
+        pools: one of `works`, if the plan has `pools`.
         floods: one of `works`, if the plan has a `flood`.
         watch: checks the rules of Raft since the last restore.
     """
@@ -76,7 +78,10 @@ class Site(Shops):
             host.carrier = rng.choice(("auto", "raw", "websocket"))
             host.disk.on_busy = partial(self.network.health.on_disk_busy, host.host)
         self.set_members(self._servers[: plan.members])
-        self.works = [_WORK[name](self) for name in plan.work if name not in _TASK_KINDS]
+        self.pools = Pools(self)
+        self.pools.has_right_clocks = plan.clock == "right"
+        makers = {**_WORK, "pools": lambda _: self.pools}
+        self.works = [makers[name](self) for name in plan.work if name not in _TASK_KINDS]
         self.tasks = RenamedTasks(self)
         self.tasks.kinds = [kind for name, kind in _TASK_KINDS.items() if name in plan.work]
         self.tasks.passes_objects = "types" in plan.work

@@ -80,6 +80,15 @@ def test_a_stored_failure_and_a_failed_report_get_no_further_report(copy, events
     assert (copy.dead(), copy.state.queued_bytes) == ([b"task"], 0)
 
 
+def test_a_purge_keeps_the_reports_while_the_queue_has_dead_letters(copy):
+    copy.start("x", 1, takes_reports=True)
+    copy.end("x", "dead")
+    copy.lose("x")
+    assert (copy.ask(calls.purge("q")), copy.figures().waiting) == (0, 1)
+    copy.ask(calls.purge("q", dead=True))
+    assert (copy.ask(calls.purge("q")), copy.state.message_queues) == (1, {})
+
+
 def test_no_limit_refuses_the_next_step_once_all_members_know_that():
     copy = QueueCopy(version=records.ENDINGS_SINCE - 1)
     copy.ask(calls.limit("q", 1))

@@ -42,10 +42,21 @@ def test_the_worker_tries_one_again_after_its_pause(copy):
     assert copy.held("x") == [b"old 0"]
 
 
-def test_two_releases_do_not_pass_a_message_to_and_fro(copy):
+def test_a_message_that_fits_neither_of_two_releases_blocks_no_other(copy):
     copy.start("y", 1)
-    copy.end("y", "refused", label=b"another error", pause_ns=PAUSE_NS)
+    copy.end("y", "refused", label=b"another error", pause_ns=PAUSE_NS, error="unfit")
+    for _ in range(49):
+        copy.end("y")
     assert copy.held("x") == copy.held("y") == []
+    assert (copy.figures().waiting, copy.figures().failures) == (1, 2)
+
+
+def test_the_hour_begins_anew_after_a_worker_has_run_the_message(copy):
+    copy.start("y", 1)
+    (message,) = copy.consumer("y").held.values()
+    assert message.refused_ns
+    copy.end("y", "retry", pause_ns=PAUSE_NS)
+    assert not message.refused_ns
 
 
 def test_others_get_a_turn_while_they_become_dead_letters(copy):

@@ -82,6 +82,27 @@ def test_only_one_worker_is_drained_and_not_for_ever(copy):
     assert copy.dead() == [b"suspect"]
 
 
+def test_a_long_suspect_has_its_worker_to_itself_for_only_a_minute(copy):
+    add_suspect(copy, 5)
+    copy.start("x", 4)
+    copy.put(b"harmless")
+    assert copy.held("x") == [b"suspect"]
+    copy.wait(60)
+    copy.update("x")
+    assert copy.held("x") == [b"suspect", b"harmless"]
+
+
+def test_a_suspect_without_an_end_keeps_no_other_waiting_for_ever(copy):
+    copy.put(b"endless")
+    copy.put(b"other")
+    kill_workers(copy, 4, 4)
+    copy.start("x", 4)
+    assert copy.held("x") == [b"endless"]
+    copy.wait(3600)
+    copy.update("x")
+    assert copy.held("x") == [b"endless", b"other"]
+
+
 def test_another_worker_is_drained_if_the_first_has_no_free_slot(copy):
     busy_workers(copy, "xy")
     for _ in range(3):

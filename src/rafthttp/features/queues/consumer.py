@@ -324,11 +324,11 @@ class Consumer:
             asked = self._requests.changes
             leaves = self._leaves
             wish = _NO_WISH if self._is_stopping else self._wish
+            if is_deaf := life.deaf_seconds >= self._ttl:
+                self._give_up(life)
             settled, fetches = _first_of(life.settled), _first_of(self._fetches)
             is_all = max(len(settled), len(fetches)) < _BATCH_MAX
             new, leaves = None if wish is known else wish, leaves and is_all
-            if is_deaf := life.deaf_seconds >= self._ttl:
-                life.valid_until, life.is_lost = -math.inf, True
             update = Update(
                 life.name,
                 life.fence,
@@ -357,6 +357,13 @@ class Consumer:
             with suppress(TimeoutError):
                 async with asyncio.timeout(is_all * (sent + self._ttl / RENEWALS - read_clock())):
                     await self._requests.wait(asked)
+
+    def _give_up(self, life: Life) -> None:
+        """End the lease early. This is no requested stop, so it counts for what was passed on."""
+        life.valid_until = -math.inf
+        life.is_lost = True
+        for number in list(life.held):
+            self._end_delivery(number, "lost", error="its consumer could not read from the cluster")
 
     async def _receive(self, insist: Insisting, life: Life) -> None:
         while True:

@@ -281,7 +281,7 @@ class Dispatch(Locks, CacheState):
         consumer.last = self.last_delivery
         consumer.held[consumer.last] = message
         if self._has_side_lanes:
-            suspects.note_delivery(queue, consumer, consumer.last)
+            suspects.note_delivery(queue, consumer, consumer.last, self.clock_ns)
         else:
             consumer.lane = max(consumer.lane, LANE_BY_LOSSES[message.losses])
         self.turns.hand_over(owner)
@@ -324,4 +324,5 @@ class Dispatch(Locks, CacheState):
         for consumer in self.consumers.values():
             consumer.lane = USUAL
             for delivery, message in consumer.held.items():
-                suspects.note_delivery(self.message_queues[message.queue], consumer, delivery)
+                queue = self.message_queues[message.queue]
+                suspects.note_delivery(queue, consumer, delivery, self.clock_ns)

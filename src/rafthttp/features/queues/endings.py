@@ -27,6 +27,8 @@ class Endings(Dispatch):
             self._end_timeout(queue, message, consumer.timeouts.pop(delivery))
             return message.queue
         _count_failure(queue, message, settlement)
+        if settlement.event in ("retry", "timeout"):
+            refusals.remove_label(message)
         if settlement.event == "timeout":
             consumer.timeouts[delivery] = settlement.pause_ns
         elif settlement.event == "last timeout":

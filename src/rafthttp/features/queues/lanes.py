@@ -7,7 +7,8 @@ are in the usual lane. Side lanes have reports of dead letters, `suspects` and `
 from __future__ import annotations
 
 from heapq import heappop, heappush
-from typing import NamedTuple
+
+from msgspec import Struct
 
 from rafthttp.features.queues import refusals, suspects
 from rafthttp.features.queues.records import (
@@ -20,7 +21,7 @@ from rafthttp.features.queues.records import (
 )
 
 
-class Choice(NamedTuple):
+class Choice(Struct, order=True):
     """The most urgent message of a queue that a consumer may have.
 
     Attributes:
@@ -112,6 +113,6 @@ def _open_choices(queue: Queue, owner: str, consumer: Consumer, now_ns: int) -> 
             continue
         if label == REPORT_LABEL and not consumer.takes_reports:
             continue
-        if suspects.admits(consumer, losses):
+        if suspects.admits(consumer, losses, now_ns):
             choices.append(Choice(rank, lane))
     return choices

@@ -200,6 +200,7 @@ class Consumer:
         is_stopping: whether somebody has asked it to stop.
         is_shared: whether it has held several messages at once, since it last held none.
         suspects: the losses of its deliveries that have `suspects.GROUP_LOSSES` or more.
+        suspected_ns: when it got the last of those.
         timeouts: the deliveries that have timed out, each with the pause before the next attempt,
             or with None if that was the last.
     """
@@ -218,6 +219,7 @@ class Consumer:
     is_stopping: bool = False
     is_shared: bool = False
     suspects: dict[int, int] = field(default_factory=dict)
+    suspected_ns: int = 0
     timeouts: dict[int, int | None] = field(default_factory=dict)
 
     @property

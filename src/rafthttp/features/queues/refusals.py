@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from rafthttp.features.queues.records import Message, Queue
+from rafthttp.features.queues.records import LABEL_SIZE_BYTES_MAX, Message, Queue
 
 _LABELS_MAX: Final = 100
 """Each hand-out looks at all labels of its queue. Further messages share `_OTHER_LABEL`."""
@@ -21,16 +21,27 @@ _OTHER_LABEL: Final = b"\0other"
 def label_refused(queue: Queue, message: Message, label: bytes, now_ns: int) -> None:
     """Give a refused message its label.
 
-    It keeps one that some consumer refuses. Otherwise two releases with different errors would
-    pass it to and fro.
+    If others refuse it for another reason, it gets both labels, and stays refused by all. So two
+    releases do not pass it to and fro, and it blocks no message that only one of them refuses.
     """
-    if message.label in queue.refusals:
-        return
-    known_labels = {*queue.refusals, *(lane_label for lane_label, _ in queue.side_lanes)}
-    if label not in known_labels and len(known_labels) >= _LABELS_MAX:
-        label = _OTHER_LABEL
-    message.label = label
     message.refused_ns = message.refused_ns or now_ns
+    earlier_refusals = queue.refusals.get(message.label, {})
+    if earlier_refusals:
+        if label in message.label or message.label == _OTHER_LABEL:
+            return
+        label = message.label + b"\0" + label
+    known_labels = {*queue.refusals, *(lane_label for lane_label, _ in queue.side_lanes)}
+    has_room = label in known_labels or len(known_labels) < _LABELS_MAX
+    message.label = label if has_room and len(label) <= LABEL_SIZE_BYTES_MAX else _OTHER_LABEL
+    if earlier_refusals:
+        queue.refusals[message.label] = earlier_refusals | queue.refusals.get(message.label, {})
+
+
+def remove_label(message: Message) -> None:
+    """Forget that a message was refused, because a worker has run it since."""
+    if message.refused_ns:
+        message.label = b""
+        message.refused_ns = 0
 
 
 def label_by_body(queue: Queue, message: Message, now_ns: int) -> None:

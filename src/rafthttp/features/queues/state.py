@@ -295,6 +295,11 @@ class QueueState(Endings):
             messages = [*queue.waiting.values(), *queue.delayed.values()]
             queue.waiting, queue.delayed, queue.lanes = {}, {}, Queue().lanes
             queue.side_lanes = {}
+            if queue.dead:  # their results must still fail
+                for message in messages:
+                    if message.is_report:
+                        self._place(queue, message)
+                messages = [message for message in messages if not message.is_report]
             for message in messages:
                 self._drop(queue, message)
         self._forget_unused(name)

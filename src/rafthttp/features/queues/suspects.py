@@ -11,7 +11,7 @@ fill the rest of the pool.
 | 1 or 2 | 50 |
 | 3 | 8, the square root of its slots |
 | 4 | 1. If it is lost and had no other message beside it, it is a dead letter. |
-| 5 | 1, and nothing else. If it is lost, it is a dead letter. |
+| 5 | 1, and at first nothing else. If it is lost, it is a dead letter. |
 
 These rules are part of the stored format, from `records.ENDINGS_SINCE` on.
 """
@@ -30,14 +30,20 @@ ALONE_LOSSES: Final = 5
 
 DRAIN_NS: Final = 60 * 10**9
 """How long a consumer gets nothing, so that a message can run there alone. A task that outlasts
-this may never end, so the message then runs beside it."""
+this may never end, so the message then runs beside it. The message itself has the consumer to
+itself for as long, and then shares it with messages that are not in small groups."""
+ISOLATION_NS: Final = 3600 * 10**9
+"""Suspects that have run for so long keep no other suspect waiting."""
 
 
-def admits(consumer: Consumer, losses: int) -> bool:
+def admits(consumer: Consumer, losses: int, now_ns: int) -> bool:
     """Return whether a consumer's suspects allow it another message with so many losses."""
     held_losses = consumer.suspects.values()
+    running_ns = now_ns - consumer.suspected_ns
+    if running_ns >= ISOLATION_NS:
+        return True
     if ALONE_LOSSES in held_losses:
-        return False
+        return running_ns >= DRAIN_NS and losses < GROUP_LOSSES
     if losses == GROUP_LOSSES:
         group_size = isqrt(max(consumer.slots - 1, 0)) + 1
         return countOf(held_losses, losses) < group_size
@@ -76,12 +82,15 @@ def cancel_drain(queue: Queue, owner: str) -> None:
             queue.drain = None
 
 
-def note_delivery(queue: Queue, consumer: Consumer, delivery: int) -> None:
+def note_delivery(queue: Queue, consumer: Consumer, delivery: int, now_ns: int) -> None:
     """Record what these rules must know of a message that a consumer has just got."""
     losses = consumer.held[delivery].losses
     consumer.is_shared = len(consumer.held) > 1
     if losses >= GROUP_LOSSES:
+        if now_ns - consumer.suspected_ns >= ISOLATION_NS:
+            consumer.suspects = {}
         consumer.suspects[delivery] = losses
+        consumer.suspected_ns = now_ns
     if losses == ALONE_LOSSES:
         queue.drain = None
 

@@ -11,7 +11,7 @@ from functools import partial
 
 import pytest
 
-from harness.release_clusters import TypedCluster
+from harness.release_clusters import APPLICATIONS, TypedCluster
 from harness.releases import FIRST_WITH_QUEUES, build
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import Client
@@ -188,3 +188,37 @@ def test_workers_of_both_versions_work_on_through_a_rolling_upgrade(today, tmp_p
         for worker in workers:
             worker.stop()
             assert worker.process.returncode == 0
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_random_traffic_of_0_6_replays_alike_and_all_its_messages_end(today, tmp_path, seed):
+    def run_traffic(library, *arguments):
+        environment = library.environment(tmp_path, APPLICATIONS)
+        return json.loads(library.run(environment, "queue_traffic", *arguments))
+
+    written = run_traffic(build(FIRST_WITH_QUEUES), "write", tmp_path / "log", str(seed))
+    upgraded = run_traffic(today, "upgrade", tmp_path / "log")
+    assert upgraded["checksums"] == written["checksums"]
+    assert sorted(upgraded["messages"]) == sorted(written["messages"])
+
+
+def test_a_worker_of_0_6_leaves_the_reports_of_its_dead_letters_to_a_new_one(today, tmp_path):
+    release = build(FIRST_WITH_QUEUES)
+    names = names_of("mail")
+    with ParcelOffice(tmp_path, 1) as office:
+        office.start(today)
+        office.start_workers(release, "mail")
+        new_workers = office.start_workers(today, "mail")
+        office.wait_for_queues(names, consumers=2)
+        new_workers.stop()
+
+        office.send(release, "mail", "rejected")
+        office.wait_for_queues(names, dead=1)
+        office.send(release, "mail", "later")
+        office.wait_for_queues(names, done=1, waiting=1, held=0)
+
+        office.start_workers(today, "mail")
+        office.wait_for_queues(names, waiting=0, held=0, dead=1)
+        office.check_each_ran_once("mail", ["rejected", "later"])
+        expected = results_of(["later"]) | {"rejected": ["FAILURE", "FAILED"]}
+        assert office.read_results(release, "mail") == expected

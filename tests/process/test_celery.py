@@ -1,14 +1,8 @@
 """Celery's broker with real members, workers and web servers."""
 
-import json
-import os
 import signal
-import subprocess
-import sys
 import time
-from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
-from operator import attrgetter
 
 import celery
 import pytest
@@ -22,113 +16,24 @@ from celery.exceptions import (
 )
 from kombu.exceptions import EncodeError, OperationalError
 
+from harness import celery_sites
 from harness.celery_results import app_with
+from harness.celery_sites import POOLS, failure, value
 from harness.hosts import Hosts, gunicorn, single, supervised, uvicorn
-from harness.hosts.host import APPLICATIONS
-from harness.servers.processes import serve_cluster
 from harness.waiting import TIMEOUT_SECONDS, wait_until
-from rafthttp.contrib import clients
 from rafthttp.features.queues import calls
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 
 SHORT_LEASE = {"broker_transport_options": {"consumer_ttl": 2}}
-POOLS = [
-    "prefork",
-    *(pytest.param(one, marks=pytest.mark.soak) for one in ("threads", "gevent", "solo")),
-]
 EVERY_POOL = [
     *(pytest.param(pool, marks=pytest.mark.varying) for pool in ("prefork", "threads")),
     "gevent",
     "solo",
 ]
 TWO_DELIVERIES = {"broker_transport_options": {"deliveries_max": 2}}
-ALONE = ("--without-mingle", "--without-gossip", "--without-heartbeat")
 
-
-class Site:
-    """Sends the tasks of `celery_tasks`, and starts its workers."""
-
-    def __init__(self, stack, directory, addresses, cluster):
-        self.directory, self.cluster, self._stack = directory, cluster, stack
-        self.url = "rafthttp://" + ",".join(addresses)
-        self.app = stack.enter_context(app_with(self.url, broker_url=self.url))
-        self.ask = clients.caches_for(addresses).ask
-        (directory / "runs").touch()
-
-    def start(self, *arguments, **settings):
-        settings = {"broker_url": self.url, "result_backend": self.url} | settings
-        variables = {"CELERY_SETTINGS": json.dumps(settings), "PYTHONPATH": str(APPLICATIONS)}
-        process = subprocess.Popen(
-            [sys.executable, "-m", "celery", "-A", "celery_tasks", *arguments],
-            cwd=self.directory,
-            env=os.environ | variables,
-            start_new_session=True,
-        )
-        self._stack.callback(self.kill, process)
-        return process
-
-    def worker(self, pool, *flags, **settings):
-        return self.start("worker", "-P", pool, "-c", "1", *ALONE, *flags, **settings)
-
-    def kill(self, process):
-        if process.returncode is None:
-            with suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)
-            process.wait()
-
-    def send(self, name, *arguments, **options):
-        return self.app.send_task(name, arguments, **options)
-
-    def step(self, name, *arguments, **options):
-        return self.app.signature(name, arguments, immutable=True, **options)
-
-    def losses(self):
-        messages = self.ask(calls.peek("celery/celery"))
-        return [message.losses for message in sorted(messages, key=attrgetter("number"))]
-
-    def runs(self):
-        return (self.directory / "runs").read_text().split()[::2]
-
-    @contextmanager
-    def holding(self, text):
-        (gate := self.directory / f"hold-{text}").touch()
-        yield self.send("work", text)
-        gate.unlink()
-
-    def figures(self):
-        return next(iter(self.ask(calls.figures("celery/celery"))), None)
-
-    def wait_for(self, **figures):
-        def holds():
-            now = self.figures()
-            return now and all(getattr(now, name) == value for name, value in figures.items())
-
-        wait_until(holds, f"the queue has {figures}")
-
-
-def value(result):
-    return result.get(timeout=TIMEOUT_SECONDS)
-
-
-def failure(result):
-    wait_until(result.ready, "the task has a final state")
-    assert result.state == "FAILURE"
-    return result.result
-
-
-@pytest.fixture
-def open_site(tmp_path, monkeypatch, own_adapters):
-    with ExitStack() as stack:
-
-        def open_site(size=1, hosts=None):
-            cluster = stack.enter_context(hosts or serve_cluster(tmp_path, size))
-            monkeypatch.setenv("RAFTHTTP_SECRET_FILE", str(cluster.secret_file))
-            if hosts is None:
-                cluster.start_all()
-            return Site(stack, tmp_path, [one.address for one in hosts or cluster.nodes], cluster)
-
-        yield open_site
+open_site = celery_sites.open_site
 
 
 @pytest.mark.parametrize("pool", ["prefork", "threads", "gevent", "solo"])

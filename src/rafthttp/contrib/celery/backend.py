@@ -18,6 +18,7 @@ from kombu.exceptions import EncodeError, OperationalError
 from kombu.utils.functional import retry_over_time
 
 from rafthttp.contrib.celery.chords import Chords, read_all
+from rafthttp.contrib.celery.main_process import store_in_background
 from rafthttp.contrib.celery.shortening import LENGTHS_MAX, Shortener, shorten_key
 from rafthttp.contrib.celery.urls import cluster_of, prefix_of
 from rafthttp.contrib.celery.watch import Watch
@@ -189,6 +190,18 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
                     _log.warning(text, state, task_id, refusal.__cause__ or refusal)
                     return stored
             raise refusal
+
+    def mark_as_failure(self, *args: Any, **kwargs: Any) -> None:
+        """Fail a task and its workflow, without blocking a worker's loop in an outage."""
+        store_in_background(partial(super().mark_as_failure, *args, **kwargs))
+
+    def mark_as_revoked(self, *args: Any, **kwargs: Any) -> None:
+        """Store a revocation, without blocking a worker's loop in an outage."""
+        store_in_background(partial(super().mark_as_revoked, *args, **kwargs))
+
+    def mark_as_retry(self, *args: Any, **kwargs: Any) -> None:
+        """Store that a task will run again, without blocking a worker's loop in an outage."""
+        store_in_background(partial(super().mark_as_retry, *args, **kwargs))
 
     # -- waiting
 

@@ -7,8 +7,10 @@ import logging
 from collections import deque
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final, NamedTuple, Protocol
 
+from rafthttp.contrib.celery.main_process import after_stores, find_main_process
 from rafthttp.contrib.celery.messages import Message
 from rafthttp.contrib.celery.publishing import PublishingChannel
 from rafthttp.features.locks.claims import TTL_SECONDS_MIN
@@ -249,13 +251,19 @@ class Channel(PublishingChannel):
         elif outcome == "lost" and self.worker is not None and self.worker.is_stop_requested:
             outcome = "return"
             error = ""
-        consumer.settle(delivery.number, outcome, pause, error)
+        settle = partial(consumer.settle, delivery.number, outcome, pause, error)
+        if outcome in ("lost", "return"):  # these depend on no result
+            settle()
+        else:
+            after_stores(settle)
 
     def close(self) -> None:
         """Send the last acknowledgements, and return all other messages to their queues.
 
         That counts as a loss for those that have begun, unless the worker was asked to stop.
         """
+        if self._consumer is not None and (main := find_main_process()) is not None:
+            main.finish_stores()
         super().close()
         for message in list(self._held.values()):
             if message.has_begun:

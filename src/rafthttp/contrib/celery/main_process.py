@@ -10,14 +10,13 @@ from __future__ import annotations
 import logging
 import os
 from collections.abc import Callable
-from functools import partial
 from typing import Any, Final
 
 from rafthttp.contrib.celery.outbox import Outbox
 from rafthttp.contrib.celery.sequels import continuing
 from rafthttp.contrib.clients import Caches
 from rafthttp.raft.transport.bounded_log import BoundedLog
-from rafthttp.state.sessions.patience import PATIENCE
+from rafthttp.state.sessions.patience import PATIENCE, repeat_harmless
 
 _log: Final = BoundedLog(logging.getLogger("rafthttp.contrib.celery"))
 
@@ -60,14 +59,26 @@ class MainProcess:
         self._broadcasts.wait()
 
     def store(self, work: Callable[[], object]) -> None:
-        """Store a result or send a callback: now, or else after the outage."""
-        self._results.add(partial(self._continue_task, work))
-        self._results.wait()
+        """Store a result or send a callback: now, or else after the outage.
 
-    def _continue_task(self, work: Callable[[], object]) -> None:
-        self._app.set_current()
-        with continuing():
-            work()
+        Raises:
+            Exception: the work has failed now. A later failure is only logged.
+        """
+        errors: list[Exception] = []
+
+        def continue_task() -> None:
+            self._app.set_current()
+            try:
+                with continuing():
+                    repeat_harmless(work)
+            except Exception as error:
+                errors.append(error)
+                raise
+
+        self._results.add(continue_task)
+        self._results.wait()
+        if errors:
+            raise errors.pop()
 
     def settle_after_stores(self, settle: Callable[[], object]) -> None:
         """End a delivery once all earlier calls of `store` have finished."""

@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
-from rafthttp.state.sessions.patience import patiently, repeat_harmless
+from rafthttp.state.sessions.patience import patiently
 
 _log: Final = logging.getLogger("rafthttp.contrib.celery")
 
@@ -44,7 +44,7 @@ class Outbox:
         return bool(self._calls) and time.monotonic() > self._began + _STALL_SECONDS
 
     def add(self, call: Callable[[], object]) -> None:
-        """Make a call after all earlier ones. If it raises `RaftError`, it may be made again."""
+        """Make a call after all earlier ones."""
         with self._changed:
             self._calls.append(call)
             if self._has_thread:
@@ -74,7 +74,7 @@ class Outbox:
         while True:
             try:
                 with patiently():
-                    repeat_harmless(self._calls[0])
+                    self._calls[0]()
             except BaseException:  # noqa: BLE001 - an error callback may also call `sys.exit`
                 _log.exception("the worker could not send %s", self._subject)
             with self._changed:

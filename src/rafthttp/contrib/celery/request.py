@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from contextvars import ContextVar
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from billiard.einfo import ExceptionWithTraceback  # type: ignore[attr-defined]
@@ -12,6 +13,7 @@ from celery.signals import task_failure
 from kombu.exceptions import EncodeError
 
 from rafthttp.contrib.celery.failures import fail_next_step, fail_task, read_request
+from rafthttp.contrib.celery.main_process import store_in_background
 from rafthttp.contrib.celery.messages import Message
 from rafthttp.contrib.celery.shortening import shorten_text
 
@@ -89,6 +91,6 @@ def _store_omitted_failure(request: Any, error: BaseException) -> None:
     app = request.app
     is_covered = request.task.acks_late or request.message.is_failure_stored
     if isinstance(error, EncodeError):
-        fail_next_step(app, read_request(app, request.message), error)
+        store_in_background(partial(fail_next_step, app, read_request(app, request.message), error))
     elif isinstance(error, Reject) and not (error.requeue or is_covered):  # type: ignore[attr-defined]
-        fail_task(app, read_request(app, request.message), error)
+        store_in_background(partial(fail_task, app, read_request(app, request.message), error))

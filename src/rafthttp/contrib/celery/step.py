@@ -19,6 +19,7 @@ from rafthttp.contrib.celery.channel import Channel
 from rafthttp.contrib.celery.failures import describe_unknown_task
 from rafthttp.contrib.celery.messages import Message
 from rafthttp.contrib.celery.reporter import Reporter
+from rafthttp.contrib.celery.task_runs import note_stop
 
 if TYPE_CHECKING:  # the stubs lack most of it
     StartStopStep = Any
@@ -76,6 +77,7 @@ class WorkerStep(StartStopStep):  # type: ignore[misc]
 
     def _note_stop(self, **_: Any) -> None:
         self._was_asked_to_stop = True
+        note_stop()
         self._update_channel()
 
     def _update_channel(self) -> None:

@@ -13,6 +13,7 @@ from celery.utils.imports import symbol_by_name
 from celery.worker import state
 from celery.worker.consumer import Gossip, Mingle
 
+from rafthttp.contrib.celery.outage_request import OutageRequest
 from rafthttp.contrib.celery.request import SettlingRequest
 from rafthttp.contrib.celery.step import WorkerStep
 
@@ -43,7 +44,7 @@ def _as_json(stats: Callable[[], dict[str, Any]]) -> dict[str, Any]:
 
 @cache
 def _guarded(base: Any, has_queue: bool) -> type:
-    class Request(SettlingRequest, base):  # type: ignore[misc]
+    class Request(OutageRequest, SettlingRequest, base):  # type: ignore[misc]
         unguarded = base
 
         def revoked(self) -> bool:

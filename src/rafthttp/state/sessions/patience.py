@@ -121,7 +121,7 @@ class _PatientAttempts(Attempts):
             raise self.final(error)
         if not self._has_warned:
             self._has_warned = True
-            _log.warning("a task waits until the cluster answers: %s", one_line(str(error)))
+            _log.warning("a worker waits until the cluster answers: %s", one_line(str(error)))
         return self.next_pause(now=0)
 
 

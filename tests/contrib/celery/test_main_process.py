@@ -1,0 +1,97 @@
+"""The outboxes of a worker's main process, with calls that wait as they do in an outage."""
+
+import threading
+from functools import partial
+
+import pytest
+from kombu import Exchange, pools
+
+from harness import celery_results
+from harness.celery_results import app_with
+from harness.waiting import TIMEOUT_SECONDS, wait_until
+from rafthttp import TimedOutError
+from rafthttp.contrib.celery import main_process
+from rafthttp.contrib.celery.sequels import continuing
+from rafthttp.contrib.clients import Caches
+from rafthttp.features.queues import calls
+
+member = celery_results.member
+
+
+@pytest.fixture
+def app(member, monkeypatch):
+    monkeypatch.setattr(main_process, "_by_pid", {})
+    with app_with(broker_url="rafthttp://") as app:
+        main_process.become_main_process(app)
+        yield app
+        wait_until(lambda: "rafthttp-outbox" not in [each.name for each in threading.enumerate()])
+    pools.reset()
+
+
+@pytest.fixture
+def recovery(app):
+    yield (recovery := threading.Event())
+    recovery.set()
+
+
+def test_a_message_is_acknowledged_only_after_its_revocation_is_stored(app, member, recovery):
+    def count_held():
+        return sum(queue.held for queue in member._ask(calls.figures("celery/celery")))
+
+    result = app.send_task("mail")
+    with app.connection_for_read() as connection:
+        message = connection.default_channel.basic_get("celery")
+        main_process.store_in_background(recovery.wait)
+        app.backend.mark_as_revoked(result.id)
+        message.ack()
+        assert connection.default_channel.basic_get("celery") is None  # sends any acknowledgement
+        assert (result.state, count_held()) == ("PENDING", 1)
+        recovery.set()
+        wait_until(lambda: count_held() == 0)
+        assert result.state == "REVOKED"
+
+
+def test_a_new_connection_sends_replies_events_and_callbacks_later(app, recovery, monkeypatch):
+    def ask_after_outage(caches, call):
+        assert threading.current_thread().name == "rafthttp-outbox"
+        assert recovery.wait(TIMEOUT_SECONDS)
+        sent.append(type(call.operation).__name__)
+
+    sent = []
+    with app.connection_for_read() as connection:
+        connection.connect()
+    monkeypatch.setattr(Caches, "ask", ask_after_outage)
+    with app.producer_or_acquire() as producer:
+        producer.publish("pong", "caller", exchange=Exchange("reply.celery.pidbox"), retry=True)
+        app.events.Dispatcher(producer.connection).send("worker-online", retry=True)
+    with continuing():
+        app.send_task("errback")
+    assert not sent
+    recovery.set()
+    wait_until(lambda: sorted(sent) == ["Publish", "Publish", "Put"])
+
+
+def test_events_wait_in_order_up_to_a_limit_and_heartbeats_do_not(app, recovery, monkeypatch):
+    monkeypatch.setattr(main_process, "_EVENTS_MAX", 3)
+    main = main_process.find_main_process()
+    sent = []
+    main.send_command(recovery.wait)
+    for key in "task.received", "worker.heartbeat", "task.started", "task.failed":
+        main.send_event(partial(sent.append, key), key)
+    recovery.set()
+    main.send_command(partial(sent.append, "last"))
+    wait_until(lambda: "last" in sent)
+    assert sent == ["task.received", "task.started", "last"]
+
+
+def test_an_outage_repeats_a_store_and_another_error_holds_up_no_later_one(app, caplog):
+    errors = [TimedOutError("no leader"), SystemExit("a bad callback")]
+
+    def fail():
+        raise errors.pop(0)
+
+    settled = threading.Event()
+    main_process.store_in_background(fail)
+    main_process.after_stores(settled.set)
+    assert settled.wait(TIMEOUT_SECONDS)
+    assert "a bad callback" in caplog.text

@@ -2,15 +2,22 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from typing import Final
 
 from harness.mutants.mutant import ExpectedSite, Patch
 from harness.server_simulator.site import Plan
+from rafthttp.features.jobs import task_settings
+from rafthttp.features.jobs.jobs import Jobs
 from rafthttp.features.queues import endings, records, refusals, suspects
 from rafthttp.features.queues.consumer import Consumer
 from rafthttp.features.queues.endings import Endings
 from rafthttp.features.queues.operations import Change, Put, Update
 from rafthttp.features.queues.state import QueueState
+from rafthttp.node.forwarding.once import OnceClient
+from rafthttp.state.sessions.attempts import Effect
+from rafthttp.state.sessions.envelope import SessionRequest
+from rafthttp.state.sessions.patience import Patience
 
 
 def wanting_nothing_counts_as_a_stop(patch: Patch) -> None:
@@ -69,7 +76,7 @@ def suspects_are_prefetched(patch: Patch) -> None:
 def suspects_idle_the_pool(patch: Patch) -> None:
     """A worker holds only one message that has lost a worker."""
 
-    def admits_one(consumer: records.Consumer, losses: int) -> bool:
+    def admits_one(consumer: records.Consumer, losses: int, _now_ns: int) -> bool:
         return not losses or not any(message.losses for message in consumer.held.values())
 
     patch.set(suspects, "admits", admits_one)
@@ -100,6 +107,36 @@ def unknown_tasks_are_refused_one_by_one(patch: Patch) -> None:
     patch.set(refusals, "label_by_body", lambda *_: None)
 
 
+def errors_count_as_requested_stops(patch: Patch) -> None:
+    """A process that ends by an error returns its begun tasks without counting."""
+    stop = Jobs.stop
+    patch.set(Jobs, "stop", lambda jobs, **_: stop(jobs))
+
+
+def calls_of_tasks_fail_in_outages(patch: Patch) -> None:
+    """The call of a task ends with its first error."""
+    patch.set(Patience, "repeat", lambda _patience, send, _effect: send())
+
+
+def calls_of_tasks_are_renumbered(patch: Patch) -> None:
+    """The call of a task is repeated under a new number, so it may take effect twice."""
+    apply = OnceClient.apply_patiently
+
+    async def apply_anew(
+        client: OnceClient, send: Callable[[SessionRequest], Awaitable[bytes]], patience: Patience
+    ) -> bytes:
+        single_attempt = patience.until(lambda: True)
+        return await patience.repeat(lambda: apply(client, send, single_attempt), Effect.ONCE)
+
+    patch.set(OnceClient, "apply_patiently", apply_anew)
+
+
+def all_members_take_tasks(patch: Patch) -> None:
+    """The setting that keeps tasks out of a member has no effect."""
+    patch.set(task_settings, "parse_switch", lambda *_: True)
+
+
+_DISTURBED: Final = Plan(1, ("tasks",), ("disturbed_tasks",))
 _EXITS: Final = Plan(1, ("pools",), ("worker_exits",))
 _POISON: Final = Plan(1, ("pools",), ("busy_poison",))
 
@@ -117,4 +154,8 @@ BUGS: Final = (
     (suspects_share_the_blame, ExpectedSite("dead letters", _POISON)),
     (refusals_close_the_queue, ExpectedSite("busy", _POISON)),
     (unknown_tasks_are_refused_one_by_one, ExpectedSite("refusals", _POISON)),
+    (errors_count_as_requested_stops, ExpectedSite("counted", _DISTURBED)),
+    (calls_of_tasks_fail_in_outages, ExpectedSite("outage", _DISTURBED)),
+    (calls_of_tasks_are_renumbered, ExpectedSite("once", _DISTURBED)),
+    (all_members_take_tasks, ExpectedSite("spared", Plan(2, ("enqueue",), ("poison",)))),
 )

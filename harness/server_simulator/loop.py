@@ -47,6 +47,7 @@ class Process:
         alive: False after a crash. None of its callbacks run any more.
         paused: whether its callbacks wait in `held`.
         has_task_fault: whether an error was injected into one of its tasks.
+        is_stop_requested: whether an operator has asked it to stop.
         busy_until: a callback of this process computes until this time of the world's clock
             (`VirtualLoop.spend`). Its other callbacks wait in `held`.
         on_crash: called once when the process crashes.
@@ -60,6 +61,7 @@ class Process:
         self.alive = True
         self.paused = False
         self.has_task_fault = False
+        self.is_stop_requested = False
         self.busy_until = 0.0
         self.held: deque[tuple[asyncio.Handle, Process]] = deque()
         self.on_crash: list[Callable[[], None]] = []

@@ -341,6 +341,7 @@ class NodeMember(Member):
         """See `Member`."""
         if self.raft is not None:
             assert self.node is not None
+            self._world.loop.running_process.is_stop_requested = True
             await self.node.stop()
             await self.listener.close()
 

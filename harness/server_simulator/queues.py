@@ -8,6 +8,7 @@ kills each process that runs it. Times are the true ones. `broadcasts` has furth
 |---|---|
 | lost | Each accepted task runs to its end. |
 | lease | Apart from retries and stops, a message is handed out again only after its lease. |
+| counted | A begun message comes back without counting only after a requested stop. |
 | again | No replay puts a message that has run into another queue. |
 | together | The tasks that commands have enqueued are those of the changes in the state. |
 | early | With right clocks, no task begins earlier than the clocks are apart. |
@@ -23,6 +24,7 @@ import random
 from collections import Counter
 from collections.abc import Callable
 from contextlib import AbstractContextManager, suppress
+from contextvars import ContextVar
 from dataclasses import dataclass
 from itertools import count
 from typing import Final, NamedTuple
@@ -47,6 +49,8 @@ from rafthttp.features.queues.records import Message
 
 EVENTS: Final = ("kill", "pause", "partition", "faults", "restart of all")
 TASK: Final = "work"
+DELIVERY: Final = ContextVar[Delivery]("DELIVERY")
+"""The delivery of the running task."""
 _TTL_SECONDS: Final = 2.0
 _FAULTS_SECONDS: Final = 4.0
 _DEAD_LOSSES_MIN: Final = 5
@@ -128,6 +132,7 @@ class Tasks(Work):
         self._backed_up: set[str] = set()
         self._maybe_undone: set[str] = set()
         self._begun: Counter[str] = Counter()
+        self._begun_deliveries: set[int] = set()
         self._done: set[str] = set()
         self._holders: dict[int, _Holder] = {}
 
@@ -143,6 +148,7 @@ class Tasks(Work):
                 self._check_handed_again(self._holders[delivery.message], delivery)
             holder = _Holder(delivery, consumer, self._loop.running_process)
             self._holders[delivery.message] = holder
+            DELIVERY.set(delivery)
             take(delivery)
 
         consumer = Consumer(checked, ttl=_TTL_SECONDS)
@@ -157,13 +163,17 @@ class Tasks(Work):
         is_retry = delivery.attempts > before.attempts
         self.hosts.seen["retry" if is_retry else "repetition"] += 1
         is_stopping = consumer._is_stopping or not consumer._wish[1]
+        has_counted = is_retry or delivery.losses > before.losses
+        has_begun = before.number in self._begun_deliveries
+        if has_begun and not (has_counted or process.is_stop_requested):
+            self._fail(f"counted: {process.name} had begun {before}, and nothing has counted")
         has_left = consumer._leaves or before.life.deaf_seconds >= _TTL_SECONDS
         is_interrupted = is_stopping or process.has_task_fault
         has_returned = is_interrupted and before.number not in before.life.held
         if is_retry or has_left or has_returned:
             return
         has_lease = self._loop.with_clock_of(process, read_clock) < before.life.valid_until
-        if has_lease or (delivery.losses <= before.losses and not is_stopping):
+        if has_lease or (delivery.losses <= before.losses and not process.is_stop_requested):
             self._fail(f"lease: {process.name} has {before}, and another has {delivery}")
 
     def state_class(self, host: Host) -> type[StateMachine]:
@@ -189,6 +199,7 @@ class Tasks(Work):
 
     def _on_begun(self, name: str, text: str, lines: list[Line]) -> None:
         self._begun[text] += 1
+        self._begun_deliveries.add(DELIVERY.get().number)
         early = self._due[text] - self._loop.now
         if self.has_right_clocks and early > self._skew():
             self._fail(f"early: {text} begins {early:.3f} s before its time")

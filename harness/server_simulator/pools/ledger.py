@@ -4,14 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Final
 
 from harness.server_simulator.loop import Process, VirtualLoop
 from rafthttp.features.locks.claims import read_clock
 from rafthttp.features.queues.consumer import Delivery
-
-TTL_SECONDS: Final = 1.0
-"""The lease of a worker."""
 
 
 def kind_of(body: bytes) -> str:
@@ -89,8 +85,7 @@ class Ledger:
     def _check_counts(self, earlier: Attempt, delivery: Delivery) -> None:
         before = earlier.delivery
         has_counted = delivery.attempts > before.attempts or delivery.losses > before.losses
-        was_deaf = before.life.deaf_seconds >= TTL_SECONDS
-        if earlier.has_begun and not (has_counted or earlier.is_stop_requested or was_deaf):
+        if earlier.has_begun and not (has_counted or earlier.is_stop_requested):
             self.fail(f"counted: {before.body!r} had begun, and comes back without counting")
         is_next = delivery.times == before.times + 1
         if earlier.is_stop_logged and is_next and delivery.losses > before.losses:

@@ -20,7 +20,7 @@ from contextlib import suppress
 from typing import Final
 
 from harness.server_simulator.application import Hosts
-from harness.server_simulator.pools.ledger import TTL_SECONDS, Attempt, Ledger, kind_of
+from harness.server_simulator.pools.ledger import Attempt, Ledger, kind_of
 from harness.server_simulator.task_faults import InjectedError
 from harness.server_simulator.work import CALL_ERRORS
 from rafthttp import Node
@@ -38,6 +38,7 @@ EXITS: Final = ("kill", "error", "stop", "stop-kill", "cancel-kill")
 """How a worker ends. With `cancel`, it wants no more messages, but nobody has requested a stop."""
 REFUSED_KINDS: Final = ("unknown", "unfit")
 
+_TTL_SECONDS: Final = 1.0
 _TASK_SECONDS: Final = (0.1, 0.9)
 
 
@@ -57,7 +58,7 @@ class Worker:
         self._hosts = hosts
         self._node = node
         self._ledger = ledger
-        self._consumer = Consumer(self._take_delivery, self.exit, TTL_SECONDS, takes_reports=True)
+        self._consumer = Consumer(self._take_delivery, self.exit, _TTL_SECONDS, takes_reports=True)
         self._held: dict[int, Attempt] = {}
         self._prefetched: asyncio.Queue[Attempt] = asyncio.Queue()
         self._exits: asyncio.Queue[str] = asyncio.Queue()
@@ -78,7 +79,7 @@ class Worker:
                 for slot in slots:
                     slot.cancel()
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(TTL_SECONDS):
+                    async with asyncio.timeout(_TTL_SECONDS):
                         await self._announce_exit(way, consuming)
                 consuming.cancel()
         except* InjectedError:

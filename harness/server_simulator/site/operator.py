@@ -343,6 +343,13 @@ class SiteOperator(Operator):
         self._count("poison")
         await self._site.tasks.poison()
 
+    async def disturbed_tasks(self) -> None:
+        """Let tasks of `Node.task` meet an outage, a timeout and an error of their process."""
+        self._count("disturbed_tasks")
+        self._site.set_busy(False)
+        with self._site.network.health.all_faulty():
+            await self._site.tasks.disturb_tasks()
+
     async def worker_exits(self) -> None:
         """End the workers of the pools in each way, while they run tasks."""
         self._count("worker_exits")

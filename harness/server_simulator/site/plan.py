@@ -35,6 +35,7 @@ POOL_STEPS: Final = ("worker_exits", "busy_poison")
 
 _POOLS_CHANCE: Final = 0.7
 _POOL_STEP_CHANCE: Final = 0.3
+_DISTURBANCE_CHANCE: Final = 0.15
 _WORK_CHANCE: Final = 0.45
 _RELEASE_CHANCE: Final = 0.35
 # `Faults.swarm` is made for two seconds, and for timeouts that are a third as long.
@@ -47,7 +48,8 @@ class Plan(NamedTuple):
     Attributes:
         members: how many there are at first.
         work: of `WORK`, and `pools`.
-        steps: releases, `OPERATIONS`, `POOL_STEPS`, and at most one `poison` (with `enqueue`).
+        steps: releases, `OPERATIONS`, `POOL_STEPS`, `disturbed_tasks`, which needs `tasks`, and at
+            most one `poison`, which needs `enqueue`.
         faults: what happens during the steps.
         clock: one of `CLOCKS`, for one server. With a wrong one, three or more members stay.
     """
@@ -78,6 +80,8 @@ def draw_plan(rng: random.Random) -> Plan:
         work += ("pools",)
         if rng.random() < _POOL_STEP_CHANCE:
             steps.insert(rng.randrange(len(steps)), rng.choice(POOL_STEPS))
+    if "tasks" in work and rng.random() < _DISTURBANCE_CHANCE:
+        steps.insert(rng.randrange(len(steps)), "disturbed_tasks")
     return Plan(members, work, tuple(steps), faults, clock)
 
 

@@ -27,7 +27,7 @@ from harness.server_simulator.releases.shop import Call, Effect, shop_class
 from harness.server_simulator.releases.shops import ShopHost, Shops
 from harness.server_simulator.run import draw_config, stop_all
 from harness.server_simulator.site.plan import MEMBERS_MAX, Plan
-from harness.server_simulator.site.renamed_tasks import RenamedTasks
+from harness.server_simulator.site.task_endings import TaskEndings
 from harness.server_simulator.upgrades import Bookings
 from harness.server_simulator.watch import Watch
 from harness.server_simulator.work import Work
@@ -82,7 +82,7 @@ class Site(Shops):
         self.pools.has_right_clocks = plan.clock == "right"
         makers = {**_WORK, "pools": lambda _: self.pools}
         self.works = [makers[name](self) for name in plan.work if name not in _TASK_KINDS]
-        self.tasks = RenamedTasks(self)
+        self.tasks = TaskEndings(self)
         self.tasks.kinds = [kind for name, kind in _TASK_KINDS.items() if name in plan.work]
         self.tasks.passes_objects = "types" in plan.work
         self.tasks.has_right_clocks = plan.clock == "right"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from copy import copy
 from dataclasses import replace
 from typing import Final, NamedTuple
 
@@ -76,13 +77,21 @@ def draw_plan(rng: random.Random) -> Plan:
         steps.insert(rng.randrange(len(steps)), "poison")
     faults = _draw_faults(rng) if rng.random() < 0.8 else Faults()
     clock = rng.choice(list(CLOCKS)) if members >= 3 and rng.random() < 0.3 else "right"
-    if "tasks" in work and rng.random() < _POOLS_CHANCE:
+    plan = Plan(members, work, tuple(steps), faults, clock)
+    # With a copy, the servers of a seed do not depend on these choices. Tests rely on some seeds.
+    return _add_task_trials(copy(rng), plan) if "tasks" in work else plan
+
+
+def _add_task_trials(rng: random.Random, plan: Plan) -> Plan:
+    work = plan.work
+    steps = list(plan.steps)
+    if rng.random() < _POOLS_CHANCE:
         work += ("pools",)
         if rng.random() < _POOL_STEP_CHANCE:
             steps.insert(rng.randrange(len(steps)), rng.choice(POOL_STEPS))
-    if "tasks" in work and rng.random() < _DISTURBANCE_CHANCE:
+    if rng.random() < _DISTURBANCE_CHANCE:
         steps.insert(rng.randrange(len(steps)), "disturbed_tasks")
-    return Plan(members, work, tuple(steps), faults, clock)
+    return plan._replace(work=work, steps=tuple(steps))
 
 
 def _draw_step(rng: random.Random, work: tuple[str, ...]) -> Step | str:

@@ -59,6 +59,16 @@ def test_the_hour_begins_anew_after_a_worker_has_run_the_message(copy):
     assert not message.refused_ns
 
 
+def test_no_message_is_given_up_while_a_worker_that_knows_it_is_merely_busy(copy):
+    copy.start("busy", 1)
+    copy.wait(7200)
+    queue = copy.state.message_queues["q"]
+    message = next(iter(queue.waiting.values()))
+    assert refusals.time_refused_ns(queue, message, "consumer/x", copy.now_ns) == 0
+    copy.lose("busy")
+    assert refusals.time_refused_ns(queue, message, "consumer/x", copy.now_ns) == 7200 * 10**9
+
+
 def test_others_get_a_turn_while_they_become_dead_letters(copy):
     copy.wait(3600)
     copy.update("x")

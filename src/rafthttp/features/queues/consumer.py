@@ -100,7 +100,7 @@ class Delivery:
         message: the number of the message.
         is_report: whether it is no task to run, but tells of a dead letter with this body.
         error: with a report, why its message is a dead letter.
-        refused_seconds: the time since a consumer first refused it.
+        refused_seconds: the time since a consumer first refused it, if all others refuse it.
     """
 
     number: int

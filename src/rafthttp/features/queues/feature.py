@@ -18,6 +18,7 @@ from rafthttp.features.queues import operations, records, report
 from rafthttp.features.queues.listeners import Listeners
 from rafthttp.features.queues.operations import Count, Join, Listen, Peek, Receive, Update, Work
 from rafthttp.features.queues.records import Figures, Message, Peeked
+from rafthttp.features.queues.refusals import time_refused_ns
 from rafthttp.features.queues.ring import ANSWER_BYTES, AT_ONCE, LAYER_PREFIX, Heard
 from rafthttp.features.queues.state import ANY_TOPIC, QueueState
 from rafthttp.features.queues.subscription import Home
@@ -145,7 +146,8 @@ class QueueFeature(Feature):
             fields: _Received = (at, one.number, one.queue, one.body)
             fields += (one.attempts, one.losses, one.times)
             if one.label and consumer.sends_updates:
-                refused_ns = self._state.clock_ns - one.refused_ns if one.refused_ns else 0
+                queue = self._state.message_queues[one.queue]
+                refused_ns = time_refused_ns(queue, one, receive.consumer, self._state.clock_ns)
                 fields += (one.is_report, one.error, refused_ns / 1e9)
             found.append(fields)
             size_bytes += len(one.body) + len(one.queue)

@@ -69,6 +69,14 @@ def is_refused(queue: Queue, label: bytes, owner: str, now_ns: int) -> bool:
     return since_ns <= now_ns <= until_ns
 
 
+def time_refused_ns(queue: Queue, message: Message, owner: str, now_ns: int) -> int:
+    """Return how long a message has been refused, or 0 if another consumer may yet run it."""
+    refusing = {owner, *queue.refusals.get(message.label, {})}
+    if not message.refused_ns or len(refusing) < queue.consumers:
+        return 0
+    return now_ns - message.refused_ns
+
+
 def forget_refusals(queue: Queue, owner: str) -> None:
     """Remove the refusals of a consumer that no longer wants the queue."""
     for label, owners in list(queue.refusals.items()):

@@ -71,7 +71,7 @@ def test_a_time_limit_ends_a_task_in_an_outage_and_its_failure_is_stored_later(o
     assert site.runs().count("limited") == 1
 
 
-@pytest.mark.parametrize("pool", POOLS)
+@pytest.mark.parametrize("pool", ["prefork", "threads", "gevent", "solo"])
 def test_term_ends_a_worker_in_an_outage_and_its_unfinished_chain_goes_on_later(open_site, pool):
     site = open_site()
     worker = start_worker(site, pool, broker_transport_options={"timeout": 2, "consumer_ttl": 4})
@@ -84,6 +84,7 @@ def test_term_ends_a_worker_in_an_outage_and_its_unfinished_chain_goes_on_later(
     worker.send_signal(signal.SIGTERM)
     wait_until(lambda: worker.poll() is not None, "the worker has ended")
     assert worker.returncode == 0
+    assert "could not send" not in (site.directory / "worker.log").read_text()
     site.cluster.start_all()
     site.worker("solo")
     assert value(result) == "second"

@@ -1,5 +1,6 @@
 """`rafthttp worker`, the settings for tasks, and members that a task ends or blocks."""
 
+import os
 import re
 import signal
 import subprocess
@@ -286,3 +287,47 @@ def test_a_reload_keeps_the_pause_and_a_restart_ends_it(host):
     host.stop()
     start_site(host)
     wait_for_text(host, "a member-process")
+
+
+SENDERS = """
+@node.task(attempts=1)
+async def on_loop(name: str) -> None:
+    while not os.path.exists("enough"):
+        await node.enqueue(name)
+        print(f"{name} has sent")
+    await note(name)
+
+@node.task(attempts=1)
+def on_thread(name: str) -> None:
+    with Client(node, timeout=2) as client:
+        while not os.path.exists("enough"):
+            client.enqueue(name)
+            print(f"{name} has sent")
+        client.enqueue("note", name)
+"""
+COUNT_WAITING = """
+from rafthttp import Client
+from rafthttp.features.queues import calls
+from shared import node
+for queue in Client(node)._ask(calls.figures()):
+    print(f"{queue.name} has {queue.waiting}.")
+"""
+
+
+def test_what_tasks_enqueue_while_their_member_is_killed_arrives_once(host, start_worker):
+    host.edit("shared.py", "RELEASE = ", SENDERS + "RELEASE = ")
+    start_site(host)
+    start_worker()
+    for task, name in ("on_loop", "mail"), ("on_thread", "fax"):
+        host.write(f"{task}:{name}")
+        host.wait_for_output(f"{name} has sent")
+    [member] = member_pids(host)
+    os.kill(member, signal.SIGSTOP)
+    host.wait_for_output("a worker waits until the cluster answers", 2)
+    (host.code / "enough").touch()
+    os.kill(member, signal.SIGKILL)
+    for name in "mail", "fax":
+        wait_for_text(host, f"{name} task-worker")
+    waiting = host.run("-c", COUNT_WAITING).stdout
+    for name in "mail", "fax":
+        assert f"task/{name} has {host.output().count(f'{name} has sent')}." in waiting

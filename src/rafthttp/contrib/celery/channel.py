@@ -264,6 +264,7 @@ class Channel(PublishingChannel):
         """
         if self._consumer is not None and (main := find_main_process()) is not None:
             main.finish_stores()
+            main.finish_events()
         super().close()
         for message in list(self._held.values()):
             if message.has_begun:

@@ -89,11 +89,11 @@ class MainProcess:
 
     def finish_events(self) -> None:
         """Wait for the last events, unless the cluster is away."""
-        self._broadcasts.wait(stall_seconds=_LAST_EVENTS_SECONDS)
+        self._broadcasts.finish(_LAST_EVENTS_SECONDS)
 
     def finish_stores(self) -> None:
         """Wait for the last results, unless the cluster is away."""
-        self._results.wait(stall_seconds=_LAST_RESULTS_SECONDS)
+        self._results.finish(_LAST_RESULTS_SECONDS)
         if self._results.is_stalled:
             _log.warning(
                 "the worker stops before it could store some results. With task_acks_late, their"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import atexit
 import logging
 import threading
 import time
@@ -32,6 +33,7 @@ class Outbox:
         self._began = 0.0
         """When the first of `_calls` began."""
         self._has_thread = False
+        self._exit = threading.Event()
 
     @property
     def backlog(self) -> int:
@@ -70,13 +72,24 @@ class Outbox:
                     return
                 self._changed.wait(left)
 
+    def finish(self, stall_seconds: float) -> None:
+        """Wait as `wait` does. The calls that are left go on until the process exits.
+
+        Under gevent, a later call would start the client's thread again, and crash the process.
+        Exit handlers run in reverse order, so this one runs before the client's.
+        """
+        self.wait(stall_seconds=stall_seconds)
+        if self._calls:
+            atexit.register(self._exit.set)
+
     def _work(self) -> None:
-        while True:
+        while not self._exit.is_set():
             try:
-                with patiently():
+                with patiently(self._exit.is_set):
                     self._calls[0]()
             except BaseException:  # noqa: BLE001 - an error callback may also call `sys.exit`
-                _log.exception("the worker could not send %s", self._subject)
+                if not self._exit.is_set():
+                    _log.exception("the worker could not send %s", self._subject)
             with self._changed:
                 self._calls.popleft()
                 self._finished += 1

@@ -9,13 +9,11 @@ from __future__ import annotations
 import logging
 import mmap
 import time
-from collections.abc import Callable
 from contextlib import ExitStack
 from contextvars import ContextVar
-from functools import partial
 from typing import Any, Final
 
-from celery import signals
+from celery import current_app, signals
 
 from rafthttp.contrib.celery.sequels import continuing, mark_fan_out
 from rafthttp.state.sessions.patience import patiently
@@ -70,7 +68,7 @@ def note_stop(**_: Any) -> None:
 def connect_signals() -> None:
     """Take part in the tasks of any worker that this process becomes."""
     signals.worker_init.connect(_prepare_worker)
-    signals.import_modules.connect(_prepare_spawned_process)
+    signals.worker_process_init.connect(_prepare_spawned_process)
     signals.worker_shutting_down.connect(note_stop)
     signals.task_prerun.connect(_begin_run)
     signals.task_postrun.connect(_end_run)
@@ -82,15 +80,9 @@ def _prepare_worker(sender: Any, **_: Any) -> None:
     _prepare_tasks(sender.app)
 
 
-def _prepare_spawned_process(sender: Any, **_: Any) -> None:
-    """Use the loader's hook, because `worker_process_init` comes after Celery has taken `run`."""
-    loader = sender.loader
-    loader.on_worker_process_init = partial(_init_process, sender, loader.on_worker_process_init)
-
-
-def _init_process(app: Any, own_hook: Callable[[], None]) -> None:
-    own_hook()
-    _prepare_tasks(app)
+def _prepare_spawned_process(**_: Any) -> None:
+    """Prepare the tasks again, because only a forked process inherits them."""
+    _prepare_tasks(current_app)
 
 
 def _prepare_tasks(app: Any) -> None:

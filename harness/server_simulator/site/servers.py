@@ -14,6 +14,7 @@ from typing import Any, Final
 from harness.invariants import InvariantError
 from harness.portraits import difference
 from harness.server_simulator.application import RATE_ERROR_MAX
+from harness.server_simulator.broadcast_trials import BroadcastTrials
 from harness.server_simulator.broadcasts import Broadcasts
 from harness.server_simulator.cache import Cache, cluster_state
 from harness.server_simulator.fault_injector import impair_disk, impair_network
@@ -28,6 +29,7 @@ from harness.server_simulator.releases.shops import ShopHost, Shops
 from harness.server_simulator.run import draw_config, stop_all
 from harness.server_simulator.site.plan import MEMBERS_MAX, Plan
 from harness.server_simulator.site.task_endings import TaskEndings
+from harness.server_simulator.sockets import Sockets
 from harness.server_simulator.upgrades import Bookings
 from harness.server_simulator.watch import Watch
 from harness.server_simulator.work import Work
@@ -95,6 +97,8 @@ class Site(Shops):
         self.floods = Floods(self, load)
         if "flood" in plan.steps:
             self.works.append(self.floods)
+        if "broadcasts" in plan.work:
+            self.works += [Sockets(self), BroadcastTrials(self)]
         self._using: dict[ShopHost, asyncio.Future[Any]] = {}
         self._watching = ExitStack()
 

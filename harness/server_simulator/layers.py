@@ -1,0 +1,103 @@
+"""A real Channels layer in a simulated process, which has a node in place of a client's thread."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncGenerator, Callable, Generator
+from contextlib import asynccontextmanager, contextmanager
+from operator import call
+from typing import Any
+from unittest import mock
+
+from rafthttp import Node
+from rafthttp.contrib.channels import Layer, inboxes, layer, readers
+from rafthttp.features.queues.calls import Call
+from rafthttp.features.queues.consumer import Consumer, Delivery
+from rafthttp.features.queues.listeners import Listeners
+from rafthttp.features.queues.operations import Listen
+from rafthttp.features.queues.subscription import Home
+from rafthttp.raft.support.supervisor import Supervisor
+
+
+class Link:
+    """Stands for the client of a layer or a subscriber, and can hold its broadcasts up.
+
+    Attributes:
+        lag: returns the seconds for which the next answer with broadcasts is under way.
+        is_open: while it is clear, no such answer arrives, as in a process that is paused.
+        calls: how many it has made.
+    """
+
+    def __init__(self, node: Node) -> None:
+        self.node = node
+        self.lag: Callable[[], float] = lambda: 0.0
+        self.is_open = asyncio.Event()
+        self.is_open.set()
+        self.calls = 0
+        self.tasks = Supervisor("a client")
+        self.home = Home(Listeners(self.ask_on_loop, self.tasks), self._post, call, 10.0)
+        self.on_loop = node.cache
+        self.async_client = self
+        self._ask = self.ask_on_loop
+        self._is_closed = False
+
+    def make_layer(self, **config: Any) -> Layer:
+        """Return a layer that uses this link."""
+        with mock.patch.object(layer, "caches_for", return_value=self):
+            return Layer(**config)
+
+    async def ask_on_loop(self, asked: Call[Any]) -> Any:
+        """Carry out a call."""
+        self.calls += 1
+        result = await self.node._ask(asked)
+        if isinstance(asked.operation, Listen) and asked.operation.after is not None:
+            await asyncio.sleep(self.lag())
+            await self.is_open.wait()
+        return result
+
+    def _post(self, function: Callable[[], object]) -> None:
+        if not self._is_closed:
+            function()
+
+    def close(self) -> None:
+        """Cancel its tasks."""
+        self._is_closed = True
+        for task in self.tasks.tasks:
+            task.cancel()
+
+
+@asynccontextmanager
+async def open_link(node: Node) -> AsyncGenerator[Link]:
+    """Give a process a link for the time of a block."""
+    link = Link(node)
+    try:
+        yield link
+    finally:
+        link.close()
+
+
+class _LinkConsumer(Consumer):
+    def __init__(self, link: Link, take: Callable[[Delivery], object]) -> None:
+        super().__init__(take)
+        self._task = link.tasks.start("consumes", self.run(link.ask_on_loop, "a reader"))
+
+    async def aflush(self) -> None:
+        await self.drain()
+
+    async def aclose(self) -> None:
+        self.leave()
+        await self._task
+
+
+@contextmanager
+def layers_on_links() -> Generator[None]:
+    """Let layers use links and the present `time.monotonic` inside the block."""
+    with (
+        mock.patch.object(layer, "home_of", lambda link, **_: link.home),
+        mock.patch.object(readers, "ClientConsumer", _LinkConsumer),
+        mock.patch.object(readers, "monotonic", time.monotonic),
+        mock.patch.object(inboxes, "monotonic", time.monotonic),
+        mock.patch.object(inboxes.log, "_periods", {}),
+    ):
+        yield

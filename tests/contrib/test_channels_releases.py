@@ -1,0 +1,73 @@
+"""Processes of release 0.6 and of today reach each other's sockets, on members of either."""
+
+import json
+import subprocess
+from contextlib import contextmanager
+
+import pytest
+
+from harness.release_clusters import TypedCluster
+from harness.releases import FIRST_WITH_QUEUES, ROOT, Library, build
+from harness.waiting import TIMEOUT_SECONDS
+
+pytestmark = [pytest.mark.slow, pytest.mark.process]
+
+PEER = f"""
+import asyncio, json, sys
+from rafthttp.contrib.channels import Layer
+
+async def main():
+    layer = Layer(sys.argv[1], timeout={TIMEOUT_SECONDS})
+    while line := await asyncio.to_thread(sys.stdin.readline):
+        name, *arguments = json.loads(line)
+        result = await asyncio.wait_for(getattr(layer, name)(*arguments), {TIMEOUT_SECONDS})
+        print(json.dumps(result), flush=True)
+
+asyncio.run(main())
+"""
+
+
+@contextmanager
+def start_peer(library, cluster):
+    """Yield a function that calls a method of the layer in another process."""
+
+    def call(*words):
+        print(json.dumps(words), file=process.stdin, flush=True)
+        return json.loads(process.stdout.readline())
+
+    environment = library.environment(cluster.directory, cluster.directory)
+    with subprocess.Popen(
+        library.command("peer", *cluster.members),
+        env={**environment, "RAFTHTTP_SECRET_FILE": str(cluster.directory / "secret")},
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        text=True,
+    ) as process:
+        yield call
+
+
+def test_sockets_and_workers_of_both_releases_get_all_during_an_upgrade(tmp_path):
+    (tmp_path / "peer.py").write_text(PEER)
+    earlier, today = build(FIRST_WITH_QUEUES), Library("today", ROOT / "src")
+    with (
+        TypedCluster(tmp_path, 1, module="theatre") as cluster,
+        start_peer(earlier, cluster) as old,
+        start_peer(today, cluster) as new,
+    ):
+        for library in (earlier, today):
+            cluster.start(library)
+            cluster.write(1)
+            for sender, receiver in ((old, new), (new, old)):
+                channel = receiver("new_channel")
+                receiver("group_add", "own", channel)
+                sender("group_add", "other", channel)
+                for method, to in (
+                    ("group_send", "own"),
+                    ("group_send", "other"),
+                    ("send", channel),
+                ):
+                    sender(method, to, {"to": to})
+                    assert receiver("receive", channel) == {"to": to}
+                sender("send", "jobs", {"to": "jobs"})
+                assert receiver("receive", "jobs") == {"to": "jobs"}
+                receiver("close")

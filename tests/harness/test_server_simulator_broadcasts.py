@@ -1,0 +1,124 @@
+"""The rules of broadcasts and Channels in a simulated site, and that each check can fail."""
+
+import asyncio
+
+import pytest
+
+from harness.invariants import InvariantError
+from harness.server_simulator import broadcast_trials
+from harness.server_simulator.site import Plan, simulate_site
+from rafthttp.contrib.channels import inboxes, readers
+from rafthttp.contrib.channels.feed import Feed
+from rafthttp.features.queues import ring
+from rafthttp.features.queues.listeners import Listeners
+
+pytestmark = [pytest.mark.slow, pytest.mark.interpreted]
+
+
+def simulate(patch, rule, members=1):
+    steps = ("snapshot",) * 8
+    if rule in broadcast_trials.TRIALS:
+        patch.setattr(broadcast_trials, "TRIALS", (rule,))
+        steps = ()
+    return simulate_site(0, Plan(members, ("broadcasts",), steps)).seen
+
+
+@pytest.mark.parametrize("rule", broadcast_trials.TRIALS)
+def test_a_site_passes_each_trial(monkeypatch, rule):
+    assert simulate(monkeypatch, rule, 3)[f"trial: {rule}"]
+
+
+def test_sockets_join_and_leave_by_the_log(monkeypatch):
+    seen = simulate(monkeypatch, "joining")
+    assert seen["message within a visit"]
+    assert seen["message outside a visit"]
+
+
+def change_at_once(patch, kind):
+    change_group = Feed.change_group
+
+    async def change_some_at_once(feed, change):
+        if change.kind == kind:
+            feed._inboxes.prepare_change(change)()
+        await change_group(feed, change)
+
+    patch.setattr(Feed, "change_group", change_some_at_once)
+
+
+def join_at_once(patch):
+    change_at_once(patch, "group_add")
+
+
+def leave_at_once(patch):
+    change_at_once(patch, "group_discard")
+
+
+def count_from_the_arrival(patch):
+    patch.setattr(Feed, "_hear", lambda feed, _, body: feed._inboxes.hear(body, 0))
+
+
+def end_memberships_by_the_arrival(patch):
+    members = inboxes.Inboxes._members
+    patch.setattr(
+        inboxes.Inboxes, "_members", lambda own, group, _: members(own, group, inboxes.monotonic())
+    )
+
+
+def read_for_each_socket(patch):
+    change_group = Feed.change_group
+    lock = asyncio.Lock()
+
+    async def change_in_turn(feed, change):
+        async with lock:
+            await change_group(feed, change)
+
+    patch.setattr(Feed, "change_group", change_in_turn)
+
+
+def take_live_listeners_back(patch):
+    begin = Listeners._begin
+
+    def begin_as_ready(own, listeners, now):
+        begin(own, listeners, now)
+        own._make_ready(listeners)
+
+    patch.setattr(Listeners, "_begin", begin_as_ready)
+
+
+def drop_the_oldest_of_all(patch):
+    patch.setattr(
+        ring.Ring, "_choose_flow", lambda own, _: own._flows[next(iter(own._reserve)).flow]
+    )
+
+
+def take_all_groups_for_one(patch):
+    patch.setattr(ring, "_name_flow", lambda topic, _: topic)
+
+
+def let_a_busy_group_fill_a_socket(patch):
+    patch.setattr(inboxes._Inbox, "_make_room", lambda *_: False)
+
+
+def remove_messages_singly(patch):
+    patch.setattr(readers, "BATCH_MAX", 1)
+
+
+@pytest.mark.parametrize(
+    ("plant", "rule"),
+    [
+        (join_at_once, "joining"),
+        (leave_at_once, "leaving"),
+        (count_from_the_arrival, "expiry"),
+        (end_memberships_by_the_arrival, "expiry"),
+        (read_for_each_socket, "reconnect"),
+        (take_live_listeners_back, "resuming"),
+        (drop_the_oldest_of_all, "busy"),
+        (take_all_groups_for_one, "busy"),
+        (let_a_busy_group_fill_a_socket, "busy"),
+        (remove_messages_singly, "runworker"),
+    ],
+)
+def test_a_planted_bug_of_broadcasts_is_found(monkeypatch, plant, rule):
+    plant(monkeypatch)
+    with pytest.raises(InvariantError, match=f"^{rule}:"):
+        simulate(monkeypatch, rule)

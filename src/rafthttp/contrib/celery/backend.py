@@ -12,7 +12,7 @@ from contextvars import ContextVar
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from celery import exceptions, signature, states
+from celery import exceptions, signature, states, uuid
 from celery.result import GroupResult
 from kombu.exceptions import EncodeError, OperationalError
 from kombu.utils.functional import retry_over_time
@@ -22,6 +22,7 @@ from rafthttp.contrib.celery.main_process import store_in_background
 from rafthttp.contrib.celery.shortening import LENGTHS_MAX, Shortener, shorten_key
 from rafthttp.contrib.celery.urls import cluster_of, prefix_of
 from rafthttp.contrib.celery.watch import Watch
+from rafthttp.contrib.celery.workflows import fail_parts, fail_results, nested_steps
 from rafthttp.features.cache.arguments import checked_size
 from rafthttp.features.cache.records import KEY_LENGTH_MAX
 from rafthttp.raft.errors import EntryTooLargeError, QueueFullError, RaftError, VersionError
@@ -191,9 +192,27 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
                     return stored
             raise refusal
 
-    def mark_as_failure(self, *args: Any, **kwargs: Any) -> None:
+    def mark_as_failure(
+        self,
+        task_id: str,
+        exc: BaseException,
+        traceback: str | None = None,
+        request: Any = None,
+        store_result: bool = True,
+        *args: Any,
+        **kwargs: Any,
+    ) -> None:
         """Fail a task and its workflow, without blocking a worker's loop in an outage."""
-        store_in_background(partial(super().mark_as_failure, *args, **kwargs))
+        mark = super().mark_as_failure
+
+        def fail_workflow() -> None:
+            mark(task_id, exc, traceback, request, store_result, *args, **kwargs)
+            steps = nested_steps(request)
+            if store_result:
+                fail_results(self, steps, exc)
+            fail_parts(self, steps, exc)
+
+        store_in_background(fail_workflow)
 
     def mark_as_revoked(self, *args: Any, **kwargs: Any) -> None:
         """Store a revocation, without blocking a worker's loop in an outage."""
@@ -335,7 +354,11 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
                 _log.exception("the chord %r has failed, and its callback does not run", chord)
                 if not isinstance(failure := error, exceptions.ChordError):
                     failure = exceptions.ChordError(f"Callback error: {error!r}")
+                if not callback.id:  # Celery 5.5 needs one for a chain or a group, too
+                    callback.set(task_id=uuid())
                 self.chord_error_from_stack(callback, failure)
+                fail_results(self, [callback], failure)
+                fail_parts(self, [callback], failure)
             self._chords.remove(chord)
 
     def _send_callback(self, callback: Any, values: list[Any]) -> None:

@@ -14,6 +14,7 @@ from kombu.exceptions import OperationalError
 from kombu.serialization import prepare_accept_content
 
 from rafthttp.contrib.celery.backend import Backend, sparing_successes
+from rafthttp.contrib.celery.workflows import fail_results, nested_steps
 from rafthttp.raft.errors import RaftError
 
 _log: Final = logging.getLogger("rafthttp.contrib.celery")
@@ -80,6 +81,8 @@ def fail_task(app: Any, request: Any, error: BaseException) -> None:
         backend.mark_as_failure(
             request.id, error, traceback, request, store_result=stores_error, call_errbacks=False
         )
+        if stores_error and not is_ours and _keeps_records(backend):
+            fail_results(backend, nested_steps(request), error)
         if is_ours and request.args is None:  # only the body tells whether its group is a chord
             backend.on_chord_part_return(request, states.FAILURE, error)
     _call_errbacks(backend, request, error, traceback)
@@ -110,8 +113,12 @@ def _stores_errors(task: Any, request: Any) -> bool:
     return bool(not is_ignored or task.store_errors_even_if_ignored)
 
 
+def _keeps_records(backend: Any) -> bool:
+    return not isinstance(backend, DisabledBackend | RPCBackend)
+
+
 def _read_record(backend: Any, task_id: str) -> Any:
-    if isinstance(backend, DisabledBackend | RPCBackend):  # they keep nothing for a worker
+    if not _keeps_records(backend):
         return {"status": states.PENDING}
     return backend.get_task_meta(task_id, cache=False)
 

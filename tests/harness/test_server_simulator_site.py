@@ -9,7 +9,7 @@ from harness.invariants import InvariantError
 from harness.mutants import MUTANTS
 from harness.mutants.detection import caught_by_site
 from harness.mutants.driver import pauses_count_as_silence
-from harness.mutants.mutant import planted
+from harness.mutants.mutant import ExpectedSite
 from harness.server_simulator.overload import Numbers
 from harness.server_simulator.pools.worker import EXITS
 from harness.server_simulator.releases import Step
@@ -107,8 +107,8 @@ def test_an_idle_consumer_that_writes_too_much_is_found_amid_other_writes(monkey
 @pytest.mark.slow
 def test_a_leader_that_steps_down_without_a_reason_is_found():
     (mutant,) = (m for m in MUTANTS if m.name == pauses_count_as_silence.__name__)
-    with planted(mutant), pytest.raises(InvariantError, match=r"^steady:"):
-        simulate_site(0, Plan(3, (), ("snapshot",) * 10, Faults(stall_rate=3)))
+    plan = Plan(3, (), ("snapshot",) * 10, Faults(stall_rate=10))
+    assert caught_by_site(mutant._replace(expected_site=ExpectedSite("steady", plan)))
 
 
 @pytest.mark.slow

@@ -82,6 +82,17 @@ def test_a_secret_is_masked_also_in_the_error_and_wherever_the_body_is_cut(value
         assert HIDDEN[:2] not in str(describe(body, error, length))
 
 
+def test_a_part_of_a_secret_is_masked_in_the_error():
+    body = write_body([SecretStr("https://Hooks4711.test/T0/Zq81kLm0?v=1")], {})
+    error = describe(body, "OSError: hooks4711.test refuses /T0/Zq81kLm0").error
+    assert error == "OSError: ***.test refuses /T0/***"
+
+
+@pytest.mark.parametrize("name", ["stripe_api_key_live", "access_token_v2", "token_b64"])
+def test_the_word_that_names_a_secret_may_stand_anywhere(name):
+    assert describe(write_body([], {name: HIDDEN})).arguments == f"({name}=***)"
+
+
 def test_other_values_are_readable():
     moment = datetime(2020, 1, 2, tzinfo=UTC)
     values = [Decimal("1.5"), UUID(int=1), moment, Color.RED, b"\xff", 1 << 70, "\udc80"]

@@ -26,8 +26,10 @@ _SECRET_NAME: Final = re.compile(
     r"pass ?(w|phrase|code)|secret(?!ar)|credential|authorization|card ?number|credit ?card"
     r"|(token|cookie|(api|access|private) ?key|session ?id"
     r"|\b(key|pass|pwd?|auth|signature|sig|jwt|bearer|t?otp|pin|cv[cv]))s?"
-    r"( (value|header|hash|code|str|string|bytes|data|pem))?$"
+    r"\b(?!.*\b(count|id|limit|length|name|prefix|size|ttl|type|at)s?$)"  # these only describe one
 )
+_WORD_OF_SECRET: Final = re.compile(r"[^\W_]{6,}")
+"""An error may repeat only a part of a secret, such as the path of a URL."""
 _ASSIGNMENT: Final = re.compile(
     r"""(?<![\w-])([\w-]++)\\?["']?\ ?[:=]\ *  # name=, "name":
     | [(\[]b?["']([\w-]++)["'],\ *             # a header as a pair
@@ -90,6 +92,7 @@ class Secrets:
         self.unread = b""
         self.is_incomplete = False
         self._spellings: set[str] = set()
+        self._words: set[str] = set()
 
     def add_value(self, value: object) -> None:
         """Add a secret scalar, in each spelling that an error is likely to have."""
@@ -111,6 +114,7 @@ class Secrets:
 
     def _add_spellings(self, secret: str) -> None:
         for text in {secret[:_SECRET_LENGTH_MAX], secret[-_SECRET_LENGTH_MAX:]}:
+            self._words.update(_WORD_OF_SECRET.findall(f"{text} {unquote(text)}".lower()))
             data = text.encode(errors="backslashreplace")
             self._spellings.update(
                 (text, text.strip(), one_line(text), text.replace("'", r"\'")),
@@ -138,6 +142,9 @@ class Secrets:
             chunk.span()
             for chunk in re.finditer(r"\S+", text)
             if self.unread and self._is_unread(chunk[0], arguments)
+        ]
+        spans += [
+            word.span() for word in _WORD_OF_SECRET.finditer(text) if word[0].lower() in self._words
         ]
         return _mask_spans(kind, self._find_whole(kind)) + _mask_spans(text, spans)
 

@@ -250,7 +250,7 @@ def test_one_delivery_sets_aside_all_messages_of_a_renamed_task(backend, monkeyp
 
 
 @pytest.mark.parametrize(("stored", "shown"), [("RUNNING", "FAILED"), ("SUCCESSFUL",) * 2])
-def test_a_task_that_ends_its_workers_fails_unless_it_has_succeeded(backend, stored, shown):
+def test_a_task_that_ends_its_workers_fails_unless_it_has_succeeded(backend, caplog, stored, shown):
     def crash(delivery):
         if not delivery.is_report:
             crashing.settle(delivery.number, "lost", error="it crashed")
@@ -265,6 +265,7 @@ def test_a_task_that_ends_its_workers_fails_unless_it_has_succeeded(backend, sto
         wait_until(lambda: counts(backend) == (0, 0, 0, 1))
         result.refresh()
         assert (result.status, runs) == (shown, [])
+        assert ("it crashed" in caplog.text) is (shown == "FAILED")
         assert any("it crashed" in error.traceback for error in result.errors) is (
             shown == "FAILED"
         )

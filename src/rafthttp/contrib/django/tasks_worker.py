@@ -116,8 +116,7 @@ class Worker:
         try:
             record = message | (self._backend._load(message["id"]) or {})
             if record["status"] not in ("SUCCESSFUL", "FAILED"):
-                error = RuntimeError(f"the task is a dead letter: {report.error}")
-                self._finish(_with_error(record, error) | {"delivery": report.number})
+                self._fail_dead_letter(record | {"delivery": report.number}, report.error)
         except EntryTooLargeError:
             raise
         except RaftError as error:
@@ -125,6 +124,15 @@ class Worker:
             self._consumer.settle(report.number, "retry", _REPORT_PAUSE_SECONDS)
         else:
             self._consumer.settle(report.number, "done")
+
+    def _fail_dead_letter(self, record: Record, cause: str) -> None:
+        close_old_connections()
+        try:
+            raise RuntimeError(f"the task is a dead letter: {cause}")
+        except RuntimeError as error:  # Django logs the exception that is being handled
+            self._finish(_with_error(record, error))
+        finally:
+            close_old_connections()
 
     def _refuse_if_unknown(self, delivery: Delivery, message: Record) -> bool:
         """Leave a task that this release cannot run to another one. Return whether it did so."""

@@ -103,7 +103,9 @@ spec:
       containers:
         - name: worker
           image: registry.example.com/theatre:1
-          command: [rafthttp, worker, "theatre.raft:node"]
+          # Keep this below the memory limit. A greedy task then gets a MemoryError, where Kubernetes
+          # would kill the container, and take the whole pod out of service.
+          command: [prlimit, --data=900000000, rafthttp, worker, "theatre.raft:node"]
           env: *variables
           resources:
             requests: {cpu: 100m, memory: 1Gi}

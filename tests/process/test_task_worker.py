@@ -120,7 +120,7 @@ def wait_for_text(host, text):
 
 
 def member_pids(host):
-    return [pid for pid in host.members() if "task-worker" not in host.processes().get(pid, "")]
+    return [pid for pid in host.members() if "task_program" not in host.processes().get(pid, "")]
 
 
 def begin_nap(host, seconds):
@@ -166,6 +166,33 @@ def test_a_harmful_task_ends_only_its_own_process(host, start_worker, how, cause
     wait_until(lambda: host.members() == site[0], "the task worker ends with its supervisor")
 
 
+HANGS = """
+from rafthttp.node.member_process import task_worker
+task_worker.STUCK_SECONDS = 0
+
+@node.task(timeout=0.5, attempts=1, concurrency=1)
+def hang(seconds: str) -> None:
+    print(f"hangs for {seconds} s")
+    time.sleep(float(seconds))
+
+"""
+
+
+def test_a_process_in_which_a_task_hangs_is_replaced_without_harm_to_others(host, start_worker):
+    host.edit("shared.py", "RELEASE = ", HANGS + "RELEASE = ")
+    start_site(host)
+    start_worker("--stop-timeout", "1h", "--ttl", "10s")
+    pid = begin_nap(host, 0)
+    host.write("hang:600")
+    host.write("hang:0")
+    host.wait_for_output("runs the tasks hang", 2)
+    assert is_running(pid)
+    (host.code / "stopping").touch()
+    wait_until(lambda: not is_running(pid), "the old process ends")
+    host.wait_for_output("hangs for 0 s")
+    assert [host.output().count(text) for text in ("naps in", "has napped", "for 600 s")] == [1] * 3
+
+
 def test_a_worker_refuses_broken_code_and_loads_a_release_after_its_member(host, start_worker):
     start_site(host)
     worker = start_worker()
@@ -186,6 +213,32 @@ def test_a_worker_refuses_broken_code_and_loads_a_release_after_its_member(host,
     wait_until(lambda: host.try_call("added").status == 200, "the release is active")
     host.write("note:b")
     wait_for_text(host, "b task-worker second")
+
+
+def test_a_worker_follows_a_moved_link_only_when_its_member_does(host, start_worker):
+    for name in ("first", "second"):
+        (host.code / name).mkdir()
+        for file in host.code.glob("*.py"):
+            (host.code / name / file.name).write_text(
+                file.read_text().replace('"first"', repr(name))
+            )
+    current = host.code / "current"
+    current.symlink_to("first")
+    host.start(supervised(WSGI, "--chdir", str(current)))
+    host.wait_ready()
+    start_worker("--chdir", str(current))
+    host.wait_for_output(RUNS)
+    current.unlink()
+    current.symlink_to("second")
+    (member,) = member_pids(host)
+    kill(member)
+    wait_until(lambda: set(member_pids(host)) - {member}, "another member runs")
+    host.wait_ready()
+    host.write("note:a")
+    wait_for_text(host, "a task-worker first")
+    assert "so the task worker loads it" not in host.output()
+    host.send(signal.SIGHUP)
+    host.wait_for_output(RUNS, 2)
 
 
 def test_a_worker_of_a_new_release_waits_for_the_migration(host, start_worker):

@@ -6,6 +6,7 @@ import os
 from typing import Protocol
 
 from rafthttp.features.jobs.jobs import Jobs
+from rafthttp.features.queues.tasks import Tasks
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.messages import Request, Response
 from rafthttp.node.given_state import GivenState, TypedState
@@ -29,6 +30,11 @@ class ServedNode(Protocol):
     @property
     def job(self) -> Jobs:
         """See `Node.job`."""
+        ...
+
+    @property
+    def task(self) -> Tasks:
+        """See `Node.task`."""
         ...
 
     @property

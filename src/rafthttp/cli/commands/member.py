@@ -66,6 +66,8 @@ def worker_options(parser: Parser) -> None:
     parser.option("--chdir", "DIR", text, file_path)
     text = "how long a task may block the event loop before its process is replaced"
     parser.option("--watchdog", "DURATION", text, seconds, 30.0)
+    text = "how long the process may be dead or blocked before others get its tasks (10)"
+    parser.option("--ttl", "DURATION", text, _lease_seconds)
 
 
 def worker(options: Namespace) -> int:
@@ -83,6 +85,7 @@ def worker(options: Namespace) -> int:
         imports=tuple(getattr(options, "import")),
         lifespan=options.lifespan,
         task_stop_seconds=options.stop_timeout,
+        task_ttl=options.ttl,
     )
 
 
@@ -115,6 +118,13 @@ def _check_watchdog(options: Namespace) -> None:
         raise CommandFailedError(
             f"--watchdog is {options.watchdog:g}; it must be at least 2 s", ExitCode.USAGE
         )
+
+
+def _lease_seconds(text: str, name: str) -> float:
+    ttl = seconds(text, name)
+    if not 2 <= ttl <= 3600:
+        raise ConfigError(f"{name} is {text!r:.100}; it must be between 2s and 1h")
+    return ttl
 
 
 def _exit(number: int, _: object) -> None:

@@ -24,10 +24,12 @@ class TaskSettings:
     Attributes:
         runs_tasks: whether it takes tasks.
         stop_seconds: how long a stop lets tasks go on before it cancels them.
+        ttl: the seconds of its consumer's lease, or None for the default.
     """
 
     runs_tasks: bool = True
     stop_seconds: float = STOP_SECONDS
+    ttl: float | None = None
 
     @classmethod
     def from_environment(cls) -> TaskSettings:

@@ -72,8 +72,11 @@ class TaskRunner:
         self._tasks = tasks
         self._jobs = jobs
         self._stop_seconds = jobs.task_settings.stop_seconds
-        self._consumer = Consumer(self._take)
+        ttl = jobs.task_settings.ttl
+        self._consumer = Consumer(self._take) if ttl is None else Consumer(self._take, ttl=ttl)
         self._runs: set[asyncio.Task[None]] = set()
+        self._timed_out_at: dict[int, float] = {}
+        """By their deliveries, the runs that go on after their timeout."""
         self._is_stopping = False
         self._is_stop_requested = False
         self._has_cancelled_runs = False
@@ -92,6 +95,20 @@ class TaskRunner:
                 await self._stop(consuming)
             finally:
                 consuming.cancel()
+
+    def is_stuck(self, seconds: float) -> bool:
+        """Return whether a run has ignored its timeout for so long."""
+        return min(self._timed_out_at.values(), default=math.inf) + seconds <= time.monotonic()
+
+    @property
+    def has_healthy_runs(self) -> bool:
+        """Whether a task runs that has not timed out."""
+        return len(self._runs) > len(self._timed_out_at)
+
+    def stop_taking(self) -> None:
+        """Begin no further task, and let the running ones go on."""
+        self._is_stopping = True
+        self._consumer.want((), 0)
 
     async def _stop(self, consuming: asyncio.Task[None]) -> None:
         self._is_stopping = True
@@ -113,7 +130,8 @@ class TaskRunner:
             self._consumer.begin_stop()
         else:
             self._consumer.want((), 0)
-        _, left = await asyncio.wait(self._runs, timeout=self._stop_seconds)
+        seconds = self._stop_seconds if self.has_healthy_runs else 0
+        _, left = await asyncio.wait(self._runs, timeout=seconds)
         if left:
             self._cancel_runs()
             await asyncio.wait(left)
@@ -133,6 +151,7 @@ class TaskRunner:
         )
         self._runs.add(run)
         run.add_done_callback(self._runs.discard)
+        run.add_done_callback(lambda _: self._timed_out_at.pop(delivery.number, None))
 
     async def _attempt(self, task: Task, delivery: Delivery) -> None:
         rules, returned = self._fsm.rules.of[self._fsm.application._prefix], Event()
@@ -182,6 +201,10 @@ class TaskRunner:
     def _count_failure(self, task: Task, delivery: Delivery, job: Job, call: JobCall) -> None:
         attempt, error = delivery.attempts + 1, short_error(job, call) or ""
         is_last, pause = attempt >= task.attempts, pause_after(attempt)
+        fate = _dead(delivery) if is_last else f"It is tried again in {pause:g} s"
+        if call.ending == "timed out":
+            self._timed_out_at[delivery.number] = time.monotonic()
+            fate = f"Once this run or its process has ended: {fate}"
         _log.error(
             "the task %s %s in attempt %d of %d (message %d). %s",
             job.name,
@@ -189,7 +212,7 @@ class TaskRunner:
             attempt,
             task.attempts,
             delivery.message,
-            _dead(delivery) if is_last else f"It is tried again in {pause:g} s",
+            fate,
             exc_info=call.error,
         )
         if call.stack is not None:
@@ -214,7 +237,7 @@ class TaskRunner:
 
 
 def _dead(delivery: Delivery) -> str:
-    return f"It is a dead letter now: `rafthttp queue revive {delivery.queue}` lets it run again"
+    return f"It is a dead letter, and `rafthttp queue revive {delivery.queue}` lets it run again"
 
 
 def _job_of(task: Task, values: tuple[Any, ...], returned: Event) -> Job:

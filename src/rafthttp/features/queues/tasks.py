@@ -31,12 +31,16 @@ class Tasks:
         cluster: the state that has all queues; None for a node with an `FSM`.
         jobs: decides in which processes they run, and from when to when.
         ask: that of the node.
+
+    Attributes:
+        runner: the latest one of this process, or None.
     """
 
     def __init__(self, cluster: ClusterClient | None, jobs: Jobs, ask: calls.Ask) -> None:
         self._cluster, self._jobs, self._ask = cluster, jobs, ask
         self._tasks: dict[str, Task] = {}
         """By their queues."""
+        self.runner: TaskRunner | None = None
 
     @overload
     def __call__(self, function: _F, /) -> _F: ...
@@ -126,4 +130,5 @@ class Tasks:
                 RUN_TASKS,
             )
             await asyncio.sleep(pause)
-        await TaskRunner(self._tasks, self._cluster, tasks, self._jobs).run(self._ask)
+        self.runner = TaskRunner(self._tasks, self._cluster, tasks, self._jobs)
+        await self.runner.run(self._ask)

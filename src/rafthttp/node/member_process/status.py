@@ -28,7 +28,15 @@ def member_status(parts: NodeParts, *, delays_tasks: bool) -> MemberStatus:
         parts.health(),
         parts.raft.applied_index if answers_stale_reads(parts) else None,
         delays_tasks,
+        _identify_directory(),
     )
+
+
+def _identify_directory() -> int | None:
+    try:
+        return os.stat(os.curdir).st_ino
+    except OSError:
+        return None
 
 
 def answers_stale_reads(parts: NodeParts) -> bool:

@@ -32,6 +32,9 @@ _log: Final = logging.getLogger("rafthttp.workers")
 _LOOK_SECONDS: Final = 0.2
 """Between two looks at the status that the member has sent."""
 
+STUCK_SECONDS = 30.0
+"""If a task ignores its timeout for so long, only the end of this process frees its message."""
+
 
 class TaskWorker:
     """Runs the tasks of a node until its supervisor or a signal stops it.
@@ -50,7 +53,7 @@ class TaskWorker:
         seconds = self._supervision.task_stop_seconds
         if seconds is None:
             seconds = TaskSettings.from_environment().stop_seconds
-        self._settings = TaskSettings(stop_seconds=seconds)
+        self._settings = TaskSettings(stop_seconds=seconds, ttl=self._supervision.task_ttl)
         report = Report(extra_stop_seconds=self._settings.extra_stop_seconds)
         self._control = Control(control, report)
         self._code = LoadedCode(order.hello, self._supervision.began, ())
@@ -102,13 +105,33 @@ class TaskWorker:
             if parts.status.pid != self._control.report.member_pid:
                 is_outdated = self._code.changed_at() < math.inf
                 self._control.tell(
-                    is_serving=True, member_pid=parts.status.pid, is_outdated=is_outdated
+                    is_serving=True,
+                    member_pid=parts.status.pid,
+                    member_directory=parts.status.directory,
+                    is_outdated=is_outdated,
                 )
             if not (has_started or parts.status.delays_tasks):
                 has_started = True
                 self._start_tasks(parts.name)
+            self._retire_if_stuck(parts.name)
             await asyncio.sleep(_LOOK_SECONDS)
         raise ConfigError(parts.failure)
+
+    def _retire_if_stuck(self, name: str) -> None:
+        """Ask for a successor if a task hangs, and end once the other tasks have finished."""
+        runner = self._node.task.runner
+        if runner is None:
+            return
+        if self._control.report.is_retiring:
+            if not runner.has_healthy_runs:
+                self._node.job.task_settings = TaskSettings()  # no task is worth a longer wait
+                self.terminate()
+        elif runner.is_stuck(STUCK_SECONDS):
+            _log.warning(
+                "%s takes no more tasks, and ends once only those that hang are left", name
+            )
+            runner.stop_taking()
+            self._control.tell(is_retiring=True)
 
     def _start_tasks(self, name: str) -> None:
         jobs = self._node.job

@@ -67,9 +67,7 @@ class MemberChild:
         self._control, theirs = socket.socketpair()
         with theirs:
             order = _order(supervision, release, theirs.fileno())
-            command = member_command(order.origin.module)
-            if supervision.is_task_worker:
-                command.append("task-worker")  # for those who look at it
+            command = member_command(order.origin.module, is_task_worker=supervision.is_task_worker)
             try:
                 self.child = children.start(
                     command,

@@ -65,6 +65,7 @@ class _TaskSupervisor:
         self._reloads: list[asyncio.Future[str | None]] = []
         self._member_pid = 0
         """The latest member whose arrival was handled."""
+        self._member_directory: int | None = None
         self._changed = asyncio.Event()
         self._exit_code = 0
         self._keeping = start_task(self._keep_worker())
@@ -94,6 +95,8 @@ class _TaskSupervisor:
     def _request_reload(self) -> asyncio.Future[str | None]:
         """Return a future that gets the reason if the reload fails, and else None."""
         outcome = asyncio.Future[str | None]()
+        if not self._member_pid:
+            _log.warning("the reload waits until the first task worker has found its member")
         self._reloads.append(outcome)
         self._changed.set()
         return outcome
@@ -106,7 +109,7 @@ class _TaskSupervisor:
                 self._follow_member(worker)
             elif self._reloads:
                 worker = await self._reload_worker(worker)
-            elif worker.end is not None:
+            elif worker.end is not None or worker.report.is_retiring:
                 worker = await self._replace_worker(worker)
             else:
                 await self._changed.wait()
@@ -114,7 +117,12 @@ class _TaskSupervisor:
     def _follow_member(self, worker: MemberChild) -> None:
         """Load new code after the member has: an older copy of the state prevents an activation."""
         self._member_pid = worker.report.member_pid
-        if worker.report.is_outdated or worker.release != Release.in_directory(self._directory):
+        directory = worker.report.member_directory
+        # After a crash, the member keeps its release even if the link has moved.
+        may_have_moved = directory is None or directory != self._member_directory
+        self._member_directory = directory
+        has_moved = may_have_moved and worker.release != Release.in_directory(self._directory)
+        if worker.report.is_outdated or has_moved:
             _log.info("the member is new and the code has changed, so the task worker loads it")
             self._request_reload()
 
@@ -129,7 +137,9 @@ class _TaskSupervisor:
             failure = f"the tasks keep their old code: {error}"
             _log.error("%s", failure)
         else:
-            worker.stop()
+            for other in self._workers:
+                if other is not successor and other.end is None:
+                    other.stop()
             worker = successor
         for outcome in outcomes:
             if not outcome.done():
@@ -137,8 +147,8 @@ class _TaskSupervisor:
         return worker
 
     async def _replace_worker(self, worker: MemberChild) -> MemberChild:
-        """Return a successor, or the worker that has ended once a reload is requested."""
-        reason = worker.end
+        """Return a successor, or the same worker once a reload is requested."""
+        reason = worker.end or f"a task hangs in the task worker {worker.child.pid}"
         release = worker.release
         failures = 0
         while not self._reloads:

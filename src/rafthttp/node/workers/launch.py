@@ -166,11 +166,14 @@ def _completed(order: Order, place: Place, starting: Starting) -> Order:
     )
 
 
-def member_command(module: str) -> list[str]:
+def member_command(module: str, *, is_task_worker: bool = False) -> list[str]:
     """Return the command line of a member process. It names a module for those who look at it."""
     # With -O, the `assert` of a command must be off in every copy of the state.
     flags = ["-P", *["-O"] * sys.flags.optimize, *["-B"] * bool(sys.dont_write_bytecode)]
-    return [python(), *flags, "-m", "rafthttp.node.member_process", module]
+    program = "rafthttp.node.member_process"
+    if is_task_worker:
+        program += ".task_program"
+    return [python(), *flags, "-m", program, module]
 
 
 def _spawn(order: Order) -> None:

@@ -126,6 +126,7 @@ class Supervision(msgspec.Struct, frozen=True):
         imports: further modules that declare tasks.
         lifespan: the `MODULE:APP` whose lifespan runs around the tasks.
         task_stop_seconds: replaces the variable for `TaskSettings.stop_seconds`.
+        task_ttl: see `TaskSettings.ttl`.
     """
 
     target: str
@@ -146,6 +147,7 @@ class Supervision(msgspec.Struct, frozen=True):
     imports: tuple[str, ...] = ()
     lifespan: str | None = None
     task_stop_seconds: float | None = None
+    task_ttl: float | None = None
 
     @property
     def process_name(self) -> str:
@@ -173,6 +175,8 @@ class Report(msgspec.Struct, frozen=True):
         extra_stop_seconds: see `TaskSettings`. The application's imports may set the variables.
         member_pid: of the member to which a task worker has last attached.
         is_outdated: whether the files of that worker's code had changed by then.
+        member_directory: the `MemberStatus.directory` of that member.
+        is_retiring: whether a task worker needs a successor, because a task hangs in it.
     """
 
     directory: bytes | None = None
@@ -191,3 +195,5 @@ class Report(msgspec.Struct, frozen=True):
     extra_stop_seconds: float = 0.0
     member_pid: int = 0
     is_outdated: bool = False
+    member_directory: int | None = None
+    is_retiring: bool = False

@@ -42,6 +42,7 @@ class MemberStatus(msgspec.Struct, frozen=True):
         stale_read_index: the last entry that the member has applied, or None if it would not answer
             a stale read. A member of release 0.6 does not send it.
         delays_tasks: whether a new task worker must wait for the first use of its release.
+        directory: the inode of its working directory, which tells releases behind a link apart.
     """
 
     pid: int
@@ -53,6 +54,7 @@ class MemberStatus(msgspec.Struct, frozen=True):
     health: ClusterHealth | None
     stale_read_index: int | None = 0
     delays_tasks: bool = False
+    directory: int | None = None
 
 
 class Question(msgspec.Struct, frozen=True):

@@ -96,6 +96,7 @@ def layers_on_links() -> Generator[None]:
     with (
         mock.patch.object(layer, "home_of", lambda link, **_: link.home),
         mock.patch.object(readers, "ClientConsumer", _LinkConsumer),
+        mock.patch.object(readers, "Timer"),  # a real thread; simulated readers never pause
         mock.patch.object(readers, "monotonic", time.monotonic),
         mock.patch.object(inboxes, "monotonic", time.monotonic),
         mock.patch.object(inboxes.log, "_periods", {}),

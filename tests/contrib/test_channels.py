@@ -473,23 +473,55 @@ async def test_a_full_socket_drops_a_message_of_its_busiest_group():
         assert await unread(layer, channel) == [0, 1, 3]
 
 
-@pytest.mark.parametrize("ending", ["close", "pause", "end of the event loop"])
-async def test_a_reader_that_stops_puts_back_what_it_has_read_ahead(ending, monkeypatch):
-    async def read_some():
-        assert await numbers(layer, "jobs", 4) == [0, 1, 2, 3]
-        assert len(layer._process.readers._idle[0].taken) == 2
-
+async def test_close_puts_back_what_a_reader_has_read_ahead(monkeypatch):
     monkeypatch.setattr(readers, "BATCH_MAX", 3)
     monkeypatch.setattr(readers, "_PROMPT_SECONDS", math.inf)
-    monkeypatch.setattr(readers, "_KEEP_SECONDS", 0.01 if ending == "pause" else 3600)
+    monkeypatch.setattr(readers, "_KEEP_SECONDS", TIMEOUT_SECONDS)
     async with layers() as (_, layer, other):
         for number in range(7):
             await other.send("jobs", message(number))
-        if ending == "end of the event loop":
-            await asyncio.to_thread(asyncio.run, read_some())
-        else:
-            await read_some()
-        if ending == "close":
-            await layer.close()
-        await until(lambda: not layer._process.readers._watches)
+        assert await numbers(layer, "jobs", 4) == [0, 1, 2, 3]
+        assert len(layer._process.readers._idle[0].taken) == 2
+        await layer.close()
         assert await unread(other, "jobs") == [4, 5, 6]
+
+
+READING_SOME = """
+import asyncio, multiprocessing, sys
+from asgiref.sync import async_to_sync
+from rafthttp.contrib.channels import Layer, readers
+
+readers._PROMPT_SECONDS = float("inf")
+readers._KEEP_SECONDS = 0.3
+
+async def read():
+    layer = Layer(sys.argv[1])
+    for _ in range(20):
+        await layer.receive("jobs")
+
+def read_and_leave_the_loop():
+    asyncio.new_event_loop().run_until_complete(read())
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.varying
+@pytest.mark.parametrize(
+    "call",
+    [
+        "asyncio.run(read())",
+        "async_to_sync(read)()",
+        "read_and_leave_the_loop()",
+        "multiprocessing.get_context('fork').Process(target=read_and_leave_the_loop).start()",
+    ],
+)
+async def test_a_process_that_exits_puts_back_what_it_has_read_ahead(call, tmp_path, monkeypatch):
+    async with TypedNodes(tmp_path, Empty, 1) as nodes:
+        monkeypatch.setenv("RAFTHTTP_SECRET_FILE", nodes._settings[0]["RAFTHTTP_SECRET_FILE"])
+        layer = Layer(address := nodes.running[0].address, expiry=3600)
+        for number in range(40):
+            await layer.send("jobs", message(number))
+        command = [sys.executable, "-c", READING_SOME + call, address]
+        await asyncio.to_thread(subprocess.run, command, check=True, timeout=TIMEOUT_SECONDS)
+        assert await unread(layer, "jobs") == list(range(20, 40))
+        await layer.close()

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from contextlib import suppress
+from threading import Timer
 from time import monotonic
 from typing import Final
 
@@ -19,7 +20,6 @@ from rafthttp.features.queues.client import ClientConsumer
 from rafthttp.features.queues.consumer import Delivery
 from rafthttp.raft.errors import RaftError, TimedOutError
 from rafthttp.raft.support.green_threads import thread_lock
-from rafthttp.raft.support.tasks import start_task
 from rafthttp.state.replica.waiters import Waiters
 
 BATCH_MAX: Final = 16
@@ -30,7 +30,7 @@ _PROMPT_SECONDS: Final = 0.05
 _KEEP_SECONDS: Final = 1.0
 """Then the rest of a batch is put back. A prompt reader has read it by then."""
 _PUT_BACK_SECONDS: Final = 10.0
-"""How long a `receive` waits for that. The event loop that does it may have stopped."""
+"""How long a `receive` waits for that. The event loop of a `close` may have stopped."""
 
 
 class _Reader:
@@ -40,7 +40,8 @@ class _Reader:
         queue: that of its latest `receive`.
         taken: the messages that it has removed from that queue, and not yet returned.
         taken_at: when it did so.
-        emptied: if a task waits to put them back, the future that ends this wait.
+        reads_ahead: whether they are a batch, whose rest must be put back.
+        timer: puts that rest back.
         streak: how many messages it has returned to a caller that came back promptly.
     """
 
@@ -49,7 +50,8 @@ class _Reader:
         self.queue = ""
         self.taken: deque[Delivery] = deque()
         self.taken_at = 0.0
-        self.emptied: asyncio.Future[None] | None = None
+        self.reads_ahead = False
+        self.timer: Timer | None = None
         self.streak = 0
         self._is_confirmed = False
         self._left_at = 0.0
@@ -69,7 +71,8 @@ class _Reader:
         try:
             while not (self.taken and self._is_confirmed):
                 if not self.taken:
-                    await self._take(BATCH_MAX if self.streak >= BATCH_MAX else 1)
+                    self.reads_ahead = self.streak >= BATCH_MAX
+                    await self._take(BATCH_MAX if self.reads_ahead else 1)
                 with suppress(TimedOutError):  # the consumer logs an outage, and keeps trying
                     await self._confirm_removal()
         finally:
@@ -77,9 +80,16 @@ class _Reader:
         self.streak += 1
         return self.taken.popleft().body
 
+    def cancel_timer(self) -> None:
+        """End the wait of `timer`, if there is one."""
+        if self.timer is not None:
+            self.timer.cancel()
+            self.timer = None
+
     async def put_back(self, expiry: float) -> None:
         """Put the taken messages in front of their queue."""
         self.streak = 0
+        self.reads_ahead = False
         try:
             await self._confirm_removal()
             while self.taken:
@@ -141,17 +151,16 @@ class Readers:
         self._expiry = expiry
         self._mutex = thread_lock()
         self._idle: list[_Reader] = []
-        self._watches: set[asyncio.Task[None]] = set()
         self._returning: list[str] = []
         """The queues to which messages are being put back."""
         self._returned = Waiters()
 
     async def receive(self, client: AsyncClient, queue: str) -> bytes:
         """Wait for a message. If this is cancelled behind its removal, the next call gets it."""
-        if queue in self._returning:
-            await self._wait_for_returns()
         reader = self._borrow(client, queue) or _Reader(client)
         try:
+            if queue in self._returning:
+                await self._wait_for_returns()
             return await reader.receive(queue)
         finally:
             self._release(reader)
@@ -175,40 +184,33 @@ class Readers:
             return best
 
     def _release(self, reader: _Reader) -> None:
-        if not reader.taken and reader.emptied is not None:
-            wake_from_thread([reader.emptied])
-            reader.emptied = None
-        elif reader.taken and reader.emptied is None and reader.streak >= BATCH_MAX:
-            reader.emptied = asyncio.get_running_loop().create_future()
-            watch = start_task(self._watch_batch(reader, reader.emptied))
-            self._watches.add(watch)
-            watch.add_done_callback(self._watches.discard)
         with self._mutex:
             self._idle.append(reader)
-
-    async def _watch_batch(self, reader: _Reader, emptied: asyncio.Future[None]) -> None:
-        """Put back what stays unread, also when `asyncio.run` ends and cancels this."""
-        try:
-            while reader.emptied is emptied:
-                await asyncio.wait([emptied], timeout=_KEEP_SECONDS)
-                if reader.emptied is emptied:
-                    await self._put_back(reader)
-        except asyncio.CancelledError:
-            if reader.emptied is emptied:
-                await self._put_back(reader)
-            raise
+            if not reader.taken:
+                reader.cancel_timer()
+            if not (reader.taken and reader.reads_ahead and reader.timer is None):
+                return
+            timer = Timer(_KEEP_SECONDS, lambda: asyncio.run(self._put_back(reader)))
+            reader.timer = timer
+        # The caller's event loop may never run again. A process waits for this thread before it
+        # exits, even a child of `multiprocessing`, which may skip `atexit`.
+        timer.daemon = False
+        timer.name = "rafthttp-unread"
+        timer.start()
 
     async def _put_back(self, reader: _Reader) -> None:
         with self._mutex:
+            reader.cancel_timer()
             if reader not in self._idle:
                 return
             self._idle.remove(reader)
-            self._returning.append(reader.queue)
+            queue = reader.queue
+            self._returning.append(queue)
         try:
             await reader.put_back(self._expiry)
         finally:
-            self._returning.remove(reader.queue)
             self._release(reader)
+            self._returning.remove(queue)
             self._returned.wake()
 
     async def _wait_for_returns(self) -> None:
@@ -222,6 +224,4 @@ class Readers:
         await self._wait_for_returns()
         with self._mutex:
             idle, self._idle = self._idle, []
-        for reader in idle:
-            reader.emptied = None
         await asyncio.gather(*(reader.consumer.aclose() for reader in idle))

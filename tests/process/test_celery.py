@@ -273,6 +273,25 @@ def test_a_dead_letter_is_reported_to_any_back_end_beside_the_loop(open_site, tm
     site.wait_for(dead=1, waiting=0, held=0, delayed=0)
 
 
+def test_a_finished_task_does_not_run_again_because_its_end_cannot_be_stored(open_site, tmp_path):
+    site = open_site()
+    url = f"file://{tmp_path}"
+    (obstacle := tmp_path / "celery-task-meta-blocked").mkdir()
+    site.send("hooked")
+    site.send("work", "mail", task_id="blocked")
+    site.worker("prefork", result_backend=url)
+    site.wait_for(dead=1, done=1)
+    obstacle.rmdir()
+    assert "it has run" in str(failure(app_with(url).AsyncResult("blocked")))
+    assert sorted(site.runs()) == ["hook", "hooked", "mail"]
+
+
+def test_a_task_that_was_acknowledged_early_fails_if_it_asks_to_be_requeued(open_site):
+    site = open_site()
+    site.worker("solo", task_acks_late=False)
+    assert isinstance(failure(site.send("misbehave", "requeues")), Reject)
+
+
 def test_a_report_is_repeated_until_the_back_end_takes_it(open_site, tmp_path):
     site = open_site()
     url = f"file://{tmp_path}"

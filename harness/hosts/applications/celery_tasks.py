@@ -12,6 +12,7 @@ from pathlib import Path
 from celery import Celery
 from celery.exceptions import Reject
 from celery.worker.control import control_command
+from celery.worker.request import Request
 
 import rafthttp.contrib.celery  # noqa: F401 - registers the URL
 
@@ -70,6 +71,18 @@ def misbehave(way: str, *_) -> str:
         "exits": SystemExit(3),
         "exhausts": MemoryError(),
     }[way]
+
+
+class _NotingRequest(Request):
+    def on_failure(self, exc_info, **options) -> None:
+        work("hook")
+        super().on_failure(exc_info, **options)
+
+
+@app.task(name="hooked", Request=_NotingRequest)
+def hooked() -> None:
+    """Fail, with a request class that notes this."""
+    raise KeyError(work("hooked"))
 
 
 @app.task(name="inflate")

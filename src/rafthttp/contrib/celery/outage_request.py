@@ -42,18 +42,16 @@ class OutageRequest(_Request):  # type: ignore[misc]
         with continuing():
             super().on_timeout(soft, timeout)
 
-    def on_failure(
-        self, exc_info: Any, send_failed_event: bool = True, return_ok: bool = False
-    ) -> None:
+    def on_failure(self, exc_info: Any, *args: Any, **options: Any) -> None:
         """Store a failure, and only then end the message. Celery does it the other way round."""
-        if has_abandoned_tasks() and not return_ok:
+        if has_abandoned_tasks() and not options.get("return_ok"):
             state.task_ready(self)  # the stop returns the message to its queue
             return
         postponed: list[Callable[[], None]] = []
         self._postponed = postponed
         try:
             with continuing():
-                super().on_failure(exc_info, send_failed_event, return_ok)
+                super().on_failure(exc_info, *args, **options)
         finally:
             self._postponed = None
             for settle in postponed:
@@ -65,7 +63,7 @@ class OutageRequest(_Request):  # type: ignore[misc]
 
     def reject(self, requeue: bool = False) -> None:
         """Reject the message, but not before `on_failure` has ended."""
-        self._settle_in_turn(partial(super().reject, requeue))
+        self._settle_in_turn(partial(super().reject, requeue=requeue))
 
     def _settle_in_turn(self, settle: Callable[[], None]) -> None:
         if (postponed := self._postponed) is None:

@@ -50,22 +50,20 @@ class SettlingRequest(_Request):  # type: ignore[misc]
             self.message.has_begun = True
         super().on_accepted(pid, time_accepted)
 
-    def on_failure(
-        self, exc_info: Any, send_failed_event: bool = True, return_ok: bool = False
-    ) -> None:
+    def on_failure(self, exc_info: Any, *args: Any, **options: Any) -> None:
         """Note whether the failure is stored, and count an error that Celery raises."""
         if not isinstance(message := self.message, Message):
-            super().on_failure(exc_info, send_failed_event, return_ok)
+            super().on_failure(exc_info, *args, **options)
             return
         error = exc_info.exception
         if isinstance(error, ExceptionWithTraceback):
             error = error.exc
-        message.is_failure_stored = return_ok and not isinstance(error, Reject)
+        message.is_failure_stored = bool(options.get("return_ok")) and not isinstance(error, Reject)
         token = _FAILING.set(message)
         try:
-            super().on_failure(exc_info, send_failed_event, return_ok)
+            super().on_failure(exc_info, *args, **options)
         except BaseException as escaped:
-            message.count_error(escaped)
+            _end_after_error(message, escaped)
             raise
         finally:
             _FAILING.reset(token)
@@ -86,11 +84,19 @@ def _note_stored_failure(**_: Any) -> None:
         message.is_failure_stored = True
 
 
+def _end_after_error(message: Message, error: BaseException) -> None:
+    """End a task whose failure Celery could not handle. It has run, so it is not requeued."""
+    if isinstance(error, Exception) and not isinstance(error, MemoryError):
+        message.settle("dead", f"it has run, but a worker could not store its end: {error!r}")
+    else:
+        message.count_error(error)
+
+
 def _store_omitted_failure(request: Any, error: BaseException) -> None:
-    """Store what Celery 5.5 omits, where no dead letter leads to a report."""
+    """Store what Celery omits, where no dead letter leads to a report."""
     app = request.app
     is_covered = request.task.acks_late or request.message.is_failure_stored
     if isinstance(error, EncodeError):
         store_in_background(partial(fail_next_step, app, read_request(app, request.message), error))
-    elif isinstance(error, Reject) and not (error.requeue or is_covered):  # type: ignore[attr-defined]
+    elif isinstance(error, Reject) and not is_covered:  # nothing can requeue it any more
         store_in_background(partial(fail_task, app, read_request(app, request.message), error))

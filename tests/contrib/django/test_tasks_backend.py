@@ -235,7 +235,8 @@ def test_a_task_that_no_release_can_import_becomes_a_dead_letter(backend, monkey
         wait_until(lambda: renew(worker) or counts(backend) == (0, 0, 0, 1))
     (letter,) = ask(backend, calls.peek, dead=True)
     assert "echo" in letter.error
-    assert backend._load(result.id)["status"] == "FAILED"
+    failed = backend.get_result(result.id)
+    assert (failed.status, failed.task.module_path) == ("FAILED", result.task.module_path)
 
 
 def test_one_delivery_sets_aside_all_messages_of_a_renamed_task(backend, monkeypatch):

@@ -14,6 +14,7 @@ import logging
 import re
 import time
 import uuid
+from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Final, TypeAlias
@@ -152,6 +153,7 @@ class Tasks(BaseTaskBackend):
                 f"{task.module_path} was not enqueued: it has {len(body)} bytes with its arguments,"
                 f" and may have {_MESSAGE_SIZE_BYTES_MAX}"
             )
+        import_task(task.module_path)
         result = self._result(json.loads(body))
         delay = max(0.0, due.timestamp() - time.time()) if due else 0.0
         queue = self._prefix + task.queue_name
@@ -198,11 +200,24 @@ class Tasks(BaseTaskBackend):
         else:
             self._results.set(key, body, self._ttl)
 
+    def _find_task(self, record: Record) -> base.Task[..., Any]:
+        """Return a task, or a stand-in with its name, so that a renamed one keeps its results."""
+        path = record["task"]
+        with suppress(ImportError):
+            return import_task(path)
+
+        def stand_in(*_: object, **__: object) -> None:
+            raise ImportError(f"{path!r} names no Task that a worker can import")
+
+        stand_in.__module__, _, stand_in.__name__ = path.rpartition(".")
+        stand_in.__qualname__ = stand_in.__name__
+        return base.task(queue_name=record["queue"], backend=self.alias)(stand_in)
+
     def _result(self, record: Record) -> base.TaskResult[Any]:
         def moment(name: str) -> datetime | None:
             return datetime.fromisoformat(record[name]) if record.get(name) else None
 
-        task = import_task(record["task"]).using(
+        task = self._find_task(record).using(
             priority=record["priority"],
             queue_name=record["queue"],
             run_after=moment("run_after"),

@@ -198,7 +198,7 @@ class Worker:
         self._backend._save(record)
         try:
             result = self._backend._result(record)
-        except Exception as error:  # noqa: BLE001 - a report may be of a task that is unknown here
+        except Exception as error:  # noqa: BLE001 - the module of a reported task may be broken
             text = "task %r has ended without the signal task_finished: %s"
             _bounded_log.warning(text, record["task"], _summary(error))
         else:

@@ -195,8 +195,10 @@ def test_a_process_in_which_a_task_hangs_is_replaced_without_harm_to_others(host
 
 def test_a_worker_refuses_broken_code_and_loads_a_release_after_its_member(host, start_worker):
     start_site(host)
+    host.write("elsewhere:a")
     worker = start_worker()
     host.wait_for_output(RUNS)
+    host.wait_for_output("no process takes the waiting messages of elsewhere.")
     worker.send_signal(signal.SIGHUP)
     host.wait_for_output(RUNS, 2)
     host.edit("shared.py", '"first"', "missing_name")

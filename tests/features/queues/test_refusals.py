@@ -3,7 +3,7 @@
 import pytest
 
 from harness.queue_copy import QueueCopy
-from rafthttp.features.queues import refusals
+from rafthttp.features.queues import calls, refusals
 
 PAUSE_NS = 60 * 10**9
 
@@ -40,6 +40,9 @@ def test_the_worker_tries_one_again_after_its_pause(copy):
     copy.wait(1)
     copy.update("x")
     assert copy.held("x") == [b"old 0"]
+    copy.ask(calls.purge("q"))
+    copy.end("x", "refused", label=b"old ", pause_ns=PAUSE_NS)
+    assert copy.figures().oldest_age == 61
 
 
 def test_a_message_that_fits_neither_of_two_releases_blocks_no_other(copy):

@@ -62,7 +62,9 @@ class Endings(Dispatch):
             case "refused" if settlement.label and not message.is_report:
                 refusals.label_refused(queue, message, settlement.label, self.clock_ns)
                 self._refuse_label(owner, queue, message, settlement.pause_ns)
+                since_ms = message.since_ms
                 self._requeue(queue, message, 0)
+                message.since_ms = since_ms  # operators must see for how long it has waited
             case _:
                 self._requeue(queue, message, settlement.pause_ns)
 

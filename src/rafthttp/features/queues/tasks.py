@@ -119,6 +119,17 @@ class Tasks:
         found = self._tasks.get(QUEUE_PREFIX + task) if isinstance(task, str) else None
         return task if found is None else found.signature
 
+    def find_unserved(self) -> list[str]:
+        """Return the undeclared tasks whose messages wait, and that no other process takes."""
+        if self._cluster is None:
+            return []
+        return [
+            name.removeprefix(QUEUE_PREFIX)
+            for name, queue in self._cluster.state.message_queues.items()
+            if name.startswith(QUEUE_PREFIX) and name not in self._tasks
+            if queue.waiting and not queue.consumers
+        ]
+
     async def _run(self, tasks: Supervisor) -> None:
         assert self._cluster is not None, "only then can a task be declared"
         if (pause := self._jobs.tasks_paused_until - asyncio.get_running_loop().time()) > 0:

@@ -12,6 +12,7 @@ import math
 import os
 import pkgutil
 import socket
+import time
 from collections.abc import Callable
 from contextlib import AsyncExitStack
 from typing import Final, NoReturn
@@ -24,13 +25,16 @@ from rafthttp.node.member_process.task_lifespan import running_lifespan
 from rafthttp.node.served import ServedNode
 from rafthttp.node.workers.launch import Order
 from rafthttp.node.workers.messages import Report
-from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.errors import ConfigError, one_line
 from rafthttp.raft.support.tasks import start_task
 
 _log: Final = logging.getLogger("rafthttp.workers")
 
 _LOOK_SECONDS: Final = 0.2
 """Between two looks at the status that the member has sent."""
+
+_UNSERVED_SECONDS: Final = 30.0
+"""Between two searches for tasks that nobody runs."""
 
 STUCK_SECONDS = 30.0
 """If a task ignores its timeout for so long, only the end of this process frees its message."""
@@ -59,6 +63,8 @@ class TaskWorker:
         self._code = LoadedCode(order.hello, self._supervision.began, ())
         self._guard: Guard | None = None
         self._is_terminated = asyncio.Event()
+        self._unserved: list[str] = []
+        self._searched_at = -math.inf
 
     def terminate(self) -> None:
         """Begin to stop."""
@@ -114,8 +120,22 @@ class TaskWorker:
                 has_started = True
                 self._start_tasks(parts.name)
             self._retire_if_stuck(parts.name)
+            self._warn_of_unserved()
             await asyncio.sleep(_LOOK_SECONDS)
         raise ConfigError(parts.failure)
+
+    def _warn_of_unserved(self) -> None:
+        if time.monotonic() < self._searched_at + _UNSERVED_SECONDS:
+            return
+        self._searched_at = time.monotonic()
+        unserved = self._node.task.find_unserved()
+        if unserved and unserved != self._unserved:
+            _log.warning(
+                "no process takes the waiting messages of %s. Name their module with --import. If"
+                " a task was renamed, declare its old name, too",
+                one_line(", ".join(unserved)[:500]),
+            )
+        self._unserved = unserved
 
     def _retire_if_stuck(self, name: str) -> None:
         """Ask for a successor if a task hangs, and end once the other tasks have finished."""

@@ -90,7 +90,9 @@ def test_a_part_of_a_secret_is_masked_in_the_error():
 
 @pytest.mark.parametrize("name", ["stripe_api_key_live", "access_token_v2", "token_b64"])
 def test_the_word_that_names_a_secret_may_stand_anywhere(name):
-    assert describe(write_body([], {name: HIDDEN})).arguments == f"({name}=***)"
+    assert describe(write_body([], {name: HIDDEN, "max_tokens": 5})).arguments == (
+        f"({name}=***, max_tokens=5)"
+    )
 
 
 def test_other_values_are_readable():

@@ -77,7 +77,8 @@ def is_secret_name(name: object) -> bool:
 @lru_cache(maxsize=1024)
 def _has_secret_word(name: str) -> bool:
     words = " ".join(_WORD_IN_NAME.findall(name)).lower()
-    return _SECRET_NAME.search(words) is not None
+    is_amount = words.startswith(("max ", "min ", "num "))
+    return not is_amount and _SECRET_NAME.search(words) is not None
 
 
 class Secrets:

@@ -51,7 +51,7 @@ def used_state(activation=None):
 
 
 def test_the_schema_has_its_digest_and_its_commands():
-    assert TypedFSM(StateMachine).digest.hex() == "7759e9faad73b6d94126f9187635b17c"
+    assert TypedFSM(StateMachine).digest.hex() == "9019e45514ed7d0e6e152df2e0d22fc8"
     names = """acquire activate begin begin_attempt change_cache change_queues compare
         confirm_lease_members consume declare end end_attempt expire expire_all find_holders
         poll_clocks release renew report_clock rewind_cache share_cache trim_cache unshare_cache
@@ -60,7 +60,7 @@ def test_the_schema_has_its_digest_and_its_commands():
 
 
 def test_a_snapshot_has_its_bytes():
-    assert crc32(snapshot_of(used_state())) == 0x10AA10F3
+    assert crc32(snapshot_of(used_state())) == 0xD8403851
 
 
 def test_a_snapshot_of_version_6_is_restored():

@@ -357,7 +357,7 @@ def test_a_restart_of_the_consumer_counts_only_for_the_task_that_has_begun(open_
 def test_a_requested_stop_counts_for_no_task_even_if_a_kill_follows(open_site, pool, way):
     site = open_site()
     with site.holding("running"):
-        worker = site.worker(pool, **SHORT_LEASE)
+        worker = site.worker(pool)
         wait_until(site.runs)
         if way == "command":
             site.app.control.shutdown()

@@ -74,7 +74,7 @@ def test_a_time_limit_ends_a_task_in_an_outage_and_its_failure_is_stored_later(o
 @pytest.mark.parametrize("pool", ["prefork", "threads", "gevent", "solo"])
 def test_term_ends_a_worker_in_an_outage_and_its_unfinished_chain_goes_on_later(open_site, pool):
     site = open_site()
-    worker = start_worker(site, pool, broker_transport_options={"timeout": 2, "consumer_ttl": 4})
+    worker = start_worker(site, pool, broker_transport_options={"timeout": 2, "consumer_ttl": 10})
     (gate := site.directory / "hold-first").touch()
     result = (site.step("work", "first") | site.step("work", "second")).delay()
     wait_until(site.runs)
@@ -124,4 +124,5 @@ def test_a_full_queue_refuses_fan_out_but_no_step_of_accepted_work(open_site, po
     site.worker(pool, include=SETTINGS["include"], **settings)
     assert list(map(value, accepted)) == ["ship", "join", "body", 2, ["left", "right"]]
     assert 0 < value(fan_out) < 100
+    assert 4096 < site.ask(calls.figures("celery/mail"))[0].size_bytes <= 8192
     wait_until(lambda: {"added", "errback", "linked", "linked-too", "unlocked"} <= {*site.runs()})

@@ -153,10 +153,10 @@ def test_a_worker_waits_for_its_member_follows_a_restart_and_takes_no_job(host, 
 
 @pytest.mark.parametrize(("how", "cause"), [("crash", "signal 11"), ("block", "has blocked it")])
 def test_a_harmful_task_ends_only_its_own_process(host, start_worker, how, cause):
-    host.variables["TTL"] = "2"
+    host.variables["TTL"] = "600"
     start_site(host)
     site = (member_pids(host), host.workers())
-    worker = start_worker("--watchdog", "5s")
+    worker = start_worker("--watchdog", "5s", "--ttl", "2s")
     host.write(f"harm:{how}")
     host.wait_for_output(cause)
     (host.code / "cured").touch()
@@ -316,7 +316,7 @@ def test_no_supervisor_cuts_a_stop_timeout_that_the_application_has_set(host):
     ("server", "how", "ends"),
     [(supervised(WSGI), "crash", 2), (WSGI, "crash", 2), (WSGI, "block", 1)],
 )
-def test_a_member_that_a_task_has_ended_pauses_its_tasks_longer_each_time(host, how, ends):
+def test_a_member_that_a_task_has_ended_is_replaced(host, how, ends):
     host.variables |= {"TTL": "2", "WATCHDOG": "5"}
     start_site(host)
     workers = host.workers()

@@ -89,6 +89,15 @@ def test_a_purge_keeps_the_reports_while_the_queue_has_dead_letters(copy):
     assert (copy.ask(calls.purge("q")), copy.state.message_queues) == (1, {})
 
 
+def test_a_revival_withdraws_the_report_that_still_waits(copy):
+    copy.start("x", 1, takes_reports=True)
+    copy.end("x", "dead")
+    copy.lose("x")
+    copy.ask(calls.revive("q"))
+    copy.start("y", 9, takes_reports=True)
+    assert [message.is_report for message in copy.consumer("y").held.values()] == [False]
+
+
 def test_no_limit_refuses_the_next_step_once_all_members_know_that():
     copy = QueueCopy(version=records.ENDINGS_SINCE - 1)
     copy.ask(calls.limit("q", 1))

@@ -28,7 +28,7 @@ from rafthttp import (
 )
 from rafthttp.features.jobs import jobs
 from rafthttp.features.jobs import runner as job_runner
-from rafthttp.features.queues import calls
+from rafthttp.features.queues import calls, runner
 from rafthttp.raft.support.effects import Effects, current_effects
 from rafthttp.state.sessions.patience import PATIENCE
 from rafthttp.testing import enqueued
@@ -70,6 +70,7 @@ ORDER = Order(id=UUID(int=7), price="9.90", card="4111", at=datetime(2026, 1, 1,
 @pytest.fixture(autouse=True)
 def short_pauses(monkeypatch):
     monkeypatch.setattr(job_runner, "PAUSE_SECONDS", 1e-10)
+    monkeypatch.setattr(runner, "_LEAVE_SECONDS", 10)
     monkeypatch.setenv("RAFTHTTP_TASK_STOP_TIMEOUT", "50ms")
 
 
@@ -473,3 +474,39 @@ def test_a_field_or_a_command_of_an_application_may_have_the_name_enqueue():
     members = Members(WithMixin)
     members.call(WithMixin.enqueue, 7)
     assert members.first.state.jobs == [7]
+
+
+async def test_no_task_begins_during_the_pause_after_a_crash():
+    node = Node()
+    times = []
+    loop = asyncio.get_running_loop()
+
+    @node.task
+    async def note() -> None:
+        times.append(loop.time())
+
+    node.job.tasks_paused_until = loop.time() + 0.7
+    async with node:
+        await node.enqueue(note)
+        await until(lambda: times)
+    assert times[0] >= node.job.tasks_paused_until - 0.01
+
+
+async def test_a_later_attempt_continues_in_a_full_queue_but_does_not_multiply_itself():
+    node = Node()
+    runs = []
+
+    @node.task
+    async def charge() -> None:
+        runs.append("charge")
+        await node._ask(calls.limit(None, 1))
+        if len(runs) == 1:
+            raise ConnectionError
+        with pytest.raises(QueueFullError):
+            await node.enqueue(charge)
+        await node.enqueue("ship")
+
+    async with node:
+        await node.enqueue(charge)
+        await until(lambda: queue_of(node, "ship"))
+    assert runs == ["charge"] * 2

@@ -158,7 +158,7 @@ class Tasks(BaseTaskBackend):
         delay = max(0.0, due.timestamp() - time.time()) if due else 0.0
         queue = self._prefix + task.queue_name
         self._cluster.ask(
-            calls.put(queue, body, priority=record["priority"], delay=delay, **claim_room())
+            calls.put(queue, body, priority=record["priority"], delay=delay, **claim_room(queue))
         )
         try:
             self._results.add(result.id, body, min(delay + self._ttl, TTL_SECONDS_MAX))

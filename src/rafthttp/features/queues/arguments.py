@@ -120,7 +120,7 @@ def task_call(
     queue, signature = _find(task)
     body = write_body(args, kwargs) if signature is None else signature.write(args, kwargs)
     return calls.put(
-        queue, body, priority=priority, delay=delay, expires=expires, key=key, **claim_room()
+        queue, body, priority=priority, delay=delay, expires=expires, key=key, **claim_room(queue)
     )
 
 

@@ -153,8 +153,17 @@ class Endings(Dispatch):
             error=dead_letter.error,
             measure=dead_letter.measure,
             label=records.REPORT_LABEL,
+            dead_letter=dead_letter.number,
         )
         self._admit(report, self.clock_ns)
+
+    def _withdraw_reports(self, queue: Queue, revived: set[int]) -> None:
+        """Drop the reports that no worker has yet, so that no error callback meets the new run."""
+        for messages in (queue.waiting, queue.delayed):
+            reports = [message for message in messages.values() if message.dead_letter in revived]
+            for report in reports:
+                del messages[report.number]
+                self._drop(queue, report)
 
 
 def _count_failure(queue: Queue, message: Message, settlement: Settlement) -> None:

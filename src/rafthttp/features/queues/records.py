@@ -82,6 +82,7 @@ class Message(PartlyCompared):
             a damaged snapshot, and not that it needs an upgrade.
         label: `REPORT_LABEL`, or the one under which it was refused (`refusals`), or empty.
         refused_ns: when it was first refused, by the log's clock; 0 if it was not.
+        dead_letter: the number of the message that it reports, or 0.
     """
 
     number: int
@@ -99,6 +100,7 @@ class Message(PartlyCompared):
     measure: tuple[int, int] | None = None
     label: bytes = b""
     refused_ns: int = 0
+    dead_letter: int = 0
 
     @property
     def is_report(self) -> bool:

@@ -167,7 +167,8 @@ class TaskRunner:
             return call.ending is not None or self._has_cancelled_runs
 
         try:
-            with running_task(gives_up, is_first_attempt=delivery.attempts == 0):
+            retried_queue = delivery.queue if delivery.attempts else None
+            with running_task(gives_up, retried_queue=retried_queue):
                 await call.run(self._tasks, partial(self._count_failure, task, delivery, job, call))
         except asyncio.CancelledError:
             text = "the stop interrupts the task %s (message %d). Unless it ends, it runs again"

@@ -26,7 +26,8 @@ class Room(TypedDict, total=False):
 
 @dataclass(slots=True)
 class _Run:
-    has_free_place: bool
+    retried_queue: str | None
+    has_free_place: bool = True
 
 
 _RUN: Final = ContextVar[_Run | None]("rafthttp_task_run", default=None)
@@ -34,17 +35,17 @@ _RUN: Final = ContextVar[_Run | None]("rafthttp_task_run", default=None)
 
 @contextmanager
 def running_task(
-    gives_up: Callable[[], bool] | None = None, *, is_first_attempt: bool = True
+    gives_up: Callable[[], bool] | None = None, *, retried_queue: str | None = None
 ) -> Generator[None]:
     """Let the calls of a task wait out an outage, and have more room in full queues.
 
     Args:
         gives_up: see `patiently`.
-        is_first_attempt: only that has a free place. Otherwise a task that enqueues itself and then
-            fails would multiply without a limit.
+        retried_queue: the task's own queue, if an earlier attempt has failed. It gets no free place
+            there, or a task that enqueues itself and then fails would multiply without a limit.
     """
     outer = _RUN.get()
-    _RUN.set(_Run(has_free_place=is_first_attempt))
+    _RUN.set(_Run(retried_queue))
     try:
         with patiently(gives_up):
             yield
@@ -52,12 +53,12 @@ def running_task(
         _RUN.set(outer)
 
 
-def claim_room() -> Room:
+def claim_room(queue: str) -> Room:
     """Return the room for the next message that the caller enqueues."""
     run = _RUN.get()
     if run is None:
         return Room()
-    if run.has_free_place:
+    if run.has_free_place and queue != run.retried_queue:
         run.has_free_place = False
         return Room(is_sequel=True, length_max=UNLIMITED)
     return Room(is_sequel=True)

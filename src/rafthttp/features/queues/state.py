@@ -310,6 +310,7 @@ class QueueState(Endings):
         dead = [one for one in self.dead_letters_of(name) if chosen is None or one.number in chosen]
         if dead:
             self._check_room(name, sum(one.cost for one in dead))
+            self._withdraw_reports(self.message_queues[name], {letter.number for letter in dead})
         for one in dead:
             self._unbury(one.number)
             self._admit(

@@ -1,5 +1,7 @@
 """A dead letter ends each shape of workflow. The tests take the messages as a worker does."""
 
+from functools import partial
+
 import pytest
 from celery import chain, chord, group
 from celery.exceptions import TaskError
@@ -44,3 +46,23 @@ def test_the_last_results_of_a_workflow_fail(member, tmp_path, request, shape, b
                 fail_task(app, read_request(app, message), TaskError("dead"))
         results = result.results if isinstance(result, GroupResult) else [result]
         assert {last.state for last in results} == {"FAILURE"}
+
+
+@pytest.mark.filterwarnings("ignore:task_allow_error_cb_on_chord_header")
+@pytest.mark.parametrize("has_chain", [False, True], ids=["task", "chain"])
+def test_each_error_callback_of_nested_chords_is_sent_once(member, request, has_chain):
+    request.addfinalizer(pools.reset)
+    with app_with("rafthttp://", broker_url="rafthttp://") as app:
+        step = partial(app.signature, "work")
+        inner = chord([step(), step()], step() | step() if has_chain else step())
+        inner.link_error(app.signature("inner"))
+        outer = chord([inner, step()], step())
+        outer.link_error(app.signature("outer"))
+        result = outer.delay()
+        names = []
+        with app.connection_for_read() as connection:
+            while message := connection.default_channel.basic_get("celery", no_ack=True):
+                names.append(message.headers["task"])
+                fail_task(app, read_request(app, message), TaskError("dead"))
+        assert names == ["work", "work", "work", "inner", "outer"]
+        assert result.state == "FAILURE"

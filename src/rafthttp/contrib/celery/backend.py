@@ -22,7 +22,12 @@ from rafthttp.contrib.celery.main_process import store_in_background
 from rafthttp.contrib.celery.shortening import LENGTHS_MAX, Shortener, shorten_key
 from rafthttp.contrib.celery.urls import cluster_of, prefix_of
 from rafthttp.contrib.celery.watch import Watch
-from rafthttp.contrib.celery.workflows import fail_parts, fail_results, nested_steps
+from rafthttp.contrib.celery.workflows import (
+    drop_outer_errbacks,
+    fail_parts,
+    fail_results,
+    nested_steps,
+)
 from rafthttp.features.cache.arguments import checked_size
 from rafthttp.features.cache.records import KEY_LENGTH_MAX
 from rafthttp.raft.errors import EntryTooLargeError, QueueFullError, RaftError, VersionError
@@ -356,6 +361,7 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
                     failure = exceptions.ChordError(f"Callback error: {error!r}")
                 if not callback.id:  # Celery 5.5 needs one for a chain or a group, too
                     callback.set(task_id=uuid())
+                drop_outer_errbacks(callback)
                 self.chord_error_from_stack(callback, failure)
                 fail_results(self, [callback], failure)
                 fail_parts(self, [callback], failure)

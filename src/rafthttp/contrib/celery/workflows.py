@@ -41,6 +41,25 @@ def fail_parts(backend: Any, steps: Iterable[Any], error: BaseException) -> None
             backend.on_chord_part_return(part, states.FAILURE, error)
 
 
+def drop_outer_errbacks(callback: Any) -> None:
+    """Take from a chord's callback the error callbacks that an enclosing chord will call.
+
+    Celery links them to both, because with its back ends the enclosing chord never ends.
+    """
+    outer_errbacks: list[Any] = []
+    for options, may_be_awaited in _find_tasks([callback]):
+        if may_be_awaited and options.get("chord"):
+            outer_errbacks += _list_errbacks(options["chord"])
+    if outer_errbacks:
+        own = [errback for errback in _list_errbacks(callback) if errback not in outer_errbacks]
+        callback.set(link_error=own)
+
+
+def _list_errbacks(step: Any) -> list[Any]:
+    errbacks = step["options"].get("link_error") or []
+    return [errbacks] if isinstance(errbacks, dict) else list(errbacks)
+
+
 def _find_tasks(steps: Any, may_be_awaited: bool = True) -> Iterator[_Unsent]:
     for step in [steps] if isinstance(steps, dict) else steps or ():
         kind = step.get("subtask_type")

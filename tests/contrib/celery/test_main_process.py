@@ -4,6 +4,8 @@ import threading
 from functools import partial
 
 import pytest
+from celery.app.task import Context
+from celery.worker import state
 from kombu import Exchange, pools
 
 from harness import celery_results
@@ -91,7 +93,61 @@ def test_an_outage_repeats_a_store_and_another_error_holds_up_no_later_one(app, 
         raise errors.pop(0)
 
     settled = threading.Event()
-    main_process.store_in_background(fail)
-    main_process.after_stores(settled.set)
+    main_process.store_in_background(fail, "task")
+    main_process.after_stores(settled.set, "task")
     assert settled.wait(TIMEOUT_SECONDS)
     assert "a bad callback" in caplog.text
+
+
+@pytest.mark.parametrize("protocol", [1, 2])
+def test_a_slow_callback_holds_up_only_its_own_acknowledgement(app, member, recovery, protocol):
+    def list_numbers():
+        return [message.number for message in member._ask(calls.peek("celery/celery"))]
+
+    app.conf.task_protocol = protocol
+    failed = app.send_task("charge")
+    app.send_task("mail")
+    charge = min(list_numbers())
+    with app.connection_for_read() as connection:
+        channel = connection.default_channel
+        messages = [channel.basic_get("celery"), channel.basic_get("celery")]
+        with continuing(Context(id=failed.id)):
+            main_process.store_in_background(partial(recovery.wait, 2 * TIMEOUT_SECONDS))
+        for message in messages:
+            message.ack()
+        wait_until(lambda: list_numbers() == [charge])
+        recovery.set()
+        wait_until(lambda: not list_numbers())
+
+
+def test_a_stop_waits_for_a_slow_callback_also_after_an_earlier_outage(app, monkeypatch):
+    def call_back():
+        if errors:
+            raise errors.pop()
+        steps.append("began")
+        wait_until(lambda: len(checks) > 1, "the stop goes on waiting")
+        steps.append("ended")
+
+    errors = [TimedOutError("no leader")]
+    steps = []
+    checks = []
+    monkeypatch.setattr(main_process, "_LAST_RESULTS_SECONDS", 0)
+    monkeypatch.setattr(main_process, "_is_cold_shutdown", partial(checks.append, None))
+    main_process.store_in_background(call_back)
+    wait_until(lambda: steps)
+    main_process.find_main_process().finish_stores()
+    assert steps == ["began", "ended"]
+
+
+@pytest.mark.parametrize("cause", ["outage", "cold shutdown"])
+def test_a_stop_gives_up_a_store(app, recovery, monkeypatch, caplog, cause):
+    def store():
+        if cause == "outage" and not recovery.is_set():
+            raise TimedOutError("no leader")
+        recovery.wait(TIMEOUT_SECONDS)
+
+    monkeypatch.setattr(main_process, "_LAST_RESULTS_SECONDS", 0)
+    monkeypatch.setattr(state, "should_terminate", None if cause == "outage" else 0)
+    main_process.store_in_background(store)
+    main_process.find_main_process().finish_stores()
+    assert "stops before it could store" in caplog.text

@@ -217,15 +217,15 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
                 fail_results(self, steps, exc)
             fail_parts(self, steps, exc)
 
-        store_in_background(fail_workflow)
+        store_in_background(fail_workflow, task_id)
 
-    def mark_as_revoked(self, *args: Any, **kwargs: Any) -> None:
+    def mark_as_revoked(self, task_id: str, *args: Any, **kwargs: Any) -> None:
         """Store a revocation, without blocking a worker's loop in an outage."""
-        store_in_background(partial(super().mark_as_revoked, *args, **kwargs))
+        store_in_background(partial(super().mark_as_revoked, task_id, *args, **kwargs), task_id)
 
-    def mark_as_retry(self, *args: Any, **kwargs: Any) -> None:
+    def mark_as_retry(self, task_id: str, *args: Any, **kwargs: Any) -> None:
         """Store that a task will run again, without blocking a worker's loop in an outage."""
-        store_in_background(partial(super().mark_as_retry, *args, **kwargs))
+        store_in_background(partial(super().mark_as_retry, task_id, *args, **kwargs), task_id)
 
     # -- waiting
 

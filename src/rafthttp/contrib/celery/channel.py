@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple, Protocol
 from rafthttp.contrib.celery.main_process import after_stores, find_main_process
 from rafthttp.contrib.celery.messages import Message
 from rafthttp.contrib.celery.publishing import PublishingChannel
+from rafthttp.contrib.celery.sequels import read_task_id
 from rafthttp.features.locks.claims import TTL_SECONDS_MIN
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.client import ClientConsumer
@@ -255,7 +256,7 @@ class Channel(PublishingChannel):
         if outcome in ("lost", "return"):  # these depend on no result
             settle()
         else:
-            after_stores(settle)
+            after_stores(settle, read_task_id(message.headers, message.properties))
 
     def close(self) -> None:
         """Send the last acknowledgements, and return all other messages to their queues.

@@ -2,7 +2,7 @@
 
 That loop enforces time limits and obeys signals. It also sends events and replies, and stores the
 end of a task that has timed out, was revoked or has lost its process. Two outboxes do that for it.
-Acknowledgements line up behind the results, so no message ends before its result is stored.
+An acknowledgement waits for the result and the error callbacks of its own task, and of no other.
 """
 
 from __future__ import annotations
@@ -12,8 +12,10 @@ import os
 from collections.abc import Callable
 from typing import Any, Final
 
+from celery.worker import state
+
 from rafthttp.contrib.celery.outbox import Outbox
-from rafthttp.contrib.celery.sequels import continuing
+from rafthttp.contrib.celery.sequels import continuing, find_continued_task
 from rafthttp.contrib.clients import Caches
 from rafthttp.raft.transport.bounded_log import BoundedLog
 from rafthttp.state.sessions.patience import PATIENCE, repeat_harmless
@@ -25,7 +27,8 @@ _EVENTS_AHEAD_MAX: Final = 100
 _EVENTS_MAX: Final = 10_000
 """So many events wait during an outage: a few megabytes."""
 _LAST_EVENTS_SECONDS: Final = 2.0
-_LAST_RESULTS_SECONDS: Final = 10.0
+_LAST_RESULTS_SECONDS: Final = 5.0
+"""A stop gives up a store whose call to the cluster fails after so long. An election takes less."""
 
 
 class MainProcess:
@@ -58,8 +61,10 @@ class MainProcess:
         self._broadcasts.add(send)
         self._broadcasts.wait()
 
-    def store(self, work: Callable[[], object]) -> None:
+    def store(self, work: Callable[[], object], task_id: str | None = None) -> None:
         """Store a result or send a callback: now, or else after the outage.
+
+        The work belongs to `task_id`, by default to the task that the caller is `continuing`.
 
         Raises:
             Exception: the work has failed now. A later failure is only logged.
@@ -75,30 +80,37 @@ class MainProcess:
                 errors.append(error)
                 raise
 
-        self._results.add(continue_task)
+        self._results.add(continue_task, task_id or find_continued_task())
         self._results.wait()
         if errors:
             raise errors.pop()
 
-    def settle_after_stores(self, settle: Callable[[], object]) -> None:
-        """End a delivery once all earlier calls of `store` have finished."""
-        if self._results.backlog:
+    def settle_after_stores(self, settle: Callable[[], object], task_id: str | None) -> None:
+        """End a delivery once all earlier calls of `store` for its task have finished."""
+        if self._results.has_calls_for(task_id):
             self._results.add(settle)
         else:
             settle()
 
     def finish_events(self) -> None:
         """Wait for the last events, unless the cluster is away."""
-        self._broadcasts.finish(_LAST_EVENTS_SECONDS)
+        self._broadcasts.wait(stall_seconds=_LAST_EVENTS_SECONDS)
+        self._broadcasts.end_at_exit()
 
     def finish_stores(self) -> None:
-        """Wait for the last results, unless the cluster is away."""
-        self._results.finish(_LAST_RESULTS_SECONDS)
-        if self._results.is_stalled:
+        """Wait for the last results and error callbacks, unless the cluster is away."""
+        self._results.wait_unless_failing(_LAST_RESULTS_SECONDS, _is_cold_shutdown)
+        self._results.end_at_exit()
+        if self._results.backlog:
             _log.warning(
                 "the worker stops before it could store some results. With task_acks_late, their"
                 " tasks will run again"
             )
+
+
+def _is_cold_shutdown() -> bool:
+    exit_code: object = state.should_terminate
+    return exit_code is not None and exit_code is not False
 
 
 _by_pid: Final[dict[int, MainProcess]] = {}
@@ -115,17 +127,17 @@ def find_main_process() -> MainProcess | None:
     return _by_pid.get(os.getpid()) if PATIENCE.get() is None else None
 
 
-def store_in_background(work: Callable[[], object]) -> None:
+def store_in_background(work: Callable[[], object], task_id: str | None = None) -> None:
     """Do some work with the back end, through an outbox if the caller must not wait."""
     if (main := find_main_process()) is None:
         work()
     else:
-        main.store(work)
+        main.store(work, task_id)
 
 
-def after_stores(settle: Callable[[], object]) -> None:
-    """End a delivery once all that was passed to `store_in_background` is stored."""
+def after_stores(settle: Callable[[], object], task_id: str | None) -> None:
+    """End a delivery once all that was passed to `store_in_background` for its task is stored."""
     if (main := find_main_process()) is None:
         settle()
     else:
-        main.settle_after_stores(settle)
+        main.settle_after_stores(settle, task_id)

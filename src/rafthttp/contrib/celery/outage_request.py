@@ -29,17 +29,17 @@ class OutageRequest(_Request):  # type: ignore[misc]
 
     def revoked(self) -> bool:
         """Return whether the task was revoked or has expired, and store that."""
-        with continuing():
+        with continuing(self):
             return bool(super().revoked())
 
     def terminate(self, *args: Any, **kwargs: Any) -> None:
         """End the task, and store its revocation."""
-        with continuing():
+        with continuing(self):
             super().terminate(*args, **kwargs)
 
     def on_timeout(self, soft: bool, timeout: float) -> None:
         """Store the failure after a hard time limit."""
-        with continuing():
+        with continuing(self):
             super().on_timeout(soft, timeout)
 
     def on_failure(self, exc_info: Any, *args: Any, **options: Any) -> None:
@@ -50,7 +50,7 @@ class OutageRequest(_Request):  # type: ignore[misc]
         postponed: list[Callable[[], None]] = []
         self._postponed = postponed
         try:
-            with continuing():
+            with continuing(self):
                 super().on_failure(exc_info, *args, **options)
         finally:
             self._postponed = None

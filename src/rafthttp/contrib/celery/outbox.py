@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import atexit
 import logging
+import math
 import threading
 import time
 from collections import deque
 from collections.abc import Callable
-from typing import Final
+from typing import Final, NamedTuple
 
 from rafthttp.state.sessions.patience import patiently
 
@@ -16,6 +17,11 @@ _log: Final = logging.getLogger("rafthttp.contrib.celery")
 
 _STALL_SECONDS: Final = 0.25
 """A call takes milliseconds while the cluster has a leader."""
+
+
+class _Call(NamedTuple):
+    run: Callable[[], object]
+    task_id: str | None
 
 
 class Outbox:
@@ -28,10 +34,12 @@ class Outbox:
     def __init__(self, subject: str) -> None:
         self._subject = subject
         self._changed = threading.Condition()  # its lock is reentrant, as signal handlers need
-        self._calls: deque[Callable[[], object]] = deque()
+        self._calls: deque[_Call] = deque()
         self._finished = 0
         self._began = 0.0
         """When the first of `_calls` began."""
+        self._failed = -math.inf
+        """When a request to the cluster has last failed."""
         self._has_thread = False
         self._exit = threading.Event()
 
@@ -45,10 +53,16 @@ class Outbox:
         """Whether the present call seems to wait for the cluster."""
         return bool(self._calls) and time.monotonic() > self._began + _STALL_SECONDS
 
-    def add(self, call: Callable[[], object]) -> None:
+    def has_calls_for(self, task_id: str | None) -> bool:
+        """Return whether a call for a task has not finished. None stands for any task."""
+        with self._changed:
+            calls = list(self._calls)  # a signal handler may add one
+        return any(task_id in (None, call.task_id) for call in calls)
+
+    def add(self, call: Callable[[], object], task_id: str | None = None) -> None:
         """Make a call after all earlier ones."""
         with self._changed:
-            self._calls.append(call)
+            self._calls.append(_Call(call, task_id))
             if self._has_thread:
                 return
             self._has_thread = True
@@ -72,21 +86,39 @@ class Outbox:
                     return
                 self._changed.wait(left)
 
-    def finish(self, stall_seconds: float) -> None:
-        """Wait as `wait` does. The calls that are left go on until the process exits.
+    def wait_unless_failing(self, stall_seconds: float, is_urgent: Callable[[], bool]) -> None:
+        """Wait for all calls, however slow the application's code in them is.
+
+        Once a call has taken `stall_seconds`, the wait ends if the cluster fails it, or if the
+        caller `is_urgent`. An earlier failure does not count, because that outage may be over.
+        """
+        since = time.monotonic()
+        with self._changed:
+            while self._calls:
+                overdue = max(since, self._began + stall_seconds)
+                if self._failed >= overdue or (time.monotonic() >= overdue and is_urgent()):
+                    return
+                self._changed.wait(_STALL_SECONDS)
+
+    def end_at_exit(self) -> None:
+        """Let the calls that are left go on only until the process exits.
 
         Under gevent, a later call would start the client's thread again, and crash the process.
         Exit handlers run in reverse order, so this one runs before the client's.
         """
-        self.wait(stall_seconds=stall_seconds)
         if self._calls:
             atexit.register(self._exit.set)
+
+    def _note_failure(self) -> bool:
+        """Note that the cluster has failed the present call, and return whether to give it up."""
+        self._failed = time.monotonic()
+        return self._exit.is_set()
 
     def _work(self) -> None:
         while not self._exit.is_set():
             try:
-                with patiently(self._exit.is_set):
-                    self._calls[0]()
+                with patiently(self._note_failure):
+                    self._calls[0].run()
             except BaseException:  # noqa: BLE001 - an error callback may also call `sys.exit`
                 if not self._exit.is_set():
                     _log.exception("the worker could not send %s", self._subject)

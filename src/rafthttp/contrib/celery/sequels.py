@@ -13,7 +13,8 @@ import inspect
 from collections.abc import Callable, Generator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Any, Final, Literal, TypeAlias
+from types import MethodType
+from typing import Any, Final, Literal, Self, TypeAlias
 from weakref import WeakSet
 
 from rafthttp.features.queues.records import UNLIMITED
@@ -27,7 +28,7 @@ _marked_tasks: Final = WeakSet[Any]()
 
 @contextmanager
 def continuing(request: Any = None) -> Generator[None]:
-    """Let no full queue refuse what a block sends. `request` is that of the task that it runs."""
+    """Let no full queue refuse what a block sends. `request` is that of the task concerned."""
     outer_purpose = _PURPOSE.set("continuation")
     outer_request = _REQUEST.set(request)
     try:
@@ -42,6 +43,11 @@ def is_continuing() -> bool:
     return _PURPOSE.get() != "new work"
 
 
+def find_continued_task() -> str | None:
+    """Return the id of the task whose request was passed to `continuing`."""
+    return getattr(_REQUEST.get(), "id", None)
+
+
 def mark_fan_out(app: Any) -> None:
     """Let the tasks of an application note while their function runs. Call this before they run."""
     for task in app.tasks.values():
@@ -54,15 +60,39 @@ def mark_fan_out(app: Any) -> None:
 
 
 def _with_purpose(function: Callable[..., Any], purpose: _Purpose) -> Callable[..., Any]:
-    @functools.wraps(function)
-    def call(*args: Any, **kwargs: Any) -> Any:
-        outer = _PURPOSE.set(purpose if is_continuing() else "new work")
+    if inspect.ismethod(function):
+        return MethodType(_with_purpose(function.__func__, purpose), function.__self__)
+    return _FunctionWithPurpose(function, purpose)
+
+
+class _FunctionWithPurpose:
+    """Sets the purpose while a function runs, and looks like that function to `inspect`.
+
+    `functools.wraps` hides the parameters from `getcallargs`. Applications make the key of a lock
+    with it, which must be the same in the producer and in the worker.
+    """
+
+    def __init__(self, function: Callable[..., Any], purpose: _Purpose) -> None:
+        self._function = function
+        self._purpose = purpose
+        functools.update_wrapper(self, function, updated=())
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._function, name)
+
+    @property  # type: ignore[misc]
+    def __class__(self) -> Any:
+        return self._function.__class__
+
+    def __deepcopy__(self, _memo: object) -> Self:
+        return self
+
+    def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
+        outer = _PURPOSE.set(self._purpose if is_continuing() else "new work")
         try:
-            return function(*args, **kwargs)
+            return self._function(*args, **kwargs)
         finally:
             _PURPOSE.reset(outer)
-
-    return call
 
 
 def room_options(message: Mapping[str, Any]) -> dict[str, Any]:
@@ -72,10 +102,16 @@ def room_options(message: Mapping[str, Any]) -> dict[str, Any]:
     return {"is_sequel": is_continuing()}
 
 
+def read_task_id(headers: object, properties: Mapping[str, Any]) -> str | None:
+    """Return the id of a message's task. Celery's protocol 1 has none in the headers."""
+    task_id = headers.get("id") if isinstance(headers, dict) else None
+    return task_id or properties.get("correlation_id")
+
+
 def _is_awaited(message: Mapping[str, Any]) -> bool:
     """Return whether a message is a retry of the running task, or a part added to its chord."""
     if (request := _REQUEST.get()) is None:
         return False
     headers = message["headers"]
-    task_id = headers.get("id") or message["properties"].get("correlation_id")  # in protocol 1
+    task_id = read_task_id(headers, message["properties"])
     return bool(task_id == request.id or (request.chord and headers.get("group") == request.group))

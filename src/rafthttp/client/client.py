@@ -29,7 +29,7 @@ from rafthttp.features.cache.client import CacheOfClient, reader_of
 from rafthttp.features.cache.handles import AsyncCache, Cache
 from rafthttp.features.cache.own_writes import OwnWrites
 from rafthttp.features.locks import client as locks
-from rafthttp.features.locks.hold import current_task
+from rafthttp.features.locks.hold import current_task, watch_enclosing_locks
 from rafthttp.features.locks.lock import Lock
 from rafthttp.features.queues import client as queues
 from rafthttp.features.queues.arguments import task_call
@@ -41,13 +41,15 @@ from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.raft.support.effects import call_counted, counted
 from rafthttp.raft.support.generations import generation
-from rafthttp.state.sessions.patience import PATIENCE
+from rafthttp.state.sessions.patience import PATIENCE, Patience
 
 if TYPE_CHECKING:
     from rafthttp.node.node import Node
 
 P = ParamSpec("P")
 R = TypeVar("R")
+
+_TIMEOUT_SECONDS: Final = 10.0
 
 _PARTS: Final[list[Callable[[Sender], Part]]] = [
     CacheOfClient,
@@ -69,9 +71,10 @@ class _BaseClient:
         tls: TLSFiles | None = None,
         path: str = "/raft",
         headers: HeadersFactory | None = None,
-        timeout: Duration = 10.0,
+        timeout: Duration | None = None,
     ) -> None:
-        timeout = seconds_of(timeout, "timeout")
+        self._has_own_timeout = timeout is not None
+        timeout = _TIMEOUT_SECONDS if timeout is None else seconds_of(timeout, "timeout")
         if not timeout > 0:
             raise ConfigError(f"timeout is {timeout}; it must be above 0")
         self._settings = ClientSettings.of(members, key_file, tls, path, headers, timeout)
@@ -91,6 +94,12 @@ class _BaseClient:
         if background.own_host is not None:
             background.own_host.prepare(blocks=self._blocks)
         return background
+
+    def _find_patience(self) -> Patience | None:
+        """Return the patience of a command or query of the application. A lost lock ends it."""
+        if (patience := PATIENCE.get()) is None or self._has_own_timeout:
+            return None
+        return patience.until(watch_enclosing_locks())
 
     def _close(self) -> None:
         if background := self._backgrounds.pop(generation(), None):
@@ -118,7 +127,8 @@ class Client(_BaseClient):
             an `https://` URL turns TLS on, with the authorities of the system.
         path: the endpoint's path, as for `Node`.
         headers: makes further headers, for members with `authorize`.
-        timeout: seconds for one call, with all its attempts.
+        timeout: seconds for one call, with all its attempts. Without it, a call has 10 s, and the
+            commands and queries of a task wait out an outage.
 
     Raises:
         ConfigError: `timeout` or `path` is not valid. The first use checks the other settings.
@@ -160,7 +170,7 @@ class Client(_BaseClient):
             TypeError: the arguments do not fit, and nothing was sent.
         """
         call = Invocation(function, args, kwargs, None)
-        result: R = call.result(self._send(call))
+        result: R = call.result(self._send(call, self._find_patience()))
         return result
 
     def call_once(
@@ -173,7 +183,7 @@ class Client(_BaseClient):
     ) -> R:
         """Call a command once for a key, such as the id of a task; see `Node.call_once`."""
         call = Invocation(function, args, kwargs, key)
-        result: R = call.result(self._send(call))
+        result: R = call.result(self._send(call, self._find_patience()))
         return result
 
     def call_stale(
@@ -189,7 +199,7 @@ class Client(_BaseClient):
             Exception: the other errors of `call`.
         """
         call = Invocation(function, args, kwargs, None, is_stale=True)
-        result: R = call.result(self._send(call))
+        result: R = call.result(self._send(call, self._find_patience()))
         return result
 
     def lock(
@@ -276,7 +286,7 @@ class AsyncClient(_BaseClient):
     ) -> R:
         """Call a command or a query; see `Client.call`."""
         call = Invocation(function, args, kwargs, None)
-        result: R = call.result(await self._send(call))
+        result: R = call.result(await self._send(call, self._find_patience()))
         return result
 
     async def call_once(
@@ -289,7 +299,7 @@ class AsyncClient(_BaseClient):
     ) -> R:
         """Call a command once for a key; see `Node.call_once`."""
         call = Invocation(function, args, kwargs, key)
-        result: R = call.result(await self._send(call))
+        result: R = call.result(await self._send(call, self._find_patience()))
         return result
 
     async def call_stale(
@@ -297,7 +307,7 @@ class AsyncClient(_BaseClient):
     ) -> R:
         """Call a query on a copy of the state that may be behind; see `Client.call_stale`."""
         call = Invocation(function, args, kwargs, None, is_stale=True)
-        result: R = call.result(await self._send(call))
+        result: R = call.result(await self._send(call, self._find_patience()))
         return result
 
     def lock(

@@ -18,7 +18,7 @@ class PatientCall:
 
     Args:
         sender: the client's sender.
-        call: a query, or a command of a feature.
+        call: a query or a command.
         number: the number that the caller has taken for the command.
         failed: the attempt that the caller has made.
     """
@@ -40,6 +40,8 @@ class PatientCall:
         """Return the answer. For the errors, see `Patience.apply_once`."""
         if self._call.is_query:
             return await patience.repeat(self._send, Effect.HARMLESS)
+        if not self._call.needs_number:  # it has a key
+            return await patience.repeat(self._send, Effect.ONCE)
         return await patience.apply_once(
             lambda _: self._send(),  # the call has its number
             self._take_number,

@@ -21,7 +21,7 @@ from rafthttp.features.feature import Features
 from rafthttp.features.jobs.jobs import Jobs
 from rafthttp.features.locks.block import LockBlock
 from rafthttp.features.locks.feature import LockFeature
-from rafthttp.features.locks.hold import Hold
+from rafthttp.features.locks.hold import Hold, watch_enclosing_locks
 from rafthttp.features.locks.lock import Lock
 from rafthttp.features.queues.arguments import task_call
 from rafthttp.features.queues.feature import QueueFeature
@@ -73,9 +73,10 @@ from rafthttp.state.calls import Calls
 from rafthttp.state.changes import Change
 from rafthttp.state.encoding.definition import KIND, QUERY
 from rafthttp.state.machine import StateMachine
+from rafthttp.state.sessions.attempts import Effect
 from rafthttp.state.sessions.client import ClientSession
 from rafthttp.state.sessions.envelope import Payload, SessionRequest
-from rafthttp.state.sessions.patience import PATIENCE
+from rafthttp.state.sessions.patience import PATIENCE, Patience
 
 if TYPE_CHECKING:
     from wsgiref.types import WSGIApplication
@@ -408,6 +409,7 @@ class Node(Generic[M]):
 
         The command is applied once, also if it must be sent again because a leader fails. A method
         with `@query` runs on this process's copy, after that has every change answered before.
+        In a task, both wait out an outage, as `call_once` and `read` do.
 
         Args:
             function: a method with `@command` or `@query`, taken from its class.
@@ -420,9 +422,11 @@ class Node(Generic[M]):
             TypeError: the arguments do not fit, and nothing was sent; or the node has no
                 `StateMachine`.
         """
-        result: R = await counted(
-            self._typed_calls().call(function, args, kwargs), _is_query(function)
-        )
+        if (patience := PATIENCE.get()) is None:
+            call = self._typed_calls().call(function, args, kwargs)
+        else:
+            call = self._call_patiently(function, args, kwargs, None, patience)
+        result: R = await counted(call, _is_query(function))
         return result
 
     async def call_once(
@@ -449,7 +453,10 @@ class Node(Generic[M]):
                 more than 16 KiB, or the results of all keys have filled 64 MiB.
             Exception: as `call`.
         """
-        call = self._typed_calls().call(function, args, kwargs, key=key)
+        if (patience := PATIENCE.get()) is None:
+            call = self._typed_calls().call(function, args, kwargs, key=key)
+        else:
+            call = self._call_patiently(function, args, kwargs, key, patience)
         result: R = await counted(call, _is_query(function))
         return result
 
@@ -463,7 +470,10 @@ class Node(Generic[M]):
         Raises:
             RaftError: always definite, as a read changes nothing.
         """
-        await self._for_call().requests.read_index(None)
+        if (patience := PATIENCE.get()) is None:
+            await self._for_call().requests.read_index(None)
+        else:
+            await self._limit_patience(patience).repeat(self.read_index, Effect.HARMLESS)
         state: M = self._given.state
         return state
 
@@ -644,10 +654,15 @@ class Node(Generic[M]):
     async def linearizable(self, *, timeout: Duration | None = None) -> None:
         """Wait until reads of this copy are linearizable. Read the state machine afterwards.
 
+        In a task, it waits out an outage unless it has a `timeout`.
+
         Raises:
             RaftError: as `read_index`.
         """
-        await self.read_index(timeout=timeout)
+        if timeout is not None or (patience := PATIENCE.get()) is None:
+            await self.read_index(timeout=timeout)
+        else:
+            await self._limit_patience(patience).repeat(self.read_index, Effect.HARMLESS)
 
     def changes(
         self,
@@ -901,6 +916,32 @@ class Node(Generic[M]):
             patience.until(lambda: self._runner.serving is not serving),
         )
         return await counted(result_of(call, asked))
+
+    @refusable
+    async def _call_patiently(
+        self,
+        function: Callable[..., Any],
+        args: Sequence[Any],
+        kwargs: Mapping[str, Any],
+        key: str | SessionRequest | None,
+        patience: Patience,
+    ) -> Any:
+        calls = self._typed_calls()
+        requests = self._for_call().requests
+        return await calls.call_patiently(
+            function, args, kwargs, key, self._limit_patience(patience), requests.apply_patiently
+        )
+
+    def _limit_patience(self, patience: Patience) -> Patience:
+        """End a wait for the state if this node stops or withholds its copy, or a lock is lost."""
+        serving = self._runner.serving
+
+        def is_in_vain() -> bool:
+            if serving is None or self._runner.serving is not serving:
+                return True
+            return self._typed is not None and self._typed.is_withheld_for_long()
+
+        return patience.until(is_in_vain).until(watch_enclosing_locks())
 
     @refusable
     async def _use(self, call: FeatureCall) -> bytes:

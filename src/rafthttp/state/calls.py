@@ -8,17 +8,25 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final, Protocol, TypeAlias
 
 from rafthttp.raft.errors import RaftError, VersionError
 from rafthttp.state.encoding.methods import Method
 from rafthttp.state.replica.fsm import TypedFSM
+from rafthttp.state.sessions.attempts import Effect
 from rafthttp.state.sessions.envelope import Payload, SessionRequest
+from rafthttp.state.sessions.patience import Patience
 
 Replicate: TypeAlias = Callable[
     [bytes, float, str | SessionRequest | None, Payload], Awaitable[Any]
 ]
 """Applies a log entry on every copy, once. It has the arguments and the result of `Node.apply`."""
+
+ApplyNumbered: TypeAlias = Callable[
+    [Callable[[SessionRequest], Awaitable[Any]], Patience], Awaitable[Any]
+]
+"""Sends a command under one number of the node's session, until it is answered."""
 
 _FORMAT_2_SECONDS: Final = 3.0
 """How long the first calls that need format 2 wait for it. It becomes active about a second after
@@ -106,6 +114,34 @@ class Calls:
         except RaftError:
             await asyncio.sleep(0)  # as `refusable`, which would cost every command a coroutine
             raise
+        return fsm.result(method, answer)
+
+    async def call_patiently(
+        self,
+        function: Callable[..., Any],
+        args: Sequence[Any],
+        kwargs: Mapping[str, Any],
+        key: str | SessionRequest | None,
+        patience: Patience,
+        apply_numbered: ApplyNumbered,
+    ) -> Any:
+        """Do the same as `call`, and wait out an outage.
+
+        Each step is repeated apart. So the arguments are encoded once, and an error that the
+        method raises is never taken for an outage.
+        """
+        fsm = self._fsm
+        encode = partial(self.encode, function, args, kwargs, self._timeout)
+        method, entry = await patience.repeat(encode, Effect.HARMLESS)
+        if method.is_query:
+            await patience.repeat(self.read_index, Effect.HARMLESS)
+            return fsm.result(method, fsm.answer_query(method, entry))
+        send = partial(self.replicate, entry, self._timeout)
+        if key is None:
+            answer = await apply_numbered(lambda number: send(number, None), patience)
+        else:
+            payload = method.encode_given(method.given(args, kwargs))
+            answer = await patience.repeat(partial(send, key, payload), Effect.ONCE)
         return fsm.result(method, answer)
 
     async def encode(

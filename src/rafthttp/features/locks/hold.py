@@ -190,6 +190,16 @@ class Hold:
             self.give_back()
 
 
+def watch_enclosing_locks() -> Callable[[], bool]:
+    """Return a function that tells any thread whether a lock around the caller is lost."""
+    holds: list[Hold] = []
+    hold = _in_use(_innermost.get())
+    while hold is not None:
+        holds.append(hold)
+        hold = _in_use(hold._outer)
+    return lambda: any(hold.is_lost() for hold in holds)
+
+
 def works_under_lock() -> bool:
     """Return whether this code runs in a thread of `Lock.to_thread`, or for one."""
     return bool(_waiting())

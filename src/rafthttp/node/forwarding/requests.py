@@ -144,8 +144,8 @@ class BaseRequests(ABC):
     async def apply_patiently(
         self, send: Callable[[SessionRequest], Awaitable[bytes]], patience: Patience
     ) -> bytes:
-        """Apply the command of a feature once, through an outage; see `OnceClient`."""
-        assert self._session_client is not None, "a node with features has sessions"
+        """Apply a command once, through an outage; see `OnceClient`."""
+        assert self._session_client is not None, "a node with a StateMachine has sessions"
         return await self._session_client.apply_patiently(send, patience)
 
     def _send_plain(

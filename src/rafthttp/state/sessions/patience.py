@@ -1,11 +1,12 @@
-"""`patiently`: lets the calls that a task makes to queues and results wait out an outage.
+"""`patiently`: lets a task's calls to queues, results and state wait out an outage.
 
 Such a call is made again whenever it has failed. A command keeps its first number, so it is applied
 once. An outage of any length leaves its session alive, because the clock of the sessions moves by
 at most a minute from one entry to the next.
 
 Only the entry points of these calls read `PATIENCE`, and they pass its value on. Background tasks
-inherit the context of whichever call started them, so no code below may read it.
+inherit the context of whichever call started them, so no code below may read it. Those of the
+application are patient only until the block that has started them ends.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ import time
 from collections.abc import Awaitable, Callable, Generator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final, TypeVar
 
@@ -56,13 +57,21 @@ _FINAL_ERRORS: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Patience:
-    """Repeats calls until they succeed, or until one of its `conditions` for giving up is true."""
+    """Repeats calls until they succeed, or until one of its `conditions` for giving up is true.
 
+    It also gives up once its block of `patiently` `has_ended`.
+    """
+
+    has_ended: Callable[[], bool]
     conditions: tuple[Callable[[], bool], ...] = ()
+
+    def gives_up(self) -> bool:
+        """Return whether a call that has just failed must raise its error."""
+        return self.has_ended() or any(condition() for condition in self.conditions)
 
     def until(self, gives_up: Callable[[], bool]) -> Patience:
         """Return the same patience with one more condition for giving up."""
-        return Patience((*self.conditions, gives_up))
+        return replace(self, conditions=(*self.conditions, gives_up))
 
     async def repeat(self, send: Callable[[], Awaitable[_T]], effect: Effect) -> _T:
         """Return the first result of `send`.
@@ -112,12 +121,12 @@ class Patience:
 class _PatientAttempts(Attempts):
     def __init__(self, patience: Patience, effect: Effect) -> None:
         super().__init__(effect, math.inf, _PACE, _FINAL_ERRORS)
-        self._conditions = patience.conditions
+        self._patience = patience
         self._has_warned = False
 
     def pause_after(self, error: RaftError) -> float:
         """Return the seconds until the next attempt, or raise the error that ends the call."""
-        if not self.may_repeat(error) or any(gives_up() for gives_up in self._conditions):
+        if not self.may_repeat(error) or self._patience.gives_up():
             raise self.final(error)
         if not self._has_warned:
             self._has_warned = True
@@ -131,18 +140,21 @@ PATIENCE: Final = ContextVar[Patience | None]("rafthttp_patience", default=None)
 
 @contextmanager
 def patiently(gives_up: Callable[[], bool] | None = None) -> Generator[None]:
-    """Let the calls of queues, broadcasts and result back ends in a block wait out an outage.
+    """Let a block's commands, queries, messages and calls of a back end wait out an outage.
 
     Args:
         gives_up: called after each failure, on any thread, as are those of the enclosing blocks. If
             it returns True, the call raises its error. If it raises, so does the call.
     """
     outer = PATIENCE.get()
-    patience = outer or Patience()
+    inherited = () if outer is None or outer.has_ended() else outer.conditions
+    has_ended = False
+    patience = Patience(lambda: has_ended, inherited)
     PATIENCE.set(patience if gives_up is None else patience.until(gives_up))
     try:
         yield
     finally:
+        has_ended = True
         PATIENCE.set(outer)  # `reset` fails if the collector closes the coroutine
 
 

@@ -126,3 +126,19 @@ def test_a_full_queue_refuses_fan_out_but_no_step_of_accepted_work(open_site, po
     assert 0 < value(fan_out) < 100
     assert 4096 < site.ask(calls.figures("celery/mail"))[0].size_bytes <= 8192
     wait_until(lambda: {"added", "errback", "linked", "linked-too", "unlocked"} <= {*site.runs()})
+
+
+def test_a_slow_error_callback_holds_up_no_other_task_and_ends_before_its_worker(open_site):
+    site = open_site()
+    worker = start_worker(site, "prefork")
+    (gate := site.directory / "hold-apology").touch()
+    site.send("limited", link_error=site.app.signature("apologize"))
+    wait_until(lambda: "apology" in site.runs())
+    assert value(site.send("work", "mail")) == "mail"
+    site.wait_for(waiting=0, held=1)
+    worker.send_signal(signal.SIGTERM)
+    wait_for_log(site, "waits for results and error callbacks")
+    gate.unlink()
+    wait_until(lambda: worker.poll() is not None, "the worker has ended")
+    assert "apologized" in site.runs()
+    assert not site.ask(calls.peek("celery/celery"))

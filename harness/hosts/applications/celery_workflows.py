@@ -52,3 +52,10 @@ def limited() -> None:
     """Run until the hard time limit."""
     Path("hold-limited").touch()
     work("limited")
+
+
+@app.task(name="apologize")
+def apologize(_request: Any, _error: BaseException, _traceback: str | None) -> None:
+    """With these parameters, an error callback runs in the process that stores the failure."""
+    work("apology")
+    work("apologized")

@@ -99,6 +99,8 @@ class MainProcess:
 
     def finish_stores(self) -> None:
         """Wait for the last results and error callbacks, unless the cluster is away."""
+        if self._results.is_stalled:
+            _log.warning("the worker waits for results and error callbacks before it disconnects")
         self._results.wait_unless_failing(_LAST_RESULTS_SECONDS, _is_cold_shutdown)
         self._results.end_at_exit()
         if self._results.backlog:

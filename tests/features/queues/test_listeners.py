@@ -9,7 +9,7 @@ import pytest
 
 from harness.virtual_time import in_virtual_time
 from rafthttp.features.locks.claims import read_clock
-from rafthttp.features.queues import marks, ring
+from rafthttp.features.queues import listeners, marks, ring
 from rafthttp.features.queues.listeners import Listener, Listeners
 from rafthttp.features.queues.operations import TOPICS_MAX
 from rafthttp.raft.support.supervisor import Supervisor
@@ -66,6 +66,7 @@ async def open_member(is_old=False):
 @in_virtual_time
 async def test_each_listener_gets_all_behind_its_start_once(seed, topic_count, is_old, monkeypatch):
     monkeypatch.setattr(ring, "ANSWER_BYTES", 20)
+    monkeypatch.setattr(listeners, "_DELIVERIES_MAX", 3)
     rng = random.Random(seed)
     sent, listening = {}, []
     async with open_member(is_old) as member:
@@ -81,6 +82,24 @@ async def test_each_listener_gets_all_behind_its_start_once(seed, topic_count, i
         await asyncio.sleep(20)
     for listener, heard in listening:
         assert heard == [at for at in sent if at > listener.start and sent[at] == listener.topic]
+
+
+@in_virtual_time
+async def test_many_resuming_listeners_leave_others_a_turn():
+    async with open_member() as member:
+        for _ in range(50):
+            member.publish("old")
+        heard = []
+        counts_at_turns = []
+
+        def take(index, _body):
+            heard.append(index)
+            asyncio.get_running_loop().call_soon(lambda: counts_at_turns.append(len(heard)))
+
+        for _ in range(20):
+            member.listeners.add(Listener("old", take, 0))
+        await asyncio.sleep(1)
+    assert sorted(set(counts_at_turns)) == [200, 400, 600, 800, 1000]
 
 
 @in_virtual_time

@@ -11,7 +11,10 @@ from __future__ import annotations
 
 import asyncio
 import math
+from collections.abc import Iterator
 from typing import Final
+
+from msgspec.structs import replace
 
 from rafthttp.features.locks.claims import read_clock
 from rafthttp.features.queues.audience import Audience, Listener
@@ -27,6 +30,8 @@ __all__ = ["Listener", "Listeners"]
 
 _GRACE_SECONDS: Final = 0.01
 """For a request that lacks a new listener. To cancel one costs a client a connection."""
+_DELIVERIES_MAX: Final = 200
+"""After so many deliveries to resuming listeners, the live ones get a turn."""
 
 
 class Listeners:
@@ -161,10 +166,12 @@ class Listeners:
                 goal = self._latest
                 listen = Listen([*audience.by_topic, AT_ONCE], audience.position)
                 heard = await self._insist(Call[Heard](listen, Heard))
-                self._pass_on(audience, heard)
+                crowd = max(map(len, audience.by_topic.values()), default=1)
+                for part in _split_answer(heard, max(_DELIVERIES_MAX // crowd, 1)):
+                    self._pass_on(audience, part)
+                    await asyncio.sleep(0)
                 if heard.until >= goal or not heard.broadcasts:
                     self._make_ready(audience.list_listeners())
-                await asyncio.sleep(0)  # a node answers itself without giving others a turn
 
     async def _serve_live(self) -> None:
         while True:
@@ -219,6 +226,21 @@ class Listeners:
     def _run_marks(self) -> None:
         for listener, marks in self._marked.items():
             marks.run_due(listener.position)
+
+
+def _split_answer(heard: Heard, count: int) -> Iterator[Heard]:
+    """Yield answers with about so many broadcasts each. Those of one entry stay together."""
+    broadcasts = heard.broadcasts
+    indexes = [index for index, _, _ in broadcasts]
+    start = 0
+    for end in range(1, len(indexes)):
+        if end - start >= count and indexes[end] != indexes[end - 1]:
+            times_ns = heard.times_ns[start:end]
+            yield replace(
+                heard, until=indexes[end - 1], broadcasts=broadcasts[start:end], times_ns=times_ns
+            )
+            start = end
+    yield replace(heard, broadcasts=broadcasts[start:], times_ns=heard.times_ns[start:])
 
 
 async def _wait_for_first(*tasks: asyncio.Task[None]) -> None:

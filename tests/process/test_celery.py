@@ -292,6 +292,19 @@ def test_a_task_that_was_acknowledged_early_fails_if_it_asks_to_be_requeued(open
     assert isinstance(failure(site.send("misbehave", "requeues")), Reject)
 
 
+def test_messages_that_wait_for_a_rate_limit_leave_the_pool_to_others_after_a_kill(open_site):
+    site = open_site()
+    settings = {"task_annotations": {"clock": {"rate_limit": "1/h"}}, **SHORT_LEASE}
+    for _ in range(4):
+        site.send("clock")
+    worker = site.worker("threads", **settings)
+    site.wait_for(done=1, held=3)
+    site.kill(worker)
+    site.wait_for(waiting=3)
+    site.worker("threads", **settings)
+    assert value(site.send("work", "harmless")) == "harmless"
+
+
 def test_a_report_is_repeated_until_the_back_end_takes_it(open_site, tmp_path):
     site = open_site()
     url = f"file://{tmp_path}"

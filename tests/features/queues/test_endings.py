@@ -98,6 +98,13 @@ def test_a_revival_withdraws_the_report_that_still_waits(copy):
     assert [message.is_report for message in copy.consumer("y").held.values()] == [False]
 
 
+def test_a_report_does_not_wait_behind_the_backlog(copy):
+    copy.put(b"backlog")
+    copy.start("x", 1, takes_reports=True)
+    copy.end("x", "dead")
+    assert copy.held("x") == [b"task"]
+
+
 def test_no_limit_refuses_the_next_step_once_all_members_know_that():
     copy = QueueCopy(version=records.ENDINGS_SINCE - 1)
     copy.ask(calls.limit("q", 1))

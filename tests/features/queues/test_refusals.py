@@ -1,9 +1,11 @@
 """Messages of a task that a worker does not know wait aside for one that does."""
 
+from unittest import mock
+
 import pytest
 
 from harness.queue_copy import QueueCopy
-from rafthttp.features.queues import calls, refusals
+from rafthttp.features.queues import calls, lanes, records, refusals
 
 PAUSE_NS = 60 * 10**9
 
@@ -70,6 +72,25 @@ def test_no_message_is_given_up_while_a_worker_that_knows_it_is_merely_busy(copy
     assert refusals.time_refused_ns(queue, message, "consumer/x", copy.now_ns) == 0
     copy.lose("busy")
     assert refusals.time_refused_ns(queue, message, "consumer/x", copy.now_ns) == 7200 * 10**9
+
+
+def test_they_go_on_waiting_rather_than_displace_dead_letters(copy, monkeypatch):
+    monkeypatch.setattr(records, "DEAD_MAX", 2)
+    copy.wait(7200)
+    copy.update("x")
+    copy.end("x", "dead", label=b"old ")
+    queue = copy.state.message_queues["q"]
+    message = next(iter(queue.waiting.values()))
+    assert refusals.time_refused_ns(queue, message, "consumer/x", copy.now_ns) == 0
+
+
+def test_a_harmless_message_is_not_offered_to_every_idle_worker(copy):
+    for name in "abcdefgh":
+        copy.start(name, 1)
+        copy.end(name, "refused", label=b"old ", pause_ns=PAUSE_NS)
+    with mock.patch.object(lanes, "choose", wraps=lanes.choose) as choose:
+        copy.put(b"mail")
+    assert (copy.figures().held, choose.call_count) == (1, 2)
 
 
 def test_others_get_a_turn_while_they_become_dead_letters(copy):

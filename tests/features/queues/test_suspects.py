@@ -82,6 +82,20 @@ def test_only_one_worker_is_drained_and_not_for_ever(copy):
     assert copy.dead() == [b"suspect"]
 
 
+def test_others_leave_the_drained_worker_a_place_within_the_limit_of_the_queue(copy):
+    add_suspect(copy, 5)
+    for name in "xy":
+        copy.put(b"endless", "r", priority=1)
+        copy.join(name, 4, ["q", "r"], held_max=0)
+        copy.update(name, wish=({"q": 1, "r": 0}, 4))
+    for _ in range(3):
+        copy.put(b"harmless")
+    copy.wait(60)
+    copy.end("y", position=1)
+    copy.update("x")
+    assert (copy.held("x"), copy.held("y")) == ([b"endless", b"suspect"], [b"endless"])
+
+
 def test_a_long_suspect_has_its_worker_to_itself_for_only_a_minute(copy):
     add_suspect(copy, 5)
     copy.start("x", 4)

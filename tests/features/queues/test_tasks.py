@@ -70,7 +70,6 @@ ORDER = Order(id=UUID(int=7), price="9.90", card="4111", at=datetime(2026, 1, 1,
 @pytest.fixture(autouse=True)
 def short_pauses(monkeypatch):
     monkeypatch.setattr(job_runner, "PAUSE_SECONDS", 1e-10)
-    monkeypatch.setattr(runner, "_LEAVE_SECONDS", 10)
     monkeypatch.setenv("RAFTHTTP_TASK_STOP_TIMEOUT", "50ms")
 
 
@@ -241,7 +240,8 @@ async def test_a_message_waits_for_a_release_that_knows_its_task_and_its_argumen
         await until(lambda: got == [(7, "kg")], "the run")
 
 
-async def test_a_stop_returns_a_running_task_without_counting_an_attempt(tmp_path):
+async def test_a_stop_returns_a_running_task_without_counting_an_attempt(tmp_path, monkeypatch):
+    monkeypatch.setattr(runner, "_LEAVE_SECONDS", 4)
     node, runs = Node(data_dir=tmp_path), []
 
     @node.task(attempts=1)

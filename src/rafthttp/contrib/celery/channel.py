@@ -42,6 +42,10 @@ class Worker(Protocol):
         """How many tasks can run at a time."""
 
     @property
+    def tasks_in_pool(self) -> int:
+        """How many tasks run, or wait only for a free slot."""
+
+    @property
     def is_stop_requested(self) -> bool:
         """Whether a signal or a command has asked the worker to stop."""
 
@@ -125,8 +129,17 @@ class Channel(PublishingChannel):
         queues = [self._prefix + one for one in self._readers if one not in self._private]
         if queues or self._consumer is not None:
             limit = min(self.qos.prefetch_count or _PREFETCH_MAX, _PREFETCH_MAX)
-            concurrency = min(worker.concurrency, limit) if worker and queues else None
+            concurrency = self._count_slots(worker) if worker and queues else None
             self._joined().want(queues, limit, concurrency)
+
+    def _count_slots(self, worker: Worker) -> int:
+        """Count one more for each message that takes none, as it waits for a rate limit or ETA."""
+        return worker.concurrency + max(len(self._held) - worker.tasks_in_pool, 0)
+
+    def _declare_slots(self, *, is_urgent: bool) -> None:
+        consumer = self._consumer
+        if consumer is not None and self.worker is not None:
+            consumer.set_concurrency(self._count_slots(self.worker), is_urgent=is_urgent)
 
     def _joined(self) -> ClientConsumer:
         if self._consumer is None:
@@ -181,6 +194,7 @@ class Channel(PublishingChannel):
                     self.worker.take_report(message)
                 else:
                     self._pass_to_worker(reader, message)
+                self._declare_slots(is_urgent=delivery.losses > 0)
                 return True
         return False
 
@@ -252,6 +266,7 @@ class Channel(PublishingChannel):
         elif outcome == "lost" and self.worker is not None and self.worker.is_stop_requested:
             outcome = "return"
             error = ""
+        self._declare_slots(is_urgent=False)
         settle = partial(consumer.settle, delivery.number, outcome, pause, error)
         if outcome in ("lost", "return"):  # these depend on no result
             settle()

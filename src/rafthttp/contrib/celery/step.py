@@ -69,6 +69,11 @@ class WorkerStep(StartStopStep):  # type: ignore[misc]
         return int((pool.limit if pool.is_green else pool.num_processes) or 1)
 
     @property
+    def tasks_in_pool(self) -> int:
+        """How many tasks run, or wait only for a free slot."""
+        return len(state.reserved_requests)
+
+    @property
     def is_stop_requested(self) -> bool:
         """Whether a signal or a command has asked the worker to stop."""
         exit_codes: tuple[object, ...] = (state.should_stop, state.should_terminate)

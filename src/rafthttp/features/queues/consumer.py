@@ -178,6 +178,15 @@ class Consumer:
             self._wish = wish
             self._requests.wake()
 
+    def set_concurrency(self, concurrency: int, *, is_urgent: bool) -> None:
+        """Change that part of the wish. Unless it is urgent, it goes with the next write."""
+        _, limit = self._wish
+        concurrency = min(concurrency, limit)
+        if concurrency != self._concurrency:
+            self._concurrency = concurrency
+            if is_urgent:
+                self._requests.wake()
+
     def begin_stop(self) -> None:
         """Take no more messages, because a stop was requested. A later kill counts for none."""
         self._is_stopping = True

@@ -210,6 +210,8 @@ class Dispatch(Locks, CacheState):
             elif self._give_next(owner, queue):
                 queue.idle.move_to_end(owner)
                 owners.append(owner)
+            elif lanes.is_all_refused(queue):
+                return
 
     def _offer_earlier_suspects(self, queue: Queue) -> None:
         """Serve the two lanes that are only used before `ENDINGS_SINCE`."""

@@ -145,11 +145,13 @@ class Endings(Dispatch):
     def _add_report(self, dead_letter: Message) -> None:
         """Queue a copy of a dead letter for a worker that fails its result. No limit counts."""
         self.last_message += 1
+        # A caller should not wait for the backlog. But refused messages may end by the thousand.
+        priority = dead_letter.priority if dead_letter.refused_ns else records.PRIORITY_MAX
         report = Message(
             self.last_message,
             dead_letter.queue,
             dead_letter.body,
-            dead_letter.priority,
+            priority,
             error=dead_letter.error,
             measure=dead_letter.measure,
             label=records.REPORT_LABEL,

@@ -73,6 +73,8 @@ def choose(
                 continue
             drained_ns = suspects.drain_for(queue, message.number, owner, now_ns)
             if drained_ns is None:
+                if suspects.needs_last_place(queue, now_ns):
+                    return None
                 continue
             must_wait = must_wait or drained_ns < suspects.DRAIN_NS
         return Choice(choice.rank, choice.lane, must_wait)
@@ -87,6 +89,13 @@ def choose_by_earlier_rules(queue: Queue, consumer: Consumer, now_ns: int) -> Ch
         if rank is not None:
             choices.append(Choice(rank, queue.lanes[position]))
     return min(choices, default=None)
+
+
+def is_all_refused(queue: Queue) -> bool:
+    """Return whether every consumer has refused all that waits. Each tries again when it writes."""
+    return not queue.lanes[USUAL] and all(
+        len(queue.refusals.get(label, {})) >= queue.consumers for label, _ in queue.side_lanes
+    )
 
 
 def _set_refused_aside(queue: Queue, now_ns: int) -> None:

@@ -16,6 +16,7 @@ from rafthttp.features.queues.records import LABEL_SIZE_BYTES_MAX, Message, Queu
 _LABELS_MAX: Final = 100
 """Each hand-out looks at all labels of its queue. Further messages share `_OTHER_LABEL`."""
 _OTHER_LABEL: Final = b"\0other"
+_DEAD_SHARE_MAX: Final = 0.5
 
 
 def label_refused(queue: Queue, message: Message, label: bytes, now_ns: int) -> None:
@@ -70,7 +71,12 @@ def is_refused(queue: Queue, label: bytes, owner: str, now_ns: int) -> bool:
 
 
 def time_refused_ns(queue: Queue, message: Message, owner: str, now_ns: int) -> int:
-    """Return how long a message has been refused, or 0 if another consumer may yet run it."""
+    """Return how long a message has been refused, or 0 if it should go on waiting.
+
+    Another consumer may yet run it, or its dead letter might displace another.
+    """
+    if queue.dead_share >= _DEAD_SHARE_MAX:
+        return 0
     refusing = {owner, *queue.refusals.get(message.label, {})}
     if not message.refused_ns or len(refusing) < queue.consumers:
         return 0

@@ -74,6 +74,14 @@ def drain_for(queue: Queue, number: int, owner: str, now_ns: int) -> int | None:
     return 0
 
 
+def needs_last_place(queue: Queue, now_ns: int) -> bool:
+    """Return whether the last place within `Queue.held_max` is kept for the drained consumer."""
+    if queue.drain is None or queue.held + 1 != queue.held_max:
+        return False
+    _, _, since_ns = queue.drain
+    return now_ns - since_ns >= DRAIN_NS
+
+
 def cancel_drain(queue: Queue, owner: str) -> None:
     """Let another consumer be reserved, because this one no longer wants the queue."""
     if queue.drain is not None:

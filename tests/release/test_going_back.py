@@ -3,6 +3,8 @@
 Members run `applications/post_office.py`, under writes whose tasks wait until the end.
 """
 
+from functools import partial
+
 import pytest
 
 from harness.release_clusters import DIFFERS, TypedCluster
@@ -39,6 +41,16 @@ def check_held(office, more_writes):
     wait_until(lambda: held in detail(office), "the dashboard shows the hold")
 
 
+def wait_for_letters(office, member, total):
+    """Waits for a hundred at a time, because a slow run has written more of them."""
+
+    def has_delivered(count):
+        return len(office.ask(member, "delivered")) >= count
+
+    for count in [*range(100, total, 100), total]:
+        wait_until(partial(has_delivered, count), f"{count} of {total} letters are delivered")
+
+
 def go_back_and_forth(office, today, old_library, changes):
     first = office.members[0]
     last = office.members[-1]
@@ -72,7 +84,7 @@ def go_back_and_forth(office, today, old_library, changes):
     office.edit(changes | COURIER)
     office.start(today, last)
     letters = [f"{number} for 0.80" for number in range(len(office.acknowledged))]
-    wait_until(lambda: len(office.ask(last, "delivered")) >= len(letters), "all are delivered")
+    wait_for_letters(office, last, len(letters))
     assert office.ask(last, "delivered") == letters
     assert office.log_lines(DIFFERS) == []
     return office.check_copies()

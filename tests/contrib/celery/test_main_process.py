@@ -15,6 +15,7 @@ from rafthttp import TimedOutError
 from rafthttp.contrib.celery import main_process
 from rafthttp.contrib.celery.sequels import continuing
 from rafthttp.contrib.clients import Caches
+from rafthttp.features.cache.handles import Cache
 from rafthttp.features.queues import calls
 
 member = celery_results.member
@@ -151,3 +152,24 @@ def test_a_stop_gives_up_a_store(app, recovery, monkeypatch, caplog, cause):
     main_process.store_in_background(store)
     main_process.find_main_process().finish_stores()
     assert "stops before it could store" in caplog.text
+
+
+def test_the_loop_gives_up_reading_results_until_the_outage_ends(app, recovery, monkeypatch):
+    def get_after_outage(cache, key):
+        keys.append(key)
+        assert recovery.wait(TIMEOUT_SECONDS)
+        return get(cache, key)
+
+    keys = []
+    get = Cache.get
+    app.backend.mark_as_done("charge", 1)
+    monkeypatch.setattr(Cache, "get", get_after_outage)
+    monkeypatch.setattr(main_process, "_READ_SECONDS", 0)
+    with continuing():
+        for _ in range(3):
+            with pytest.raises(TimedOutError, match="without reading"):
+                app.backend.get_state("charge")
+        recovery.set()
+        monkeypatch.setattr(main_process, "_READ_SECONDS", TIMEOUT_SECONDS)
+        assert app.backend.get_state("charge") == "SUCCESS"
+    assert len(keys) == 2

@@ -18,7 +18,7 @@ from kombu.exceptions import EncodeError, OperationalError
 from kombu.utils.functional import retry_over_time
 
 from rafthttp.contrib.celery.chords import Chords, read_all
-from rafthttp.contrib.celery.main_process import store_in_background
+from rafthttp.contrib.celery.main_process import read_in_time, store_in_background
 from rafthttp.contrib.celery.shortening import LENGTHS_MAX, Shortener, shorten_key
 from rafthttp.contrib.celery.urls import cluster_of, prefix_of
 from rafthttp.contrib.celery.watch import Watch
@@ -132,7 +132,7 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
 
     def get(self, key: str) -> Any:
         """Return a stored value, or None."""
-        return self._results.get(key)
+        return read_in_time(partial(self._results.get, key))
 
     def mget(self, keys: list[str]) -> dict[str, Any]:
         """Return the values of those keys that exist."""

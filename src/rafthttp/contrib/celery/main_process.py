@@ -1,7 +1,7 @@
 """Keep the loop of a worker's main process from waiting for the cluster.
 
 That loop enforces time limits and obeys signals. It also sends events and replies, and stores the
-end of a task that has timed out, was revoked or has lost its process. Two outboxes do that for it.
+end of a task that has timed out, was revoked or has lost its process. Outboxes do that for it.
 An acknowledgement waits for the result and the error callbacks of its own task, and of no other.
 """
 
@@ -10,13 +10,15 @@ from __future__ import annotations
 import logging
 import os
 from collections.abc import Callable
+from concurrent.futures import Future
 from typing import Any, Final
 
 from celery.worker import state
 
 from rafthttp.contrib.celery.outbox import Outbox
-from rafthttp.contrib.celery.sequels import continuing, find_continued_task
+from rafthttp.contrib.celery.sequels import continuing, find_continued_task, is_continuing
 from rafthttp.contrib.clients import Caches
+from rafthttp.raft.errors import Outcome, TimedOutError
 from rafthttp.raft.transport.bounded_log import BoundedLog
 from rafthttp.state.sessions.patience import PATIENCE, repeat_harmless
 
@@ -26,6 +28,8 @@ _EVENTS_AHEAD_MAX: Final = 100
 """While the cluster answers, a worker slows down rather than let more events wait."""
 _EVENTS_MAX: Final = 10_000
 """So many events wait during an outage: a few megabytes."""
+_READ_SECONDS: Final = 2.5
+"""Enough for an election. Without the answer, Celery fails a lost task that may have succeeded."""
 _LAST_EVENTS_SECONDS: Final = 2.0
 _LAST_RESULTS_SECONDS: Final = 5.0
 """A stop gives up a store whose call to the cluster fails after so long. An election takes less."""
@@ -45,6 +49,7 @@ class MainProcess:
         self._app = app
         self._broadcasts = Outbox("an event or a reply")
         self._results = Outbox("the result of a task, or its callback")
+        self._reads = Outbox("the request for a result")
 
     def send_event(self, send: Callable[[], object], routing_key: str) -> None:
         """Send an event soon. During an outage, drop heartbeats, which would arrive outdated."""
@@ -85,6 +90,28 @@ class MainProcess:
         if errors:
             raise errors.pop()
 
+    def read_result(self, read: Callable[[], Any]) -> Any:
+        """Return what `read` returns. An outage costs all callers only one short wait.
+
+        Raises:
+            TimedOutError: this read, or an earlier one, still waits for the cluster.
+        """
+        answer = Future[Any]()
+
+        def fetch_answer() -> None:
+            try:
+                answer.set_result(read())
+            except Exception as error:  # noqa: BLE001 - the caller gets it
+                answer.set_exception(error)
+
+        if self._reads.wait(stall_seconds=_READ_SECONDS):
+            self._reads.add(fetch_answer)
+            self._reads.wait(stall_seconds=_READ_SECONDS)
+        if not answer.done():
+            text = "the cluster does not answer, so the worker goes on without reading a result"
+            raise TimedOutError(text, outcome=Outcome.DEFINITE)
+        return answer.result()
+
     def settle_after_stores(self, settle: Callable[[], object], task_id: str | None) -> None:
         """End a delivery once all earlier calls of `store` for its task have finished."""
         if self._results.has_calls_for(task_id):
@@ -103,6 +130,7 @@ class MainProcess:
             _log.warning("the worker waits for results and error callbacks before it disconnects")
         self._results.wait_unless_failing(_LAST_RESULTS_SECONDS, _is_cold_shutdown)
         self._results.end_at_exit()
+        self._reads.end_at_exit()
         if self._results.backlog:
             _log.warning(
                 "the worker stops before it could store some results. With task_acks_late, their"
@@ -135,6 +163,13 @@ def store_in_background(work: Callable[[], object], task_id: str | None = None) 
         work()
     else:
         main.store(work, task_id)
+
+
+def read_in_time(read: Callable[[], Any]) -> Any:
+    """Read from the back end, with a short limit if a worker's loop is ending a task."""
+    if not is_continuing() or (main := find_main_process()) is None:
+        return read()
+    return main.read_result(read)
 
 
 def after_stores(settle: Callable[[], object], task_id: str | None) -> None:

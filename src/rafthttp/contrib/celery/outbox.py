@@ -73,18 +73,22 @@ class Outbox:
                 self._has_thread = False
                 raise
 
-    def wait(self, backlog_max: int = 0, stall_seconds: float = _STALL_SECONDS) -> None:
+    def wait(self, backlog_max: int = 0, stall_seconds: float = _STALL_SECONDS) -> bool:
         """Wait until at most so many of the present calls are left, or one has taken too long.
 
         The time counts from the start of that call, so an outage costs all callers only one wait.
+
+        Returns:
+            False if a call has taken too long.
         """
         with self._changed:
             goal = self._finished + len(self._calls) - backlog_max
             while self._finished < goal:
                 left = self._began + stall_seconds - time.monotonic()
                 if left <= 0:
-                    return
+                    return False
                 self._changed.wait(left)
+        return True
 
     def wait_unless_failing(self, stall_seconds: float, is_urgent: Callable[[], bool]) -> None:
         """Wait for all calls, however slow the application's code in them is.

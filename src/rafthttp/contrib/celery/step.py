@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
+from contextlib import nullcontext
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -19,6 +20,7 @@ from rafthttp.contrib.celery.channel import Channel
 from rafthttp.contrib.celery.failures import describe_unknown_task
 from rafthttp.contrib.celery.messages import Message
 from rafthttp.contrib.celery.reporter import Reporter
+from rafthttp.contrib.celery.sequels import continuing
 from rafthttp.contrib.celery.task_runs import note_stop
 
 if TYPE_CHECKING:  # the stubs lack most of it
@@ -94,8 +96,10 @@ class WorkerStep(StartStopStep):  # type: ignore[misc]
         node.reply = partial(_send_reply, node.reply)
 
     def _dispatch_command(self, dispatch: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+        ends_tasks = kwargs.get("method") in ("revoke", "terminate")
         try:
-            reply = dispatch(*args, **kwargs)
+            with continuing() if ends_tasks else nullcontext():
+                reply = dispatch(*args, **kwargs)
         except SystemExit:
             self._note_stop()
             raise

@@ -23,9 +23,10 @@ from rafthttp.contrib.celery.shortening import LENGTHS_MAX, Shortener, shorten_k
 from rafthttp.contrib.celery.urls import cluster_of, prefix_of
 from rafthttp.contrib.celery.watch import Watch
 from rafthttp.contrib.celery.workflows import (
-    drop_outer_errbacks,
+    choose_errbacks,
     fail_parts,
     fail_results,
+    later_steps,
     nested_steps,
 )
 from rafthttp.features.cache.arguments import checked_size
@@ -212,16 +213,35 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
 
         def fail_workflow() -> None:
             mark(task_id, exc, traceback, request, store_result, *args, **kwargs)
-            steps = nested_steps(request)
+            steps = nested_steps(self.app, request)
             if store_result:
                 fail_results(self, steps, exc)
             fail_parts(self, steps, exc)
 
         store_in_background(fail_workflow, task_id)
 
-    def mark_as_revoked(self, task_id: str, *args: Any, **kwargs: Any) -> None:
-        """Store a revocation, without blocking a worker's loop in an outage."""
-        store_in_background(partial(super().mark_as_revoked, task_id, *args, **kwargs), task_id)
+    def mark_as_revoked(
+        self,
+        task_id: str,
+        reason: str = "",
+        request: Any = None,
+        store_result: bool = True,
+        state: str = states.REVOKED,
+    ) -> None:
+        """Revoke a task and the rest of its chain, without blocking a worker's loop."""
+        mark = super().mark_as_revoked
+
+        def revoke_workflow() -> None:
+            mark(task_id, reason, request, store_result, state)
+            steps = later_steps(self.app, request)
+            if not steps or self.get_state(task_id) == states.SUCCESS:  # in an earlier delivery
+                return
+            error = exceptions.TaskRevokedError(reason)
+            if store_result:
+                fail_results(self, steps, error, state)
+            fail_parts(self, steps, error)
+
+        store_in_background(revoke_workflow, task_id)
 
     def mark_as_retry(self, task_id: str, *args: Any, **kwargs: Any) -> None:
         """Store that a task will run again, without blocking a worker's loop in an outage."""
@@ -359,13 +379,19 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
                 _log.exception("the chord %r has failed, and its callback does not run", chord)
                 if not isinstance(failure := error, exceptions.ChordError):
                     failure = exceptions.ChordError(f"Callback error: {error!r}")
-                if not callback.id:  # Celery 5.5 needs one for a chain or a group, too
-                    callback.set(task_id=uuid())
-                drop_outer_errbacks(callback)
-                self.chord_error_from_stack(callback, failure)
-                fail_results(self, [callback], failure)
-                fail_parts(self, [callback], failure)
+                self._fail_callback(callback, failure)
             self._chords.remove(chord)
+
+    def _fail_callback(self, callback: Any, failure: Exception) -> None:
+        """Call the error callbacks of a chord, and fail all that waits for it."""
+        if not callback.id:  # Celery 5.5 needs one for a chain or a group, too
+            callback.set(task_id=uuid())
+        callback.set(link_error=choose_errbacks(self.app, callback))
+        try:
+            self.chord_error_from_stack(callback, failure)
+        finally:
+            fail_results(self, [callback], failure)
+            fail_parts(self, [callback], failure)
 
     def _send_callback(self, callback: Any, values: list[Any]) -> None:
         """Repeat the call by `retry_policy` while another broker is away, or a queue is full."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from typing import Any, Final
 
@@ -10,14 +11,29 @@ from celery.app.task import Context
 from celery.backends.base import DisabledBackend
 from celery.backends.rpc import RPCBackend
 from celery.exceptions import NotRegistered, TaskError
-from kombu.exceptions import OperationalError
+from kombu.exceptions import DecodeError, EncodeError, OperationalError
 from kombu.serialization import prepare_accept_content
 
 from rafthttp.contrib.celery.backend import Backend, sparing_successes
+from rafthttp.contrib.celery.messages import load_readable
 from rafthttp.contrib.celery.workflows import fail_results, nested_steps
 from rafthttp.raft.errors import RaftError
 
 _log: Final = logging.getLogger("rafthttp.contrib.celery")
+
+_ERRBACK_ATTEMPTS_MAX: Final = 3
+"""A report is repeated for an error callback that was not sent, but that repeats the others."""
+_LASTING_FAULTS: Final = (
+    ValueError,
+    TypeError,
+    LookupError,
+    AttributeError,
+    DecodeError,
+    EncodeError,
+    SystemExit,
+    asyncio.CancelledError,
+)
+"""No outage causes these, so a further attempt would only repeat a chord's error callbacks."""
 
 
 def describe_unknown_task(name: object) -> str:
@@ -30,7 +46,13 @@ def read_request(app: Any, message: Any) -> Any:
     fields = dict(message.headers) if isinstance(message.headers, dict) else {}
     message.accept = prepare_accept_content(app.conf.accept_content)
     try:
-        payload = message.decode()
+        try:
+            payload = message.decode()
+        except DecodeError:
+            if message.content_type != "application/json":
+                raise
+            payload = load_readable(message.body)
+            fields["is_damaged"] = True
         if isinstance(payload, dict):  # Celery's protocol 1
             fields |= {"group": payload.get("taskset"), **payload}
         else:
@@ -56,11 +78,15 @@ def fail_dead_letter(app: Any, message: Any) -> None:
     error: Exception = TaskError(f"the task is a dead letter: {cause}")
     if cause == describe_unknown_task(request.task):
         error = NotRegistered(request.task)
-    fail_task(app, request, error)
+    is_last_attempt = message.delivery.attempts + 1 >= _ERRBACK_ATTEMPTS_MAX
+    fail_task(app, request, error, drops_unsent=is_last_attempt)
 
 
-def fail_task(app: Any, request: Any, error: BaseException) -> None:
-    """Store a failure and run the error callbacks, unless the task has succeeded."""
+def fail_task(app: Any, request: Any, error: BaseException, *, drops_unsent: bool = False) -> None:
+    """Store a failure and run the error callbacks, unless the task has succeeded.
+
+    With `drops_unsent`, an error callback that cannot be sent is only logged.
+    """
     task = app.tasks.get(request.task)
     backend = app.backend if task is None else task.backend
     is_ours = isinstance(backend, Backend)
@@ -75,17 +101,30 @@ def fail_task(app: Any, request: Any, error: BaseException) -> None:
             backend.store_result(request.id, error, states.FAILURE, traceback, request)
             record = _read_record(backend, request.id)
         if record["status"] == states.SUCCESS:
-            if is_ours and request.chord:  # its worker may have died before this step
+            # Its worker may have died before this step. A damaged callback must not be sent.
+            if is_ours and request.chord and not request.get("is_damaged"):
                 backend.on_chord_part_return(request, states.SUCCESS, record["result"])
             return
-        backend.mark_as_failure(
-            request.id, error, traceback, request, store_result=stores_error, call_errbacks=False
-        )
+        steps = nested_steps(app, request)
+        try:
+            backend.mark_as_failure(
+                request.id,
+                error,
+                traceback,
+                request,
+                store_result=stores_error,
+                call_errbacks=False,
+            )
+        except _LASTING_FAULTS:
+            _log.exception("Celery could not fail the workflow of the task %.200r", request.id)
+            steps = [*steps, request.chord] if request.chord else steps
         if stores_error and not is_ours and _keeps_records(backend):
-            fail_results(backend, nested_steps(request), error)
+            fail_results(backend, steps, error)
         if is_ours and request.args is None:  # only the body tells whether its group is a chord
             backend.on_chord_part_return(request, states.FAILURE, error)
-    _call_errbacks(backend, request, error, traceback)
+    send_errors = _call_errbacks(backend, request, error, traceback)
+    if send_errors and not drops_unsent:
+        raise send_errors[0]
 
 
 def fail_next_step(app: Any, request: Any, error: BaseException) -> None:
@@ -123,13 +162,17 @@ def _read_record(backend: Any, task_id: str) -> Any:
     return backend.get_task_meta(task_id, cache=False)
 
 
-def _call_errbacks(backend: Any, request: Any, error: BaseException, traceback: str | None) -> None:
-    """Call each one apart, because Celery 5.5 stops at the first that raises."""
+def _call_errbacks(
+    backend: Any, request: Any, error: BaseException, traceback: str | None
+) -> list[Exception]:
+    """Call each one apart, as Celery 5.5 stops at an error. Return why some were not sent."""
+    send_errors: list[Exception] = []
     for errback in request.errbacks or ():
         context = Context(vars(request), errbacks=[errback], chord=None, chain=None)
         try:
             backend.mark_as_failure(request.id, error, traceback, context, store_result=False)
-        except (OperationalError, RaftError):
-            raise  # it was not sent
-        except Exception:  # noqa: BLE001 - the application's error must not repeat the report
+        except BaseException as fault:  # noqa: BLE001 - not even `sys.exit` may repeat the report
             _log.exception("an error callback of the task %.200r has failed", request.id)
+            if isinstance(fault, OperationalError | RaftError):
+                send_errors.append(fault)
+    return send_errors

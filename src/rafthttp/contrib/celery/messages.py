@@ -7,7 +7,7 @@ from typing import Any
 
 from kombu.transport import virtual
 from kombu.utils.encoding import str_to_bytes
-from kombu.utils.json import dumps, loads
+from kombu.utils.json import dumps, loads, object_hook
 
 from rafthttp.features.queues.consumer import Delivery
 from rafthttp.features.queues.records import PRIORITY_MAX, Ending
@@ -22,7 +22,7 @@ class Message(virtual.Message):
         is_failure_stored: whether its result has failed, so that a dead letter needs no report.
 
     Raises:
-        ValueError: the bytes are not those of `encode`.
+        ValueError: the bytes are not those of `encode`, or a header cannot be decoded.
     """
 
     channel: Any
@@ -32,14 +32,16 @@ class Message(virtual.Message):
     def __init__(self, data: bytes, channel: Any, tag: str, delivery: Delivery | None) -> None:
         self.delivery = delivery
         head, _, body = data.partition(b"\n")
+        is_report = delivery is not None and delivery.is_report
         try:
-            payload = loads(head)
+            payload = load_readable(head) if is_report else loads(head)
             properties = payload["properties"]
             properties["delivery_tag"] = tag
             properties["delivery_info"]["redelivered"] = delivery is not None and delivery.times > 1
             super().__init__({**payload, "body": body}, channel)
-        except (ValueError, TypeError, LookupError, AttributeError) as error:
-            raise ValueError(f"it is no message of kombu: {error!r:.200}") from None
+        except Exception as error:  # noqa: BLE001 - the decoder of a type may raise anything
+            text = f"it is no message of kombu, or a header cannot be decoded: {error!r:.200}"
+            raise ValueError(text) from None
 
     @property
     def is_lost(self) -> bool:
@@ -56,6 +58,18 @@ class Message(virtual.Message):
             self.settle("retry", f"a worker could not handle it: {error!r}")
         else:
             self.settle("lost", f"it has ended its worker: {error!r}")
+
+
+def load_readable(data: bytes) -> Any:
+    """Decode kombu's JSON for a report. A value that cannot be decoded becomes a text about it."""
+
+    def decode_object(fields: dict[str, Any]) -> Any:
+        try:
+            return object_hook(fields)
+        except Exception:  # noqa: BLE001 - the decoder of a type may raise anything
+            return f"<cannot be decoded: {fields!r:.200}>"
+
+    return loads(data, object_hook=decode_object)
 
 
 def encode(message: dict[str, Any]) -> bytes:

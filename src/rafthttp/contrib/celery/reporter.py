@@ -56,7 +56,7 @@ class Reporter:
             if not message.is_lost:
                 with patiently(lambda: message.is_lost), continuing():
                     fail_dead_letter(self._app, message)
-        except BaseException:  # noqa: BLE001 - an error callback may also call `sys.exit`
+        except BaseException:  # noqa: BLE001 - a chord's error callback may raise anything
             pause = min(2**delivery.attempts, _PAUSE_SECONDS_MAX)
             gives_up = delivery.attempts >= _ATTEMPTS_MAX
             _log.exception(

@@ -7,10 +7,13 @@ a chord that waits for a failed chord.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from celery import states
 from celery.app.task import Context
+
+_PART_OPTIONS: Final = ("chord", "group_id", "group_index")
+"""These make a task a part of a chord."""
 
 
 class _Unsent(NamedTuple):
@@ -20,55 +23,96 @@ class _Unsent(NamedTuple):
     may_be_awaited: bool
 
 
-def nested_steps(request: Any) -> list[Any]:
-    """Return the groups and chords that follow a task in its chain."""
-    return [step for step in getattr(request, "chain", None) or () if step.get("subtask_type")]
+def later_steps(app: Any, request: Any) -> list[Any]:
+    """Return all that follows a task in its chain."""
+    return [*(getattr(request, "chain", None) or ()), *_linked_steps(app, request)]
 
 
-def fail_results(backend: Any, steps: Iterable[Any], error: BaseException) -> None:
+def nested_steps(app: Any, request: Any) -> list[Any]:
+    """Return those of the `later_steps` that Celery does not fail."""
+    chain = getattr(request, "chain", None) or ()
+    return [*(step for step in chain if step.get("subtask_type")), *_linked_steps(app, request)]
+
+
+def _linked_steps(app: Any, request: Any) -> list[Any]:
+    """In Celery's protocol 1, each step of a chain is a callback of the one before."""
+    return _as_list(getattr(request, "callbacks", None)) if app.conf.task_protocol == 1 else []
+
+
+def fail_results(
+    backend: Any, steps: Iterable[Any], error: BaseException, state: str = states.FAILURE
+) -> None:
     """Store a failure for each task in some signatures, unless it has a final state."""
-    for task in _find_tasks(steps):
+    for task in _find_tasks(backend.app, steps):
         task_id = task.options["task_id"]
         if backend.get_state(task_id) not in states.READY_STATES:
-            backend.store_result(task_id, error, states.FAILURE, request=Context(id=task_id))
+            backend.store_result(task_id, error, state, request=Context(id=task_id))
 
 
 def fail_parts(backend: Any, steps: Iterable[Any], error: BaseException) -> None:
     """Tell the chords that wait for these tasks. The back end must count each part only once."""
-    for options, may_be_awaited in _find_tasks(steps):
-        if may_be_awaited and options.get("chord"):
-            part = Context(options, id=options["task_id"], group=options.get("group_id"))
-            backend.on_chord_part_return(part, states.FAILURE, error)
+    for options in _find_parts(backend.app, steps):
+        part = Context(options, id=options["task_id"], group=options.get("group_id"))
+        backend.on_chord_part_return(part, states.FAILURE, error)
 
 
-def drop_outer_errbacks(callback: Any) -> None:
-    """Take from a chord's callback the error callbacks that an enclosing chord will call.
+def choose_errbacks(app: Any, callback: Any) -> list[Any]:
+    """Return the error callbacks of a failed chord, but none that a chord around it will call.
 
     Celery links them to both, because with its back ends the enclosing chord never ends.
     """
-    outer_errbacks: list[Any] = []
-    for options, may_be_awaited in _find_tasks([callback]):
+    outer_errbacks = []
+    for options in _find_parts(app, [callback]):
+        outer_errbacks += _find_errbacks(options["chord"])
+    return [errback for errback in _find_errbacks(callback) if errback not in outer_errbacks]
+
+
+def _find_errbacks(step: Any) -> list[Any]:
+    """Look where `link_error` puts them. Celery reads only the options of the step itself."""
+    kind = step.get("subtask_type")
+    errbacks = _as_list(step.get("options", {}).get("link_error"))
+    if errbacks or not kind:
+        return errbacks
+    if kind == "chord":
+        return _find_errbacks(step["kwargs"]["body"] or {})
+    if not (members := _as_list(step["kwargs"].get("tasks"))):
+        return []
+    errbacks = _find_errbacks(members[0])
+    if kind == "group":  # its own are those that all members have
+        for member in members[1:]:
+            errbacks = [errback for errback in errbacks if errback in _find_errbacks(member)]
+    return errbacks
+
+
+def _find_parts(app: Any, steps: Iterable[Any]) -> Iterator[dict[str, Any]]:
+    for options, may_be_awaited in _find_tasks(app, steps):
         if may_be_awaited and options.get("chord"):
-            outer_errbacks += _list_errbacks(options["chord"])
-    if outer_errbacks:
-        own = [errback for errback in _list_errbacks(callback) if errback not in outer_errbacks]
-        callback.set(link_error=own)
+            yield options
 
 
-def _list_errbacks(step: Any) -> list[Any]:
-    errbacks = step["options"].get("link_error") or []
-    return [errbacks] if isinstance(errbacks, dict) else list(errbacks)
-
-
-def _find_tasks(steps: Any, may_be_awaited: bool = True) -> Iterator[_Unsent]:
-    for step in [steps] if isinstance(steps, dict) else steps or ():
+def _find_tasks(
+    app: Any, steps: Any, may_be_awaited: bool = True, outer: dict[str, Any] | None = None
+) -> Iterator[_Unsent]:
+    """`outer` has the options of the signature that ends with these steps."""
+    for step in _as_list(steps):
         kind = step.get("subtask_type")
         options = step.get("options") or {}
-        if kind in ("group", "chain"):
-            yield from _find_tasks(step["kwargs"]["tasks"], may_be_awaited)
+        if outer and outer.get("chord") and not options.get("chord"):  # as sending would do
+            options = options | {name: outer.get(name) for name in _PART_OPTIONS}
+        if kind == "group":
+            yield from _find_tasks(app, step["kwargs"]["tasks"], may_be_awaited, options)
+        elif kind == "chain":
+            members = _as_list(step["kwargs"]["tasks"])
+            yield from _find_tasks(app, members[:-1], may_be_awaited)
+            yield from _find_tasks(app, members[-1:], may_be_awaited, options)
         elif kind == "chord":
-            yield from _find_tasks(step["kwargs"]["header"], may_be_awaited=False)
-            yield from _find_tasks(step["kwargs"]["body"], may_be_awaited)
+            yield from _find_tasks(app, step["kwargs"]["header"], may_be_awaited=False)
+            yield from _find_tasks(app, step["kwargs"]["body"], may_be_awaited, options)
         elif options.get("task_id"):
             yield _Unsent(options, may_be_awaited)
-        yield from _find_tasks(options.get("chain"), may_be_awaited)
+        request = Context(chain=options.get("chain"), callbacks=options.get("link"))
+        yield from _find_tasks(app, later_steps(app, request), may_be_awaited)
+
+
+def _as_list(signatures: Any) -> list[Any]:
+    return [signatures] if isinstance(signatures, dict) else list(signatures or ())

@@ -7,6 +7,7 @@ import asyncio
 import gc
 import math
 import os
+import random
 import re
 import subprocess
 import sys
@@ -484,6 +485,28 @@ async def test_close_puts_back_what_a_reader_has_read_ahead(monkeypatch):
         assert len(layer._process.readers._idle[0].taken) == 2
         await layer.close()
         assert await unread(other, "jobs") == [4, 5, 6]
+
+
+@pytest.mark.slow
+async def test_a_reader_whose_calls_time_out_gets_its_messages_in_order(monkeypatch):
+    monkeypatch.setattr(readers, "BATCH_MAX", 3)
+    monkeypatch.setattr(readers, "_PROMPT_SECONDS", math.inf)
+    monkeypatch.setattr(readers, "_KEEP_SECONDS", TIMEOUT_SECONDS)
+    rng = random.Random(1)
+    found = []
+    async with layers(capacity=200, expiry=3600) as (_, layer, other):
+
+        async def send():
+            for number in range(200):
+                await other.send("jobs", message(number))
+
+        sending = asyncio.create_task(send())
+        while len(found) < 200:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(rng.choice([0.001, 0.002, 0.004, 0.008, 0.016, 1])):
+                    found += await numbers(layer, "jobs", 1)
+        await sending
+    assert found == list(range(200))
 
 
 READING_SOME = """

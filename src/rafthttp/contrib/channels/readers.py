@@ -54,6 +54,7 @@ class _Reader:
         self.timer: Timer | None = None
         self.streak = 0
         self._is_confirmed = False
+        self._has_cancelled_batch = False
         self._left_at = 0.0
         self._loop: asyncio.AbstractEventLoop | None = None
         self._mutex = thread_lock()
@@ -112,11 +113,17 @@ class _Reader:
         self.taken = removed
 
     async def _take(self, count: int) -> None:
+        while self._has_cancelled_batch:  # its rest must not overtake what was returned
+            with suppress(TimedOutError):
+                await self.consumer.aflush()
+                self._has_cancelled_batch = False
         self._waiting[self.queue] = woken = asyncio.get_running_loop().create_future()
         self.consumer.want([self.queue], count)
         try:
             await woken
         except BaseException:
+            self._has_cancelled_batch = count > 1
+            self.streak = 0
             for delivery in self._end_offers():
                 self.consumer.settle(delivery.number, "return")
             raise

@@ -35,7 +35,7 @@ OTHERS = re.compile(
     re.IGNORECASE,
 )
 TYPED_PROPERTIES = {
-    "client/client.py": {"cache", "lock", "locks", "subscribe"},
+    "client/client.py": {"cache", "lock", "locks", "subscribe", "_find_patience"},
     "node/monitoring/overview.py": {"cache", "job", "jobs", "lock", "locks", "queues"},
 }
 

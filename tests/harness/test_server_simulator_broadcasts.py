@@ -87,7 +87,7 @@ def take_live_listeners_back(patch):
 
 def drop_the_oldest_of_all(patch):
     patch.setattr(
-        ring.Ring, "_choose_flow", lambda own, _: own._flows[next(iter(own._reserve)).flow]
+        ring.Ring, "_choose_flow", lambda own, _: own._flows[next(iter(own._reserve)).flow_name]
     )
 
 

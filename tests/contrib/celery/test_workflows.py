@@ -10,6 +10,7 @@ from kombu import pools
 
 from harness import celery_results
 from harness.celery_results import app_with
+from harness.sizes import some_quick
 from rafthttp.contrib.celery.failures import fail_task, read_request
 
 member = celery_results.member
@@ -112,7 +113,7 @@ def test_a_chain_goes_on_if_its_expired_task_had_succeeded(app):
     assert result.state == "PENDING"
 
 
-@pytest.mark.parametrize("replacement", REPLACEMENTS)
+@pytest.mark.parametrize("replacement", some_quick(REPLACEMENTS, every=5))
 @pytest.mark.parametrize("shape", ["chain", "chord", "tasks after group", "chain in header"])
 def test_a_failed_replacement_ends_its_workflow(app, shape, replacement):
     @app.task(name="work", shared=False)
@@ -128,7 +129,9 @@ def test_a_failed_replacement_ends_its_workflow(app, shape, replacement):
     assert last_states(result) == {"FAILURE"}
 
 
-@pytest.mark.parametrize("shape", sorted(SHAPES.keys() - {"group as callback"}))
+@pytest.mark.parametrize(
+    "shape", some_quick(sorted(SHAPES.keys() - {"group as callback"}), every=5)
+)
 def test_the_error_callback_of_a_workflow_runs_once(app, shape):
     alarms = []
 

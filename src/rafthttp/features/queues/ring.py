@@ -100,7 +100,7 @@ class _Kept:
     topic: str
     body: bytes
     time_ns: int
-    flow: _FlowName
+    flow_name: _FlowName
 
 
 @dataclass(eq=False, slots=True)
@@ -153,9 +153,9 @@ class Ring:
         """Keep a broadcast, and drop others beyond the limits."""
         self.last = index
         kept = _Kept(index, topic, body, time_ns, _name_flow(topic, body))
-        if kept.flow not in self._flows:
-            self._flows[kept.flow] = _Span()
-        flow = self._flows[kept.flow]
+        if kept.flow_name not in self._flows:
+            self._flows[kept.flow_name] = _Span()
+        flow = self._flows[kept.flow_name]
         flow.append(kept)
         if flow.exceeds(_BUSY_SHARE):
             self._busy[flow] = None
@@ -179,7 +179,7 @@ class Ring:
         share_max = _VERY_BUSY_SHARE if now_ns - oldest.time_ns > _STALE_NS else _BUSY_SHARE
         if busiest is not None and share_of(busiest) > share_max:
             return busiest
-        return self._flows[oldest.flow]
+        return self._flows[oldest.flow_name]
 
     def _drop_oldest(self, flow: _Span) -> None:
         kept = flow.pop_oldest()
@@ -188,8 +188,8 @@ class Ring:
         if not flow.exceeds(_BUSY_SHARE):
             self._busy.pop(flow, None)
         if not flow.items:
-            del self._flows[kept.flow]
-        if kept.flow == _CACHE_PREFIX:
+            del self._flows[kept.flow_name]
+        if kept.flow_name == _CACHE_PREFIX:
             self._cache_floor = kept.index
             return
         self._last_dropped = max(self._last_dropped, kept.index)

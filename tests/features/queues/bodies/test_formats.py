@@ -53,6 +53,9 @@ def describe(body, error="", length=None, queue="task/mail"):
     return describe_message(queue, Peeked(1, "dead", 0, 1, 0, 0, error, len(body), body[:length]))
 
 
+DSN = PostgresDsn(f"postgres://ada:{HIDDEN}@db/a")  # its class depends on pydantic's version
+
+
 @pytest.mark.parametrize(
     ("value", "shown"),
     [
@@ -63,7 +66,7 @@ def describe(body, error="", length=None, queue="task/mail"):
         (deque([(1, Box([SecretStr(HIDDEN)]))]), "deque[(1, Box(v=[***]))]"),
         (OrderedDict(apiKey=HIDDEN, author="ada"), "OrderedDict{'apiKey': ***, 'author': 'ada'}"),
         (Login("ada", HIDDEN), "Login(user='ada', password=***)"),
-        (PostgresDsn(f"postgres://ada:{HIDDEN}@db/a"), "PostgresDsn('postgres://ada:***@db/a')"),
+        (DSN, f"{type(DSN).__name__}('postgres://ada:***@db/a')"),
         ([(b"authorization", f"Bearer {HIDDEN}".encode())], "[(b'authorization', ***)]"),
         ({"Authorization": f"Token {HIDDEN}"}, "{'Authorization': ***}"),
         ({"Cookie": f"a=b; sid={HIDDEN}"}, "{'Cookie': ***}"),

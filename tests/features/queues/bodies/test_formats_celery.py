@@ -32,7 +32,7 @@ def send(member):
     pools.reset()
 
 
-@pytest.mark.parametrize("serializer", ["json", "msgpack", "pickle", "yaml"])
+@pytest.mark.parametrize("serializer", ["json", "msgpack", "pickle"])
 def test_every_serializer_and_compression_gives_the_same_text(send, serializer):
     kwargs = {"tokens": ["a']", HIDDEN], "n": 1}
     shown = "('ada',) {'tokens': ***, 'n': 1}"

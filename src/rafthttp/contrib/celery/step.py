@@ -68,7 +68,9 @@ class WorkerStep(StartStopStep):  # type: ignore[misc]
         if autoscaler := getattr(self._consumer.controller, "autoscaler", None):
             return int(autoscaler.max_concurrency)
         # In Celery 5.5, gevent's `num_processes` counts only the busy greenlets.
-        return int((pool.limit if pool.is_green else pool.num_processes) or 1)
+        # That of prefork raises once the pool has stopped, while messages are still settled.
+        knows_size = pool.active and not pool.is_green
+        return int((pool.num_processes if knows_size else pool.limit) or 1)
 
     @property
     def tasks_in_pool(self) -> int:

@@ -133,7 +133,7 @@ class Channel(PublishingChannel):
             self._joined().want(queues, limit, concurrency)
 
     def _count_slots(self, worker: Worker) -> int:
-        """Count one more for each message that takes none, as it waits for a rate limit or ETA."""
+        """Return the size of the pool, plus the messages that wait for a rate limit or an ETA."""
         return worker.concurrency + max(len(self._held) - worker.tasks_in_pool, 0)
 
     def _declare_slots(self, *, is_urgent: bool) -> None:

@@ -141,7 +141,7 @@ class Work(_Operation):
 class Update(_Operation):
     """Do the same as `Work`, with all events, from `records.ENDINGS_SINCE` on.
 
-    It also sets the last three fields in the `records.Consumer`.
+    The `records.Consumer` stores its `concurrency`, `takes_reports` and `is_stopping`.
     """
 
     consumer: _Consumer

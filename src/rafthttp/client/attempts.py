@@ -23,6 +23,7 @@ from rafthttp.raft.errors import (
     TimedOutError,
     VersionError,
 )
+from rafthttp.raft.support.timeouts import TIMER_ERROR_SECONDS
 from rafthttp.raft.types import ServerAddress
 from rafthttp.state.sessions.attempts import FINAL_ERRORS, Attempts, Effect, NoAccessError, Pace
 
@@ -173,7 +174,8 @@ class Rounds(Attempts):
             self.has_found, self.found_at = True, now
         if error.outcome is Outcome.UNKNOWN and is_caused_by(error, TimeoutError):
             self.was_unanswered = True
-        if address not in self.reasons or now < self.deadline:  # else it was cut short
+        was_cut_short = now >= self.deadline - TIMER_ERROR_SECONDS
+        if address not in self.reasons or not was_cut_short:
             self.reasons[address] = str(error) if address in str(error) else f"{address}: {error}"
 
     def end_round(self, *, needs_key: bool) -> None:

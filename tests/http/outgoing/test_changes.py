@@ -10,6 +10,7 @@ from itertools import pairwise
 import pytest
 
 from harness.servers.endpoints import RawConnection, ServerKind
+from harness.virtual_time import in_virtual_time
 from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.layer import Layer
@@ -17,7 +18,12 @@ from rafthttp.http.membership import ChangeKind
 from rafthttp.http.outgoing import changes as membership_client
 from rafthttp.http.outgoing.changes import change_membership
 from rafthttp.http.outgoing.dial import dial_tcp
-from rafthttp.raft.errors import ConfigError, DifferentLeaderError, MembershipError
+from rafthttp.raft.errors import (
+    ConfigError,
+    DifferentLeaderError,
+    MembershipError,
+    PeerUnreachableError,
+)
 from rafthttp.raft.types import Leader, LogPosition, ServerAddress, ServerID
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"
@@ -286,6 +292,22 @@ async def test_an_attempt_cut_short_by_the_deadline_does_not_hide_the_reason(
         with pytest.raises(MembershipError, match=f"no response from {refusing.address}"):
             await join(refusing.address, silent.address, timeout=1.0)
     assert len(silent.heads) == 1
+
+
+@in_virtual_time
+async def test_a_timer_that_fires_early_does_not_hide_the_reason() -> None:
+    """uvloop rounds a timeout to milliseconds, so an attempt can end just before the deadline."""
+    timeouts = []
+
+    async def dial(address, timeout):
+        timeouts.append(timeout)
+        if len(timeouts) == 1:
+            raise PeerUnreachableError("the certificate was refused")
+        await asyncio.sleep(timeout - 0.001)
+        raise PeerUnreachableError("no answer")
+
+    with pytest.raises(MembershipError, match="refused; gave up after 2 attempts"):
+        await change_membership(ChangeKind.LEAVE, "/raft", dial, "n9", "", "127.0.0.1:9", 1.0)
 
 
 async def test_a_silent_member_meets_the_deadline(on_loop: ServerKind) -> None:

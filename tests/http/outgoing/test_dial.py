@@ -156,7 +156,7 @@ async def test_a_refused_client_certificate_is_explained(
     async with edge(server, client) as here:
         assert "client certificate" in await here.refusal()
         with pytest.raises(MembershipError, match="client certificate"):
-            await here.layer.join(ServerID("n9"), here.address, 0.3)
+            await here.layer.join(ServerID("n9"), here.address, 1.0)
 
 
 async def test_a_new_certificate_is_used_for_new_connections_only(

@@ -36,6 +36,7 @@ from rafthttp.http.validation import (
 from rafthttp.raft.errors import ConfigError, MembershipError, PeerUnreachableError
 from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.support.durations import Duration, seconds_of
+from rafthttp.raft.support.timeouts import TIMER_ERROR_SECONDS
 from rafthttp.raft.types import LogPosition, ServerAddress, ServerID
 
 REDIRECTS_MAX: Final = 5
@@ -196,7 +197,8 @@ class _RequestedChange:
                 continue
             except _RetryError as failed:
                 # If the deadline cut this attempt short, the one before gives the better reason.
-                was_cut = remaining < ATTEMPT_SECONDS_MAX and loop.time() >= deadline
+                is_over = loop.time() >= deadline - TIMER_ERROR_SECONDS
+                was_cut = remaining < ATTEMPT_SECONDS_MAX and is_over
                 last = retry = last if last is not None and was_cut else failed
                 jitter = random.uniform(0.5, 1.0)  # noqa: S311 - not a secret
                 wait = max(backoff(*PAUSE_SECONDS, pauses) * jitter, retry.after_seconds)

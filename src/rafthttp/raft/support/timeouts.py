@@ -15,6 +15,9 @@ from typing import Any, Final, TypeAlias
 SWEEP_SECONDS: Final = 0.05
 """Longer than a commit in one data center, and much shorter than usual timeouts."""
 
+TIMER_ERROR_SECONDS: Final = 0.002
+"""A timer may fire this much before its time, because uvloop rounds to milliseconds."""
+
 Expire: TypeAlias = Callable[[asyncio.Future[Any]], None]
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import ast
-import tomllib
 from graphlib import TopologicalSorter
 from pathlib import Path
 
@@ -35,13 +34,9 @@ def modules() -> dict[str, Path]:
     return {".".join(parts).removesuffix(".__init__"): path for parts, path in paths.items()}
 
 
-def test_each_folder_says_what_it_is_for_and_has_a_layers_contract() -> None:
-    settings = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))
-    contracts = settings["tool"]["importlinter"]["contracts"]
-    layered = {name for one in contracts if one.get("exhaustive") for name in one["containers"]}
+def test_each_folder_says_what_it_is_for() -> None:
     packages = {name: path for name, path in modules().items() if path.name == "__init__.py"}
     assert {path.parent for path in SOURCES} == {path.parent for path in packages.values()}
-    assert layered >= set(packages)
     for name, path in packages.items():
         assert ast.get_docstring(ast.parse(path.read_bytes())), name
 

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from typing import Any
 
-from rafthttp.cli.output import table
+from rafthttp.features.text import table
 
 
 def describe(inbox: dict[str, Any]) -> Iterator[str]:

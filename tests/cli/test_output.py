@@ -5,7 +5,8 @@ from typing import Any
 import pytest
 
 from rafthttp.cli.commands.status import describe
-from rafthttp.cli.output import out, print_error, size_text
+from rafthttp.cli.output import out, print_error
+from rafthttp.features.text import size_text
 
 
 @pytest.mark.parametrize(

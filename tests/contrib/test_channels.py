@@ -29,10 +29,10 @@ from harness.servers.in_process import address_of, loopback_listener, served
 from harness.servers.typed_nodes import Empty, TypedNodes
 from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import Node
+from rafthttp.client.features.queues import ClientConsumer
 from rafthttp.contrib.channels import Layer, inboxes, readers
 from rafthttp.features.queues import calls
-from rafthttp.features.queues.client import ClientConsumer
-from rafthttp.raft.transport.bounded_log import LINES_MAX
+from rafthttp.raft.support.bounded_log import LINES_MAX
 
 
 @pytest.fixture(autouse=True)

@@ -26,7 +26,7 @@ from harness.sizes import small_and_full
 from rafthttp import ConfigError, EntryTooLargeError, Node, TimedOutError
 from rafthttp.contrib.django import Cache, backend, plans
 from rafthttp.features.cache.operations import Get
-from rafthttp.raft.transport.bounded_log import LINES_MAX, BoundedLog
+from rafthttp.raft.support.bounded_log import LINES_MAX, BoundedLog
 
 pytestmark = pytest.mark.filterwarnings("ignore::django.core.cache.CacheKeyWarning")
 

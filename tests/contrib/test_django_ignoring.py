@@ -16,7 +16,7 @@ from harness.waiting import until
 from rafthttp import Node, TimedOutError, VersionError
 from rafthttp.contrib import clients
 from rafthttp.contrib.django import Cache, ignored_errors, ignoring
-from rafthttp.raft.transport.bounded_log import LINES_MAX, BoundedLog
+from rafthttp.raft.support.bounded_log import LINES_MAX, BoundedLog
 
 SESSION = "django.contrib.sessions.cachek3y"
 DB_SESSION = "django.contrib.sessions.cached_dbk3y"

@@ -28,7 +28,7 @@ from rafthttp import ConfigError, Node, RaftError
 from rafthttp.contrib import limits as adapter
 from rafthttp.http import Role, TLSFiles, read_secrets, role_key, write_secret
 from rafthttp.node.guesses import callers
-from rafthttp.raft.transport.bounded_log import LINES_MAX
+from rafthttp.raft.support.bounded_log import LINES_MAX
 
 SCHEMES = ["rafthttp", "async+rafthttp"]
 STRATEGIES = ["fixed-window", "moving-window", "sliding-window-counter"]

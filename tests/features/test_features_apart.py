@@ -53,7 +53,8 @@ class _Code(ast.NodeTransformer):
     def visit(self, node):
         target = getattr(node, "name", None) or getattr(getattr(node, "target", None), "id", None)
         is_typed = target in (*self._typed, "_PARTS") or (
-            isinstance(node, ast.ImportFrom) and node.module.startswith("rafthttp.features")
+            isinstance(node, ast.ImportFrom)
+            and node.module.startswith(("rafthttp.features", "rafthttp.client.features"))
         )
         if is_docstring(node) or (self._typed and isinstance(node, ast.stmt) and is_typed):
             return ast.Pass()

@@ -23,8 +23,8 @@ from rafthttp import (
     form_cluster,
     query,
 )
+from rafthttp.client.features.queues import ClientConsumer
 from rafthttp.features.queues import calls
-from rafthttp.features.queues.client import ClientConsumer
 from rafthttp.testing.member_relay import MemberRelay
 
 pytestmark = pytest.mark.process

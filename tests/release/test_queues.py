@@ -8,8 +8,8 @@ from harness.release_clusters import TypedCluster
 from harness.releases import LAST_WITH_FORMAT_2, LAST_WITHOUT_QUEUES, build, name_of
 from harness.waiting import wait_until
 from rafthttp import Client, Outcome, VersionError
+from rafthttp.client.features.queues import ClientConsumer
 from rafthttp.features.queues import calls
-from rafthttp.features.queues.client import ClientConsumer
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 

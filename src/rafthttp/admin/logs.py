@@ -10,7 +10,7 @@ import logging
 from datetime import UTC, datetime
 
 from rafthttp.raft.errors import one_line
-from rafthttp.raft.transport.bounded_log import BoundedLog
+from rafthttp.raft.support.bounded_log import BoundedLog
 
 
 def limit_uvicorn_warnings() -> None:

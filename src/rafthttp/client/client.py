@@ -22,16 +22,15 @@ from uuid import UUID
 from rafthttp.client import direct
 from rafthttp.client.background import Background, Part
 from rafthttp.client.feature_call import SendableUse
+from rafthttp.client.features import locks, queues
+from rafthttp.client.features.cache import CacheOfClient, reader_of
 from rafthttp.client.invocation import Invocation, Sendable
 from rafthttp.client.sender import Sender
 from rafthttp.client.settings import ClientSettings
-from rafthttp.features.cache.client import CacheOfClient, reader_of
 from rafthttp.features.cache.handles import AsyncCache, Cache
 from rafthttp.features.cache.own_writes import OwnWrites
-from rafthttp.features.locks import client as locks
 from rafthttp.features.locks.hold import current_task, watch_enclosing_locks
 from rafthttp.features.locks.lock import Lock
-from rafthttp.features.queues import client as queues
 from rafthttp.features.queues.arguments import task_call
 from rafthttp.features.queues.subscription import AsyncSubscription, Subscription, publish_call
 from rafthttp.features.requests import Decoding, FeatureCall, result_of

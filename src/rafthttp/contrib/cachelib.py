@@ -14,7 +14,7 @@ from rafthttp.features.cache.arguments import Value
 from rafthttp.features.cache.requests import Requests
 from rafthttp.features.cache.scans import Scanner, escaped
 from rafthttp.raft.errors import ConfigError
-from rafthttp.raft.transport.bounded_log import BoundedLog
+from rafthttp.raft.support.bounded_log import BoundedLog
 
 try:
     from cachelib import BaseCache

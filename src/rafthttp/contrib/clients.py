@@ -10,11 +10,11 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 from rafthttp.client.client import AsyncClient, Client
 from rafthttp.client.direct import Guard
+from rafthttp.client.features.cache import reader_of
 from rafthttp.contrib.members import find_members, situation
 from rafthttp.contrib.memory import member_in_memory
 from rafthttp.contrib.outages import Outage
 from rafthttp.contrib.reports import report_ignored
-from rafthttp.features.cache.client import reader_of
 from rafthttp.features.cache.handles import AsyncCache, Cache
 from rafthttp.features.cache.local.reader import Reader
 from rafthttp.features.cache.requests import Request

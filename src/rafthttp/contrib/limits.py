@@ -23,9 +23,9 @@ from rafthttp.features.cache.requests import Request, Requests
 from rafthttp.features.cache.windows import MovingWindow, SlidingWindow
 from rafthttp.http.security.tls_files import TLSFiles
 from rafthttp.raft.errors import ConfigError, RaftHttpError
+from rafthttp.raft.support.bounded_log import BoundedLog
 from rafthttp.raft.support.durations import seconds_of
 from rafthttp.raft.support.inputs import parse_duration, parse_switch
-from rafthttp.raft.transport.bounded_log import BoundedLog
 from rafthttp.state.expiring import TTL_SECONDS_MAX
 
 try:

@@ -16,9 +16,9 @@ from harness.releases import FIRST_WITH_QUEUES, build
 from harness.servers.typed_nodes import Empty, TypedNodes
 from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import AsyncClient, Client, QueueFullError, cli
+from rafthttp.client.features.queues import ClientConsumer
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.arguments import write_body
-from rafthttp.features.queues.client import ClientConsumer
 from rafthttp.http import Role, new_secret, read_secrets, role_key, write_secret
 
 ODD, SHOWN = "<b>\n\x1b[2J\u202e", r"<b>\n\x1b[2J\u202e"

@@ -17,13 +17,13 @@ from django.utils import timezone
 
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import EntryTooLargeError, Outcome, QueueFullError, TimedOutError
+from rafthttp.client.features.queues import ClientConsumer
 from rafthttp.client.sender import Sender
 from rafthttp.contrib.django import Tasks, tasks_worker
 from rafthttp.contrib.django.management.commands.rafthttp_worker import Command
 from rafthttp.contrib.django.tasks_api import TaskResultDoesNotExist, base, signals, task_backends
 from rafthttp.contrib.django.tasks_worker import Worker
 from rafthttp.features.queues import calls, consumer
-from rafthttp.features.queues.client import ClientConsumer
 
 THIS = sys.modules[__name__]
 runs = []

@@ -6,9 +6,9 @@ import pytest
 
 from harness.waiting import until
 from rafthttp import AsyncClient, ConfigError, Node, TimedOutError
+from rafthttp.client.features.queues import ClientConsumer
 from rafthttp.features.locks import turns
 from rafthttp.features.queues import calls, records
-from rafthttp.features.queues.client import ClientConsumer
 from rafthttp.features.queues.consumer import Consumer
 from rafthttp.features.queues.feature import QueueFeature
 from rafthttp.state.builtin.state import ClusterState

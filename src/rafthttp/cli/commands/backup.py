@@ -14,15 +14,10 @@ from rafthttp.cli.commands.members import SNAPSHOT_SECONDS, add_member_options, 
 from rafthttp.cli.options import (
     file_path,
 )
-from rafthttp.cli.output import (
-    CommandFailedError,
-    ExitCode,
-    out,
-    progress_bar,
-    size_text,
-)
+from rafthttp.cli.output import CommandFailedError, ExitCode, out, progress_bar
 from rafthttp.cli.parser import Parser
 from rafthttp.disk_flush import flush, flush_directory
+from rafthttp.features.text import size_text
 from rafthttp.raft import BackupInfo, read_backup
 from rafthttp.raft.errors import CorruptSnapshotError
 

@@ -12,14 +12,9 @@ from typing import BinaryIO, Final
 from rafthttp.cli.options import (
     file_path,
 )
-from rafthttp.cli.output import (
-    CommandFailedError,
-    out,
-    progress_bar,
-    size_text,
-    time_text,
-)
+from rafthttp.cli.output import CommandFailedError, out, progress_bar
 from rafthttp.cli.parser import Parser
+from rafthttp.features.text import size_text, time_text
 from rafthttp.raft import BackupInfo, FileSnapshotStore, SqliteStore, get_configuration, read_backup
 from rafthttp.raft.errors import CorruptSnapshotError, DirectoryInUseError
 

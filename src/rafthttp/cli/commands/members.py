@@ -22,8 +22,9 @@ from rafthttp.cli.options import (
     add_tls,
     read_tls,
 )
-from rafthttp.cli.output import CommandFailedError, ExitCode, out, size_text
+from rafthttp.cli.output import CommandFailedError, ExitCode, out
 from rafthttp.cli.parser import Parser
+from rafthttp.features.text import size_text
 from rafthttp.http import Administrator, TLSFiles, dial_tcp, dial_tls, read_secrets
 from rafthttp.http.address_lists import parse_urls
 from rafthttp.raft.errors import ANOTHER_SECRET, ConfigError

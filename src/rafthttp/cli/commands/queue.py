@@ -16,15 +16,7 @@ from msgspec.structs import asdict
 from rafthttp import Client, Outcome, RaftError, TimedOutError, VersionError
 from rafthttp.cli.commands.members import add_member_options, member_url
 from rafthttp.cli.options import number, number_between, size_bytes
-from rafthttp.cli.output import (
-    CommandFailedError,
-    ExitCode,
-    duration_text,
-    note,
-    out,
-    size_text,
-    table,
-)
+from rafthttp.cli.output import CommandFailedError, ExitCode, note, out
 from rafthttp.cli.parser import Parser
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.bodies.formats import describe_message
@@ -32,6 +24,7 @@ from rafthttp.features.queues.bodies.masking import text_of
 from rafthttp.features.queues.operations import LISTED_MAX
 from rafthttp.features.queues.records import Peeked
 from rafthttp.features.queues.terminal import queue_table
+from rafthttp.features.text import duration_text, size_text, table
 
 _COLUMNS: Final = ("message", "state", "priority", "attempts", "losses", "age", "size", "error")
 _CUT_OFF: Final = (

@@ -21,14 +21,9 @@ from rafthttp.cli.options import (
     one_address,
     word,
 )
-from rafthttp.cli.output import (
-    CommandFailedError,
-    ExitCode,
-    out,
-    progress_bar,
-    size_text,
-)
+from rafthttp.cli.output import CommandFailedError, ExitCode, out, progress_bar
 from rafthttp.cli.parser import Parser
+from rafthttp.features.text import size_text
 from rafthttp.http.address_lists import parse_addresses
 from rafthttp.raft import FileSnapshotStore, SqliteStore, has_existing_state, restore_backup
 from rafthttp.raft.errors import ConfigError

@@ -18,9 +18,10 @@ from typing import Any, Final
 
 from rafthttp.cli.commands.members import add_member_options, administer, member_url
 from rafthttp.cli.options import add_token_file, read_token
-from rafthttp.cli.output import CommandFailedError, ExitCode, out, size_text, table, time_text
+from rafthttp.cli.output import CommandFailedError, ExitCode, out
 from rafthttp.cli.parser import Parser
 from rafthttp.features import load
+from rafthttp.features.text import size_text, table, time_text
 
 _WATCH_SECONDS: Final = 1.0
 _CLEAR_SCREEN: Final = "\x1b[H\x1b[2J"

@@ -21,13 +21,9 @@ from rafthttp.cli.options import (
     file_path,
     one_address,
 )
-from rafthttp.cli.output import (
-    CommandFailedError,
-    note,
-    out,
-    size_text,
-)
+from rafthttp.cli.output import CommandFailedError, note, out
 from rafthttp.cli.parser import Parser
+from rafthttp.features.text import size_text
 from rafthttp.raft import (
     FileSnapshotStore,
     SqliteStore,

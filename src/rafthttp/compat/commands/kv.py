@@ -8,11 +8,12 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final
 
 from rafthttp.cli.options import file_path, number_between
-from rafthttp.cli.output import CommandFailedError, note, out, progress_bar, size_text
+from rafthttp.cli.output import CommandFailedError, note, out, progress_bar
 from rafthttp.cli.parser import Parser
 from rafthttp.cli.service import kv
 from rafthttp.cli.table import parser_of
 from rafthttp.compat.commands.warning import warn
+from rafthttp.features.text import size_text
 from rafthttp.kv.consistency import Consistency
 
 if TYPE_CHECKING:

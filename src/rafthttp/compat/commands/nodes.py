@@ -25,10 +25,11 @@ from rafthttp.cli.options import (
     read_token,
     word,
 )
-from rafthttp.cli.output import out, table
+from rafthttp.cli.output import out
 from rafthttp.cli.parser import Parser
 from rafthttp.cli.service.kv import with_client
 from rafthttp.compat.commands.warning import warn
+from rafthttp.features.text import table
 from rafthttp.http import Administrator, Dial, token_headers
 from rafthttp.http.outgoing.requests import MemberClient
 from rafthttp.http.validation import parse_path

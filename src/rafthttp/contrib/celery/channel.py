@@ -10,18 +10,18 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final, NamedTuple, Protocol
 
+from rafthttp.client.features.queues import ClientConsumer
 from rafthttp.contrib.celery.main_process import after_stores, find_main_process
 from rafthttp.contrib.celery.messages import Message
 from rafthttp.contrib.celery.publishing import PublishingChannel
 from rafthttp.contrib.celery.sequels import read_task_id
 from rafthttp.features.locks.claims import TTL_SECONDS_MIN
 from rafthttp.features.queues import calls
-from rafthttp.features.queues.client import ClientConsumer
 from rafthttp.features.queues.consumer import Delivery
 from rafthttp.features.queues.records import LEASE_SECONDS_MAX, Ending
 from rafthttp.raft.errors import ConfigError, RaftError
+from rafthttp.raft.support.bounded_log import BoundedLog
 from rafthttp.raft.support.durations import seconds_of
-from rafthttp.raft.transport.bounded_log import BoundedLog
 
 _log: Final = BoundedLog(logging.getLogger("rafthttp.contrib.celery"))
 _PREFETCH_MAX: Final = 10_000

@@ -19,7 +19,7 @@ from rafthttp.contrib.celery.outbox import Outbox
 from rafthttp.contrib.celery.sequels import continuing, find_continued_task, is_continuing
 from rafthttp.contrib.clients import Caches
 from rafthttp.raft.errors import Outcome, TimedOutError
-from rafthttp.raft.transport.bounded_log import BoundedLog
+from rafthttp.raft.support.bounded_log import BoundedLog
 from rafthttp.state.sessions.patience import PATIENCE, repeat_harmless
 
 _log: Final = BoundedLog(logging.getLogger("rafthttp.contrib.celery"))

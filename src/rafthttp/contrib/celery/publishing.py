@@ -16,7 +16,7 @@ from rafthttp.contrib.celery.routes import BROADCAST, Binding, PrivateQueue, is_
 from rafthttp.contrib.celery.sequels import is_continuing, room_options
 from rafthttp.features.queues import calls
 from rafthttp.raft.errors import EntryTooLargeError, Outcome, QueueFullError, RaftError
-from rafthttp.raft.transport.bounded_log import BoundedLog
+from rafthttp.raft.support.bounded_log import BoundedLog
 
 _log: Final = BoundedLog(logging.getLogger("rafthttp.contrib.celery"))
 _TRANSIENT: Final = 1

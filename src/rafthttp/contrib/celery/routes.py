@@ -19,8 +19,8 @@ from typing import Any, Final, NamedTuple
 
 from kombu.transport.virtual.exchange import STANDARD_EXCHANGE_TYPES
 
+from rafthttp.client.features.queues import ClientListener
 from rafthttp.contrib.clients import Caches
-from rafthttp.features.queues.client import ClientListener
 from rafthttp.state.sessions.patience import repeat_harmless
 
 NAMESPACE: Final = "celery-bindings"

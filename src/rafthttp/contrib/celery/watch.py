@@ -11,11 +11,11 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from functools import partial
 
+from rafthttp.client.features.queues import ClientListener
 from rafthttp.contrib.celery.chords import read_all
 from rafthttp.contrib.clients import Caches
 from rafthttp.features.cache.handles import Cache
 from rafthttp.features.cache.operations import topic_of
-from rafthttp.features.queues.client import ClientListener
 from rafthttp.raft.support import green_threads
 
 

@@ -18,8 +18,8 @@ from typing import Final, Literal, NamedTuple
 import msgspec
 
 from rafthttp.client.connection import wake
+from rafthttp.raft.support.bounded_log import BoundedLog
 from rafthttp.raft.support.green_threads import thread_lock
-from rafthttp.raft.transport.bounded_log import BoundedLog
 
 log: Final = BoundedLog(logging.getLogger("rafthttp.contrib.channels"))
 

@@ -22,6 +22,7 @@ from channels.layers import BaseChannelLayer  # type: ignore[import-untyped]
 from django.core.exceptions import ImproperlyConfigured
 
 from rafthttp.client.client import AsyncClient
+from rafthttp.client.features.queues import home_of
 from rafthttp.contrib.channels.feed import Feed
 from rafthttp.contrib.channels.inboxes import Broadcast, Inboxes, log, own_channel, warn_of_full
 from rafthttp.contrib.channels.readers import Readers
@@ -29,7 +30,6 @@ from rafthttp.contrib.clients import caches_for
 from rafthttp.features.cache.requests import Requests
 from rafthttp.features.cache.scans import Scanner, escaped
 from rafthttp.features.queues import calls
-from rafthttp.features.queues.client import home_of
 from rafthttp.features.queues.ring import LAYER_PREFIX
 from rafthttp.raft.errors import ConfigError, QueueFullError, RaftError
 from rafthttp.raft.support.durations import Duration, seconds_of

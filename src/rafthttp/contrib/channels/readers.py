@@ -14,13 +14,13 @@ from time import monotonic
 from typing import Final
 
 from rafthttp.client.client import AsyncClient
+from rafthttp.client.features.queues import ClientConsumer
 from rafthttp.contrib.channels.inboxes import log, wake_from_thread
 from rafthttp.features.queues import calls
-from rafthttp.features.queues.client import ClientConsumer
 from rafthttp.features.queues.consumer import Delivery
 from rafthttp.raft.errors import RaftError, TimedOutError
 from rafthttp.raft.support.green_threads import thread_lock
-from rafthttp.state.replica.waiters import Waiters
+from rafthttp.raft.support.waiters import Waiters
 
 BATCH_MAX: Final = 16
 """Messages in one removal. A reader first takes as many singly, so it does not put back what

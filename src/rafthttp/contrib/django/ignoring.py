@@ -15,7 +15,7 @@ from rafthttp.contrib.clients import Caches
 from rafthttp.contrib.django.plans import Plan
 from rafthttp.features.cache.requests import Request
 from rafthttp.raft.errors import EntryTooLargeError, RaftError, VersionError
-from rafthttp.raft.transport.bounded_log import BoundedLog
+from rafthttp.raft.support.bounded_log import BoundedLog
 
 _log: Final = BoundedLog(logging.getLogger("rafthttp.contrib.django"))
 

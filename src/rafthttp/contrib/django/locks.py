@@ -18,10 +18,10 @@ from types import SimpleNamespace
 from typing import Any, Final, Self, TypeVar, cast
 
 from rafthttp.client.background import Background
+from rafthttp.client.features.locks import LocksOfClient, _leave
 from rafthttp.client.sender import Sender
 from rafthttp.contrib.clients import Caches, never_definite
 from rafthttp.features.locks.claims import TTL_SECONDS_MIN
-from rafthttp.features.locks.client import LocksOfClient, _leave
 from rafthttp.features.locks.hold import Hold
 from rafthttp.features.locks.keeper import LockKeeper
 from rafthttp.features.locks.requests import Look

@@ -23,9 +23,9 @@ from rafthttp.features.cache.handles import AsyncCache, Cache
 from rafthttp.features.cache.records import KEYS_MAX
 from rafthttp.features.cache.requests import Request, Requests
 from rafthttp.raft.errors import EntryTooLargeError, RaftError
+from rafthttp.raft.support.bounded_log import BoundedLog
 from rafthttp.raft.support.durations import Duration
 from rafthttp.raft.support.effects import note_effect
-from rafthttp.raft.transport.bounded_log import BoundedLog
 
 _T = TypeVar("_T")
 Plan: TypeAlias = Generator[Request[Any] | Callable[[], Any], Any, _T]

@@ -18,13 +18,13 @@ from typing import Final
 from django.db import close_old_connections, connections
 from django.utils import timezone
 
+from rafthttp.client.features.queues import ClientConsumer
 from rafthttp.contrib.django.tasks_api import base, normalize_json, signals
 from rafthttp.contrib.django.tasks_backend import Record, Tasks, body_prefix, import_task
-from rafthttp.features.queues.client import ClientConsumer
 from rafthttp.features.queues.consumer import Delivery
 from rafthttp.features.queues.running import running_task
 from rafthttp.raft.errors import EntryTooLargeError, RaftError, describe_error, one_line
-from rafthttp.raft.transport.bounded_log import BoundedLog
+from rafthttp.raft.support.bounded_log import BoundedLog
 
 _log: Final = logging.getLogger("rafthttp.contrib.django")
 _bounded_log: Final = BoundedLog(_log)

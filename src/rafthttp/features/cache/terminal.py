@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from typing import Any, Final
 
-from rafthttp.cli.output import size_text, table
+from rafthttp.features.text import size_text, table
 
 _COLUMNS: Final = ("cache namespace", "keys", "size", "limit", "hits", "misses", "evictions")
 

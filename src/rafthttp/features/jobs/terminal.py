@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from typing import Any, Final
 
-from rafthttp.cli.output import table, time_text
+from rafthttp.features.text import table, time_text
 
 _COLUMNS: Final = ("job", "schedule", "runs on", "last run", "next run", "outcome")
 

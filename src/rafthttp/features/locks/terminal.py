@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from typing import Any, Final
 
-from rafthttp.cli.output import duration_text, table
+from rafthttp.features.text import duration_text, table
 
 _COLUMNS: Final = ("lock", "holder", "holder asked", "waiters", "first waiter", "longest wait")
 

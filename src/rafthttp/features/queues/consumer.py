@@ -39,10 +39,10 @@ from rafthttp.features.queues.operations import (
 )
 from rafthttp.raft.errors import ConfigError, VersionError
 from rafthttp.raft.support.backoff import backoff
+from rafthttp.raft.support.bounded_log import BoundedLog
 from rafthttp.raft.support.durations import Duration
 from rafthttp.raft.support.tasks import start_task
-from rafthttp.raft.transport.bounded_log import BoundedLog
-from rafthttp.state.replica.waiters import Waiters
+from rafthttp.raft.support.waiters import Waiters
 
 _log: Final = logging.getLogger("rafthttp.queues")
 _bounded_log: Final = BoundedLog(_log)

@@ -13,7 +13,7 @@ from rafthttp.features.queues.arguments import read_value, write_body
 from rafthttp.features.queues.listeners import Listener, Listeners
 from rafthttp.raft.errors import MissedBroadcastsError, ShutdownError, one_line
 from rafthttp.raft.support import green_threads
-from rafthttp.state.replica.waiters import Waiters
+from rafthttp.raft.support.waiters import Waiters
 
 _TOPIC_PREFIX: Final = "app/"
 """Keeps the topics of an application apart from those of adapters."""

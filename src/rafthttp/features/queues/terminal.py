@@ -3,8 +3,8 @@
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
-from rafthttp.cli.output import duration_text, size_text, table
 from rafthttp.features.queues.report import NEARLY_FULL
+from rafthttp.features.text import duration_text, size_text, table
 
 _COUNTS: Final = ("waiting", "delayed", "held", "consumers", "done", "failures", "dead")
 

@@ -17,7 +17,7 @@ from rafthttp.http.outgoing.connection import ClientResponse
 from rafthttp.http.security.signatures import SIGNATURE_HEADER
 from rafthttp.http.streams.handshake import printable
 from rafthttp.raft.errors import ANOTHER_SECRET
-from rafthttp.raft.transport.repeats import Repeats
+from rafthttp.raft.support.repeats import Repeats
 
 _log = logging.getLogger("rafthttp.http")
 

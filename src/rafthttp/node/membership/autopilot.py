@@ -44,8 +44,8 @@ from rafthttp.raft.support.durations import (
     convert_fields,
     seconds_of,
 )
+from rafthttp.raft.support.repeats import Repeats
 from rafthttp.raft.support.supervisor import Supervisor
-from rafthttp.raft.transport.repeats import Repeats
 from rafthttp.raft.types import (
     Configuration,
     Index,

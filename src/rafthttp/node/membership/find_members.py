@@ -17,8 +17,8 @@ from rafthttp.node.membership.formation import Introduction, Stage
 from rafthttp.node.membership.moves import Moves, find_moves
 from rafthttp.raft.errors import RaftError
 from rafthttp.raft.raft import Raft
+from rafthttp.raft.support.repeats import Repeats
 from rafthttp.raft.transport.network import NetworkTransport
-from rafthttp.raft.transport.repeats import Repeats
 from rafthttp.raft.types import Configuration, ServerAddress, ServerID, State, id_and_address
 
 _log = logging.getLogger("rafthttp.node")

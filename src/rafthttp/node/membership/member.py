@@ -35,9 +35,9 @@ from rafthttp.raft.offline.bootstrap import bootstrap_cluster, has_existing_stat
 from rafthttp.raft.offline.cluster_id import CLUSTER_ID, RESTORE, RESTORE_BEGUN, finish_recovery
 from rafthttp.raft.raft import Raft, is_only_voter
 from rafthttp.raft.status import LatestConfiguration
+from rafthttp.raft.support.repeats import Repeats
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.transport.network import NetworkTransport
-from rafthttp.raft.transport.repeats import Repeats
 from rafthttp.raft.types import Configuration, LogPosition, Server, ServerAddress, State
 
 _log = logging.getLogger("rafthttp.node")

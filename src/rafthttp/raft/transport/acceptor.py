@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Final
 
 from rafthttp.raft.errors import TransportError
-from rafthttp.raft.transport.bounded_log import BoundedLog
+from rafthttp.raft.support.bounded_log import BoundedLog
 from rafthttp.raft.transport.inbound import InboundStream
 from rafthttp.raft.transport.protocols import RpcHandler, Stream, StreamLayer
 from rafthttp.raft.types import ServerID

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import Final
 
 from rafthttp.raft.errors import PeerUnreachableError, ProtocolError, TransportError
-from rafthttp.raft.transport.bounded_log import BoundedLog
+from rafthttp.raft.support.bounded_log import BoundedLog
 from rafthttp.raft.transport.protocols import SnapshotSource, Stream
 from rafthttp.raft.types import Server, ServerAddress
 from rafthttp.raft.wire.limits import WireLimits

@@ -12,7 +12,7 @@ from collections import deque
 from typing import Final, Protocol
 
 from rafthttp.raft.errors import PeerUnreachableError, ProtocolError
-from rafthttp.raft.transport.bounded_log import BoundedLog
+from rafthttp.raft.support.bounded_log import BoundedLog
 from rafthttp.raft.transport.protocols import RpcHandler, Stream
 from rafthttp.raft.transport.snapshot_body import SnapshotBody
 from rafthttp.raft.types import ServerID

@@ -19,10 +19,10 @@ from rafthttp.raft.errors import (
     RemoteError,
     TransportError,
 )
+from rafthttp.raft.support.bounded_log import BoundedLog
 from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.transport.acceptor import Acceptor
-from rafthttp.raft.transport.bounded_log import BoundedLog
 from rafthttp.raft.transport.client import RPCStream, check_sender
 from rafthttp.raft.transport.pipeline import Pipeline
 from rafthttp.raft.transport.protocols import (

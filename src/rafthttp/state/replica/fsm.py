@@ -14,6 +14,7 @@ from rafthttp.raft.errors import ReplicaFailedError, VersionError, describe_erro
 from rafthttp.raft.fsm import FSM, FSMSnapshot
 from rafthttp.raft.runtime.commands.fsm_calls import answer_of
 from rafthttp.raft.support.object_graphs import discard
+from rafthttp.raft.support.waiters import Waiters
 from rafthttp.raft.types import Log, LogType
 from rafthttp.state.builtin.state import ClusterState
 from rafthttp.state.encoding import results
@@ -29,7 +30,6 @@ from rafthttp.state.replica.new_parts import reset_new_parts
 from rafthttp.state.replica.replay import ReplayCheck
 from rafthttp.state.replica.rules import ACTIVATE, Rules
 from rafthttp.state.replica.snapshots import Snapshot, SnapshotContents, read_snapshot
-from rafthttp.state.replica.waiters import Waiters
 from rafthttp.state.sessions import answers
 from rafthttp.state.values.packing import pack
 from rafthttp.state.values.table import Table

@@ -32,7 +32,7 @@ from rafthttp.raft.errors import (
     VersionError,
     one_line,
 )
-from rafthttp.raft.transport.bounded_log import BoundedLog
+from rafthttp.raft.support.bounded_log import BoundedLog
 from rafthttp.state.sessions.attempts import Attempts, Effect, NoAccessError, Pace
 from rafthttp.state.sessions.client import Numbering
 from rafthttp.state.sessions.envelope import SessionRequest

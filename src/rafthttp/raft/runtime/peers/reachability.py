@@ -10,7 +10,7 @@ from rafthttp.raft.core.consensus import Consensus
 from rafthttp.raft.errors import PeerUnreachableError, RaftHttpError, RemoteError
 from rafthttp.raft.observer import FailedHeartbeatObservation, ResumedHeartbeatObservation
 from rafthttp.raft.runtime.reporting.notifier import Notifier, event
-from rafthttp.raft.transport.repeats import Repeats
+from rafthttp.raft.support.repeats import Repeats
 from rafthttp.raft.types import Server, ServerID, id_and_address
 
 _log = logging.getLogger("rafthttp.raft")

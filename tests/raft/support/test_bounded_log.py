@@ -6,7 +6,7 @@ import logging
 
 import pytest
 
-from rafthttp.raft.transport.bounded_log import BoundedLog
+from rafthttp.raft.support.bounded_log import BoundedLog
 
 
 def test_each_kind_of_message_is_logged_ten_times_a_minute(

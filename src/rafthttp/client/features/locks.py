@@ -8,12 +8,12 @@ from contextlib import asynccontextmanager, contextmanager, suppress
 from typing import Any, cast
 
 from rafthttp.client.background import Background
+from rafthttp.client.features.remote_claims import RemoteClaims
 from rafthttp.client.sender import Sender
 from rafthttp.features.locks.block import Canceller
 from rafthttp.features.locks.hold import Hold, works_under_lock
 from rafthttp.features.locks.keeper import LockKeeper
 from rafthttp.features.locks.lock import Lock
-from rafthttp.features.locks.remote_claims import RemoteClaims
 from rafthttp.raft.errors import ShutdownError
 
 

@@ -10,7 +10,8 @@ from harness.servers.in_process import address_of, loopback_listener, served
 from harness.servers.typed_nodes import Empty, TypedNodes
 from harness.waiting import until
 from rafthttp import AsyncClient, Node, Outcome, OverloadedError, RaftError, ShutdownError
-from rafthttp.features.locks import claims, client_locks, remote_claims
+from rafthttp.client.features import remote_claims
+from rafthttp.features.locks import claims, client_locks
 from rafthttp.features.locks.client_locks import ClientLocks
 from rafthttp.features.locks.requests import Wait
 

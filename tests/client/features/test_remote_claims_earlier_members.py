@@ -5,9 +5,9 @@ from types import SimpleNamespace
 import pytest
 
 from rafthttp.client.attempts import UnknownRequestError
+from rafthttp.client.features.remote_claims import RemoteClaims
 from rafthttp.features.locks import requests as messages
 from rafthttp.features.locks.claims import Asking, Place
-from rafthttp.features.locks.remote_claims import RemoteClaims
 from rafthttp.raft.errors import Outcome, OverloadedError, TimedOutError
 
 
@@ -46,7 +46,7 @@ async def test_several_claims_are_renewed_in_one_request():
 
 
 async def test_an_earlier_member_renews_them_one_by_one_and_is_remembered(monkeypatch):
-    monkeypatch.setattr("rafthttp.features.locks.remote_claims.read_clock", lambda: 0.0)
+    monkeypatch.setattr("rafthttp.client.features.remote_claims.read_clock", lambda: 0.0)
     sender = ScriptedSender({messages.Renew: lambda request: request.fence != 2})
     claims = RemoteClaims(sender)
     assert await claims.renew(leases(1, 2, 3), 60) == [1, 3]

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from rafthttp.raft.transport import repeats
+from rafthttp.raft.support import repeats
 
 
 @pytest.fixture

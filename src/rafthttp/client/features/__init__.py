@@ -1,0 +1,1 @@
+"""What a client keeps for each feature between its calls."""

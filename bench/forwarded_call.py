@@ -21,7 +21,7 @@ import uvloop
 
 from bench.peers.stream_end import handler_of, uvicorn_served
 from rafthttp.http import ForwardRequest, ForwardResponse, Handler, Layer, allow_everybody, dial_tcp
-from rafthttp.node.forwarding.streams import CallClient
+from rafthttp.member.forwarding.streams import CallClient
 from rafthttp.raft.types import Leader, ServerAddress, ServerID
 
 _CARRIERS = {"raw stream": "raw", "WebSocket": "websocket", "HTTP request": "auto"}

@@ -25,8 +25,8 @@ from harness.servers.in_process import address_of, loopback_listener, served
 from harness.waiting import until
 from rafthttp import Node, StateMachine, command
 from rafthttp.http import ForwardRequest, ForwardResponse
-from rafthttp.node.forwarding.format import APPLY, decode_commands, encode_answers
-from rafthttp.node.operations import table
+from rafthttp.member.forwarding.format import APPLY, decode_commands, encode_answers
+from rafthttp.member.operations import table
 
 
 class _Counter(StateMachine):

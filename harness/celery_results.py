@@ -6,7 +6,7 @@ from celery import Celery
 import rafthttp.contrib.celery  # noqa: F401 - registers the URL
 from rafthttp import Client, Node
 from rafthttp.contrib import clients
-from rafthttp.node.guesses import callers
+from rafthttp.host.guesses import callers
 
 callers.blocks_loop = False  # the import has set it, which must not change the nodes of other tests
 

@@ -159,7 +159,7 @@ def _may_have_children() -> bool:
 
 def _running_nodes() -> list[str]:
     """Return descriptions, because a reference would keep a simulator's crashed node alive."""
-    origin = sys.modules.get("rafthttp.node.workers.origin")
+    origin = sys.modules.get("rafthttp.host.place.origin")
     nodes = [] if origin is None else origin.all_nodes()
     return [f"node at {id(node):#x}" for node in nodes if node.process.is_active]
 

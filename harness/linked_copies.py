@@ -11,9 +11,9 @@ from typing import Any, Self
 
 from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import Config, Node, ShutdownError, StateMachine
-from rafthttp.node.given_state import GivenState, TypedState
+from rafthttp.host.copy.link import Link
+from rafthttp.member.given_state import GivenState, TypedState
 from rafthttp.node.member_process.feed import Feeds
-from rafthttp.node.workers.link import Link
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.state.replica.whole_state import WholeState
 

@@ -9,8 +9,8 @@ from pydantic import BaseModel, Field
 from harness.servers.typed_nodes import TypedNodes
 from harness.waiting import until
 from rafthttp import Node, StateMachine, command
-from rafthttp.node import agreement
-from rafthttp.node.copies.reports import Condition
+from rafthttp.member.copies import agreement
+from rafthttp.member.copies.reports import Condition
 
 
 def release(

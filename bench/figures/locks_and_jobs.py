@@ -30,7 +30,7 @@ from harness.release_clusters import APPLICATIONS
 from harness.releases import LAST_WITH_FORMAT_1, ROOT, Library, build
 from harness.servers.ports import free_ports
 from rafthttp.http import new_secret, write_secret
-from rafthttp.node.membership.form_cluster import SECRET_FILE
+from rafthttp.member.membership.form_cluster import SECRET_FILE
 
 TODAY: Final = Library("today's code", ROOT / "src")
 

@@ -1,6 +1,6 @@
 """A model checker for how clusters are formed, grow, shrink, lose disks and are recovered.
 
-`forming` has the rules of `rafthttp.node.membership.formation` in a world of a few servers,
+`forming` has the rules of `rafthttp.member.membership.formation` in a world of a few servers,
 `recovering` those of `rafthttp recover`, and `restoring` those of a server that was restored from a
 backup.
 

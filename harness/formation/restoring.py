@@ -1,4 +1,4 @@
-"""How a restored server begins a cluster (`node/membership/discovery.py`), as a model.
+"""How a restored server begins a cluster (`member/membership/discovery.py`), as a model.
 
 All servers begin as members of an old cluster. An operator empties any of them and restores a
 backup on any of them, in any order. Empty servers join, but form no cluster: `forming` has that.

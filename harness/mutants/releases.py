@@ -6,8 +6,8 @@ from typing import Any, Final
 
 from harness.mutants.mutant import ExpectedRelease, Patch
 from harness.server_simulator.releases import Step
-from rafthttp.node.copies.guard import CopyGuard
-from rafthttp.node.copies.snapshot_times import SnapshotTimes
+from rafthttp.member.copies.guard import CopyGuard
+from rafthttp.member.copies.snapshot_times import SnapshotTimes
 from rafthttp.node.node import Node
 from rafthttp.raft.copy_control import CopyControl
 from rafthttp.raft.errors import ShutdownError

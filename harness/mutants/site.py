@@ -8,7 +8,7 @@ from harness.mutants.mutant import ExpectedSite, Patch
 from harness.server_simulator.releases import Step
 from harness.server_simulator.site import Plan
 from rafthttp.features.queues.records import Message
-from rafthttp.node.copies import disputes
+from rafthttp.member.copies import disputes
 from rafthttp.state.replica.dispute import Dispute
 from rafthttp.state.replica.fsm import TypedFSM
 

@@ -14,7 +14,7 @@ from rafthttp.features.queues.consumer import Consumer
 from rafthttp.features.queues.endings import Endings
 from rafthttp.features.queues.operations import Change, Put, Update
 from rafthttp.features.queues.state import QueueState
-from rafthttp.node.forwarding.once import OnceClient
+from rafthttp.member.forwarding.once import OnceClient
 from rafthttp.state.sessions.attempts import Effect
 from rafthttp.state.sessions.envelope import SessionRequest
 from rafthttp.state.sessions.patience import Patience

@@ -26,8 +26,8 @@ from rafthttp.http.membership import ChangeRequest
 from rafthttp.http.outgoing.connection import ClientConnection
 from rafthttp.http.security.secret_files import write_secret
 from rafthttp.http.servers.descriptors import accepting, listening_socket
-from rafthttp.node.membership import discovery as find_cluster
-from rafthttp.node.membership import member as membership
+from rafthttp.member.membership import discovery as find_cluster
+from rafthttp.member.membership import member as membership
 from rafthttp.raft.runtime import threads
 from rafthttp.raft.runtime.commands import applier
 from rafthttp.raft.runtime.worker import Worker

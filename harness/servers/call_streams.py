@@ -13,7 +13,7 @@ from rafthttp.http import ForwardRequest, ForwardResponse, Handler, Layer, dial_
 from rafthttp.http.security.identity import Identity
 from rafthttp.http.streams.call_frames import Receipt
 from rafthttp.http.streams.carriers import OwnStream
-from rafthttp.node.forwarding.streams import CallClient
+from rafthttp.member.forwarding.streams import CallClient
 from rafthttp.raft.transport.protocols import Stream
 from rafthttp.raft.types import Leader, ServerAddress, ServerID
 

@@ -11,12 +11,12 @@ from threading import Thread
 from types import SimpleNamespace
 from typing import Any
 
+from rafthttp.host.place.place import Place
+from rafthttp.host.protocol.messages import PASSED
+from rafthttp.host.role import Role
 from rafthttp.http.messages import Request, Response, text_response
 from rafthttp.node.member_process.local_server import LocalServer
 from rafthttp.node.member_process.passed import PassedSockets
-from rafthttp.node.role import Role
-from rafthttp.node.workers.messages import PASSED
-from rafthttp.node.workers.place import Place
 
 
 async def _echo(request: Request) -> Response:

@@ -14,15 +14,15 @@ from pathlib import Path
 from typing import Any, Generic, TypeVar
 
 from rafthttp import Node
+from rafthttp.host.place.place import Place
+from rafthttp.host.protocol import messages
+from rafthttp.host.protocol.messages import Hello, Welcome
+from rafthttp.host.role import Facts, Occasion, Role
 from rafthttp.node.member_process.calls import serve_question
 from rafthttp.node.member_process.clients import LocalClients
 from rafthttp.node.member_process.feed import Feeds
 from rafthttp.node.member_process.local_server import LocalServer, Serve
 from rafthttp.node.member_process.passed import PassedSockets
-from rafthttp.node.role import Facts, Occasion, Role
-from rafthttp.node.workers import messages
-from rafthttp.node.workers.messages import Hello, Welcome
-from rafthttp.node.workers.place import Place
 from rafthttp.raft.support.frames import receive_frame
 
 _S = TypeVar("_S")

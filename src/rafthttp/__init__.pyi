@@ -1,10 +1,11 @@
 from rafthttp.client.client import AsyncClient as AsyncClient
 from rafthttp.client.client import Client as Client
 from rafthttp.features.locks.lock import Lock as Lock
-from rafthttp.node.membership.autopilot import AutopilotConfig as AutopilotConfig
-from rafthttp.node.membership.form_cluster import form_cluster as form_cluster
-from rafthttp.node.membership.health import ClusterHealth as ClusterHealth
-from rafthttp.node.membership.health import ServerHealth as ServerHealth
+from rafthttp.member.membership.autopilot import AutopilotConfig as AutopilotConfig
+from rafthttp.member.membership.form_cluster import form_cluster as form_cluster
+from rafthttp.member.membership.health import ClusterHealth as ClusterHealth
+from rafthttp.member.membership.health import ServerHealth as ServerHealth
+from rafthttp.member.recovery import recover_cluster as recover_cluster
 from rafthttp.node.node import Node as Node
 from rafthttp.raft.config import Config as Config
 from rafthttp.raft.errors import CommandError as CommandError
@@ -42,7 +43,6 @@ from rafthttp.state.changes import Change as Change
 from rafthttp.state.machine import StateMachine as StateMachine
 from rafthttp.state.machine import command as command
 from rafthttp.state.machine import query as query
-from rafthttp.state.recovery import recover_cluster as recover_cluster
 from rafthttp.state.sessions.client import ClientSession as ClientSession
 from rafthttp.state.sessions.envelope import SessionRequest as SessionRequest
 from rafthttp.state.sessions.fsm import SessionFSM as SessionFSM

@@ -19,8 +19,8 @@ from rafthttp.features.cache import evictions
 from rafthttp.features.cache import feature as member
 from rafthttp.features.cache.namespace import Namespace
 from rafthttp.features.cache.report import NamespaceFigures, figures_of, summarize_cache
-from rafthttp.node.monitoring import poll
-from rafthttp.node.workers import worker_parts
+from rafthttp.host.copy import worker_parts
+from rafthttp.member.monitoring import poll
 
 ODD = '<b>"a\\b"\nforged\x1b[2J\u202e'
 ESCAPED = r'<b>"a\b"\nforged\x1b[2J\u202e'

@@ -17,7 +17,7 @@ from rafthttp.client.sender import Sender
 from rafthttp.client.settings import ClientSettings
 from rafthttp.http.security.roles import Role, role_key
 from rafthttp.http.security.secret_files import new_secret, write_secret
-from rafthttp.node.operations.client_format import Invoke, Open
+from rafthttp.member.operations.client_format import Invoke, Open
 from rafthttp.raft.errors import ForwardError
 
 MEMBERS = [f"127.0.0.1:{port}" for port in range(1, 6)]

@@ -41,7 +41,7 @@ from rafthttp.http import Role, dial_tcp, new_secret, read_secrets, role_key, wr
 from rafthttp.http.outgoing.requests import MemberClient
 from rafthttp.http.security.identity import Identity
 from rafthttp.http.security.secret_files import shared_secret_file
-from rafthttp.node.forwarding.format import decode_answers
+from rafthttp.member.forwarding.format import decode_answers
 from rafthttp.state.builtin.state import ClusterState
 
 

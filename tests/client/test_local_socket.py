@@ -10,10 +10,10 @@ import pytest
 from harness.waiting import until
 from rafthttp.client.local_socket import LocalSocket
 from rafthttp.client.pool import Pool
+from rafthttp.host.protocol.client_frames import ClientHello, greeting
 from rafthttp.http import ForwardResponse
+from rafthttp.member.settings import NodeSettings
 from rafthttp.node.member_process.clients import LocalClients
-from rafthttp.node.settings import NodeSettings
-from rafthttp.node.workers.client_frames import ClientHello, greeting
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import ForwardError, Outcome
 from rafthttp.raft.support.supervisor import Supervisor

@@ -13,7 +13,7 @@ from rafthttp.client.order import LOCAL, NoMemberError
 from rafthttp.client.sender import Sender
 from rafthttp.client.settings import ClientSettings
 from rafthttp.features.locks.requests import Look
-from rafthttp.node.operations.client_format import Invoke, Open
+from rafthttp.member.operations.client_format import Invoke, Open
 from rafthttp.raft.errors import ForwardError, Outcome, SessionExpiredError
 
 OWN, SECOND, THIRD = "127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"

@@ -17,8 +17,8 @@ from rafthttp import AsyncClient, Client, Node, StateMachine, command, query
 from rafthttp.client import own_host, sender
 from rafthttp.client.connection import Connection
 from rafthttp.client.order import LOCAL
+from rafthttp.host.place.starting import Starting
 from rafthttp.http import Listener
-from rafthttp.node.workers.starting import Starting
 from rafthttp.raft.errors import ConfigError, Outcome, ShutdownError, TimedOutError
 
 
@@ -149,4 +149,4 @@ def test_uwsgi_without_threads_is_refused_with_the_remedy(monkeypatch):
 def test_importing_the_client_loads_neither_the_node_nor_the_workers():
     program = "import sys; from rafthttp import Client; Client(['a:1']); print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", program], text=True).split()
-    assert not {"rafthttp.node.node", "rafthttp.node.parts", "rafthttp.node.workers"} & {*loaded}
+    assert not {"rafthttp.node.node", "rafthttp.member.parts", "rafthttp.host"} & {*loaded}

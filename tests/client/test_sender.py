@@ -12,7 +12,7 @@ from rafthttp.http.headers import Headers
 from rafthttp.http.messages import NOTHING_DONE
 from rafthttp.http.outgoing.connection import ClientResponse
 from rafthttp.http.security.roles import Role, role_key
-from rafthttp.node.forwarding.format import encode_answers
+from rafthttp.member.forwarding.format import encode_answers
 from rafthttp.raft.errors import (
     ConfigError,
     EntryTooLargeError,

@@ -15,7 +15,7 @@ from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import AsyncClient, Client, CommandError, Config, EntryTooLargeError, Node, Outcome
 from rafthttp.client import pool, streams
 from rafthttp.http import Listener, TLSFiles, dial_tcp
-from rafthttp.node.forwarding import format as answers
+from rafthttp.member.forwarding import format as answers
 
 ADDRESS = "127.0.0.1:1"
 """A lone member never dials its own address."""

@@ -131,7 +131,7 @@ def test_a_program_of_today_does_not_load_the_package():
 import asyncio, sys
 from rafthttp import *
 from rafthttp import http, raft, testing
-from rafthttp.node import parts as runner
+from rafthttp.member import parts as runner
 
 class Empty(FSM):
     def apply(self, log): pass

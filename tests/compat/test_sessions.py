@@ -19,7 +19,7 @@ from rafthttp import (
     recover_cluster,
 )
 from rafthttp.compat.sessions import convert
-from rafthttp.node.membership.notes import DIRECTORY_ID
+from rafthttp.member.membership.notes import DIRECTORY_ID
 from rafthttp.raft import Raft
 from rafthttp.raft.errors import DataDirectoryError, StorageError
 from rafthttp.raft.runtime.commands.fsm_calls import RefusedCommand

@@ -13,9 +13,9 @@ from rafthttp import Client, Node
 from rafthttp.contrib import members
 from rafthttp.contrib.clients import caches_for, expect_blocked_loop
 from rafthttp.contrib.members import find_members
-from rafthttp.node.guesses import callers
-from rafthttp.node.role import Caller, Occasion
-from rafthttp.node.workers import origin
+from rafthttp.host.guesses import callers
+from rafthttp.host.place import origin
+from rafthttp.host.role import Caller, Occasion
 from rafthttp.raft.errors import ConfigError
 
 THREE = ["127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"]

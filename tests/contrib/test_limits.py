@@ -26,8 +26,8 @@ from harness.servers.typed_nodes import Empty, TypedNodes
 from harness.waiting import wait_until
 from rafthttp import ConfigError, Node, RaftError
 from rafthttp.contrib import limits as adapter
+from rafthttp.host.guesses import callers
 from rafthttp.http import Role, TLSFiles, read_secrets, role_key, write_secret
-from rafthttp.node.guesses import callers
 from rafthttp.raft.support.bounded_log import LINES_MAX
 
 SCHEMES = ["rafthttp", "async+rafthttp"]

@@ -19,10 +19,10 @@ from harness.waiting import until, wait_until
 from rafthttp import Client, Node, features
 from rafthttp.admin import admin_app
 from rafthttp.cli.commands.status import describe
+from rafthttp.host.copy import worker_parts
 from rafthttp.http import ForwardRequest, Principal
 from rafthttp.http.headers import Headers
-from rafthttp.node.forwarding.format import decode_answers
-from rafthttp.node.workers import worker_parts
+from rafthttp.member.forwarding.format import decode_answers
 from rafthttp.state.builtin.state import ClusterState
 from rafthttp.state.replica import fsm
 

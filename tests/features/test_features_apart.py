@@ -16,11 +16,11 @@ from rafthttp.state.builtin.state import ClusterState
 SOURCE = ROOT / "src/rafthttp"
 GENERIC = [
     *("state/replica/fsm.py", "state/builtin_client.py", "state/calls.py"),
-    *("features/feature.py", "features/requests.py", "client/*.py", "node/operations/*.py"),
-    *("node/workers/questions.py", "node/workers/worker_parts.py", "node/workers/link*.py"),
+    *("features/feature.py", "features/requests.py", "client/*.py", "member/operations/*.py"),
+    *("host/protocol/questions.py", "host/copy/worker_parts.py", "host/copy/link*.py"),
     *("node/member_process/calls.py", "node/member_process/feed*.py"),
-    *("node/assembly.py", "node/parts.py", "node/serving.py", "node/given_state.py"),
-    *("node/monitoring/*.py", "node/web/metrics.py", "cli/commands/status.py"),
+    *("member/assembly.py", "member/parts.py", "member/serving.py", "member/given_state.py"),
+    *("member/monitoring/*.py", "node/web/metrics.py", "cli/commands/status.py"),
     *("admin/*.py", "admin/web/*"),
 ]
 
@@ -36,7 +36,7 @@ OTHERS = re.compile(
 )
 TYPED_PROPERTIES = {
     "client/client.py": {"cache", "lock", "locks", "subscribe", "_find_patience"},
-    "node/monitoring/overview.py": {"cache", "job", "jobs", "lock", "locks", "queues"},
+    "member/monitoring/overview.py": {"cache", "job", "jobs", "lock", "locks", "queues"},
 }
 
 

@@ -17,7 +17,8 @@ from rafthttp.features.cache.operations import Fetch, UseCache
 from rafthttp.features.cache.requests import Requests
 from rafthttp.features.locks import requests as locks
 from rafthttp.features.queues import operations as queues
-from rafthttp.node.workers import questions, worker_parts
+from rafthttp.host.copy import worker_parts
+from rafthttp.host.protocol import questions
 from rafthttp.raft.types import LogType
 from rafthttp.state.builtin.state import ClusterState
 from rafthttp.state.replica.active_rules import encode_activation

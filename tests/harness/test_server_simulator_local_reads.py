@@ -9,7 +9,7 @@ from rafthttp.features.cache import operations
 from rafthttp.features.cache.local import entries, keeper
 from rafthttp.features.cache.local.table import Table
 from rafthttp.features.cache.state import CacheState
-from rafthttp.node.assembly import _Stored
+from rafthttp.member.assembly import _Stored
 from rafthttp.raft.core.host_leases.holders import Holders
 from rafthttp.raft.core.host_leases.rules import HostLeases
 from rafthttp.raft.core.leadership import Leadership

@@ -30,7 +30,7 @@ from harness.server_simulator.loop import Process
 from harness.server_simulator.machine import COMMAND
 from harness.server_simulator.run import SimulatedCluster
 from rafthttp.http.incoming.handler import Handler
-from rafthttp.node.forwarding.once import OnceClient
+from rafthttp.member.forwarding.once import OnceClient
 from rafthttp.raft.calls import CallChecks
 from rafthttp.raft.core.consensus import Consensus
 from rafthttp.raft.core.election import Campaign

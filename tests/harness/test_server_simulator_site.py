@@ -19,7 +19,7 @@ from harness.simulate import main
 from harness.simulator.faults import Faults
 from rafthttp import Node, OverloadedError
 from rafthttp.features.queues import consumer
-from rafthttp.node.copies.guard import CopyGuard
+from rafthttp.member.copies.guard import CopyGuard
 from rafthttp.raft.errors import ReplicaFailedError
 from rafthttp.state.replica.replay import Difference
 

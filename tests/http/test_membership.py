@@ -514,7 +514,7 @@ async def test_the_timeout_bounds_a_change_before_its_own_deadline() -> None:
     assert seconds[0] <= 4.0
 
 
-# -- a release: see also tests/node/membership/test_member_readmission.py
+# -- a release: see also tests/member/membership/test_member_readmission.py
 
 
 async def readmit(raft: ModelRaft, server: Server) -> LogPosition | None:

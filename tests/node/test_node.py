@@ -36,7 +36,7 @@ from rafthttp import (
 )
 from rafthttp.http import ForwardRequest, ForwardResponse, bearer_token, token_headers
 from rafthttp.http.security.roles import Role
-from rafthttp.node.membership.notes import PENDING_JOIN
+from rafthttp.member.membership.notes import PENDING_JOIN
 from rafthttp.raft.errors import CorruptLogError, DataDirectoryError
 from rafthttp.raft.offline.cluster_id import CLUSTER_ID
 from rafthttp.raft.storage.snapshot_files import FileSnapshotStore

@@ -74,6 +74,6 @@ async def test_a_call_on_a_follower_crosses_few_files():
         await until(lambda: follower.is_member and follower.leader)
         await follower.call(Note.write, "opens the session and the stream")
         files = await files_before_raft_apply(follower)
-    assert (files[0], files[-1]) == ("node/node.py", "node/operations/table.py")
+    assert (files[0], files[-1]) == ("node/node.py", "member/operations/table.py")
     assert "http/incoming/calls.py" in files
     assert len(files) <= FILES_MAX, files

@@ -11,7 +11,7 @@ import httpx
 import pytest
 
 from harness.servers.ports import free_ports
-from rafthttp.node.membership.form_cluster import form_cluster
+from rafthttp.member.membership.form_cluster import form_cluster
 
 pytestmark = [pytest.mark.process, pytest.mark.soak]
 

@@ -76,9 +76,7 @@ def test_a_reload_replaces_the_member_only_if_new_code_can_be_imported(tmp_path,
         with Load(hosts.others(host)) as load:
             reload(host)
             assert host.member() == member
-            broken = (
-                "from rafthttp.node.workers.host import Host\nassert not Host.is_member_process"
-            )
+            broken = "from rafthttp.host.host import Host\nassert not Host.is_member_process"
             host.edit("shared.py", NODE, f"{broken}\n{NODE}")
             reload(host)
             host.wait_for_output("the member keeps its old code: the member process did not start")

@@ -11,7 +11,7 @@ import pytest
 from harness.hosts import Hosts, Server, gunicorn, supervised, uvicorn
 from harness.releases import FIRST_WITH_QUEUES, build
 from harness.waiting import wait_until
-from rafthttp.node.workers.processes import Reaction, reaction_to
+from rafthttp.host.place.processes import Reaction, reaction_to
 
 NODE = "node = Node(Ledger)"
 STARTED = "the member runs in process"

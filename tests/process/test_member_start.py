@@ -13,7 +13,7 @@ from harness.waiting import TIMEOUT_SECONDS, wait_until
 
 NODE = "node = Node(Ledger)"
 STARTED = "the member runs in process"
-IN_MEMBER = "from rafthttp.node.workers.host import Host\nif Host.is_member_process:\n    "
+IN_MEMBER = "from rafthttp.host.host import Host\nif Host.is_member_process:\n    "
 
 SCRIPT = """
 import os, sys

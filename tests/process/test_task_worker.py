@@ -12,7 +12,7 @@ import pytest
 
 from harness.hosts import DJANGO, Hosts, gunicorn, is_running, kill, supervised, uvicorn
 from harness.waiting import TIMEOUT_SECONDS, wait_until
-from rafthttp.node.workers.starting import read_attempt
+from rafthttp.host.place.starting import read_attempt
 
 NODE = "node = Node(Ledger)"
 APPEND = "        self.writes.append(text)\n"
@@ -25,7 +25,7 @@ import asyncio, ctypes, functools, resource
 from rafthttp import Client
 from rafthttp.features.queues import consumer, runner
 from rafthttp.node.member_process import automatic
-from rafthttp.node.workers import crashes
+from rafthttp.host.place import crashes
 
 resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
 runner.Consumer = functools.partial(consumer.Consumer, ttl=float(os.environ.get("TTL", 60)))

@@ -1,7 +1,7 @@
 """The routes for operators: dashboard, status, metrics and probes. They only report.
 
 Requests that change a cluster are signed, and go to the endpoint for members
-(`rafthttp.node.operations.administrators`).
+(`rafthttp.member.operations.administrators`).
 """
 
 from __future__ import annotations

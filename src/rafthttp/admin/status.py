@@ -9,7 +9,7 @@ from starlette.responses import Response
 
 from rafthttp import Node
 from rafthttp.admin.access import JSONLine
-from rafthttp.node.monitoring.own_report import installed_version
+from rafthttp.member.monitoring.own_report import installed_version
 from rafthttp.raft import Raft
 from rafthttp.raft.runtime.reporting.notifier import event
 

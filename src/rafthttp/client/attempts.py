@@ -13,8 +13,8 @@ from rafthttp.client.connection import Frame
 from rafthttp.client.order import LOCAL, NoMemberError
 from rafthttp.http.streams.call_frames import NOT_DONE
 from rafthttp.http.streams.handshake import printable
-from rafthttp.node.forwarding.format import ForwardFormatError, decode_answers
-from rafthttp.node.operations.client_format import ClientRequest
+from rafthttp.member.forwarding.format import ForwardFormatError, decode_answers
+from rafthttp.member.operations.client_format import ClientRequest
 from rafthttp.raft.errors import (
     EntryTooLargeError,
     ForwardError,

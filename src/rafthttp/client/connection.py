@@ -17,7 +17,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 from rafthttp.http.streams.call_frames import FrameReader
-from rafthttp.node.forwarding.format import ANSWER_SIZE_BYTES_MAX
+from rafthttp.member.forwarding.format import ANSWER_SIZE_BYTES_MAX
 from rafthttp.raft.errors import ForwardError, Outcome
 from rafthttp.raft.support import green_threads
 
@@ -94,7 +94,7 @@ class Connection:
         self.is_cut = False
         self.idle_since = 0.0
         self.expires_at = math.inf
-        from rafthttp.node.workers.forks import keep_from_children
+        from rafthttp.host.place.forks import keep_from_children
 
         keep_from_children(self)
 

@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, NamedTuple, Protocol
 
-from rafthttp.node.operations.client_format import Call, ClientRequest, Invoke
+from rafthttp.member.operations.client_format import Call, ClientRequest, Invoke
 from rafthttp.raft.errors import (
     CommandError,
     ConfigError,

@@ -1,4 +1,4 @@
-"""`LocalSocket`: opens the connections to this host's member (`node/workers/client_frames.py`)."""
+"""`LocalSocket`: opens the connections to this host's member (`host/protocol/client_frames.py`)."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ import msgspec
 from rafthttp.client.connection import Connection, Frame
 from rafthttp.client.order import NoMemberError
 from rafthttp.client.pool import Pool
+from rafthttp.host.protocol import client_frames
 from rafthttp.http.outgoing.requests import CONNECTIONS_MAX
-from rafthttp.node.workers import client_frames
 from rafthttp.raft.errors import ForwardError, Outcome
 
 

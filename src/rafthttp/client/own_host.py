@@ -22,17 +22,17 @@ from rafthttp.client.local_socket import LocalSocket
 from rafthttp.client.order import NoMemberError
 from rafthttp.client.pool import Pool
 from rafthttp.features.feature import Features
+from rafthttp.host.greeting import connect_feature
+from rafthttp.host.guesses.stacks import DURING_START_UP, is_django_starting
+from rafthttp.host.protocol.client_frames import ClientHello
+from rafthttp.host.role import START_IT, Role
 from rafthttp.http.headers import Headers
 from rafthttp.http.messages import NOTHING_DONE, ForwardRequest, ForwardResponse
 from rafthttp.http.security.access import Principal
 from rafthttp.http.streams.call_frames import NOT_DONE
-from rafthttp.node.guesses.stacks import DURING_START_UP, is_django_starting
-from rafthttp.node.operations.client_format import CALL
-from rafthttp.node.parts import NodeParts
-from rafthttp.node.role import START_IT, Role
-from rafthttp.node.web_server import has_forking_server, is_served_here
-from rafthttp.node.workers.client_frames import ClientHello
-from rafthttp.node.workers.greeting import connect_feature
+from rafthttp.member.operations.client_format import CALL
+from rafthttp.member.parts import NodeParts
+from rafthttp.member.web_server import has_forking_server, is_served_here
 from rafthttp.raft.errors import ConfigError, ForwardError, Outcome
 from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.raft.support.tasks import start_task

@@ -30,7 +30,7 @@ from rafthttp.http.outgoing.requests import MemberClient
 from rafthttp.http.security.identity import Identity
 from rafthttp.http.security.secret_files import FOLLOW_SECONDS, follow, read_lines
 from rafthttp.http.security.tls_files import TLSFiles
-from rafthttp.node.operations.client_format import CALL
+from rafthttp.member.operations.client_format import CALL
 from rafthttp.raft.errors import (
     ANOTHER_SECRET,
     ConfigError,

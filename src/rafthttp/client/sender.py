@@ -35,9 +35,9 @@ from rafthttp.client.settings import ClientSettings
 from rafthttp.client.starvation import Starvation
 from rafthttp.features.probes import CONFIRMED_READ, LOCAL_READ
 from rafthttp.features.requests import PlainRequest
-from rafthttp.node.forwarding.admission import Admission
-from rafthttp.node.guesses.runners import note_real_member
-from rafthttp.node.operations.client_format import SECONDS_MAX, ClientRequest, Open
+from rafthttp.host.guesses.runners import note_real_member
+from rafthttp.member.forwarding.admission import Admission
+from rafthttp.member.operations.client_format import SECONDS_MAX, ClientRequest, Open
 from rafthttp.raft.errors import Outcome, RaftError, SessionExpiredError, ShutdownError
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import ServerAddress

@@ -27,7 +27,7 @@ from weakref import WeakKeyDictionary
 
 from rafthttp.client.order import LOCAL, NoMemberError
 from rafthttp.features.probes import CONFIRMED_READ, LOCAL_READ
-from rafthttp.node.operations.client_format import ClientRequest
+from rafthttp.member.operations.client_format import ClientRequest
 from rafthttp.raft.errors import Outcome, OverloadedError, RaftError, ShutdownError
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import ServerAddress

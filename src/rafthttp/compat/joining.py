@@ -14,12 +14,12 @@ from rafthttp import Config, ConfigError, ServerAddress, ServerID
 from rafthttp.http import bearer_token, token_headers
 from rafthttp.http.security.identity import Identity
 from rafthttp.http.validation import parse_address
-from rafthttp.node.assembly import MemberSetup
-from rafthttp.node.connections import Connections
-from rafthttp.node.membership.formation import Introduction
-from rafthttp.node.membership.member import Membership
-from rafthttp.node.settings import NodeSettings
-from rafthttp.node.stores import Stores
+from rafthttp.member.assembly import MemberSetup
+from rafthttp.member.connections import Connections
+from rafthttp.member.membership.formation import Introduction
+from rafthttp.member.membership.member import Membership
+from rafthttp.member.settings import NodeSettings
+from rafthttp.member.stores import Stores
 from rafthttp.raft.offline.bootstrap import has_existing_state
 from rafthttp.raft.support.supervisor import Supervisor
 

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from rafthttp import ServerID, State, http
 from rafthttp.compat.warn import deprecated
 from rafthttp.http.outgoing.changes import Changed
-from rafthttp.node.membership import autopilot
+from rafthttp.member.membership import autopilot
 from rafthttp.raft.support.supervisor import Supervisor
 
 

@@ -19,9 +19,9 @@ from rafthttp.features.cache.handles import AsyncCache, Cache
 from rafthttp.features.cache.local.reader import Reader
 from rafthttp.features.cache.requests import Request
 from rafthttp.features.requests import Decoding
+from rafthttp.host.guesses import callers
+from rafthttp.host.guesses.runners import is_test_process
 from rafthttp.http.address_lists import split_list
-from rafthttp.node.guesses import callers
-from rafthttp.node.guesses.runners import is_test_process
 from rafthttp.raft.errors import RaftError, SessionExpiredError
 from rafthttp.raft.support.effects import note_effect
 from rafthttp.raft.support.generations import generation

@@ -16,13 +16,13 @@ from collections.abc import Sequence
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
+from rafthttp.host.guesses import callers
+from rafthttp.host.guesses.runners import has_reached_member, is_test_process
+from rafthttp.host.guesses.stacks import DURING_START_UP, is_django_starting
+from rafthttp.host.place.origin import all_nodes
+from rafthttp.host.role import Role, given_role
 from rafthttp.http.address_lists import parse_addresses, split_list
-from rafthttp.node import web_server
-from rafthttp.node.guesses import callers
-from rafthttp.node.guesses.runners import has_reached_member, is_test_process
-from rafthttp.node.guesses.stacks import DURING_START_UP, is_django_starting
-from rafthttp.node.role import Role, given_role
-from rafthttp.node.workers.origin import all_nodes
+from rafthttp.member import web_server
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.generations import generation
 

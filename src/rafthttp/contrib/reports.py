@@ -11,8 +11,8 @@ import time
 from collections import Counter
 from typing import TYPE_CHECKING, Any, Final
 
-from rafthttp.node.monitoring.poll import IGNORED_ERRORS, OUTAGE
-from rafthttp.node.workers.questions import REPORT, Question, ask_blocking
+from rafthttp.host.protocol.questions import REPORT, Question, ask_blocking
+from rafthttp.member.monitoring.poll import IGNORED_ERRORS, OUTAGE
 from rafthttp.raft.errors import RaftHttpError
 from rafthttp.raft.support.generations import generation
 from rafthttp.raft.support.threads import run_on_thread

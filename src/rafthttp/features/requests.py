@@ -1,4 +1,4 @@
-"""The base classes of the requests that a `Client` sends (`node/operations/client_format.py`)."""
+"""The base classes of the requests that a `Client` sends (`member/operations/client_format.py`)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`Node`: a member of the cluster inside an application, with everything it needs."""
+"""`Node`: a member of the cluster inside an application, and the processes that run it."""
 
 from functools import partial
 from typing import TYPE_CHECKING

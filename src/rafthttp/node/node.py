@@ -28,6 +28,10 @@ from rafthttp.features.queues.feature import QueueFeature
 from rafthttp.features.queues.subscription import AsyncSubscription, Home, publish_call
 from rafthttp.features.queues.tasks import Tasks
 from rafthttp.features.requests import Decoding, FeatureCall, result_of
+from rafthttp.host.host import Host
+from rafthttp.host.passing import Passer
+from rafthttp.host.place.origin import Origin, note_entry
+from rafthttp.host.role import is_task_worker
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.messages import Request, Response
 from rafthttp.http.outgoing.dial import Dial
@@ -35,28 +39,24 @@ from rafthttp.http.probes import probe_paths
 from rafthttp.http.security.access import Authorize, HeadersFactory
 from rafthttp.http.security.tls_files import TLSFiles
 from rafthttp.http.validation import parse_path
-from rafthttp.node.assembly import FORWARD_EXTRA_BYTES, ID_ALONE, Arguments
-from rafthttp.node.connections import Connections
-from rafthttp.node.given_state import GivenState, TypedState
+from rafthttp.member.assembly import FORWARD_EXTRA_BYTES, ID_ALONE, Arguments
+from rafthttp.member.connections import Connections
+from rafthttp.member.given_state import GivenState, TypedState
+from rafthttp.member.membership.autopilot import AutopilotConfig
+from rafthttp.member.membership.health import ClusterHealth
+from rafthttp.member.monitoring.overview import Overview
+from rafthttp.member.parts import HAND_OVER_SECONDS
+from rafthttp.member.settings import NodeSettings
+from rafthttp.member.stores import own_stores
 from rafthttp.node.member_process.in_thread import MemberThread
-from rafthttp.node.membership.autopilot import AutopilotConfig
-from rafthttp.node.membership.health import ClusterHealth
-from rafthttp.node.monitoring.overview import Overview
-from rafthttp.node.parts import HAND_OVER_SECONDS
 from rafthttp.node.process import NodeProcess
-from rafthttp.node.role import is_task_worker
 from rafthttp.node.runner import Runner
-from rafthttp.node.settings import NodeSettings
-from rafthttp.node.stores import own_stores
 from rafthttp.node.web.asgi import Endpoint
 from rafthttp.node.web.first_request import FirstRequest
 from rafthttp.node.web.lifespan import Lifespan
 from rafthttp.node.web.mount import Mount, mount
 from rafthttp.node.web.probes import answer_probe
 from rafthttp.node.web.wsgi import wsgi
-from rafthttp.node.workers.host import Host
-from rafthttp.node.workers.origin import Origin, note_entry
-from rafthttp.node.workers.passing import Passer
 from rafthttp.public_names import accepts_first_release
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import ConfigError, RaftError, ShutdownError

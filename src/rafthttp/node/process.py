@@ -6,18 +6,18 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-from rafthttp.node.connections import Connections
-from rafthttp.node.given_state import TypedState
+from rafthttp.host.host import Host
+from rafthttp.host.place.origin import Origin
+from rafthttp.host.place.place import Place
+from rafthttp.host.role import Decision, Occasion, Role
+from rafthttp.member.connections import Connections
+from rafthttp.member.given_state import TypedState
+from rafthttp.member.parts import NodeParts
+from rafthttp.member.serving import Serving
+from rafthttp.member.settings import NodeSettings
 from rafthttp.node.member_process.in_thread import MemberThread
-from rafthttp.node.parts import NodeParts
-from rafthttp.node.role import Decision, Occasion, Role
 from rafthttp.node.runner import Runner
-from rafthttp.node.serving import Serving
-from rafthttp.node.settings import NodeSettings
 from rafthttp.node.web.start_up import StartUp
-from rafthttp.node.workers.host import Host
-from rafthttp.node.workers.origin import Origin
-from rafthttp.node.workers.place import Place
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.generations import generation
 

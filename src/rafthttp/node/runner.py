@@ -16,13 +16,12 @@ from rafthttp.features.answered import Answered
 from rafthttp.features.feature import Features
 from rafthttp.features.jobs.jobs import Jobs
 from rafthttp.features.jobs.task_settings import TaskSettings
-from rafthttp.node.assembly import Arguments, Assembly, InMemory, MemberSetup
-from rafthttp.node.copies.snapshot_times import STOP_SECONDS
-from rafthttp.node.given_state import GivenState, SavedInitialState, TypedState
-from rafthttp.node.guesses.runners import note_real_member
-from rafthttp.node.lifetime import Lifetime
-from rafthttp.node.parts import NodeOfParts, NodeParts
-from rafthttp.node.role import (
+from rafthttp.host.copy.link import Link
+from rafthttp.host.copy.worker_parts import WorkerParts
+from rafthttp.host.guesses.runners import note_real_member
+from rafthttp.host.host import Host
+from rafthttp.host.protocol.questions import REPORT, MemberStatus, Question, ask_blocking
+from rafthttp.host.role import (
     SPARES_LOOP,
     START_IT,
     WITH_LINK,
@@ -33,11 +32,12 @@ from rafthttp.node.role import (
     decide,
     live_member_error,
 )
-from rafthttp.node.serving import Serving, Standing
-from rafthttp.node.workers.host import Host
-from rafthttp.node.workers.link import Link
-from rafthttp.node.workers.questions import REPORT, MemberStatus, Question, ask_blocking
-from rafthttp.node.workers.worker_parts import WorkerParts
+from rafthttp.member.assembly import Arguments, Assembly, InMemory, MemberSetup
+from rafthttp.member.copies.snapshot_times import STOP_SECONDS
+from rafthttp.member.given_state import GivenState, SavedInitialState, TypedState
+from rafthttp.member.parts import NodeOfParts, NodeParts
+from rafthttp.member.serving import Serving, Standing
+from rafthttp.node.lifetime import Lifetime
 from rafthttp.raft.errors import ShutdownError
 from rafthttp.raft.support.generations import generation
 from rafthttp.raft.support.supervisor import Supervisor

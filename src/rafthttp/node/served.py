@@ -7,11 +7,11 @@ from typing import Protocol
 
 from rafthttp.features.jobs.jobs import Jobs
 from rafthttp.features.queues.tasks import Tasks
+from rafthttp.host.host import Host
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.messages import Request, Response
-from rafthttp.node.given_state import GivenState, TypedState
+from rafthttp.member.given_state import GivenState, TypedState
 from rafthttp.node.runner import Runner
-from rafthttp.node.workers.host import Host
 from rafthttp.raft.config import Config
 
 

@@ -11,8 +11,8 @@ import msgspec
 
 from rafthttp.http.outgoing.requests import MemberClient
 from rafthttp.http.validation import parse_address
-from rafthttp.node.agreement import WHOLE
-from rafthttp.node.copies.reports import STATE
+from rafthttp.member.copies.agreement import WHOLE
+from rafthttp.member.copies.reports import STATE
 from rafthttp.raft.errors import PeerUnreachableError
 from rafthttp.state.replica.inspection import OF_COMMAND
 from rafthttp.state.replica.whole_state import WholeState

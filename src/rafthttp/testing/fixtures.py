@@ -6,9 +6,9 @@ from collections.abc import Iterator
 
 import pytest
 
+from rafthttp.host.place.origin import all_nodes
+from rafthttp.host.role import Role, giving
 from rafthttp.node.member_process.in_thread import end_unasked_members
-from rafthttp.node.role import Role, giving
-from rafthttp.node.workers.origin import all_nodes
 
 
 @pytest.fixture

@@ -14,7 +14,7 @@ from harness.servers.typed_nodes import TypedNodes
 from harness.waiting import until
 from rafthttp import Lock, Node, RaftHttpError, StateMachine, cli, command
 from rafthttp.admin import admin_app
-from rafthttp.node.operations.table import answer_member, refuse_unknown
+from rafthttp.member.operations.table import answer_member, refuse_unknown
 from rafthttp.raft import read_backup
 
 
@@ -211,7 +211,7 @@ async def test_a_backup_replaces_no_newer_one_and_none_of_another_cluster(
 async def test_a_backup_that_the_member_gives_up_leaves_no_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr("rafthttp.node.operations.backups.IDLE_SECONDS", 0)
+    monkeypatch.setattr("rafthttp.member.operations.backups.IDLE_SECONDS", 0)
     async with TypedNodes(tmp_path, Ledger, 1) as nodes:
         assert await run("backup", tmp_path / "backup", *at(nodes.running[0], tmp_path)) == 1
     assert "has given the backup up: try again. No backup was written" in capsys.readouterr().err

@@ -5,7 +5,7 @@ import asyncio
 from harness.servers.call_streams import listening
 from harness.waiting import until
 from rafthttp.http import ForwardResponse
-from rafthttp.node.forwarding.admission import Admission
+from rafthttp.member.forwarding.admission import Admission
 
 SIZE = 1 << 20
 

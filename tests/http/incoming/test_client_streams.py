@@ -31,7 +31,7 @@ from rafthttp.http.streams.call_frames import (
     frame,
 )
 from rafthttp.http.streams.handshake import ClientHandshake
-from rafthttp.node.forwarding.format import raise_for_status
+from rafthttp.member.forwarding.format import raise_for_status
 from rafthttp.raft.errors import Outcome, PeerUnreachableError, RaftError
 from rafthttp.raft.types import Leader
 

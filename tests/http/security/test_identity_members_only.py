@@ -27,7 +27,7 @@ from rafthttp.http.security.identity import Identity
 from rafthttp.http.security.roles import Role, role_key
 from rafthttp.http.security.signatures import digest
 from rafthttp.http.servers.listener import Listener
-from rafthttp.node.forwarding.requests import LeaderClient
+from rafthttp.member.forwarding.requests import LeaderClient
 from rafthttp.raft.errors import ForwardError, MembershipError, Outcome, PeerUnreachableError
 from rafthttp.raft.transport.network import NetworkTransport
 from rafthttp.raft.types import Leader, Server, ServerAddress, ServerID

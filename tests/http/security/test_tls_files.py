@@ -15,7 +15,7 @@ from rafthttp.http.outgoing.dial import dial_tls
 from rafthttp.http.security import secret_files
 from rafthttp.http.security.tls_files import TLSFiles
 from rafthttp.http.servers.descriptors.accepting import SocketAcceptor
-from rafthttp.node.settings import NodeSettings
+from rafthttp.member.settings import NodeSettings
 from rafthttp.raft.errors import ConfigError, PeerUnreachableError
 from rafthttp.raft.transport.socket_stream import TransportStream
 from rafthttp.raft.types import ServerAddress

@@ -26,7 +26,7 @@ from rafthttp.http.security.signatures import digest
 from rafthttp.http.streams.call_frames import OPERATIONS, QUERY, frame
 from rafthttp.http.streams.handshake import ClientHandshake
 from rafthttp.http.streams.websocket_frames import WebSocketHandshake
-from rafthttp.node.forwarding.format import encode_commands
+from rafthttp.member.forwarding.format import encode_commands
 from rafthttp.raft.errors import MembershipError, TransportError
 from rafthttp.raft.transport.network import NetworkTransport
 from rafthttp.raft.types import Configuration, Server, ServerAddress, ServerID

@@ -26,7 +26,7 @@ from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import Node
 from rafthttp.http import Listener
 from rafthttp.http.incoming import calls as call_server
-from rafthttp.node.forwarding import streams as call_client
+from rafthttp.member.forwarding import streams as call_client
 
 pytestmark = pytest.mark.process
 
@@ -129,7 +129,7 @@ async def test_a_leader_that_stops_does_not_wait_for_a_frozen_follower(
 ) -> None:
     too_long = 2 * TIMEOUT_SECONDS
     monkeypatch.setattr(call_client, "DELIVERY_SECONDS", too_long)
-    monkeypatch.setattr("rafthttp.node.hand_over.SETTLE_SECONDS", too_long)
+    monkeypatch.setattr("rafthttp.member.hand_over.SETTLE_SECONDS", too_long)
     monkeypatch.setattr(call_server, "STOP_SECONDS", too_long)
     ports = free_ports(4)
     addresses = [f"127.0.0.1:{port}" for port in ports]

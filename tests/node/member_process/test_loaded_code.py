@@ -8,8 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from harness.sizes import some_quick
+from rafthttp.host.protocol.messages import Hello
 from rafthttp.node.member_process.loaded_code import LoadedCode
-from rafthttp.node.workers.messages import Hello
 
 
 def hello(born, origin=b"one", modules=()):

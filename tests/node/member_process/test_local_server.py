@@ -7,9 +7,9 @@ from contextlib import asynccontextmanager, suppress
 
 import pytest
 
+from rafthttp.host.place.place import Place
 from rafthttp.node.member_process import local_server
 from rafthttp.node.member_process.local_server import LocalServer
-from rafthttp.node.workers.place import Place
 
 
 @pytest.fixture

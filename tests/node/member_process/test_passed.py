@@ -7,8 +7,8 @@ from types import SimpleNamespace
 import pytest
 import uvloop
 
+from rafthttp.host.passing import PassedRequest
 from rafthttp.node.member_process.passed import PassedSockets
-from rafthttp.node.workers.passing import PassedRequest
 from rafthttp.raft.support.frames import framed
 
 REQUEST = PassedRequest(b"GET /raft HTTP/1.1\r\nHost: localhost\r\n\r\n")

@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
 from harness.waiting import until
-from rafthttp.node import data_dirs
+from rafthttp.member import data_dirs
 from rafthttp.node.supervision import reloads
 
 

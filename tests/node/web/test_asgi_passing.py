@@ -13,9 +13,9 @@ from harness.servers.echoing_member import echoing_member
 from harness.servers.endpoints import uvicorn_server
 from harness.sizes import some_quick
 from harness.waiting import until
+from rafthttp.host.passing import Passer
 from rafthttp.http import raft_protocol
 from rafthttp.node.web.asgi_passing import AsgiPasser
-from rafthttp.node.workers.passing import Passer
 
 LARGEST = 400_000
 LOGGING = {"log_config": None, "log_level": "info"}

@@ -19,10 +19,10 @@ from harness.sizes import some_quick
 from rafthttp import AsyncClient, Client, Node, Outcome, RaftError, StateMachine, command, query
 from rafthttp.admin import admin_app
 from rafthttp.contrib.clients import Caches
+from rafthttp.host.protocol.messages import Supervision
 from rafthttp.node.member_process.own_port import OwnPort
 from rafthttp.node.web.failed_requests import Visit, visiting
 from rafthttp.node.web.wsgi_errors import WsgiErrorAnswers
-from rafthttp.node.workers.messages import Supervision
 
 SECRET = "postgres://shop:password@db"
 BROWSER = {"Accept": "text/html,application/xhtml+xml,*/*;q=0.8"}

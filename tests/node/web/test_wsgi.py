@@ -15,9 +15,9 @@ from werkzeug.test import EnvironBuilder, run_wsgi_app
 
 from harness.servers.echoing_member import echoing_member
 from rafthttp import ConfigError, Node, StateMachine
+from rafthttp.host.passing import Passer
+from rafthttp.host.place.place import Mark
 from rafthttp.node.web.wsgi import wsgi
-from rafthttp.node.workers.passing import Passer
-from rafthttp.node.workers.place import Mark
 
 LARGEST = 200_000
 

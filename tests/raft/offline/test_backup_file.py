@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from rafthttp import Configuration, Server, ServerAddress, ServerID
-from rafthttp.node.operations.backups import describe
+from rafthttp.member.operations.backups import describe
 from rafthttp.raft import (
     BackupInfo,
     MemorySnapshotStore,

@@ -21,7 +21,7 @@ from rafthttp import (
     cli,
     command,
 )
-from rafthttp.node.operations.backups import describe
+from rafthttp.member.operations.backups import describe
 from rafthttp.raft.offline.backup_file import write_backup
 
 LACKS = "only has the rules from version 2 on"

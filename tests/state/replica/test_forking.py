@@ -15,7 +15,7 @@ import pytest
 
 from harness.waiting import until
 from rafthttp import Node, StateMachine, command
-from rafthttp.node.copies.snapshot_times import SnapshotTimes
+from rafthttp.member.copies.snapshot_times import SnapshotTimes
 from rafthttp.raft import MemorySnapshotStore
 from rafthttp.raft.errors import ConfigError, ShutdownError, SnapshotError
 from rafthttp.raft.fsm import CaptureLostError

@@ -8,7 +8,7 @@ import pytest
 
 from harness.waiting import until
 from rafthttp import Config, Node, ReplicaFailedError, StateMachine, command
-from rafthttp.node.copies.snapshot_times import SnapshotTimes
+from rafthttp.member.copies.snapshot_times import SnapshotTimes
 from rafthttp.raft.types import Log, LogType
 from rafthttp.state.builtin.state import ClusterState
 from rafthttp.state.replica.fsm import TypedFSM

@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 
 from rafthttp import Outcome, SessionExpiredError, TimedOutError
-from rafthttp.node.forwarding.once import OnceClient
-from rafthttp.node.forwarding.retries import Retries
+from rafthttp.member.forwarding.once import OnceClient
+from rafthttp.member.forwarding.retries import Retries
 from rafthttp.raft import ForwardError
 from rafthttp.raft.errors import UnknownLeaderError
 from rafthttp.state.sessions.client import ClientSession

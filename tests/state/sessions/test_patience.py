@@ -27,7 +27,7 @@ from rafthttp.features.cache.feature import CacheFeature
 from rafthttp.features.locks.leases import Lease
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.feature import QueueFeature
-from rafthttp.node.forwarding.requests import BaseRequests
+from rafthttp.member.forwarding.requests import BaseRequests
 from rafthttp.raft.errors import OverloadedError, RaftError, SessionExpiredError
 from rafthttp.state.sessions import patience
 from rafthttp.state.sessions.attempts import Pace

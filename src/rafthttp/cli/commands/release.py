@@ -10,7 +10,7 @@ from rafthttp.cli.commands.members import add_member_options, administer
 from rafthttp.cli.options import file_path
 from rafthttp.cli.output import CommandFailedError, ExitCode, note, out
 from rafthttp.cli.parser import Parser
-from rafthttp.node.releases.hold_file import HOLD_FILE, store_hold
+from rafthttp.member.releases.hold_file import HOLD_FILE, store_hold
 from rafthttp.raft.storage.sqlite import DATABASE_FILE
 
 _ACTIVATE_SECONDS: Final = 200.0

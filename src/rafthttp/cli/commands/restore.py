@@ -2,7 +2,7 @@
 
 Two restored servers would be two clusters, and so would a restored server beside running members.
 This module refuses both early, if it gets the list of members. The server checks again when it
-starts (`node/membership/discovery.py`).
+starts (`member/membership/discovery.py`).
 """
 
 from __future__ import annotations

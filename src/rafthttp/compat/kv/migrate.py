@@ -18,7 +18,7 @@ from typing import BinaryIO, Final
 from rafthttp.compat.kv.format0 import OldState, is_format_0
 from rafthttp.disk_flush import flush
 from rafthttp.kv.state import KeyValues
-from rafthttp.node.stores import SNAPSHOTS
+from rafthttp.member.stores import SNAPSHOTS
 from rafthttp.raft.errors import (
     CorruptLogError,
     DataDirectoryError,

@@ -15,7 +15,7 @@ then opens a new stream.
 A stranger at a member's address could pass a handshake on to another member, and keep the stream.
 So a client signs none for a member that answers at another member's address (`client/streams.py`).
 
-`node/forwarding/streams.py` sends the calls, and `http/incoming/calls.py` answers them.
+`member/forwarding/streams.py` sends the calls, and `http/incoming/calls.py` answers them.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ OPERATIONS: Final = ("ping", "apply", "read_index", RECEIPT, "lease")
 CLIENT_QUERY: Final = "stream=client"
 CLIENT_CONFIRMATION: Final = ("Raft-Stream", "client")
 CLIENT_OPERATIONS: Final = ("ping", "call")
-"""The body of `call` is a request of `node/operations/client_format.py`."""
+"""The body of `call` is a request of `member/operations/client_format.py`."""
 
 CONFIRMATIONS: Final = {QUERY: CONFIRMATION, CLIENT_QUERY: CLIENT_CONFIRMATION}
 

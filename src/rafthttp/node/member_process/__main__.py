@@ -25,6 +25,13 @@ from typing import Final, NoReturn
 
 import msgspec
 
+from rafthttp.host.host import Host
+from rafthttp.host.launch import Order
+from rafthttp.host.log_lines import LOG_FORMAT
+from rafthttp.host.place.forks import keep_from_children
+from rafthttp.host.place.starting import Starting
+from rafthttp.host.protocol.messages import Report
+from rafthttp.host.role import Decision, Role, giving
 from rafthttp.node.member_process.application import (
     DjangoUnpreparedError,
     import_node,
@@ -36,14 +43,7 @@ from rafthttp.node.member_process.log_relay import LogRelay
 from rafthttp.node.member_process.member import STOP_SECONDS_MAX, Member
 from rafthttp.node.member_process.supervised import SupervisedMember
 from rafthttp.node.member_process.task_worker import TaskWorker
-from rafthttp.node.role import Decision, Role, giving
 from rafthttp.node.served import ServedNode
-from rafthttp.node.workers.forks import keep_from_children
-from rafthttp.node.workers.host import Host
-from rafthttp.node.workers.launch import Order
-from rafthttp.node.workers.log_lines import LOG_FORMAT
-from rafthttp.node.workers.messages import Report
-from rafthttp.node.workers.starting import Starting
 from rafthttp.raft.errors import RaftHttpError
 from rafthttp.raft.support.frames import framed
 

@@ -14,11 +14,11 @@ from types import ModuleType
 from typing import Any, Final
 
 from rafthttp.features.jobs.job import Job
+from rafthttp.host.launch import Order, has_django, import_django_urls
+from rafthttp.host.place.origin import MAIN_NAMES, all_nodes
+from rafthttp.host.protocol.messages import Supervision
 from rafthttp.node.member_process.django_project import SETTINGS, find_entry, find_settings
 from rafthttp.node.served import ServedNode
-from rafthttp.node.workers.launch import Order, has_django, import_django_urls
-from rafthttp.node.workers.messages import Supervision
-from rafthttp.node.workers.origin import MAIN_NAMES, all_nodes
 from rafthttp.raft.errors import ConfigError, RaftHttpError, describe_error
 
 _log: Final = logging.getLogger("rafthttp.workers")

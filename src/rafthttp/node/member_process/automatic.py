@@ -13,14 +13,14 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from rafthttp.host.launch import Order
+from rafthttp.host.place.processes import Process
+from rafthttp.host.protocol import messages
+from rafthttp.host.protocol.messages import Hello, Welcome
+from rafthttp.member.monitoring.poll import REPORT
 from rafthttp.node.member_process.local_server import Serve
 from rafthttp.node.member_process.member import TICK_SECONDS, Member
-from rafthttp.node.monitoring.poll import REPORT
 from rafthttp.node.served import ServedNode, refusal_of_other
-from rafthttp.node.workers import messages
-from rafthttp.node.workers.launch import Order
-from rafthttp.node.workers.messages import Hello, Welcome
-from rafthttp.node.workers.processes import Process
 from rafthttp.raft.errors import ConfigError, RaftError
 
 _log: Final = logging.getLogger("rafthttp.workers")

@@ -8,13 +8,13 @@ from collections.abc import Awaitable, Callable, Iterable
 from typing import Final
 
 from rafthttp.features.feature import Feature
-from rafthttp.node.forwarding.format import Failure
+from rafthttp.host.protocol import questions
+from rafthttp.host.protocol.questions import Question, Reply, decode, encode
+from rafthttp.member.forwarding.format import Failure
+from rafthttp.member.monitoring.poll import IGNORED_ERRORS, OUTAGE
+from rafthttp.member.parts import NodeParts
 from rafthttp.node.member_process.status import member_status
-from rafthttp.node.monitoring.poll import IGNORED_ERRORS, OUTAGE
-from rafthttp.node.parts import NodeParts
 from rafthttp.node.served import ServedNode
-from rafthttp.node.workers import questions
-from rafthttp.node.workers.questions import Question, Reply, decode, encode
 from rafthttp.raft.errors import Outcome, RaftHttpError, VersionError
 from rafthttp.raft.support.frames import framed, receive_frame
 

@@ -9,15 +9,15 @@ import asyncio
 import os
 import socket
 
+from rafthttp.host.protocol.client_frames import ClientHello, welcome
 from rafthttp.http.headers import Headers
 from rafthttp.http.incoming.budgets import CallBudget
 from rafthttp.http.incoming.calls import STREAMS_MAX, CallServer, answer_by
 from rafthttp.http.incoming.handler import ForwardHandler
 from rafthttp.http.security.access import Principal
 from rafthttp.http.streams.call_frames import CLIENT_OPERATIONS
-from rafthttp.node.assembly import FORWARD_EXTRA_BYTES
+from rafthttp.member.assembly import FORWARD_EXTRA_BYTES
 from rafthttp.node.served import ServedNode, refusal_of_other
-from rafthttp.node.workers.client_frames import ClientHello, welcome
 from rafthttp.raft.support.frames import receive_frame
 from rafthttp.raft.transport.socket_stream import TransportStream
 

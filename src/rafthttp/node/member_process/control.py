@@ -16,7 +16,7 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from rafthttp.node.workers.messages import BEGIN, REPORT_SECONDS, STOP, Report
+from rafthttp.host.protocol.messages import BEGIN, REPORT_SECONDS, STOP, Report
 from rafthttp.raft.support.frames import framed
 from rafthttp.raft.support.tasks import start_task
 

@@ -13,13 +13,13 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from rafthttp.node.forwarding.format import ANSWER_SIZE_BYTES_MAX, Failure
+from rafthttp.host.protocol.link_format import Answer, Begin, Channel, ToMember, ToWorker
+from rafthttp.host.protocol.messages import Hello, Welcome
+from rafthttp.member.forwarding.format import ANSWER_SIZE_BYTES_MAX, Failure
 from rafthttp.node.member_process.calls import answer_call
 from rafthttp.node.member_process.feed_cursor import Cursor
 from rafthttp.node.member_process.status import answers_stale_reads, status_of
 from rafthttp.node.served import ServedNode
-from rafthttp.node.workers.link_format import Answer, Begin, Channel, ToMember, ToWorker
-from rafthttp.node.workers.messages import Hello, Welcome
 from rafthttp.raft.errors import (
     CommandError,
     ForwardError,

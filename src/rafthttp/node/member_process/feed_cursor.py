@@ -13,7 +13,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
-from rafthttp.node.workers.link_format import Begin, Channel, Start, ToMember, ToWorker, mark_of
+from rafthttp.host.protocol.link_format import Begin, Channel, Start, ToMember, ToWorker, mark_of
 from rafthttp.raft.errors import RaftError, ShutdownError, StorageError
 from rafthttp.raft.raft import Raft, applied_reader
 from rafthttp.raft.runtime.worker import Worker

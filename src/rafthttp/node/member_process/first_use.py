@@ -12,9 +12,9 @@ import time
 from collections.abc import Collection
 from typing import Final
 
+from rafthttp.host.place.processes import Process
+from rafthttp.host.protocol.messages import Hello, Supervision
 from rafthttp.node.served import ServedNode
-from rafthttp.node.workers.messages import Hello, Supervision
-from rafthttp.node.workers.processes import Process
 
 _log: Final = logging.getLogger("rafthttp.workers")
 

@@ -7,9 +7,9 @@ import subprocess
 from collections.abc import Iterable
 from contextlib import suppress
 
+from rafthttp.host.launch import python
+from rafthttp.host.place.forks import keep_from_children
 from rafthttp.node.member_process import guard
-from rafthttp.node.workers.forks import keep_from_children
-from rafthttp.node.workers.launch import python
 
 
 class Guard:

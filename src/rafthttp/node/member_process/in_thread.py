@@ -20,16 +20,16 @@ from pathlib import Path
 from typing import Final
 from weakref import WeakSet
 
-from rafthttp.node.data_dirs import temporary_parent
-from rafthttp.node.guesses.runners import has_django_test_environment
+from rafthttp.host.guesses.runners import has_django_test_environment
+from rafthttp.host.place.place import Place
+from rafthttp.host.protocol import messages
+from rafthttp.host.role import Decision, Role, given_role
+from rafthttp.member.data_dirs import temporary_parent
 from rafthttp.node.member_process.calls import serve_question
 from rafthttp.node.member_process.clients import LocalClients
 from rafthttp.node.member_process.local_server import LocalServer, Serve
 from rafthttp.node.member_process.passed import PassedSockets
-from rafthttp.node.role import Decision, Role, given_role
 from rafthttp.node.served import ServedNode
-from rafthttp.node.workers import messages
-from rafthttp.node.workers.place import Place
 from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.raft.support.generations import generation
 from rafthttp.raft.support.green_threads import GreenFuture, uses_gevent

@@ -11,7 +11,7 @@ from contextlib import suppress
 from typing import Final
 from zlib import crc32
 
-from rafthttp.node.workers.messages import Hello, Welcome
+from rafthttp.host.protocol.messages import Hello, Welcome
 
 _CLOCK_TICK_SECONDS: Final = 0.01
 """The times of files may be so much behind the clock."""

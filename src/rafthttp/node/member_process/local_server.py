@@ -11,8 +11,8 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from typing import Final, TypeAlias
 
-from rafthttp.node.workers.forks import keep_from_children
-from rafthttp.node.workers.place import Place
+from rafthttp.host.place.forks import keep_from_children
+from rafthttp.host.place.place import Place
 from rafthttp.raft.storage.private_files import FILE_MODE
 from rafthttp.raft.support.frames import receive_descriptors
 from rafthttp.raft.support.supervisor import Supervisor

@@ -18,7 +18,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final, Self
 
-from rafthttp.node.workers.log_lines import IS_REPORTED, Levels, handlers_now, record_of
+from rafthttp.host.log_lines import IS_REPORTED, Levels, handlers_now, record_of
 from rafthttp.raft.support.frames import framed, receive_frame
 from rafthttp.raft.support.supervisor import Supervisor
 

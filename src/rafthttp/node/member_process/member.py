@@ -20,10 +20,19 @@ from typing import Final
 import msgspec
 
 from rafthttp.features.jobs.task_settings import TaskSettings
+from rafthttp.host.launch import Order
+from rafthttp.host.place.crashes import Crashes
+from rafthttp.host.place.place import Occupation, Place
+from rafthttp.host.place.processes import Process
+from rafthttp.host.place.starting import RESTART_PAUSES, SERIES_SECONDS, LastMember, Starting
+from rafthttp.host.protocol import messages
+from rafthttp.host.protocol.messages import Hello, Welcome
+from rafthttp.host.trial import try_code
 from rafthttp.http.security.identity import Identity
 from rafthttp.http.security.secret_files import read_lines, shared_secret_file
-from rafthttp.node.data_dirs import write_link
-from rafthttp.node.hand_over import settle_and_hand_over
+from rafthttp.member.data_dirs import write_link
+from rafthttp.member.hand_over import settle_and_hand_over
+from rafthttp.member.parts import HAND_OVER_SECONDS
 from rafthttp.node.member_process.calls import serve_question
 from rafthttp.node.member_process.clients import LocalClients
 from rafthttp.node.member_process.feed import Feeds
@@ -33,16 +42,7 @@ from rafthttp.node.member_process.loaded_code import LoadedCode
 from rafthttp.node.member_process.local_server import LocalServer, Serve
 from rafthttp.node.member_process.passed import PassedSockets
 from rafthttp.node.member_process.spare_streams import keep_spare_streams
-from rafthttp.node.parts import HAND_OVER_SECONDS
 from rafthttp.node.served import ServedNode
-from rafthttp.node.workers import messages
-from rafthttp.node.workers.crashes import Crashes
-from rafthttp.node.workers.launch import Order
-from rafthttp.node.workers.messages import Hello, Welcome
-from rafthttp.node.workers.place import Occupation, Place
-from rafthttp.node.workers.processes import Process
-from rafthttp.node.workers.starting import RESTART_PAUSES, SERIES_SECONDS, LastMember, Starting
-from rafthttp.node.workers.trial import try_code
 from rafthttp.raft.errors import ConfigError, DirectoryInUseError, RaftError, describe_failure
 from rafthttp.raft.raft import is_only_voter
 from rafthttp.raft.support.backoff import backoff

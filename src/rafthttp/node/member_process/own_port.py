@@ -8,6 +8,7 @@ import pkgutil
 import ssl
 from typing import Final
 
+from rafthttp.host.protocol.messages import Supervision
 from rafthttp.http.incoming.asgi import Handle
 from rafthttp.http.messages import NOTHING_DONE, Request, Response, text_response
 from rafthttp.http.probes import probe_paths
@@ -15,7 +16,6 @@ from rafthttp.http.servers.descriptors.accepting import SocketAcceptor
 from rafthttp.http.servers.listener import ServedConnections, listen
 from rafthttp.http.validation import split_address
 from rafthttp.node.served import ServedNode
-from rafthttp.node.workers.messages import Supervision
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.transport.socket_stream import TransportStream, socket_port

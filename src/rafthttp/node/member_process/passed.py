@@ -10,12 +10,12 @@ from contextlib import ExitStack
 from functools import partial
 from typing import Final
 
+from rafthttp.host.passing import CONFIRMED, PassedRequest
 from rafthttp.http.messages import NOTHING_DONE, Request, Response, text_response
 from rafthttp.http.probes import is_probe, probe_paths
 from rafthttp.http.servers.listener import ServedConnections
 from rafthttp.http.streams.handshake import printable
 from rafthttp.node.served import ServedNode
-from rafthttp.node.workers.passing import CONFIRMED, PassedRequest
 from rafthttp.raft.support.frames import receive_frame
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.transport.socket_stream import TransportStream, socket_port

@@ -7,7 +7,7 @@ from typing import Final
 
 from rafthttp.http.outgoing.spares import Target
 from rafthttp.http.streams.call_frames import QUERY
-from rafthttp.node.parts import NodeParts
+from rafthttp.member.parts import NodeParts
 from rafthttp.node.runner import Runner
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import Leader

@@ -5,9 +5,9 @@ from __future__ import annotations
 import os
 import time
 
-from rafthttp.node.parts import NodeParts
+from rafthttp.host.protocol.questions import MemberStatus, encode
+from rafthttp.member.parts import NodeParts
 from rafthttp.node.served import ServedNode
-from rafthttp.node.workers.questions import MemberStatus, encode
 from rafthttp.raft.errors import ShutdownError
 
 

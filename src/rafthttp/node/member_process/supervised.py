@@ -17,19 +17,19 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from rafthttp.host.greeting import SILENT_SECONDS, kill_silent
+from rafthttp.host.launch import Order
+from rafthttp.host.place.origin import MAIN_NAMES
+from rafthttp.host.place.place import Mark
+from rafthttp.host.place.starting import Starting, is_locked
+from rafthttp.host.protocol import messages
+from rafthttp.host.protocol.messages import REPORT_SECONDS, Hello, Report, Welcome
 from rafthttp.node.member_process.control import Control
 from rafthttp.node.member_process.first_use import FirstUse
 from rafthttp.node.member_process.local_server import Serve
 from rafthttp.node.member_process.member import TICK_SECONDS, Member
 from rafthttp.node.member_process.own_port import OwnPort
 from rafthttp.node.served import ServedNode, refusal_of_other
-from rafthttp.node.workers import messages
-from rafthttp.node.workers.greeting import SILENT_SECONDS, kill_silent
-from rafthttp.node.workers.launch import Order
-from rafthttp.node.workers.messages import REPORT_SECONDS, Hello, Report, Welcome
-from rafthttp.node.workers.origin import MAIN_NAMES
-from rafthttp.node.workers.place import Mark
-from rafthttp.node.workers.starting import Starting, is_locked
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.storage.lock import LOCK_FILE
 from rafthttp.raft.support.frames import receive_frame

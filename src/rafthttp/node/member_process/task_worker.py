@@ -18,13 +18,13 @@ from contextlib import AsyncExitStack
 from typing import Final, NoReturn
 
 from rafthttp.features.jobs.task_settings import TaskSettings
+from rafthttp.host.launch import Order
+from rafthttp.host.protocol.messages import Report
 from rafthttp.node.member_process.control import Control
 from rafthttp.node.member_process.guarding import Guard
 from rafthttp.node.member_process.loaded_code import LoadedCode
 from rafthttp.node.member_process.task_lifespan import running_lifespan
 from rafthttp.node.served import ServedNode
-from rafthttp.node.workers.launch import Order
-from rafthttp.node.workers.messages import Report
 from rafthttp.raft.errors import ConfigError, one_line
 from rafthttp.raft.support.tasks import start_task
 

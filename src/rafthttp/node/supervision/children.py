@@ -14,7 +14,7 @@ from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
-from rafthttp.node.workers.processes import children
+from rafthttp.host.place.processes import children
 
 _log: Final = logging.getLogger("rafthttp.workers")
 

@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable
 from typing import Final
 
-from rafthttp.node.workers.processes import Reaction, reaction_to
+from rafthttp.host.place.processes import Reaction, reaction_to
 
 HANDLER_SECONDS: Final = 10.0
 """How long a server may take from its start until it handles HUP."""

@@ -14,12 +14,12 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from rafthttp.host.place.place import Mark, Place
+from rafthttp.host.place.starting import RESTART_PAUSES, Starting
+from rafthttp.host.protocol.messages import Supervision
 from rafthttp.node.supervision.children import Children
 from rafthttp.node.supervision.member_child import MemberChild
 from rafthttp.node.supervision.release import Release
-from rafthttp.node.workers.messages import Supervision
-from rafthttp.node.workers.place import Mark, Place
-from rafthttp.node.workers.starting import RESTART_PAUSES, Starting
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.storage.sqlite import DATABASE_FILE
 from rafthttp.raft.support.backoff import backoff

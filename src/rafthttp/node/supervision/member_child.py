@@ -16,14 +16,14 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from rafthttp.host.launch import Order, member_command
+from rafthttp.host.place.origin import Origin
+from rafthttp.host.place.place import Place
+from rafthttp.host.place.processes import Process
+from rafthttp.host.protocol import messages
+from rafthttp.host.protocol.messages import REPORT_SECONDS, Hello, Report, Supervision
 from rafthttp.node.supervision.children import Children
 from rafthttp.node.supervision.release import Release
-from rafthttp.node.workers import messages
-from rafthttp.node.workers.launch import Order, member_command
-from rafthttp.node.workers.messages import REPORT_SECONDS, Hello, Report, Supervision
-from rafthttp.node.workers.origin import Origin
-from rafthttp.node.workers.place import Place
-from rafthttp.node.workers.processes import Process
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.frames import receive_frame
 from rafthttp.raft.support.tasks import start_task

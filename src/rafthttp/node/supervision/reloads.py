@@ -18,8 +18,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from rafthttp.node.data_dirs import temporary_path
-from rafthttp.node.workers.processes import Process
+from rafthttp.host.place.processes import Process
+from rafthttp.member.data_dirs import temporary_path
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.storage.private_files import FILE_MODE
 from rafthttp.raft.support.frames import framed, read_frame

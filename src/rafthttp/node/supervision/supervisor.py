@@ -14,6 +14,9 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
+from rafthttp.host.log_lines import LOG_FORMAT
+from rafthttp.host.place.processes import SUPERVISOR
+from rafthttp.host.protocol.messages import Supervision
 from rafthttp.node.member_process.guard import END_SECONDS
 from rafthttp.node.member_process.guarding import Guard
 from rafthttp.node.supervision.children import Child, Children
@@ -22,9 +25,6 @@ from rafthttp.node.supervision.keeper import Keeper
 from rafthttp.node.supervision.release import Release, enter_directory
 from rafthttp.node.supervision.reloads import serve_reloads
 from rafthttp.node.supervision.systemd import Systemd, pass_sockets_on
-from rafthttp.node.workers.log_lines import LOG_FORMAT
-from rafthttp.node.workers.messages import Supervision
-from rafthttp.node.workers.processes import SUPERVISOR
 from rafthttp.raft.errors import one_line
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.support.tasks import start_task

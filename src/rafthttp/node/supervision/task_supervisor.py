@@ -12,13 +12,13 @@ import signal
 from collections.abc import Callable
 from typing import Any, Final
 
+from rafthttp.host.log_lines import LOG_FORMAT
+from rafthttp.host.place.starting import RESTART_PAUSES
+from rafthttp.host.protocol.messages import Supervision
 from rafthttp.node.supervision.children import Children
 from rafthttp.node.supervision.member_child import MemberChild
 from rafthttp.node.supervision.release import Release, enter_directory
 from rafthttp.node.supervision.reloads import serve_reloads
-from rafthttp.node.workers.log_lines import LOG_FORMAT
-from rafthttp.node.workers.messages import Supervision
-from rafthttp.node.workers.starting import RESTART_PAUSES
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.support.supervisor import Supervisor

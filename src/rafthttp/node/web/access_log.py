@@ -12,9 +12,9 @@ from contextvars import ContextVar
 from typing import Final
 
 from rafthttp.http.servers.uvicorn.server import logged_request
-from rafthttp.node.copies.reports import STATE
-from rafthttp.node.forwarding.format import APPLY, READ_INDEX
-from rafthttp.node.monitoring.poll import REPORT
+from rafthttp.member.copies.reports import STATE
+from rafthttp.member.forwarding.format import APPLY, READ_INDEX
+from rafthttp.member.monitoring.poll import REPORT
 
 _log: Final = logging.getLogger("rafthttp.node")
 

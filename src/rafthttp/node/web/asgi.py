@@ -8,18 +8,18 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, MutableMapping
 from typing import Any
 
+from rafthttp.host.passing import Passer
+from rafthttp.host.role import Role
 from rafthttp.http.details import MAY_SEE_DETAILS
 from rafthttp.http.incoming.asgi import Receive, Scope, Send, serve, serve_lifespan
 from rafthttp.http.messages import NOTHING_DONE, Request, Response, text_response
 from rafthttp.http.probes import HEALTH, is_probe, probe_paths
 from rafthttp.http.servers.uvicorn.server import root_path_of
-from rafthttp.node.role import Role
 from rafthttp.node.runner import Runner
 from rafthttp.node.served import ServedNode
 from rafthttp.node.web.asgi_passing import AsgiPasser
 from rafthttp.node.web.first_request import FirstRequest
 from rafthttp.node.web.probes import for_anybody
-from rafthttp.node.workers.passing import Passer
 
 
 class Endpoint:

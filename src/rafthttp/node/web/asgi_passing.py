@@ -10,6 +10,14 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Final, TypeVar
 
+from rafthttp.host.passing import (
+    PassedRequest,
+    Passer,
+    cannot_pass,
+    head_of,
+    no_plain_socket,
+    refuse,
+)
 from rafthttp.http.incoming.asgi import Receive, Scope, Send, serve
 from rafthttp.http.incoming.budgets import CallBudget, drain
 from rafthttp.http.messages import (
@@ -27,16 +35,8 @@ from rafthttp.http.servers.uvicorn.connection import (
     why_never_detached,
 )
 from rafthttp.http.servers.uvicorn.server import drop_upgrade_warnings
-from rafthttp.node.settings import NO_ADDRESS
-from rafthttp.node.web_server import is_served_here
-from rafthttp.node.workers.passing import (
-    PassedRequest,
-    Passer,
-    cannot_pass,
-    head_of,
-    no_plain_socket,
-    refuse,
-)
+from rafthttp.member.settings import NO_ADDRESS
+from rafthttp.member.web_server import is_served_here
 from rafthttp.raft.errors import ConfigError, RequestRefusedError
 
 _T = TypeVar("_T")

@@ -16,8 +16,8 @@ from contextvars import Context
 from time import monotonic
 from typing import Final
 
-from rafthttp.node.guesses.callers import find_caller
-from rafthttp.node.role import Caller
+from rafthttp.host.guesses.callers import find_caller
+from rafthttp.host.role import Caller
 from rafthttp.node.runner import Runner
 from rafthttp.node.web.access_log import without_routine_requests
 from rafthttp.raft.errors import RaftHttpError

@@ -20,10 +20,10 @@ from prometheus_client.metrics_core import (
 from prometheus_client.registry import Collector
 
 from rafthttp.features.feature import Family
-from rafthttp.node.parts import NodeParts
+from rafthttp.host.host import Host
+from rafthttp.host.protocol.questions import METRICS, Question, ask_blocking
+from rafthttp.member.parts import NodeParts
 from rafthttp.node.runner import Runner
-from rafthttp.node.workers.host import Host
-from rafthttp.node.workers.questions import METRICS, Question, ask_blocking
 from rafthttp.raft.core.reasons import RoleCause
 from rafthttp.raft.errors import Outcome, RaftError, one_line
 from rafthttp.raft.runtime.reporting.metrics import BOUNDS, Histogram

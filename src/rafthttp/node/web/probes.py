@@ -15,8 +15,8 @@ from rafthttp.http.incoming.admission import check_signature
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.messages import Request, Response, text_response
 from rafthttp.http.probes import HEALTH
-from rafthttp.node.monitoring.replay_progress import with_public_progress
-from rafthttp.node.serving import Serving
+from rafthttp.member.monitoring.replay_progress import with_public_progress
+from rafthttp.member.serving import Serving
 from rafthttp.raft.errors import RequestRefusedError
 
 _REASONS: Final = (

@@ -14,7 +14,7 @@ from contextvars import ContextVar
 from functools import partial
 from typing import Any, Final
 
-from rafthttp.node.serving import Serving
+from rafthttp.member.serving import Serving
 from rafthttp.raft.errors import UnknownLeaderError
 
 _log: Final = logging.getLogger("rafthttp.node")

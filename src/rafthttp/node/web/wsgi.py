@@ -14,9 +14,18 @@ from contextlib import ExitStack, suppress
 from typing import Any, Final
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
+from rafthttp.host.passing import (
+    PassedRequest,
+    Passer,
+    cannot_pass,
+    head_of,
+    no_plain_socket,
+    refuse,
+    status_line,
+)
+from rafthttp.host.role import Caller, Occasion, Role
 from rafthttp.http.messages import Response, text_response
 from rafthttp.http.probes import is_probe, probe_paths
-from rafthttp.node.role import Caller, Occasion, Role
 from rafthttp.node.web.access_log import without_this_request
 from rafthttp.node.web.wsgi_errors import WsgiErrorAnswers
 from rafthttp.node.web.wsgi_servers import (
@@ -26,15 +35,6 @@ from rafthttp.node.web.wsgi_servers import (
     has_http_socket,
     is_test_client,
     read_ahead_of,
-)
-from rafthttp.node.workers.passing import (
-    PassedRequest,
-    Passer,
-    cannot_pass,
-    head_of,
-    no_plain_socket,
-    refuse,
-    status_line,
 )
 from rafthttp.raft.errors import ConfigError, RequestRefusedError
 

@@ -9,6 +9,7 @@ from types import GeneratorType
 from typing import Any, Final
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
+from rafthttp.host.passing import status_line
 from rafthttp.http.details import ERROR_ID_HEADER
 from rafthttp.node.web.failed_requests import (
     Visit,
@@ -17,7 +18,6 @@ from rafthttp.node.web.failed_requests import (
     wants_page,
     watch_frameworks,
 )
-from rafthttp.node.workers.passing import status_line
 from rafthttp.raft.errors import RaftError
 
 _WRAPPERS_MAX: Final = 32

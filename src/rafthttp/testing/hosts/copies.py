@@ -14,7 +14,7 @@ from pathlib import Path
 
 import msgspec
 
-from rafthttp.node.workers.origin import created_nodes
+from rafthttp.host.place.origin import created_nodes
 from rafthttp.state.replica.whole_state import WholeState
 from rafthttp.testing.hosts import roles
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from rafthttp.node.workers import launch
+from rafthttp.host import launch
 from rafthttp.state.replica import inspection
 from rafthttp.testing.hosts import reporting, roles
 

@@ -1,0 +1,309 @@
+"""`Link`: an ASGI worker's connection to the member process of its host.
+
+It joins `StateCopy` and `LinkCalls`, and attaches again when the member ends. The worker repeats
+requests in a session of its own, so a command is applied once although its member is killed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import socket
+import threading
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final
+
+from rafthttp.host.copy.link_calls import LinkCalls
+from rafthttp.host.copy.state_copy import StateCopy
+from rafthttp.host.host import Host
+from rafthttp.host.protocol.link_format import Channel, ToMember, ToWorker
+from rafthttp.member.forwarding.requests import BaseRequests
+from rafthttp.member.forwarding.retries import Retries
+from rafthttp.member.given_state import GivenState, TypedState
+from rafthttp.raft.config import Config
+from rafthttp.raft.errors import (
+    ForwardError,
+    Outcome,
+    RaftError,
+    ShutdownError,
+    TimedOutError,
+    UnknownLeaderError,
+)
+from rafthttp.raft.runtime.worker import Worker
+from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.types import Index
+
+_log: Final = logging.getLogger("rafthttp.workers")
+
+_TASK: Final = "follows the member process"
+_WAITING_BYTES_MAX: Final = 512 << 10
+"""With more that the copy has not taken, the worker stops reading, and the member stops sending."""
+_ATTACH_PAUSE_SECONDS: Final = 0.1
+"""The least time from one attachment to the next, in case a member ends each connection at once."""
+_STOPPED: Final = "this worker was stopped"
+_LOST: Final = "the member process of this host has ended"
+
+
+class Link:
+    """Keeps this process's copy of the state up to date, and brings its calls to the member.
+
+    Args:
+        host: finds or starts the member.
+        given: has the copy.
+        typed: what waits for its changes.
+        tasks: gets the task that attaches again.
+        timeout: seconds for a request without a timeout of its own.
+        config: that of the node, for the limits of commands.
+
+    Attributes:
+        requests: commands and reads. They wait while there is no member.
+        status: the latest result of the member's `status_of`.
+        on_status: called when that has arrived.
+    """
+
+    def __init__(
+        self,
+        host: Host,
+        given: GivenState,
+        typed: TypedState,
+        tasks: Supervisor,
+        timeout: float,
+        config: Config | None = None,
+    ) -> None:
+        self._host, self._typed, self._tasks, self._timeout = host, typed, tasks, timeout
+        self._config = config = config or Config()
+        self._loop = asyncio.get_running_loop()
+        self._copy = StateCopy(given.fsm, typed.fsm, self._on_progress, self._ask_for_reload)
+        self._channel: Channel[ToWorker] | None = None
+        self._calls: LinkCalls | None = None
+        """Of the latest connection, also while its copy takes the last messages."""
+        self._is_paused = False
+        self._stop = threading.Event()
+        self._changed = asyncio.Event()
+        self._is_ready = asyncio.Event()
+        self._copy_failure: str | None = None
+        self._member_failure: str | None = None
+        self.status = b""
+        self.on_status: Callable[[], None] = lambda: None
+        self.requests = _WorkerRequests(
+            self._calls_for_state,
+            Retries(lambda: self._why_ended() is not None, self._wait_changed),
+            given.command_size_bytes_max(config.entry_size_bytes_max),
+            timeout,
+            typed.is_withheld_for_long,
+        )
+
+    @property
+    def is_attached(self) -> bool:
+        """Whether the worker has a member now."""
+        return self._channel is not None and not self._channel.transport.is_closing()
+
+    @property
+    def failure(self) -> str | None:
+        """Why the copy must not be used, and what to do; None if it may."""
+        return self._copy.failure
+
+    def has_applied(self, index: Index) -> bool:
+        """Return whether the copy has the entry at this index, and still follows the cluster."""
+        return self._copy.index >= index and self._why_ended() is None
+
+    async def open(self) -> None:
+        """Attach, and wait until the copy has caught up with the member's, or has a `failure`.
+
+        Call `close` afterwards, also if this raises.
+
+        Raises:
+            ConfigError: no member can start.
+        """
+        while not self._is_ready.is_set():
+            channel = await self._attach(is_first=True)
+            while not (self._is_ready.is_set() or channel.is_lost.is_set()):
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(_ATTACH_PAUSE_SECONDS):
+                        await self._is_ready.wait()
+        self._tasks.keep(_TASK, self._follow)
+
+    async def close(self) -> None:
+        """Detach, and end all requests. Idempotent."""
+        self._stop.set()
+        if self._channel is not None:
+            self._channel.transport.abort()
+        self._copy.stop()
+        if self._calls is not None:
+            self._calls.give_up_member(ShutdownError, _STOPPED)
+            self._calls.give_up_copy(ShutdownError, _STOPPED)
+        self._announce()
+        await self._tasks.stop(_TASK)
+        await self.requests.close()
+        if self._channel is not None:
+            await self._channel.is_lost.wait()
+
+    async def call(self, name: str, body: bytes, timeout: float | None = None) -> bytes:
+        """Wait for a member, send it a call once, and return the result of its `answer_call`.
+
+        Raises:
+            RaftError: unknown if the member got the call, and ended or did not answer in time.
+        """
+        seconds = self._timeout if timeout is None else timeout
+        deadline = self._loop.time() + seconds
+        try:
+            async with asyncio.timeout_at(deadline):
+                while not self.is_attached and not self._stop.is_set():
+                    await self._wait_changed()
+        except TimeoutError:
+            raise TimedOutError(self._why_detached(), outcome=Outcome.DEFINITE) from None
+        if self._calls is None or self._stop.is_set():
+            raise ShutdownError(_STOPPED)
+        return await self._calls.call(name, body, max(deadline - self._loop.time(), 0.001))
+
+    # -- requests
+
+    def _calls_for_state(self) -> LinkCalls:
+        if (text := self._why_ended()) is not None:
+            raise ShutdownError(text)
+        if self._calls is None or not self.is_attached:
+            raise UnknownLeaderError(self._why_detached())
+        return self._calls
+
+    def _why_ended(self) -> str | None:
+        """Return why it is useless for a request to wait, or None."""
+        return _STOPPED if self._stop.is_set() else self._copy.failure or self._member_failure
+
+    def _why_detached(self) -> str:
+        if (progress := self._host.start_progress()) is not None:
+            return f"the member process of this host is starting: {progress}"
+        failure = self._host.failure
+        state = "is starting" if failure is None else f"cannot start: {failure}"
+        return f"the member process of this host {state}"
+
+    async def _wait_changed(self) -> None:
+        await self._changed.wait()
+
+    def _announce(self) -> None:
+        """Let waiting requests try again now."""
+        self._changed.set()
+        self._changed = asyncio.Event()
+
+    # -- the connection
+
+    async def _follow(self) -> None:
+        while self._channel is not None and self._calls is not None:
+            earliest = self._loop.time() + _ATTACH_PAUSE_SECONDS
+            await self._channel.is_lost.wait()
+            self._member_failure = None
+            self._calls.give_up_member(ForwardError, _LOST)
+            while self._copy.is_busy:  # noqa: ASYNC110 - it works in each iteration
+                await asyncio.sleep(0)
+            self._copy.stop()
+            if self._calls.give_up_reads(ForwardError, _LOST):
+                self._tasks.start(
+                    "returns the results of an earlier member", self._return_results(self._calls)
+                )
+            await asyncio.sleep(earliest - self._loop.time())
+            await self._attach(is_first=False)
+
+    async def _return_results(self, earlier: LinkCalls) -> None:
+        """Let commands return once the next member has brought them into the copy."""
+        try:
+            with suppress(RaftError):
+                await self.requests.read_index(None)
+        finally:
+            earlier.give_up_copy(ForwardError, _LOST)
+
+    async def _attach(self, *, is_first: bool) -> Channel[ToWorker]:
+        # The application may fill the loop's threads with calls that wait for the member.
+        thread = Worker("rafthttp-attach")
+        attaching = thread.begin(
+            partial(self._host.attach, has_copy=True, is_first=is_first, stop=self._stop)
+        )
+        thread.finish()
+        try:
+            await asyncio.wait([attaching])
+        except asyncio.CancelledError:
+            attaching.add_done_callback(_close_socket)
+            raise
+        sock, channel = attaching.result(), Channel(ToWorker, self._on_message, self._on_received)
+        sock.setblocking(False)
+        await self._loop.create_unix_connection(lambda: channel, sock=sock)
+        self._channel, self._calls = channel, LinkCalls(channel, self._config)
+        self._is_paused = False
+        channel.send(ToMember(begin=self._copy.begin()))
+        self._announce()
+        return channel
+
+    def _on_message(self, message: ToWorker, size_bytes: int) -> None:
+        assert self._calls is not None, "the member sends nothing before `Begin`"
+        if message.status is not None:
+            if message.failure not in (None, self._member_failure):
+                _log.warning("this worker refuses all calls: %s", message.failure)
+            self.status, self._member_failure = message.status, message.failure
+            self._announce()
+            self.on_status()
+        self._calls.answered(message.answers)
+        self._copy.take(message, size_bytes)
+
+    def _on_received(self) -> None:
+        if self._copy.is_busy:
+            self._on_progress()
+        self._copy.resume()
+
+    def _on_progress(self) -> None:
+        copy, calls, channel = self._copy, self._calls, self._channel
+        if calls is None or channel is None:
+            return
+        if copy.failure is None:
+            calls.release(copy.epoch, copy.index)
+        else:
+            calls.give_up_copy(ShutdownError, copy.failure)
+        if copy.failure != self._copy_failure:
+            self._copy_failure = copy.failure
+            if copy.failure is not None:
+                self._typed.fsm.waiters.wake(ShutdownError(copy.failure))
+                self._typed.cluster.end_waits(ShutdownError(copy.failure))
+                self._announce()
+        if copy.is_ready:
+            self._is_ready.set()
+        if self._is_paused != (copy.waiting_bytes > _WAITING_BYTES_MAX) and self.is_attached:
+            self._is_paused = not self._is_paused
+            if self._is_paused:
+                channel.transport.pause_reading()
+            else:
+                channel.transport.resume_reading()
+
+    def _ask_for_reload(self) -> None:
+        if self._channel is not None:
+            self._channel.send(ToMember(reload=True))
+
+
+class _WorkerRequests(BaseRequests):
+    """Makes each attempt through the member. `calls` raises a definite error if there is none."""
+
+    def __init__(
+        self,
+        calls: Callable[[], LinkCalls],
+        retries: Retries,
+        size_bytes_max: int,
+        timeout: float,
+        ends_reads: Callable[[], bool],
+    ) -> None:
+        self._calls = calls
+        super().__init__(
+            retries,
+            command_size_bytes_max=size_bytes_max,
+            sessions=True,
+            timeout=timeout,
+            ends_reads=ends_reads,
+        )
+
+    def attempt(self, envelope: bytes, timeout: float) -> Awaitable[Any]:
+        return self._calls().apply(envelope, timeout)
+
+    def _attempt_read(self, timeout: float) -> Awaitable[Index]:
+        return self._calls().read_index(timeout)
+
+
+def _close_socket(attached: asyncio.Future[socket.socket]) -> None:
+    if not attached.cancelled() and attached.exception() is None:
+        attached.result().close()

@@ -1,0 +1,211 @@
+"""`StateCopy`: applies what the member sends to an ASGI worker's copy of the state, in order.
+
+It knows no connection and no calls. It works in short slices of time, as the `Applier` does, so the
+worker serves other requests while it catches up.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+import os
+import time
+from collections import deque
+from collections.abc import Callable
+from typing import Any, Final
+
+from rafthttp.host.copy.snapshot_load import SnapshotLoad
+from rafthttp.host.protocol.link_format import Begin, Start, ToWorker, mark_of
+from rafthttp.raft.errors import ReplicaFailedError, describe_error
+from rafthttp.raft.runtime.commands.fsm_calls import apply_entries
+from rafthttp.raft.support.backoff import backoff
+from rafthttp.raft.types import Index, Log
+from rafthttp.raft.wire.entries import decode_records
+from rafthttp.state.replica.fsm import TypedFSM
+from rafthttp.state.sessions.fsm import SessionFSM
+
+_log: Final = logging.getLogger("rafthttp.workers")
+
+_SLICE_SECONDS: Final = 0.002
+_RELOAD_PAUSES: Final = (2.0, 300.0)
+"""Seconds between two loads of a copy that keeps differing, doubled from the first value to the
+second. Each load costs the member a snapshot, and makes this worker's reads wait."""
+
+
+class StateCopy:
+    """The copy of one worker, from its start to its stop.
+
+    Args:
+        fsm: the copy. Whatever state it has is replaced first.
+        typed: the state machine in it.
+        on_progress: called after each slice of work.
+        reload: asks the member for its present state.
+
+    Attributes:
+        epoch: of the state, on the present connection; 0 until the member has named it.
+        index: of the last entry that the state has.
+        waiting_bytes: the size of the messages that are not yet taken.
+        is_ready: whether the copy has caught up with the present member once, or has failed.
+        failure: why the state must not be used, and what to do; None if it may.
+    """
+
+    def __init__(
+        self,
+        fsm: SessionFSM,
+        typed: TypedFSM[Any],
+        on_progress: Callable[[], None],
+        reload: Callable[[], None],
+    ) -> None:
+        self._fsm, self._typed = fsm, typed
+        self._on_progress, self._reload = on_progress, reload
+        self._loop = asyncio.get_running_loop()
+        self.epoch = 0
+        self.index: Index = 0
+        self.waiting_bytes = 0
+        self.is_ready = False
+        self.failure: str | None = None
+        self._is_broken = False
+        """Whether to skip all that the present member sends. The next one may fit this program."""
+        self._last: Log | None = None
+        """The entry at `index`, unless the copy has it from a snapshot."""
+        self._messages: deque[tuple[ToWorker, int]] = deque()
+        self._logs: list[Log] = []
+        """The rest of the first message's entries."""
+        self._load: SnapshotLoad | None = None
+        self._slice: asyncio.Handle | None = None
+        self._differing_epoch = 0
+        self._reloads = 0
+        self._reload_at = -math.inf
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether more entries will be applied without a further message."""
+        return self._slice is not None
+
+    def begin(self) -> Begin:
+        """Prepare for a new member, and return the first message to it."""
+        self.stop()
+        if self._is_broken:
+            self.index, self._last = 0, None
+        self._differing_epoch = 0
+        self.is_ready = self._is_broken = False
+        mark = "" if self._last is None else mark_of(self._last)
+        return Begin(self._typed.digest, self.index, mark)
+
+    def take(self, message: ToWorker, size_bytes: int) -> None:
+        """Queue the parts of a message that concern the copy. Call `resume` afterwards."""
+        if not self._is_broken:
+            self._messages.append((message, size_bytes))
+            self.waiting_bytes += size_bytes
+
+    def stop(self) -> None:
+        """Drop all that is not applied yet. The state stays as it is."""
+        if self._slice is not None:
+            self._slice.cancel()
+        if self._load is not None:
+            self._load.give_up()
+        self._messages.clear()
+        self._slice, self._load, self._logs = None, None, []
+        self.epoch = self.waiting_bytes = 0
+
+    def resume(self) -> None:
+        """Apply queued messages for one slice of time, unless a slice is due anyway."""
+        if self._slice is None:
+            self._run()
+
+    def _run(self) -> None:
+        self._slice = None
+        messages, ends = self._messages, time.perf_counter() + _SLICE_SECONDS
+        try:
+            while messages and self._step(messages[0][0], ends):
+                self.waiting_bytes -= messages.popleft()[1]
+                if messages and time.perf_counter() > ends:
+                    self._slice = self._loop.call_soon(self._run)
+                    break
+        except BaseException as error:  # reported: a copy must not skip an entry
+            self._fail(error)
+            if isinstance(error, KeyboardInterrupt):
+                raise
+        finally:
+            self._on_progress()
+
+    def _step(self, message: ToWorker, ends: float) -> bool:
+        """Work on a message. Return False if it is not done; `_run` is then called again."""
+        if message.piece:
+            load = self._loading()
+            if load.is_full:
+                return False
+            load.add(message.piece)
+        if message.start is not None and not self._start(message.start):
+            return False
+        if message.records and not self._apply(message.records, ends):
+            self._slice = self._loop.call_soon(self._run)
+            return False
+        if message.checksum is not None:
+            self._compare(message.checksum, message.results)
+        if message.is_ready:
+            self.is_ready, self.failure = True, None
+        return True
+
+    def _loading(self) -> SnapshotLoad:
+        if self._load is None:
+            self._load = SnapshotLoad(self._fsm, self._typed, self.resume)
+        return self._load
+
+    def _start(self, start: Start) -> bool:
+        if not start.is_kept:
+            load = self._loading()
+            if not load.is_done:
+                load.add(b"")
+                return False
+            load.put_in_place()
+            self._load = self._last = None
+        self.epoch, self.index = start.epoch, start.index
+        return True
+
+    def _apply(self, records: list[bytes], ends: float) -> bool:
+        logs = self._logs or decode_records(records)
+        assert logs[0].index == self.index + 1, "the member sends each entry once, in order"
+        results: list[Any] = []
+        apply_entries(self._fsm, None, logs, results, ends)
+        count = len(results)
+        results.clear()  # an exception in it refers to this frame
+        self._last, self._logs = logs[count - 1], logs[count:]
+        self.index += count
+        if not self._logs and self._typed.rules.refusal is not None:
+            raise ReplicaFailedError(self._typed.rules.refusal)
+        return not self._logs
+
+    def _compare(self, checksum: tuple[Index, int], results: int) -> None:
+        history, now = self._typed.history, self._loop.time()
+        has_same_state = checksum == (history.index, history.checksum)
+        if has_same_state and results == history.results:
+            if now > self._reload_at + _RELOAD_PAUSES[1]:
+                self._reloads = 0
+        elif self.epoch != self._differing_epoch and now >= self._reload_at:
+            self._differing_epoch = self.epoch
+            self._reload_at = now + backoff(*_RELOAD_PAUSES, self._reloads)
+            self._reloads += 1
+            _log.log(
+                logging.WARNING if has_same_state else logging.ERROR,
+                "%s in worker %d differs from that of its member at log index %d, and the state is"
+                " loaded again. Only commands may change the state, and they must not use clocks,"
+                " random numbers, files or the order of a set. Correct the cause",
+                "the result of a command" if has_same_state else "the state",
+                os.getpid(),
+                self.index,
+            )
+            self._reload()
+
+    def _fail(self, error: BaseException) -> None:
+        self.stop()
+        self.is_ready = self._is_broken = True
+        is_expected = isinstance(error, ReplicaFailedError)
+        self.failure = (
+            f"worker {os.getpid()} cannot keep its copy of the state"
+            f" ({error if is_expected else describe_error(error)}). Restart the web server of this"
+            " host, so that all workers run the program of their member"
+        )
+        trace = None if is_expected else error
+        _log.error("%s. Until then, this worker refuses all calls", self.failure, exc_info=trace)

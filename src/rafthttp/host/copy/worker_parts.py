@@ -1,0 +1,237 @@
+"""`WorkerParts`: the parts of a node in an ASGI worker, from one start to the next stop.
+
+The worker has a copy of the state, and its own `Features`. For all else it asks its member.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import threading
+from collections import Counter
+from collections.abc import Callable
+from contextlib import AsyncExitStack, suppress
+from functools import partial
+from operator import sub
+from typing import Any, Final
+
+import msgspec
+from msgspec.structs import replace
+
+from rafthttp.features.answered import Answered
+from rafthttp.features.feature import Counts, Features
+from rafthttp.host.copy.link import Link
+from rafthttp.host.greeting import connect_feature
+from rafthttp.host.place.place import Place
+from rafthttp.host.protocol import questions
+from rafthttp.host.protocol.client_frames import ClientHello
+from rafthttp.host.protocol.questions import MemberStatus, Question, Reply, decode, encode
+from rafthttp.member.given_state import TypedState
+from rafthttp.member.membership.health import ClusterHealth
+from rafthttp.member.monitoring.overview import Overview
+from rafthttp.member.monitoring.readiness import READ_SECONDS
+from rafthttp.member.serving import Standing
+from rafthttp.member.settings import NO_ADDRESS
+from rafthttp.member.web_server import call_while_port_is_closed
+from rafthttp.raft.errors import Outcome, RaftError
+from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.types import Index, Leader
+
+_REPORT_SECONDS: Final = 1.0
+"""Between two reports, and the timeout of one."""
+
+_REPLY_SECONDS: Final = 2.0
+"""Added to the time that the member may work on a question. So its own error comes first."""
+
+
+class WorkerParts:
+    """Implements `Serving` with a link to the member process.
+
+    Args:
+        link: is open.
+        typed: has the copy of the state.
+        node: for `Features`.
+        tasks: those of the node.
+        timeout: that of the node.
+        answered: has joined the member's table.
+        place: returns where the member listens.
+
+    Attributes:
+        status: the latest that the member has sent.
+        name: of this worker, for the log and for operators.
+    """
+
+    def __init__(
+        self,
+        link: Link,
+        typed: TypedState,
+        node: object,
+        tasks: Supervisor,
+        timeout: float,
+        answered: Answered,
+        place: Callable[[], Place],
+    ) -> None:
+        self._link = link
+        self._timeout = timeout
+        self.loop = asyncio.get_running_loop()
+        self.requests = link.requests
+        self.tasks = tasks
+        self.status = decode(link.status, MemberStatus)
+        link.on_status = lambda: self._note(decode(link.status, MemberStatus))
+        self.name = tasks.owner = f"{self.status.id} (worker {os.getpid()})"
+        connect = partial(connect_feature, place, ClientHello(self.name, self.status.id))
+        self.features = Features(node, typed.cluster, self.name, answered=answered, connect=connect)
+        self._typed = typed
+        typed.withheld = lambda: self.status.standing.withheld
+        typed.calls.ask_for_release = self._ask_for_release
+        self._stale_read_index: Index | None = None
+        """From which entry on the member has answered stale reads; None while it answers none."""
+        self._note(self.status)
+        self._counting = threading.Lock()
+        self._reported = Counter[str]()
+        self._reported_counts: dict[str, Counts] = {}
+
+    def start_tasks(self, stack: AsyncExitStack, end_streams: Callable[[], None]) -> None:
+        """Start the background tasks, which `stack` ends."""
+        tasks, address = self.tasks, self.status.address
+        port = None if address == NO_ADDRESS else int(address.rpartition(":")[2])
+        stack.push_async_callback(tasks.close)
+        self.features.start(tasks, lambda: self.leader is not None, None)
+        tasks.keep("reports to the member process", self._keep_reporting, is_needed=False)
+        tasks.keep(
+            "watches the web server",
+            lambda: call_while_port_is_closed(port, end_streams),
+            is_needed=False,
+        )
+
+    @property
+    def failure(self) -> str | None:
+        """Why this worker cannot do its work, whatever the member can; None if it can."""
+        return self._link.failure or self.tasks.failure
+
+    @property
+    def leader(self) -> Leader | None:
+        """The leader that the member knows; None while there is no member."""
+        return self.status.leader if self._link.is_attached else None
+
+    def standing(self) -> Standing:
+        """Return how the member stood to its cluster, a second ago at most."""
+        return self.status.standing
+
+    def allows_stale_read(self) -> bool:
+        """Return whether the member answers stale reads, and this copy has caught up with that."""
+        index = self._stale_read_index
+        return index is not None and self._link.has_applied(index)
+
+    def health(self) -> ClusterHealth | None:
+        """Return the health of every member, or None if this host's member does not lead."""
+        return self.status.health if self._link.is_attached else None
+
+    async def overview(self) -> Overview:
+        """Let the member ask all members for their reports."""
+        return msgspec.convert(await self._ask(questions.OVERVIEW, Question()), Overview)
+
+    async def status_page(self) -> dict[str, Any]:
+        """Return the member's page `/status`, and which worker has asked for it."""
+        return {**await self._ask(questions.STATUS_PAGE, Question()), "worker_pid": os.getpid()}
+
+    async def obstacle(self, *, must_be_ready: bool) -> str | None:
+        """Return why a probe fails for this worker or for its member, or None."""
+        question = Question(must_be_ready=must_be_ready)
+        try:
+            obstacle: str | None = self.failure or await self._ask(questions.PROBE, question)
+            if obstacle is None and must_be_ready:
+                await self.requests.read_index(READ_SECONDS)
+        except RaftError as error:
+            return f"{self.name} cannot serve, and tries again: {error}"
+        return obstacle
+
+    async def leave(self, seconds: float, *, force: bool = False) -> None:
+        """Ask the cluster to remove the member."""
+        name = questions.FORCED_LEAVE if force else questions.LEAVE
+        # It may first have to end a join, which has the same timeout.
+        await self._ask(name, Question(seconds), 2 * seconds)
+
+    async def transfer_leadership(self, to: str | None, seconds: float | None) -> Leader:
+        """Let another member lead; see `Node.leadership_transfer`."""
+        leader = await self._ask(
+            questions.TRANSFER, Question(seconds, to), seconds or self._timeout
+        )
+        return Leader(*leader)
+
+    async def prepare_stop(self, seconds: float) -> None:
+        """Close the features within these seconds. The member leads on."""
+        await self.features.close(seconds)
+        if seconds > 0 and self._link.is_attached:
+            with suppress(RaftError):
+                await self._send_report(self.take_counts(), min(seconds, _REPORT_SECONDS))
+
+    def take_counts(self) -> Question:
+        """Return a question with the calls that the member has not counted, on any thread."""
+        with self._counting:
+            counts = Counter({one.value: self.requests.failures[one] for one in Outcome})
+            counts["commands"] = self.requests.commands
+            new, self._reported = counts - self._reported, counts
+            before, self._reported_counts = self._reported_counts, self.features.counts()
+            reports = {
+                key: added
+                for key, counted in self._reported_counts.items()
+                if (added := _added(before.get(key, {}), counted))
+            }
+        return Question(commands=new.pop("commands", 0), failures=dict(new), reports=reports)
+
+    def _note(self, status: MemberStatus | None) -> None:
+        if status is not None and status.clock >= self.status.clock:
+            is_new_member = status.pid != self.status.pid
+            if is_new_member or self._stale_read_index is None or status.stale_read_index is None:
+                self._stale_read_index = status.stale_read_index
+            self.status = status
+            if status.standing.withheld is not None:
+                self._typed.end_reads()
+
+    async def _ask(self, name: str, question: Question, seconds: float = 0.0) -> Any:
+        """Ask the member, which may work on the question for these seconds."""
+        body = await self._link.call(name, encode(question), seconds + _REPLY_SECONDS)
+        answer = decode(body, Reply)
+        self._note(answer.status)
+        return answer.result()
+
+    async def _ask_for_release(self, seconds: float) -> None:
+        with suppress(RaftError):  # as from a member of release 0.6; the call then gets its refusal
+            await self._ask(questions.RELEASE, Question(seconds), seconds)
+
+    async def _keep_reporting(self) -> None:
+        while True:
+            await asyncio.sleep(_REPORT_SECONDS)
+            if self._link.is_attached:
+                with suppress(RaftError):  # a member that has ended has no counts either
+                    await self._report()
+                    await self._end_doubt()
+
+    async def _end_doubt(self) -> None:
+        """Let stale reads use this copy again, once it has caught up with a new member."""
+        if (answered := self.features.answered).is_in_doubt:
+            await self.requests.read_index(_REPORT_SECONDS)
+            answered.is_in_doubt = False
+
+    async def _report(self) -> None:
+        reports, ask = {}, partial(self._ask, question=Question())
+        for feature in self.features.by_name.values():
+            if report := await feature.worker_report(ask, self.status.pid):
+                reports[feature.report_key] = report
+        counts = self.take_counts()
+        await self._send_report(replace(counts, reports=reports | counts.reports), _REPORT_SECONDS)
+
+    async def _send_report(self, report: Question, seconds: float) -> None:
+        if report != Question():
+            await self._link.call(questions.REPORT, encode(report), seconds)
+
+
+def _added(before: Counts, now: Counts) -> Counts:
+    """Return what was counted since. A name with a lower number was dropped, and began again."""
+    added: Counts = {}
+    for name, numbers in now.items():
+        new = tuple(map(sub, numbers, before[name])) if name in before else numbers
+        if any(new):
+            added[name] = numbers if min(new) < 0 else new
+    return added

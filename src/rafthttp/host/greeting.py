@@ -1,0 +1,145 @@
+"""`greet`: how a worker begins its conversation with a member, which may be slow or blocked."""
+
+from __future__ import annotations
+
+import logging
+import os
+import signal
+import socket
+import threading
+import time
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
+from typing import Final
+
+from msgspec.structs import replace
+
+from rafthttp.features.answered import Answered
+from rafthttp.host.launch import POLL_SECONDS
+from rafthttp.host.place.place import Place
+from rafthttp.host.place.processes import Process
+from rafthttp.host.protocol.client_frames import ClientHello
+from rafthttp.host.protocol.messages import FEATURE, WORKER, Hello, Welcome
+from rafthttp.raft.errors import ShutdownError
+from rafthttp.raft.support.frames import framed, read_frame
+
+_log: Final = logging.getLogger("rafthttp.workers")
+
+LOOK_SECONDS: Final = 0.2
+"""How soon a worker that waits for a slow member sees that it should stop."""
+_SLOW_SECONDS: Final = 5.0
+SILENT_SECONDS: Final = 10.0
+"""After so long without an answer, a new server kills the member of an earlier one."""
+
+
+def greet(
+    place: Place,
+    hello: Hello,
+    stop: threading.Event,
+    server: Process | None = None,
+    answered: Answered | None = None,
+) -> tuple[socket.socket | None, Welcome]:
+    """Return no socket if nobody listens. A member that is slow or stopped is waited for.
+
+    Args:
+        place: of the member.
+        hello: of this process.
+        stop: ends the wait with `ShutdownError`.
+        server: the web server of this process, if it may replace a member that is older than it.
+        answered: joins the member's table, if this process has a copy.
+    """
+    silence = _Silence(place, server)
+    hello = replace(hello, takes_column=hello.has_copy and answered is not None)
+    while not stop.is_set():
+        try:
+            with ExitStack() as stack:
+                sock = stack.enter_context(place.connect(LOOK_SECONDS))
+                sock.sendall(WORKER + framed(hello))
+                while not _is_readable(sock):
+                    if stop.is_set():
+                        raise ShutdownError("this worker is stopping")
+                    silence.check()
+                sock.settimeout(None)
+                welcome = read_frame(sock, Welcome)
+                if welcome.column and answered is not None:
+                    _join(sock, answered, welcome.column)
+                stack.pop_all()
+                return sock, welcome
+        except (FileNotFoundError, ConnectionRefusedError):
+            return None, Welcome(0, is_outdated=False)
+        except (ConnectionError, BlockingIOError, TimeoutError):  # it ends, or its queue is full
+            silence.check()
+            stop.wait(POLL_SECONDS)
+    raise ShutdownError("this worker is stopping")
+
+
+def connect_feature(place: Callable[[], Place], hello: ClientHello, name: str) -> socket.socket:
+    """Return a connection to a feature of the member. It does not block, and neither does this.
+
+    Raises:
+        OSError: no member listens, or it is busy.
+        ConfigError: a setting is malformed.
+    """
+    with ExitStack() as stack:
+        sock = stack.enter_context(place().connect(0))
+        sock.sendall(FEATURE + framed((name, hello)))
+        stack.pop_all()
+    return sock
+
+
+def kill_silent(occupant: Process) -> None:
+    """Kill a member process that has not answered for `SILENT_SECONDS`."""
+    _log.error(
+        "the member process %d of an earlier start has not answered for %g s, and is killed. A"
+        " command, query or job has blocked it",
+        occupant.pid,
+        SILENT_SECONDS,
+    )
+    with suppress(OSError):
+        os.kill(occupant.pid, signal.SIGKILL)
+
+
+class _Silence:
+    """The time since a greeting began."""
+
+    def __init__(self, place: Place, server: Process | None) -> None:
+        self._place, self._server = place, server
+        self._began = time.monotonic()
+        self._has_warned = False
+
+    def check(self) -> None:
+        seconds = time.monotonic() - self._began
+        if seconds > _SLOW_SECONDS and not self._has_warned:
+            self._has_warned = True
+            _log.warning(
+                "%s at %s has not answered for %g s, and this worker waits for it. It is stopped,"
+                " or a command, query or job blocks it",
+                self._place.name_occupant(),
+                self._place.socket,
+                _SLOW_SECONDS,
+            )
+        if (
+            seconds > SILENT_SECONDS + self._place.extra_stop_seconds()
+            and (server := self._server) is not None
+        ):
+            self._server, occupant = None, self._place.occupant()
+            if occupant is not None and occupant.is_older_than(server):
+                kill_silent(occupant)
+
+
+def _join(sock: socket.socket, answered: Answered, column: int) -> None:
+    _, descriptors, _, _ = socket.recv_fds(sock, 1, 1)
+    if not descriptors:
+        raise ConnectionResetError("the member's table of answers has not arrived")
+    try:
+        answered.join(descriptors[0], column)
+    finally:
+        os.close(descriptors[0])
+
+
+def _is_readable(sock: socket.socket) -> bool:
+    try:
+        sock.recv(1, socket.MSG_PEEK)
+    except TimeoutError:
+        return False
+    return True

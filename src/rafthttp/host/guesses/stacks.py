@@ -1,0 +1,35 @@
+"""What the stacks of all threads show."""
+
+from __future__ import annotations
+
+import sys
+import traceback
+from typing import Final
+
+from rafthttp.host.role import given_role
+
+_DJANGO_START_UP: Final = (
+    ("django.apps.registry", "populate"),
+    ("django.core.handlers.base", "load_middleware"),
+    ("django.urls.resolvers", "urlconf_module"),
+)
+
+DURING_START_UP: Final = (
+    "Django is still starting, and the cache and the shared state cannot be used during start-up."
+    " Move the call out of AppConfig.ready(), a middleware's __init__ or the top of a module, into"
+    " a view, a job or a command"
+)
+
+
+def is_running(*functions: tuple[str, str]) -> bool:
+    """Return whether some thread is in one of these functions, each named with its module."""
+    return any(
+        (frame.f_globals.get("__name__"), frame.f_code.co_name) in functions
+        for top in sys._current_frames().values()
+        for frame, _ in traceback.walk_stack(top)
+    )
+
+
+def is_django_starting() -> bool:
+    """Return whether some thread is seen to load Django's applications, middleware or URLs."""
+    return given_role() is None and is_running(*_DJANGO_START_UP)

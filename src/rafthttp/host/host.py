@@ -1,0 +1,548 @@
+"""`Host`: one process's role for a node, and its way to the member process of its host."""
+
+from __future__ import annotations
+
+import atexit
+import hashlib
+import logging
+import os
+import socket
+import sys
+import threading
+import time
+from collections.abc import Callable, Generator, Iterable
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import ClassVar, Final
+
+import msgspec
+
+from rafthttp.features.answered import Answered
+from rafthttp.host.greeting import LOOK_SECONDS, greet
+from rafthttp.host.guesses.callers import guess
+from rafthttp.host.guesses.runners import has_reached_member
+from rafthttp.host.launch import POLL_SECONDS, Order, import_django_urls, launch
+from rafthttp.host.log_lines import follow_log, log_to_server
+from rafthttp.host.place.origin import Origin
+from rafthttp.host.place.place import Mark, Place
+from rafthttp.host.place.processes import Process, birth, master, supervisor, tell_supervisor
+from rafthttp.host.protocol.messages import NOTICE, Hello
+from rafthttp.host.role import (
+    START_IT,
+    WITH_LINK,
+    WITH_MEMBER,
+    Caller,
+    Decision,
+    Facts,
+    Guesses,
+    Occasion,
+    Role,
+    decide,
+    given_role,
+    is_task_worker,
+)
+from rafthttp.member.data_dirs import read_link, temporary_path
+from rafthttp.member.settings import NodeSettings
+from rafthttp.raft.errors import ConfigError, ShutdownError
+from rafthttp.raft.storage.system import IS_WINDOWS
+from rafthttp.raft.support.backoff import backoff
+from rafthttp.raft.support.frames import framed
+from rafthttp.raft.support.generations import generation
+from rafthttp.raft.support.inputs import parse_switch
+from rafthttp.raft.support.threads import start_thread
+
+_log: Final = logging.getLogger("rafthttp.workers")
+
+_RETRY_SECONDS: Final = 1.0
+_RETRY_SECONDS_MAX: Final = 5.0
+"""After a member that did not start. The pause doubles."""
+_AWAY_SECONDS: Final = 10.0
+"""How long a worker that starts waits for `rafthttp member`, which may start beside its server."""
+_URLS_SECONDS: Final = 3.0
+_LATE_JOBS_SECONDS: Final = 5.0
+"""Between two looks whether a module that was imported late has declared a job."""
+
+
+class Host:
+    """Gives this process its role, finds the member process, and starts it for a worker.
+
+    Args:
+        origin: where the node was created.
+        settings: its arguments.
+        workers: its argument of this name.
+        is_typed: whether it has a `StateMachine`.
+        job_modules: returns the names of the modules that have its jobs.
+        job_names: returns the names of its jobs.
+        has_own_stores: whether it was given a `log_store`.
+
+    Attributes:
+        workers: see above; `Node.wsgi` sets it.
+        fixed_role: the role for requests and calls, if the node exists only to have that one.
+        private_place: where the member listens, if it runs on a thread.
+        run_on_thread: starts it there, unless it runs; see `MemberThread.keep_running`.
+        failure: why the last member did not start; None once this process is attached.
+        answered: joins the table of each member to which a copy attaches.
+    """
+
+    is_member_process: ClassVar[bool] = False
+    """Whether this process is the member of some node. It then never becomes a worker."""
+    server_of_member: ClassVar[Process | None] = None
+    """In a member process, the master of the worker that has started it, or its supervisor."""
+
+    def __init__(
+        self,
+        origin: Origin,
+        settings: NodeSettings,
+        *,
+        workers: bool | None,
+        is_typed: bool,
+        job_modules: Callable[[], Iterable[str]],
+        job_names: Callable[[], Iterable[str]] = tuple,
+        has_own_stores: bool = False,
+    ) -> None:
+        self.origin = origin
+        self._settings = settings
+        self.workers = None if workers is None else _is_on(str(workers), "workers")
+        self._is_typed = is_typed
+        self._job_modules = job_modules
+        self._job_names = job_names
+        self._has_own_stores = has_own_stores
+        self._told_modules = 0
+        self._has_started_up: bool | None = None
+        self._refusal: str | None = None
+        self._tidied: set[Place] = set()
+        self._seen_marks: dict[Place, Mark] = {}
+        """A worker keeps to these, as a mark goes with a directory that is moved for a restore."""
+        self._follows_log: tuple[int, int] | None = None
+        """The generation of the worker, and the process id of the member whose lines it logs."""
+        self.fixed_role: Decision | None = None
+        self.private_place: Place | None = None
+        self.run_on_thread: Callable[[str | None], None] = lambda _: None
+        self.failure: str | None = None
+        self.answered: Answered | None = None
+        self._created_in = generation()
+        self._pinned: Path | None = None
+        self._run_roles: dict[int, Role] = {}
+        """By generation: the role of a node that runs or starts."""
+        self._logged: tuple[int, Role] | None = None
+        self._lifelines: dict[int, threading.Event] = {}
+        """By generation. An event is set while that worker without a copy is attached."""
+
+    # -- the role
+
+    @property
+    def run_role(self) -> Role | None:
+        """The role of this process while the node runs in it, and else None."""
+        return self._run_roles.get(generation())
+
+    @property
+    def role(self) -> Role:
+        """What this process is now."""
+        if (role := self.run_role) is not None:
+            return role
+        return Role.WORKER_WITHOUT_COPY if self.is_wsgi_worker else Role.CLIENT
+
+    @property
+    def is_wsgi_worker(self) -> bool:
+        """Whether this process has become a worker without a copy, which it then stays."""
+        return generation() in self._lifelines
+
+    @property
+    def uses_workers(self) -> bool:
+        """Whether the member runs in another process than this one.
+
+        Raises:
+            ConfigError: RAFTHTTP_WORKERS is malformed.
+        """
+        role = self.run_role
+        return role not in WITH_MEMBER and (role in WITH_LINK or bool(self._workers_setting()))
+
+    def facts(self, occasion: Occasion, caller: Caller | None = None) -> Facts:
+        """Collect what `decide` needs, in the task of the occasion. Arguments as for `guess`."""
+        given = None if Host.is_member_process else given_role()
+        has_copy = occasion in (Occasion.START, Occasion.LIFESPAN)
+        if given is not None:
+            starts_member = given is Role.MEMBER and has_copy
+            return Facts(occasion, given, is_marked=starts_member and self.mark() is not None)
+        guesses = Guesses() if Host.is_member_process else guess(occasion, caller)
+        if guesses.blocks_loop and not self.may_choose_workers():
+            guesses = guesses._replace(blocks_loop=False)
+        facts = Facts(
+            occasion,
+            guesses=guesses,
+            has_reached_member=has_reached_member(),
+            is_member_process=Host.is_member_process,
+        )
+        if has_copy:
+            self._refuse_other_settings()
+            facts = replace(facts, workers=self._workers_setting())
+        elif guesses.caller in (Caller.SCRIPT, Caller.WEB_SERVER):
+            return facts  # each call of a client may come here
+        with suppress(ConfigError):  # the start or the call reports it
+            settings = self.meeting_settings()
+            facts = replace(
+                facts,
+                data_dir="" if self._has_own_stores else os.fspath(settings.data_dir or ""),
+                has_members=bool(settings.members),
+                is_marked=has_copy and self.mark() is not None,
+                finds_member=bool(facts.workers) and not IS_WINDOWS and self.finds_member(),
+            )
+        return facts
+
+    @contextmanager
+    def running_as(self, decision: Decision) -> Generator[None]:
+        """Give this process a role for one run of the node."""
+        key = generation()
+        self._run_roles[key] = decision.role
+        self._log_role(decision)
+        try:
+            yield
+        finally:
+            del self._run_roles[key]
+
+    def serve(self, occasion: Occasion, caller: Caller | None = None) -> None:
+        """Take the role for a request or a call, unless this process has more than a client's."""
+        if self.role is not Role.CLIENT:
+            return
+        decision = self.fixed_role or decide(self.facts(occasion, caller))
+        if decision.role is Role.TEST:
+            self.run_on_thread(None)
+        elif self.private_place is None:  # else the parent of this fork runs the member
+            self._log_role(decision)
+            if decision.role is Role.WORKER_WITHOUT_COPY:
+                self._keep_attached()
+
+    def _log_role(self, decision: Decision) -> None:
+        if self._logged != (now := (generation(), decision.role)):
+            self._logged = now
+            _log.info("process %d has the role %s, because %s", os.getpid(), *decision)
+
+    def _workers_setting(self) -> bool | None:
+        if self.workers is not None:
+            return self.workers
+        text = os.environ.get("RAFTHTTP_WORKERS", "").strip()
+        return _is_on(text, "RAFTHTTP_WORKERS") if text else None
+
+    def may_choose_workers(self) -> bool:
+        """Return whether the node could have workers, and no setting decides that."""
+        with suppress(ConfigError):
+            self.check()
+            return self._workers_setting() is None
+        return False
+
+    def check(self) -> None:
+        """Raise `ConfigError` if this node cannot have a member process."""
+        if IS_WINDOWS:
+            raise ConfigError(
+                "workers need Unix sockets that can pass descriptors, and Windows has none. Use"
+                " WSL, or serve an ASGI application with one worker, and without workers=True"
+            )
+        if not self._is_typed:
+            raise ConfigError(
+                "workers need a StateMachine: each has a copy of the state, and the apply of an FSM"
+                " may have effects. Run one worker, without workers=True or RAFTHTTP_WORKERS"
+            )
+        if self._has_own_stores:
+            raise ConfigError(
+                "workers cannot have a log_store: each of them would open it. Pass data_dir=,"
+                " or run one ASGI worker, without workers=True or RAFTHTTP_WORKERS"
+            )
+        if not getattr(sys.modules.get("uwsgi"), "has_threads", True):
+            raise ConfigError(
+                "this uWSGI lets no thread run between requests, and a worker needs one to replace"
+                " its member. Add `enable-threads = true`, or use uWSGI 2.0.27 or newer"
+            )
+        if is_task_worker():  # no member process imports this node for it
+            return
+        try:
+            self.origin.check()
+        except ConfigError:
+            if Host.is_member_process or self.mark() is None:  # else nobody imports this node
+                raise
+
+    # -- where the member is
+
+    def settings(self) -> NodeSettings:
+        """Return the node's arguments with the environment, or raise `ConfigError`."""
+        return self._settings.with_environment()
+
+    def place(self) -> Place:
+        """Return where the member listens, or raise `ConfigError`."""
+        if self._refusal is not None:  # neither calls nor requests may reach that member
+            raise ConfigError(self._refusal)
+        return self._own_place()
+
+    def _own_place(self) -> Place:
+        if self.private_place is not None:
+            return self.private_place
+        settings = self.meeting_settings()
+        for server in () if self._pinned else filter(None, self._servers()):
+            self._pinned = self._pinned or read_link(self.pin_of(server, settings.data_dir is None))
+        if self._pinned is None:
+            self._refuse_other_settings()
+            return Place.of(settings, self.origin)
+        if settings.data_dir is None:
+            return Place(self._pinned)
+        return Place.of(replace(settings, data_dir=self._pinned), self.origin)
+
+    def _refuse_other_settings(self) -> None:
+        """Raise `ConfigError` if only one of this process and its supervisor has a directory."""
+        if Host.is_member_process or (server := supervisor()) is None:
+            return
+        own = self.meeting_settings().data_dir
+        if (other := read_link(self.pin_of(server, is_in_memory=own is not None))) is not None:
+            raise ConfigError(
+                f"this process has the data directory {own or 'none'}, and the member of its"
+                f" `rafthttp member` has {'none' if own else other}. Export the settings before"
+                " that command, or load them in the module of the node"
+            )
+
+    def pin_of(self, server: Process, is_in_memory: bool | None = None) -> Path:
+        """Return the link that names the directory of this node's member while a server runs."""
+        if is_in_memory is None:
+            is_in_memory = self.meeting_settings().data_dir is None
+        return temporary_path(server, *self.origin.key, is_in_memory)
+
+    def _servers(self) -> tuple[Process | None, ...]:
+        if Host.is_member_process:
+            return (Host.server_of_member,)
+        return supervisor(), master(is_forked=generation() != self._created_in)
+
+    def meeting_settings(self) -> NodeSettings:
+        """Return `settings` without loading certificates.
+
+        Loading is slow, and a wrong file must not keep the workers from their member.
+        """
+        return self._settings.with_environment(loads_tls=False)
+
+    def mark(self) -> Mark | None:
+        """Return the mark of `rafthttp member` for this node, or None."""
+        if not IS_WINDOWS and self._is_typed and not self._has_own_stores:
+            with suppress(ConfigError):
+                place = self._own_place()
+                if (mark := place.mark()) is None:
+                    return self._seen_marks.get(place) if self.role is not Role.CLIENT else None
+                self._seen_marks[place] = mark
+                return mark
+        return None
+
+    def why_away(self) -> str | None:
+        """Return how to get the member back if only `rafthttp member` starts it, and else None."""
+        if (mark := self.mark()) is None:
+            return None
+        return (
+            f"Start it with `rafthttp member {mark.target}`, which has marked its directory. To let"
+            f" a web server start it again, remove {self._own_place().mark_file}, and restart that"
+            " server"
+        )
+
+    def start_progress(self) -> str | None:
+        """See `Place.start_progress`."""
+        with suppress(ConfigError):
+            return self.place().start_progress()
+        return None
+
+    def finds_member(self) -> bool:
+        """Return whether a member process of this node runs on this host."""
+        with suppress(OSError), self.place().connect(LOOK_SECONDS):
+            return True
+        return False
+
+    # -- attaching
+
+    def wait_attached(self, seconds: float) -> bool:
+        """Return whether this process is a WSGI worker that has a member within this time."""
+        attached = self._lifelines.get(generation())
+        return attached is not None and attached.wait(seconds)
+
+    def announce(self, *, has_copy: bool) -> None:
+        """Let the member of `rafthttp member` know of the application before its first request."""
+        if not (Host.is_member_process or is_task_worker()) and self.mark() is not None:
+            with suppress(OSError, ConfigError), self.place().connect(LOOK_SECONDS) as sock:
+                hello = self.hello(has_copy=has_copy)
+                if hello.master is not None:  # else it may be a migration
+                    tell_supervisor()
+                sock.sendall(NOTICE + framed(hello))
+
+    def announce_start_up(self, *, has_copy: bool, is_complete: bool) -> None:
+        """Do the same around the start-up of a lifespan, which may run a migration."""
+        self._has_started_up = is_complete
+        self.announce(has_copy=has_copy)
+
+    def _keep_attached(self) -> None:
+        """Start the thread that attaches again whenever the member has ended."""
+        attached, has_jobs = threading.Event(), threading.Event()
+        if self._lifelines.setdefault(generation(), attached) is attached:
+            stay = partial(self._stay_attached, attached, has_jobs)
+            start_thread(threading.Thread(target=stay, name="rafthttp-worker", daemon=True))
+            try:
+                import_django_urls()
+            finally:
+                has_jobs.set()
+
+    def attach(
+        self, *, has_copy: bool, is_first: bool, stop: threading.Event | None = None
+    ) -> socket.socket:
+        """Return a blocking connection to a member that is not outdated. Start one if necessary.
+
+        Args:
+            has_copy: see `Hello`.
+            is_first: whether to raise if the server's first member does not start.
+            stop: ends the attempts.
+
+        Raises:
+            ConfigError: no member can start, and `is_first` is true.
+            ShutdownError: `stop` was set.
+        """
+        stop = stop or threading.Event()
+        log_to_server()
+        failures = 0
+        is_guest = has_copy and self.run_role in (Role.GUEST, Role.TASK_WORKER)
+        patient_until = time.monotonic() + (0 if is_guest or not is_first else _AWAY_SECONDS)
+        while not stop.is_set():
+            try:
+                sock = self._attach(self.hello(has_copy=has_copy, is_guest=is_guest), stop)
+            except (ConfigError, OSError) as error:
+                is_away = isinstance(error, _AwayError)
+                if is_away and time.monotonic() < patient_until:
+                    stop.wait(LOOK_SECONDS)
+                    continue
+                # A worker that fails at its start may end a server that has served so far.
+                is_restart = self._pinned is not None and isinstance(error, _StartError | OSError)
+                may_come_later = is_away and self.run_role is Role.TASK_WORKER
+                if is_first and (is_guest or not is_restart) and not may_come_later:
+                    raise ConfigError(str(error)) from None
+                if str(error) != self.failure:
+                    _log.error("this worker has no member, and tries again: %s", error)
+                self.failure = str(error)
+                pause = backoff(_RETRY_SECONDS, _RETRY_SECONDS_MAX, failures)
+                stop.wait(LOOK_SECONDS if is_away else pause)
+                failures += not is_away
+            else:
+                self.failure = None
+                return sock
+        raise ShutdownError("this worker is stopping")
+
+    def _attach(self, hello: Hello, stop: threading.Event) -> socket.socket:
+        self.check()
+        since = time.time()
+        with ExitStack() as held:  # an outdated member has a worker until its successor serves
+            while not stop.is_set():
+                place = self._own_place()
+                if hello.is_guest or self.mark() is not None:
+                    return self._attach_only(place, hello, stop)
+                place.prepare()
+                greeted = time.time()
+                server = hello.master or Process.of(hello.pid)
+                sock, welcome = greet(place, hello, stop, server, self.answered)
+                held.close()
+                if sock is not None:
+                    held.enter_context(sock)
+                self._refusal = welcome.refusal
+                if welcome.refusal is not None:
+                    raise ConfigError(welcome.refusal)
+                if sock is None or welcome.is_outdated:
+                    self._tidy_at_exit(place)
+                    modules = tuple(dict.fromkeys((*self._job_modules(), *welcome.modules)))
+                    first = msgspec.structs.replace(hello, modules=modules)
+                    order = Order(self.origin, first, tuple(self._job_names()))
+                    failure = launch(place, order, since=since, greeted=greeted, stop=stop)
+                    if failure is None:
+                        continue
+                    if sock is None:
+                        raise _StartError(failure)
+                    _log.error("the member keeps its old code: %s", failure)
+                held.pop_all()
+                self._told_modules = len(hello.modules)
+                self._follow_log(place, welcome.pid)
+                return sock
+        raise ShutdownError("this worker is stopping")
+
+    def _attach_only(self, place: Place, hello: Hello, stop: threading.Event) -> socket.socket:
+        """Wait for a member as long as another process is about to start one."""
+        if not hello.is_guest:
+            tell_supervisor()
+        sock, welcome = greet(place, hello, stop, None, self.answered)
+        while sock is None:
+            if not place.expects_member():
+                remedy = self.why_away() or f"{START_IT}, or start the web server"
+                if self.run_role is Role.TASK_WORKER:
+                    raise _AwayError(
+                        f"no member process listens in {place.directory}. {START_IT}, as the same"
+                        " user and with the same RAFTHTTP_DATA_DIR"
+                    )
+                raise _AwayError(f"no member runs here. {remedy}")
+            self.failure = None
+            stop.wait(POLL_SECONDS)
+            sock, welcome = greet(place, hello, stop, None, self.answered)
+        self._refusal = welcome.refusal
+        if welcome.refusal is not None:
+            sock.close()
+            raise ConfigError(welcome.refusal)
+        self._told_modules = len(hello.modules)
+        return sock
+
+    def hello(self, *, has_copy: bool, is_guest: bool = False) -> Hello:
+        """Return what this process says of itself to a member."""
+        variables = sorted(item for item in os.environ.items() if item[0].startswith("RAFTHTTP_"))
+        origin = hashlib.sha256(repr((self.origin.file, sys.prefix, variables)).encode()).digest()
+        is_forked, settings = generation() != self._created_in, self.meeting_settings()
+        hello = Hello(
+            os.getpid(),
+            birth()[0] if is_forked else self.origin.born,
+            origin,
+            master(is_forked=is_forked),
+            has_copy,
+            f"{self.origin.state} (id {settings.id}, address {settings.address})",
+            tuple(self._job_modules()),
+            settings.id,
+            settings.address,
+            self.origin.born,
+            self.origin.file.encode(errors="backslashreplace").decode(),
+            has_started_up=self._has_started_up,
+        )
+        if is_guest:
+            return msgspec.structs.replace(hello, born=0.0, master=None, modules=(), loaded=0.0)
+        return hello
+
+    def _tidy_at_exit(self, place: Place) -> None:
+        """A member that did not start, or was killed, leaves its temporary directory."""
+        if place not in self._tidied:
+            self._tidied.add(place)
+            atexit.register(place.tidy)
+
+    def _follow_log(self, place: Place, member: int) -> None:
+        pair = (generation(), member)
+        if member != os.getpid() and pair != self._follows_log:
+            self._follows_log = pair
+            follow_log(place)
+
+    def _stay_attached(self, attached: threading.Event, has_jobs: threading.Event) -> None:
+        own = generation()
+        has_jobs.wait(_URLS_SECONDS)  # that import may itself be waiting for the member
+        while generation() == own:  # a greenlet lives on in a forked child
+            with self.attach(has_copy=False, is_first=False) as sock, suppress(OSError):
+                attached.set()
+                sock.settimeout(_LATE_JOBS_SECONDS)
+                while len(tuple(self._job_modules())) <= self._told_modules:
+                    with suppress(TimeoutError):
+                        if not sock.recv(64):
+                            break
+            attached.clear()
+
+
+class _StartError(ConfigError):
+    """A member process was started, and has given up."""
+
+
+class _AwayError(ConfigError):
+    """There is no member, and this process must not start one."""
+
+
+def _is_on(text: str, name: str) -> bool:
+    try:
+        return bool(text.strip()) and parse_switch(text, name)
+    except ConfigError as error:
+        raise ConfigError(f"{error}. It is a switch: the web server sets their number") from None

@@ -1,0 +1,263 @@
+"""Where the processes of one host meet: the member's local socket, and the files beside it."""
+
+from __future__ import annotations
+
+import os
+import socket
+import stat
+import sys
+from collections.abc import Generator
+from contextlib import closing, contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final, TypeAlias
+
+import msgspec
+
+from rafthttp.host.place.forks import keep_from_children
+from rafthttp.host.place.origin import Origin
+from rafthttp.host.place.processes import Process
+from rafthttp.host.place.starting import Starting, is_locked, read_attempt
+from rafthttp.member.data_dirs import temporary_path
+from rafthttp.member.settings import NodeSettings
+from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.storage.lock import LOCK_FILE
+from rafthttp.raft.storage.private_files import make_directory
+from rafthttp.raft.storage.system import lock_file
+
+_Socket: TypeAlias = socket.socket
+
+_SOCKET: Final = "member.sock"
+MARK_FILE: Final = "member-command"
+
+_PATH_BYTES_MAX: Final = 100
+"""The path of a Unix socket has at most 103 bytes on macOS, and 107 on Linux."""
+
+_OPEN_FILES: Final = "/proc/self/fd"
+_HAS_SHORT_NAMES: Final = sys.platform == "linux" and os.path.isdir(_OPEN_FILES)
+"""Whether an open directory has a short path."""
+
+
+class Mark(msgspec.Struct, frozen=True):
+    """What `rafthttp member` has noted in a directory. It locks the file while it runs.
+
+    Attributes:
+        target: its `MODULE:NODE`.
+        listen: its `--listen`.
+        jobs_in_workers: whether the last workers had a copy of the state; None before the first.
+        is_one_off: whether it has a command, but neither `--listen` nor a worker so far.
+    """
+
+    target: str = "MODULE:NODE"
+    listen: str | None = None
+    jobs_in_workers: bool | None = None
+    is_one_off: bool = False
+
+
+class Occupation:
+    """The lock on the directory of a `Place`. systemd-tmpfiles spares a locked directory, too."""
+
+    def __init__(self, descriptor: int) -> None:
+        self._descriptor = descriptor
+
+    def fileno(self) -> int:
+        """Return the descriptor, or -1 after `close`."""
+        return self._descriptor
+
+    def close(self) -> None:
+        """Release the lock. Idempotent."""
+        descriptor, self._descriptor = self._descriptor, -1
+        if descriptor >= 0:
+            os.close(descriptor)
+
+
+@dataclass(frozen=True, slots=True)
+class Place:
+    """The directory with the socket of one member.
+
+    Attributes:
+        directory: the data directory, or else a private temporary one.
+        data_dir: that of the node.
+    """
+
+    directory: Path
+    data_dir: Path | None = None
+
+    @classmethod
+    def of(cls, settings: NodeSettings, origin: Origin) -> Place:
+        """Return the place of a node. Nothing is created."""
+        if settings.data_dir is None:
+            return cls(temporary_path(origin.file, origin.number, settings.id, settings.address))
+        data_dir = settings.data_dir.resolve()
+        fits = _HAS_SHORT_NAMES or _is_short(data_dir / _SOCKET)
+        return cls(data_dir if fits else temporary_path(data_dir), data_dir)
+
+    @property
+    def socket(self) -> Path:
+        """The path at which the member listens."""
+        return self.directory / _SOCKET
+
+    @property
+    def starting(self) -> Path:
+        """The file that is locked while a member starts, and that says why it did not."""
+        return self.directory / "starting"
+
+    @property
+    def mark_file(self) -> Path:
+        """The file with the `Mark`."""
+        return (self.data_dir or self.directory) / MARK_FILE
+
+    def mark(self) -> Mark | None:
+        """Return the mark, if there is one. Without a data directory, it ends with its command."""
+        if self.data_dir is None and not is_locked(self.mark_file):
+            return None
+        try:
+            return msgspec.json.decode(self.mark_file.read_bytes(), type=Mark)
+        except (FileNotFoundError, NotADirectoryError):
+            return None
+        except (OSError, msgspec.MsgspecError, UnicodeError):  # it is being written, or private
+            return Mark() if os.path.exists(self.mark_file) else None
+
+    def expects_member(self) -> bool:
+        """Return whether a member is starting here, or `rafthttp member` will start one."""
+        return is_locked(self.starting) or is_locked(self.mark_file)
+
+    def start_progress(self) -> str | None:
+        """Return how far a member has read its data, while its start takes long."""
+        attempt = read_attempt(self.starting)
+        if attempt.progress is None or attempt.ended is not None or not is_locked(self.starting):
+            return None
+        return attempt.progress
+
+    def extra_stop_seconds(self) -> float:
+        """Return how much longer than usual the member here may take to stop, for its tasks."""
+        return read_attempt(self.starting).last_member.extra_stop_seconds
+
+    def prepare(self) -> None:
+        """Create the directories.
+
+        Raises:
+            ConfigError: one cannot be created, or is for another user.
+        """
+        for directory in filter(None, dict.fromkeys((self.data_dir, self.directory))):
+            try:
+                make_directory(directory)
+                found = directory.lstat()
+            except OSError as error:
+                if isinstance(error, FileNotFoundError) and directory != self.data_dir:
+                    continue  # a member that ends has just removed it; `launch` sees that
+                raise ConfigError(f"the directory {directory} cannot be used: {error}") from error
+            if directory == self.data_dir:
+                _check_writable(directory, found.st_uid)
+            elif found.st_uid != os.geteuid() or not stat.S_ISDIR(found.st_mode):
+                raise _another_users(directory, found.st_uid)
+            elif found.st_mode & (stat.S_IRWXG | stat.S_IRWXO):
+                raise ConfigError(f"other users may use {directory}. Remove it, and start again")
+
+    def occupy(self) -> Occupation | None:
+        """Lock the directory for the life of a member. Return None if another member has it."""
+        occupation = keep_from_children(Occupation(os.open(self.directory, os.O_RDONLY)))
+        try:
+            lock_file(occupation.fileno())
+        except BlockingIOError:
+            occupation.close()
+            return None
+        except OSError:  # this file system locks only files; the data directory has such a lock
+            pass
+        return occupation
+
+    def occupant(self) -> Process | None:
+        """Return the member process that has this place, if the system confirms that it has."""
+        pids = [read_attempt(self.starting).pid]
+        with suppress(OSError, ValueError):
+            pids.append(int((self.directory / LOCK_FILE).read_bytes()))
+        for pid in filter(None, pids):
+            with suppress(OSError):  # the number may be from another container, or an earlier boot
+                if any(_is_same(one, self.directory) for one in Path(f"/proc/{pid}/fd").iterdir()):
+                    return Process.of(pid)
+        return None
+
+    def name_occupant(self) -> str:
+        """Return the member process in words, with its id if that is known."""
+        occupant = self.occupant()
+        pid = read_attempt(self.starting).pid if occupant is None else occupant.pid
+        return f"the member process {pid}" if pid else "the member process"
+
+    def tidy(self) -> None:
+        """Remove a temporary directory, unless a member runs or starts in it."""
+        if self.directory == self.data_dir or is_locked(self.directory / MARK_FILE):
+            return
+        with suppress(OSError):
+            if (starting := Starting.lock(self.starting)) is None:
+                return
+            with closing(starting):
+                if (occupation := self.occupy()) is not None:
+                    with closing(occupation):
+                        self.socket.unlink(missing_ok=True)
+                        (self.directory / MARK_FILE).unlink(missing_ok=True)
+                        self.starting.unlink()
+                        self.directory.rmdir()
+
+    def bind(self, sock: _Socket) -> None:
+        """Bind a socket to its path."""
+        with _short_name(self.socket) as name:
+            sock.bind(name)
+
+    def connect(self, timeout: float) -> _Socket:
+        """Connect to the member, and return a socket with this timeout.
+
+        Raises:
+            OSError: no member of this user listens there.
+        """
+        path = self.socket
+        if not (_is_short(path) or path.exists()):  # a member of release 0.3 listens elsewhere
+            path = temporary_path(self.data_dir) / _SOCKET
+        if path.lstat().st_uid != os.geteuid():
+            raise PermissionError(f"{path} belongs to another user")
+        sock = keep_from_children(socket.socket(socket.AF_UNIX))
+        try:
+            sock.settimeout(timeout)
+            with _short_name(path) as name:
+                sock.connect(name)
+        except BaseException:
+            sock.close()
+            raise
+        return sock
+
+
+def _is_short(path: Path) -> bool:
+    return len(os.fsencode(path)) <= _PATH_BYTES_MAX
+
+
+@contextmanager
+def _short_name(path: Path) -> Generator[str]:
+    if _is_short(path) or not _HAS_SHORT_NAMES:
+        yield os.fspath(path)
+        return
+    directory = os.open(path.parent, os.O_RDONLY)
+    try:
+        yield f"{_OPEN_FILES}/{directory}/{path.name}"
+    finally:
+        os.close(directory)
+
+
+def _is_same(one: Path, other: Path) -> bool:
+    with suppress(OSError):
+        return one.samefile(other)
+    return False
+
+
+def _check_writable(data_dir: Path, owner: int) -> None:
+    """Accept a volume of any owner. But root would leave files that another user cannot open."""
+    with suppress(OSError):
+        if (user := (data_dir / LOCK_FILE).stat().st_uid) != os.geteuid() == 0:
+            raise _another_users(data_dir, user)
+    if owner != os.geteuid() and not os.access(data_dir, os.R_OK | os.W_OK | os.X_OK):
+        raise _another_users(data_dir, owner)
+
+
+def _another_users(directory: Path, user: int) -> ConfigError:
+    return ConfigError(
+        f"{directory} belongs to user {user}, and this process to user {os.geteuid()}. Run the"
+        " workers as its owner, or give it to them with chown -R"
+    )

@@ -1,0 +1,51 @@
+"""What a `Client` and the member say on the local socket. This module has no I/O.
+
+    client:  CLIENT, and `ClientHello` with its length in front
+    member:  a frame of a call stream (`http/streams/call_frames.py`) with `ClientWelcome`
+
+Then the connection is a client's call stream, with its `CLIENT_OPERATIONS`.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from rafthttp.host.protocol.messages import CLIENT
+from rafthttp.http.streams.call_frames import frame
+from rafthttp.raft.support.frames import framed
+
+
+class ClientHello(msgspec.Struct, frozen=True):
+    """What a client says of itself.
+
+    Attributes:
+        name: the owner of its locks.
+        server_id: the id that its node was given, if any.
+        address: the address that its node was given, if any.
+    """
+
+    name: str
+    server_id: str | None = None
+    address: str | None = None
+
+
+class ClientWelcome(msgspec.Struct, frozen=True):
+    """The member's answer.
+
+    Attributes:
+        memory: if the state ends with this member, a random name of that state; otherwise empty.
+        refusal: why the member serves no call of this client.
+    """
+
+    memory: bytes
+    refusal: str | None = None
+
+
+def greeting(hello: ClientHello) -> bytes:
+    """Return the first bytes of a client."""
+    return CLIENT + framed(hello)
+
+
+def welcome(memory: bytes, refusal: str | None = None) -> bytes:
+    """Return the first bytes of the member."""
+    return frame(200, msgspec.msgpack.encode(ClientWelcome(memory, refusal)))

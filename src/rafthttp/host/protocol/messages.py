@@ -1,0 +1,199 @@
+"""How a conversation on the member's local socket begins.
+
+The first byte says what the connection is for. A reload may bring another release of raft-http to
+one end, so a message only ever gains fields, and these have defaults.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+import msgspec
+
+from rafthttp.host.place.processes import Process
+
+PASSED: Final = b"P"
+"""Comes with the socket of a request to the node's paths."""
+CLIENT: Final = b"C"
+"""The calls of a `Client` follow."""
+WORKER: Final = b"W"
+"""`Hello` and `Welcome` follow. The worker is attached until the connection ends."""
+SUCCESSOR: Final = b"N"
+"""The same from a new member process. If the old one is outdated, it then stops."""
+NOTICE: Final = b"A"
+"""Only a `Hello` follows, of a process that imports the application or starts it up."""
+LOG: Final = b"L"
+"""A worker offers to log the member's lines (`log_lines.py`)."""
+QUESTION: Final = b"Q"
+"""One question of `questions.py` and its answer follow."""
+FEATURE: Final = b"F"
+"""The name of a feature and a `ClientHello` follow. Then `Feature.serve` has the connection."""
+
+BEGIN: Final = b"B"
+STOP: Final = b"S"
+"""These two are from `rafthttp member` to its member (`member_process/control.py`)."""
+
+REPORT_SECONDS: Final = 1.0
+"""Between two reports of that member."""
+
+
+class Hello(msgspec.Struct, frozen=True):
+    """What a worker says of itself.
+
+    Attributes:
+        pid: its process id.
+        born: when it created its node, or was forked with it, in seconds since 1970.
+        origin: a digest of where its code is, and of its settings.
+        master: the process that would replace it, if there is one.
+        has_copy: whether it keeps a copy of the state, and runs the jobs.
+        identity: the class of its state, its id and its address, in words.
+        modules: those whose import has declared its jobs.
+        server_id: the id that it was given, if any.
+        address: the address that it was given, if any.
+        loaded: when its code created the node; before a fork, if the server preloads that code.
+        file: the real path of the node's module, for people.
+        is_supervised: whether it is a member process of `rafthttp member`.
+        takes_column: whether it knows `Welcome.column`, and has a use for one.
+        has_started_up: whether its application's lifespan has started up; None before that begins.
+    """
+
+    pid: int
+    born: float
+    origin: bytes
+    master: Process | None
+    has_copy: bool
+    identity: str = ""
+    modules: tuple[str, ...] = ()
+    server_id: str | None = None
+    address: str | None = None
+    loaded: float | None = None
+    file: str = ""
+    is_supervised: bool = False
+    takes_column: bool = False
+    has_started_up: bool | None = None
+
+    @property
+    def is_guest(self) -> bool:
+        """Whether it is a script, which neither starts nor keeps a member."""
+        return not self.born
+
+    @property
+    def code_time(self) -> float:
+        """When it read its code. A worker of release 0.3 does not say that."""
+        return self.born if self.loaded is None else self.loaded
+
+
+class Welcome(msgspec.Struct, frozen=True):
+    """The member's answer to `Hello`.
+
+    Attributes:
+        pid: its process id.
+        is_outdated: whether the worker has newer code or settings.
+        refusal: why this worker must not use this member, nor replace it.
+        modules: those with jobs that a successor must import, too.
+        column: for `Answered.join`, or 0. A byte with the descriptor then follows.
+    """
+
+    pid: int
+    is_outdated: bool
+    refusal: str | None = None
+    modules: tuple[str, ...] = ()
+    column: int = 0
+
+
+class Supervision(msgspec.Struct, frozen=True):
+    """What `rafthttp member` orders of a member process, or `rafthttp worker` of a task worker.
+
+    Attributes:
+        target: `MODULE:NODE`.
+        listen: `HOST:PORT` of the member's own port, if it has one.
+        pages: the `MODULE:FUNCTION` that makes the pages for operators on that port.
+        token_file: has the tokens for these pages.
+        allow: the networks that may read them.
+        has_command: whether the supervisor runs a command, too.
+        has_asgi_server: whether that command names a server for ASGI.
+        control: the descriptor of the connection to the supervisor.
+        began: when it started this process, in seconds since 1970.
+        released: when it last got HUP, or 0.
+        restarts_stopped: whether it knows `Report.stopped_by`. That of release 0.6 does not, and
+            would end its command after a few restarts.
+        has_gunicorn: whether the command names that server. At HUP it starts new workers without
+            waiting for the requests of old ones, and it ends if they cannot boot.
+        awaits_worker: whether such a server gets HUP once this member serves, and its new workers
+            will send a `NOTICE`.
+        watches_predecessor: whether its watchdog ends the member before this one, if that hangs.
+        is_task_worker: whether the process only runs tasks. The following fields are for that one.
+        imports: further modules that declare tasks.
+        lifespan: the `MODULE:APP` whose lifespan runs around the tasks.
+        task_stop_seconds: replaces the variable for `TaskSettings.stop_seconds`.
+        task_ttl: see `TaskSettings.ttl`.
+    """
+
+    target: str
+    listen: str | None = None
+    pages: str = ""
+    token_file: str | None = None
+    allow: tuple[str, ...] = ()
+    has_command: bool = False
+    has_asgi_server: bool = False
+    control: int = -1
+    began: float = 0.0
+    released: float = 0.0
+    restarts_stopped: bool = False
+    has_gunicorn: bool = False
+    awaits_worker: bool = False
+    watches_predecessor: bool = False
+    is_task_worker: bool = False
+    imports: tuple[str, ...] = ()
+    lifespan: str | None = None
+    task_stop_seconds: float | None = None
+    task_ttl: float | None = None
+
+    @property
+    def process_name(self) -> str:
+        """The supervised process, for log lines and errors."""
+        return "the task worker" if self.is_task_worker else "the member process"
+
+
+class Report(msgspec.Struct, frozen=True):
+    """All that a member process or a task worker has to say to its supervisor so far.
+
+    Attributes:
+        directory: that of its `Place`, once it has imported the node.
+        data_dir: the same for the data directory.
+        is_beside_server: whether a web server runs the member of this place.
+        failure: why it does not start.
+        is_serving: whether it can be attached to.
+        is_terminated: whether it has got SIGTERM.
+        is_stopping: whether it has begun to stop, and reports no more.
+        is_replaced: whether it stops for a successor.
+        stopped_by: the failure for which it has stopped itself.
+        jobs_in_workers: see `Mark`.
+        modules: those with jobs that a successor must import, too.
+        has_notice: whether a worker with a master has sent a `NOTICE`.
+        has_new_workers: see `FirstUse`; None from a member of release 0.6.
+        extra_stop_seconds: see `TaskSettings`. The application's imports may set the variables.
+        member_pid: of the member to which a task worker has last attached.
+        is_outdated: whether the files of that worker's code had changed by then.
+        member_directory: the `MemberStatus.directory` of that member.
+        is_retiring: whether a task worker needs a successor, because a task hangs in it.
+    """
+
+    directory: bytes | None = None
+    data_dir: bytes | None = None
+    is_beside_server: bool = False
+    failure: str | None = None
+    is_serving: bool = False
+    is_terminated: bool = False
+    is_stopping: bool = False
+    is_replaced: bool = False
+    stopped_by: str | None = None
+    jobs_in_workers: bool | None = None
+    modules: tuple[str, ...] = ()
+    has_notice: bool = False
+    has_new_workers: bool | None = None
+    extra_stop_seconds: float = 0.0
+    member_pid: int = 0
+    is_outdated: bool = False
+    member_directory: int | None = None
+    is_retiring: bool = False

@@ -1,0 +1,116 @@
+"""What a worker asks its member beside commands and reads, and what the member reports unasked.
+
+All bodies are JSON: msgspec's own encoders refuse the surrogates that the id of a member in Go may
+have. The other end may be of another release, so a new field needs a default.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import Any, Final, TypeVar
+
+import msgspec
+
+from rafthttp.features.feature import no_reports
+from rafthttp.host.place.place import Place
+from rafthttp.host.protocol.messages import QUESTION
+from rafthttp.member.forwarding.format import Failure
+from rafthttp.member.membership.health import ClusterHealth
+from rafthttp.member.serving import Standing
+from rafthttp.raft.support.frames import framed, read_frame
+from rafthttp.raft.types import Leader, ServerAddress, ServerID
+
+OVERVIEW: Final = "overview"
+STATUS_PAGE: Final = "status_page"
+PROBE: Final = "probe"
+LEAVE: Final = "leave"
+FORCED_LEAVE: Final = "forced_leave"
+TRANSFER: Final = "transfer"
+REPORT: Final = "report"
+METRICS: Final = "metrics"
+RELEASE: Final = "release"
+
+_T = TypeVar("_T")
+
+
+class MemberStatus(msgspec.Struct, frozen=True):
+    """What a worker knows of its member without a question.
+
+    Attributes:
+        pid: the member's process id.
+        clock: when it made this status, by the host's `time.monotonic`.
+        stale_read_index: the last entry that the member has applied, or None if it would not answer
+            a stale read. A member of release 0.6 does not send it.
+        delays_tasks: whether a new task worker must wait for the first use of its release.
+        directory: the inode of its working directory, which tells releases behind a link apart.
+    """
+
+    pid: int
+    clock: float
+    id: ServerID
+    address: ServerAddress
+    leader: Leader | None
+    standing: Standing
+    health: ClusterHealth | None
+    stale_read_index: int | None = 0
+    delays_tasks: bool = False
+    directory: int | None = None
+
+
+class Question(msgspec.Struct, frozen=True):
+    """The arguments of all questions. The member first adds what the worker reports.
+
+    Attributes:
+        seconds: the timeout of `LEAVE`, `FORCED_LEAVE`, `TRANSFER` or `RELEASE`.
+        to: the next leader, for `TRANSFER`.
+        must_be_ready: for `PROBE`.
+        commands: how many commands the worker has called since its last report.
+        failures: how many of them raised a `RaftError`, by its outcome.
+        reports: the new counts and the reports of features. Each key is a field of the body.
+    """
+
+    seconds: float | None = None
+    to: str | None = None
+    must_be_ready: bool = False
+    commands: int = 0
+    failures: dict[str, int] = {}
+    reports: dict[str, Any] = {}
+
+
+class Reply(msgspec.Struct, frozen=True):
+    """The result of a question or its error, and the member's status after it."""
+
+    value: Any = None
+    failure: Failure | None = None
+    status: MemberStatus | None = None
+
+    def result(self) -> Any:
+        """Return the value, or raise the error."""
+        if self.failure is not None:
+            raise self.failure.error()
+        return self.value
+
+
+def encode(value: object) -> bytes:
+    """Return the body for a struct of this module."""
+    plain = msgspec.to_builtins(value)
+    if isinstance(value, Question):
+        plain |= no_reports() | plain.pop("reports")
+    return json.dumps(plain).encode()
+
+
+def decode(body: bytes, kind: type[_T]) -> _T:
+    """Undo `encode`."""
+    plain = json.loads(body)
+    return msgspec.convert(plain | {"reports": plain} if kind is Question else plain, kind)
+
+
+def ask_blocking(place: Place, name: str, question: Question, seconds: float) -> Reply:
+    """Ask over a connection of its own, on any thread.
+
+    Raises:
+        OSError: there is no member, or it has not answered in time.
+    """
+    with place.connect(seconds) as sock:
+        sock.sendall(QUESTION + framed((name, encode(question))))
+        return decode(read_frame(sock, bytes), Reply)

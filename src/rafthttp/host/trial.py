@@ -1,0 +1,189 @@
+"""`try_code`: a new member process reads the state of the old one, before it asks that to stop.
+
+The old member has locked the data directory. So the new one attaches as a guest, and gets what a
+start would read: a fresh snapshot, as the old member takes one at its stop. If the old member
+cannot take one, the guest gets the last snapshot and the log behind it. Nothing is activated.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import time
+from contextlib import suppress
+from typing import Final
+
+import msgspec
+
+from rafthttp.host.copy.snapshot_load import SnapshotLoad
+from rafthttp.host.place.place import Place
+from rafthttp.host.protocol.link_format import Begin, ToMember, ToWorker
+from rafthttp.host.protocol.messages import WORKER, Hello, Welcome
+from rafthttp.host.protocol.questions import OVERVIEW, Question, ask_blocking
+from rafthttp.member.given_state import GivenState
+from rafthttp.raft.errors import ConfigError, RaftError, ReplicaFailedError
+from rafthttp.raft.runtime.commands.fsm_calls import apply_entries
+from rafthttp.raft.support.frames import framed, receive_frame
+from rafthttp.raft.types import Index
+from rafthttp.raft.wire.entries import decode_records
+from rafthttp.state.machine import StateMachine
+from rafthttp.state.replica.replay import read_accepted_index
+from rafthttp.state.replica.snapshots import initial_contents
+from rafthttp.state.replica.stored_log import check_marks
+
+_TRIAL_SECONDS_MAX: Final = 600.0
+"""As long as the unit of systemd waits for a start, which reads the same state."""
+_ANSWER_SECONDS: Final = 30.0
+"""The default of `--watchdog`: a member that is silent for longer is blocked."""
+_ATTEMPTS_MAX: Final = 3
+"""A member that breaks a trial off has usually ended, which the next attempt shows."""
+_SLICE_SECONDS: Final = 0.05
+"""Between two slices of a replay, this process reports to its supervisor."""
+
+
+class _OldMember(msgspec.Struct, frozen=True):
+    """The fields of a member's own report that a trial needs. It may be of another release."""
+
+    applied_index: Index
+    is_format_1: bool = False
+    withheld: str | None = None
+
+
+async def try_code(
+    application: type[StateMachine], place: Place, guest: Hello, silent_seconds: float | None
+) -> None:
+    """Return if this program fits the state of the member at a place, or if none serves there.
+
+    Args:
+        application: the class of this program's state.
+        place: of the member.
+        guest: the greeting of a guest with a copy.
+        silent_seconds: how long to wait for the member's first answer; None for no limit.
+
+    Raises:
+        ReplicaFailedError: this program does not fit the state.
+        ConfigError: the member runs, but has not sent its state.
+        TimeoutError: the member has not answered at all.
+    """
+    for _ in range(_ATTEMPTS_MAX):
+        try:
+            sock = place.connect(_ANSWER_SECONDS)
+        except OSError:
+            return
+        with sock:
+            try:
+                sock.sendall(WORKER + framed(guest))
+                sock.setblocking(False)
+                async with asyncio.timeout(silent_seconds):
+                    welcome = await receive_frame(sock, Welcome)
+            except ConnectionError:  # it is stopping
+                return
+            if welcome.refusal is not None:
+                raise ConfigError(welcome.refusal)
+            try:
+                async with asyncio.timeout(_TRIAL_SECONDS_MAX):
+                    old = await asyncio.to_thread(_ask_for_report, place)
+                    await _Trial(application, sock).run(old)
+            except (ConnectionError, FileNotFoundError):
+                continue
+            except TimeoutError:
+                break
+            return
+    raise ConfigError(
+        f"{place.name_occupant()} has not sent its state, so the new code was not tried. Reload"
+        " again, or restart the server"
+    )
+
+
+def _ask_for_report(place: Place) -> _OldMember | None:
+    """Return the member's own report. It has none unless it belongs to a cluster."""
+    with suppress(RaftError):
+        overview = ask_blocking(place, OVERVIEW, Question(), _ANSWER_SECONDS).result()
+        for server in overview["servers"]:
+            if server["id"] == overview["asked"] and server["report"] is not None:
+                return msgspec.convert(server["report"], _OldMember)
+    return None
+
+
+class _MemberStoppedError(Exception):
+    """The old member has failed, so the new one may replace it without a trial."""
+
+
+class _Trial:
+    """Builds a copy of its own from one connection, so that the node's copy stays unused."""
+
+    def __init__(self, application: type[StateMachine], sock: socket.socket) -> None:
+        given = GivenState.of(application)
+        assert given.typed is not None, "it is a `StateMachine`"
+        self._fsm = given.fsm
+        self._typed = given.typed
+        self._sock = sock
+        self._fsm.begin(replayed_to=0)
+
+    async def run(self, old: _OldMember | None) -> None:
+        """Make the checks of a start, and free the copy."""
+        # A snapshot in format 1 may change values. A copy that is withheld proves nothing.
+        is_usable = old is not None and not old.is_format_1 and old.withheld is None
+        accepts_replay = bool(read_accepted_index())
+        request = ToMember(begin=Begin(self._typed.digest), reload=is_usable)
+        await asyncio.get_running_loop().sock_sendall(self._sock, framed(request))
+        try:
+            with suppress(_MemberStoppedError):
+                index = await self._load_snapshot()
+                if old is None or index < old.applied_index:
+                    await self._replay(compares=is_usable and not accepts_replay)
+                check_marks(self._typed, (), 0, is_durable=True)
+        finally:
+            self._typed.adopt(initial_contents(self._typed.machines))
+
+    async def _receive(self) -> ToWorker:
+        async with asyncio.timeout(_ANSWER_SECONDS):  # a status comes every second
+            message = await receive_frame(self._sock, ToWorker)
+        if message.failure is not None:
+            raise _MemberStoppedError
+        return message
+
+    async def _load_snapshot(self) -> Index:
+        progress = asyncio.Event()
+        load = SnapshotLoad(self._fsm, self._typed, progress.set)
+        try:
+            while (message := await self._receive()).start is None:
+                while load.is_full:
+                    progress.clear()
+                    await progress.wait()
+                if message.piece:
+                    load.add(message.piece)
+            load.add(b"")
+            while not load.is_done:
+                progress.clear()
+                await progress.wait()
+            load.put_in_place()
+        except ValueError as error:
+            raise ReplicaFailedError(f"this program does not fit the data: {error}") from error
+        finally:
+            load.give_up()
+        return message.start.index
+
+    async def _replay(self, *, compares: bool) -> None:
+        """Apply the log up to the member's next checksum."""
+        checksum = None
+        while checksum is None:
+            message = await self._receive()
+            if message.piece or message.start is not None:
+                raise ConnectionAbortedError("a snapshot has replaced the member's state")
+            logs = decode_records(message.records) if message.records else []
+            while logs:
+                results: list[object] = []
+                apply_entries(self._fsm, None, logs, results, time.perf_counter() + _SLICE_SECONDS)
+                del logs[: len(results)]
+                await asyncio.sleep(0)
+            checksum = message.checksum
+        history = self._typed.history
+        is_equal = checksum == (history.index, history.checksum)
+        if compares and self._typed.rules.is_checked and not is_equal:
+            raise ReplicaFailedError(
+                f"the replay of the log differs: the commands up to log index {history.index} have"
+                " another outcome with the new code, and the member could not take a snapshot"
+                " behind them. `rafthttp snapshot` names the cause. Remove it, or keep the old"
+                " rule for old entries, with `version`"
+            )

@@ -1,0 +1,1 @@
+"""What a member of the cluster does, in whichever process it runs."""

@@ -1,0 +1,421 @@
+"""Create the parts of a member, each after those that it needs.
+
+The order is: stores, HTTP endpoint, transport, consensus server, membership, autopilot. When they
+start and stop is up to `Runner` (`runner.py`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import AsyncExitStack
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Final, NamedTuple, Protocol
+
+from rafthttp.features.feature import Features
+from rafthttp.http.incoming.handler import ForwardHandler, Handler
+from rafthttp.http.layer import Layer
+from rafthttp.http.security.identity import Identity
+from rafthttp.http.security.secret_files import new_secret
+from rafthttp.member.connections import Connections
+from rafthttp.member.copies.agreement import Agreement
+from rafthttp.member.copies.own_copy import OwnCopy
+from rafthttp.member.data_dirs import check_relative
+from rafthttp.member.forwarding.batches import BATCH_SIZE_BYTES_MAX
+from rafthttp.member.forwarding.requests import LeaderClient, Requests
+from rafthttp.member.given_state import GivenState, SavedInitialState, TypedState
+from rafthttp.member.hand_over import closes_silent_connections
+from rafthttp.member.membership.autopilot import Autopilot, AutopilotConfig
+from rafthttp.member.membership.formation import Introduction
+from rafthttp.member.membership.health import ClusterHealth
+from rafthttp.member.membership.member import Membership
+from rafthttp.member.monitoring.own_report import Reporter
+from rafthttp.member.monitoring.poll import Monitor
+from rafthttp.member.monitoring.readiness import why_not_healthy
+from rafthttp.member.monitoring.replay_progress import log_replay, replay_progress
+from rafthttp.member.operations.backups import Backups
+from rafthttp.member.operations.table import operation_table
+from rafthttp.member.parts import NodeOfParts, NodeParts
+from rafthttp.member.releases.hold import Hold
+from rafthttp.member.settings import NO_ADDRESS, NodeSettings, open_identity
+from rafthttp.member.stores import SNAPSHOTS, Stores, as_only_process, open_stores
+from rafthttp.raft.config import Config
+from rafthttp.raft.errors import StorageError
+from rafthttp.raft.raft import Raft, leases_of, reads_of
+from rafthttp.raft.storage.memory import MemoryStore
+from rafthttp.raft.storage.system import IS_WINDOWS
+from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.transport.network import NetworkTransport
+from rafthttp.raft.types import Index, ServerAddress, ServerID
+from rafthttp.state.replica.replay import CHECKPOINTS
+from rafthttp.state.replica.stored_log import LogLandmark, check_marks, find_marks, refuse_format_0
+from rafthttp.state.sessions.first_log import convert_first_log
+from rafthttp.state.sessions.fsm import SessionFSM
+
+FORWARD_EXTRA_BYTES: Final = 2 * BATCH_SIZE_BYTES_MAX
+"""A forwarded request may have envelopes and many small commands beside its largest command."""
+
+ID_ALONE: Final = ServerID("n1")
+"""Id of a node that runs alone and has neither an id nor an address."""
+
+
+@dataclass(frozen=True, slots=True)
+class Arguments:
+    """The checked arguments of `Node`, from which every start begins."""
+
+    settings: NodeSettings
+    stores: Stores | None
+    connections: Connections
+    autopilot: AutopilotConfig
+    call_timeout: float
+
+
+class MemberSetup:
+    """How a node finds its members, and how they recognise each other: by a list and a secret."""
+
+    is_first_release = False
+
+    def complete(self, settings: NodeSettings, *, keeps_data: bool, is_typed: bool) -> NodeSettings:
+        """Add the environment to the arguments, and check them as `NodeSettings.check_complete`."""
+        settings = settings.with_environment()
+        settings.check_complete(keeps_data=keeps_data, is_typed=is_typed)
+        return settings
+
+    def connections(self, given: Connections) -> Connections:
+        """Return how the node reaches the others, and who may reach it."""
+        return given
+
+    async def membership(
+        self, config: Config, address: ServerAddress, settings: NodeSettings, stores: Stores
+    ) -> Membership:
+        """Return what makes the node a member."""
+        return await Membership.open(config, address, settings.members or (), stores)
+
+    async def identity(
+        self, server_id: ServerID, settings: NodeSettings, tasks: Supervisor
+    ) -> Identity | None:
+        """Return what signs the node's requests. Without it, `authorize` is the only gate."""
+        return await open_identity(server_id, settings, tasks)
+
+
+class InMemory(MemberSetup):
+    """Uses no variable and no file."""
+
+    def complete(self, settings: NodeSettings, **_: bool) -> NodeSettings:
+        """Return the settings of a node that runs alone."""
+        return NodeSettings(settings.id, members=())
+
+    async def identity(self, server_id: ServerID, *_: NodeSettings | Supervisor) -> Identity:
+        """Return one with a secret that nobody else knows."""
+        return Identity(server_id, [new_secret()])
+
+
+class _Stored(NamedTuple):
+    """What the start of a `StateMachine` reads before the server owns the stores."""
+
+    marks: list[LogLandmark]
+    marked_after: Index
+    """The entries up to here were not read."""
+    checkpoints: bytes | None
+    is_durable: bool
+
+    def last_call(self, applied: Index, name: str) -> Index:
+        """Return the last entry behind the restored snapshot that may call a command, or 0."""
+        unread = self.marked_after if applied < self.marked_after else 0
+        return max([unread, *(one.log_index for one in self.marks if one.name == name)])
+
+
+class _Owner(Protocol):
+    """What the assembly needs of a `Runner`."""
+
+    arguments: Arguments
+    settings: NodeSettings
+    admission: MemberSetup
+    hands_over: bool
+    snapshot_seconds: float
+    initial_state: SavedInitialState
+    running: NodeParts | None
+
+    @property
+    def keeps_data(self) -> bool: ...
+
+    def parts(self) -> NodeParts: ...
+
+    def publish(self, parts: NodeParts, stack: AsyncExitStack) -> None: ...
+
+    def end_changes(self) -> None: ...
+
+
+class Assembly:
+    """Starts the member of one node in this process, any number of times."""
+
+    def __init__(
+        self, owner: _Owner, node: NodeOfParts, state: GivenState, typed: TypedState | None
+    ) -> None:
+        self._owner = owner
+        self._node = node
+        self._state = state
+        self._typed = typed
+        self._features: Features | None = None
+        self._backups = Backups(node, None)
+        self._is_starting = False
+        self._starting_raft: Raft | None = None
+
+    def progress(self) -> str | None:
+        """Return how far a start is, or None if none is under way."""
+        if not self._is_starting:
+            return None
+        raft = self._starting_raft
+        replayed = None if raft is None else replay_progress(raft)
+        return replayed or "it reads its data"
+
+    async def start(self, stack: AsyncExitStack, tasks: Supervisor) -> None:
+        """Start the parts, each after those that it needs. `stack` stops them in reverse order."""
+        self._is_starting = True
+        try:
+            await self._start_parts(stack, tasks)
+        finally:
+            self._is_starting = False
+            self._starting_raft = None
+
+    async def _start_parts(self, stack: AsyncExitStack, tasks: Supervisor) -> None:
+        owner = self._owner
+        connections = owner.admission.connections(self._owner.arguments.connections)
+        closes_silent = closes_silent_connections()
+        settings = owner.admission.complete(
+            self._owner.arguments.settings,
+            keeps_data=self._owner.arguments.stores is not None,
+            is_typed=bool(self._typed),
+        )
+        if settings.data_dir is None:
+            stack.enter_context(as_only_process())
+        elif self._owner.arguments.stores is None and not IS_WINDOWS:
+            check_relative(settings, connections.path)
+        address = settings.address or NO_ADDRESS
+        stack.push_async_callback(tasks.close)
+        if settings.tls is not None:
+            tasks.keep("follows the certificate files", settings.tls.follow)
+        async with AsyncExitStack() as on_failure:
+            stores, server_id = await self._open_stores(settings)
+            on_failure.callback(stores.close)
+            if self._typed and settings.data_dir and stores.snapshots:
+                kept = (stores.log, stores.snapshots, settings.data_dir / SNAPSHOTS)
+                await asyncio.to_thread(refuse_format_0, *kept)
+            await convert_first_log(self._state.fsm, stores.log, stores.snapshots)
+            owner.settings = replace(settings, id=server_id, address=address)
+            tasks.owner = server_id
+            limit = self._state.entry_size_bytes_max(self._node.config.entry_size_bytes_max)
+            config = replace(self._node.config, local_id=server_id, entry_size_bytes_max=limit)
+            membership = await owner.admission.membership(config, address, settings, stores)
+            identity = await owner.admission.identity(server_id, settings, tasks)
+            if self._typed is not None:
+                has_disk = settings.data_dir or owner.arguments.stores
+                is_in_memory = address == NO_ADDRESS and not has_disk
+                self._features = Features(
+                    self._node, self._typed.cluster, server_id, is_in_memory=is_in_memory
+                )
+
+            def introduction() -> Introduction:
+                return membership.introduction(handler.first_request_at)
+
+            handler, layer = connections.open(
+                identity,
+                address,
+                membership.notes.cluster_id,
+                settings.tls,
+                forward=self._open_answers(stores, stack),
+                introduction=lambda: introduction().pack(),
+                forward_size_bytes_max=config.entry_size_bytes_max + FORWARD_EXTRA_BYTES,
+            )
+            handler.join_refusal = membership.join_refusal
+            transport = NetworkTransport(
+                layer, timeout=self._node.timeout, address_provider=connections.address_provider
+            )
+            on_failure.push_async_callback(transport.close)
+            leader_client = LeaderClient(
+                layer,
+                transport.address_of,
+                pending_bytes_max=config.pending_bytes_max,
+                applies_once=self._state.applies_once,
+                remembered=self._state.fsm.remembered,
+            )
+            stored = None if self._typed is None else await asyncio.to_thread(_read_stored, stores)
+            raft = await Raft.start(
+                config,
+                await self._prepared_fsm(stores),
+                stores.log,
+                stores.snapshots,
+                transport,
+                forward_read=leader_client.read_index,
+                serving=membership.has_state and not membership.is_restoring,
+            )
+            on_failure.pop_all()  # from now on the server closes its stores and its transport
+        self._starting_raft = raft
+        if raft.applied_index < raft.commit_index:
+            tasks.start("logs its replay", log_replay(raft))
+        leases_of(raft).forward = leader_client.lease
+        if self._features is not None and stored is not None:
+            for feature in self._features.by_name.values():
+                feature.attach(raft, partial(stored.last_call, raft.applied_index))
+        handler.failure = lambda: None if raft.failure is None else why_not_healthy(raft)
+        copy = None if stored is None else await self._guard(raft, layer, transport, stored, stack)
+        leader_client.asker = reads_of(raft).asker
+        leader_client.proposer.typed = None if self._typed is None else self._typed.fsm
+        handler.call_streams.send_receipt = partial(leader_client.send_receipt, raft)
+        parts = self._create_parts(
+            raft, handler, layer, transport, leader_client, membership, tasks, copy
+        )
+        parts = replace(parts, closes_silent=closes_silent)
+        owner.publish(parts, stack)
+        parts.start_tasks(stack)
+        membership.start(raft, layer, transport, introduction, tasks, timeout=self._node.timeout)
+
+    async def _guard(
+        self,
+        raft: Raft,
+        layer: Layer,
+        transport: NetworkTransport,
+        stored: _Stored,
+        stack: AsyncExitStack,
+    ) -> OwnCopy:
+        """Check that this program fits the stored log, or shut the server down."""
+        typed, data_dir = self._typed, self._owner.settings.data_dir
+        assert typed is not None, "nothing is read for an FSM"
+        try:
+            check_marks(typed.fsm, stored.marks, raft.commit_index, is_durable=stored.is_durable)
+            copy = OwnCopy.of(
+                raft,
+                typed,
+                layer,
+                transport.address_of,
+                stored.checkpoints,
+                data_dir,
+                keeps_data=self._owner.keeps_data,
+            )
+            stack.callback(copy.guard.close)
+            await copy.guard.check_alone()
+        except BaseException:
+            await raft.shutdown()
+            raise
+        return copy
+
+    async def _open_stores(self, settings: NodeSettings) -> tuple[Stores, ServerID]:
+        if self._owner.arguments.stores is not None:
+            return self._owner.arguments.stores, settings.id or ServerID(
+                settings.address or NO_ADDRESS
+            )
+        return await open_stores(
+            settings.data_dir, settings.id, ServerID(settings.address or ID_ALONE)
+        )
+
+    def _open_answers(self, stores: Stores, stack: AsyncExitStack) -> ForwardHandler:
+        """Return the function that answers forwarded requests."""
+        self._backups = backups = Backups(self._node, stores.snapshots)
+        stack.callback(backups.close)
+        parts, features = self._owner.parts, self._features
+        return operation_table(self._node, parts, backups, self._typed, features, self._agreement)
+
+    def _end_responses(self) -> None:
+        self._owner.end_changes()
+        self._backups.end_waits()
+
+    def _agreement(self) -> Agreement | None:
+        running = self._owner.running
+        return None if running is None else running.agreement
+
+    def _health(self) -> ClusterHealth | None:
+        running = self._owner.running
+        return None if running is None else running.health()
+
+    def _create_parts(
+        self,
+        raft: Raft,
+        handler: Handler,
+        layer: Layer,
+        transport: NetworkTransport,
+        leader_client: LeaderClient,
+        membership: Membership,
+        tasks: Supervisor,
+        copy: OwnCopy | None,
+    ) -> NodeParts:
+        """Create the parts that need a running server."""
+        config, typed = self._node.config, self._typed
+        agreement = None
+        if typed is not None and copy is not None and self._features is not None:
+            hold = Hold(raft, layer, transport.address_of, typed.fsm, self._owner.settings.data_dir)
+            typed.calls.ask_for_release = hold.ask_for_release
+            agreement = Agreement(
+                raft, layer, transport.address_of, typed.fsm, copy.guard, self._features, hold
+            )
+        return NodeParts(
+            loop=asyncio.get_running_loop(),
+            raft=raft,
+            layer=layer,
+            handler=handler,
+            membership=membership,
+            autopilot=Autopilot(raft, self._owner.arguments.autopilot, config.heartbeat_timeout),
+            leader_client=leader_client,
+            requests=Requests(
+                raft,
+                leader_client,
+                command_size_bytes_max=self._state.command_size_bytes_max(
+                    config.entry_size_bytes_max
+                ),
+                sessions=self._state.applies_once,
+                timeout=self._owner.arguments.call_timeout,
+                ends_reads=lambda: typed is not None and typed.is_withheld_for_long(),
+            ),
+            monitor=Monitor(
+                raft,
+                layer,
+                transport.address_of,
+                Reporter(
+                    raft,
+                    self._health,
+                    handler.conflict,
+                    self._owner.settings.data_dir,
+                    lambda: typed is not None and typed.fsm.rules.is_format_1,
+                    None if agreement is None else agreement.hold,
+                ),
+                tasks,
+                self._features,
+            ),
+            end_streams=self._end_responses,
+            tasks=tasks,
+            features=self._features,
+            agreement=agreement,
+            copy=copy,
+            clock=None if typed is None else typed.clock,
+            hands_over=self._owner.hands_over,
+            snapshot_seconds=self._owner.snapshot_seconds,
+        )
+
+    async def _prepared_fsm(self, stores: Stores) -> SessionFSM:
+        """Return the state machine in its initial state."""
+        if self._typed is not None:
+            self._typed.fsm.application._decimals.follow()
+            self._typed.fsm.application._decimals.fix()
+            if self._typed.clock is not None:
+                self._typed.clock.reset()
+        if self._node.config.no_snapshot_restore_on_start:
+            # A state machine that keeps its state itself knows which entries it has applied.
+            self._state.fsm.begin(replayed_to=stores.log.last_index())
+        else:
+            self._state.fsm.begin(replayed_to=0)
+            await self._owner.initial_state.enter()
+        return self._state.fsm
+
+
+def _read_stored(stores: Stores) -> _Stored:
+    is_durable = not isinstance(stores.log, MemoryStore)
+    return _Stored(*_find_marks(stores), stores.log.get(CHECKPOINTS), is_durable)
+
+
+def _find_marks(stores: Stores) -> tuple[list[LogLandmark], Index]:
+    """Read the log behind the newest snapshot, and return where that began, too."""
+    try:
+        snapshots = () if stores.snapshots is None else stores.snapshots.list()
+        after = snapshots[0].index if snapshots else 0
+        return find_marks(stores.log, after), after
+    except StorageError:  # the server reports it, or does not need these entries
+        return [], stores.log.last_index()

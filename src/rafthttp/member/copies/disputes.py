@@ -1,0 +1,214 @@
+"""`Disputes`: keeps a change of members from deciding which copy is right.
+
+While copies differ, the leader gives every member a `Dispute` to store. So the next leader knows
+which voters count for a verdict, and what was found about members that no longer answer.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import logging
+from contextlib import suppress
+from typing import Any, Final
+
+from rafthttp.http.removal import check_state_lost
+from rafthttp.member.copies.judge import Ask, Reports
+from rafthttp.member.copies.reports import ANSWER_SECONDS, Condition, Question, StateReport
+from rafthttp.raft.errors import ConfigurationChangeError, Outcome, TimedOutError
+from rafthttp.raft.raft import Raft, copy_control
+from rafthttp.raft.types import Configuration, Index, Server
+from rafthttp.state.replica.dispute import Dispute, voter_ids
+from rafthttp.state.replica.fsm import TypedFSM
+
+_log: Final = logging.getLogger("rafthttp.node")
+
+_PAUSE_SECONDS: Final = 0.02
+"""Between two questions to a member that has not applied the last command yet."""
+
+_BRIEF_SECONDS: Final = 0.25
+"""How long to wait for the report of a silent member, and for any report before a promotion or
+a forced change. A member that hangs must not use up the timeout of every change."""
+
+_COMPARISONS_MAX: Final = 3
+"""Before one removal, while the checksums that it needs are missing."""
+
+_REFUTED: Final = (Condition.DIFFERS, Condition.REPLAY_DIFFERS)
+
+
+class Disputes:
+    """Records the dispute, and checks changes of members, while this member leads."""
+
+    def __init__(self, raft: Raft, fsm: TypedFSM[Any], ask: Ask) -> None:
+        self._raft = raft
+        self._fsm = fsm
+        self._ask = ask
+
+    async def record(self, index: Index, reports: Reports) -> Dispute:
+        """Compute the dispute from `reports`, update them, and send it to the members."""
+        raft = self._raft
+        fsm = self._fsm
+        if not fsm.rules.is_checked:  # harmless results change the checksums
+            return Dispute()
+        own = await self._ask(raft.id, Question(index))  # a change may have recorded one since
+        known = [one.dispute for one in (own, *reports.values()) if one and one.dispute]
+        # After a restore, the last command may have a lower index than the dispute.
+        reached = raft.applied_index if index == fsm.history.index else index
+        is_current = index >= fsm.activated_index and all(one.index <= reached for one in known)
+        configuration = raft.get_configuration().configuration
+        dispute = next_dispute(known, reports, configuration, index if is_current else None)
+        outdated = [name for name, one in reports.items() if one.dispute not in (None, dispute)]
+        question = Question(index, dispute=dispute)
+        for name in outdated:
+            reports[name] = reports[name]._replace(dispute=dispute)
+        if raft.id in outdated:  # before any other task can record one
+            outdated.remove(raft.id)
+            await self._ask(raft.id, question)
+        await asyncio.gather(*(self._ask(name, question) for name in outdated))
+        return dispute
+
+    async def check_change(self, leaving: Server | None, force: bool) -> None:
+        """Compare the copies before a member gets a vote, loses it, or is removed.
+
+        The last round is not enough: it is a second old, and a new leader has had none.
+
+        Args:
+            leaving: the member that loses its vote or is removed, if any.
+            force: whether the operator insists.
+
+        Raises:
+            ConfigurationChangeError: copies differ, and that member's may be the right one.
+            TimedOutError: definite; most of the voters that would stay have given no checksum.
+        """
+        raft = self._raft
+        may_refuse = leaving is not None and not force
+        with suppress(TimeoutError):
+            async with asyncio.timeout(None if may_refuse else _BRIEF_SECONDS):
+                await copy_control(raft).wait_applied(raft.commit_index)
+        if not self._fsm.rules.is_checked:
+            return
+        reports, dispute = await self._compare(ANSWER_SECONDS if may_refuse else _BRIEF_SECONDS)
+        if leaving is None:
+            return
+        for _ in range(_COMPARISONS_MAX - 1):
+            if force or (leaving.id in reports and not self._uncompared_majority(leaving, reports)):
+                break
+            reports, dispute = await self._compare(ANSWER_SECONDS)
+        if dispute and await self._may_be_right(leaving, reports.get(leaving.id), dispute):
+            reason = f"{dispute.describe()}, and {leaving.id} may have the right one"
+            if leaving.id in dispute.answered:
+                reason += ", because it may have answered callers"
+            if not force:
+                raise ConfigurationChangeError(
+                    f"{reason}. First run `rafthttp repair`, or insist with --force (force=True)"
+                )
+            _log.warning(
+                "%s: %s. The change is forced, so keep its data directory", raft.id, reason
+            )
+        elif not force and (names := self._uncompared_majority(leaving, reports)):
+            raise TimedOutError(
+                f"the copy of {leaving.id} was not compared in time with {', '.join(names)}. Try"
+                " again, or insist with --force (force=True)",
+                outcome=Outcome.DEFINITE,
+            )
+
+    async def _compare(self, seconds: float) -> tuple[Reports, Dispute]:
+        """Return the reports for the last command that come in time, and their dispute."""
+        index = self._fsm.history.index
+        self._raft.flush_commit()
+        members = self._raft.get_configuration().configuration.servers
+        answers = await asyncio.gather(*(self._report_at(one, index, seconds) for one in members))
+        reports = {member.id: one for member, one in zip(members, answers, strict=True) if one}
+        return reports, await self.record(index, reports)
+
+    def _uncompared_majority(self, leaving: Server, reports: Reports) -> list[str]:
+        """Return the voters without a checksum, if they are most of those that would stay."""
+        report = reports.get(leaving.id)
+        if report is None or report.checksum is None or report.condition:
+            return []
+        voters = self._raft.get_configuration().configuration.voters
+        staying = [voter.id for voter in voters if voter.id != leaving.id]
+        names = [str(name) for name in staying if name not in reports or _is_behind(reports[name])]
+        return names if 2 * len(names) > len(staying) else []
+
+    async def _report_at(self, member: Server, index: Index, seconds: float) -> StateReport | None:
+        """Return a member's report once it has applied an index, or else its last one in time."""
+        progress = self._raft.peer_progress(member.id)
+        now = asyncio.get_running_loop().time()
+        is_silent = progress is not None and now - progress.contact > ANSWER_SECONDS
+        report = None
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_BRIEF_SECONDS if is_silent else seconds):
+                report = await self._ask(member.id, Question(index))
+                if await self._has_lost_state(member, report):
+                    return report
+                while _is_behind(report):
+                    await asyncio.sleep(_PAUSE_SECONDS)
+                    report = await self._ask(member.id, Question(index))
+        return report
+
+    async def _may_be_right(
+        self, member: Server, report: StateReport | None, dispute: Dispute
+    ) -> bool:
+        is_withheld = member.id in dispute.withheld and (report is None or report.condition)
+        if is_withheld and member.id not in dispute.answered:
+            return False
+        return not await self._has_lost_state(member, report)
+
+    async def _has_lost_state(self, member: Server, report: StateReport | None) -> bool:
+        if not _is_behind(report):
+            return False
+        try:
+            await check_state_lost(self._raft, member, ANSWER_SECONDS)
+        except ConfigurationChangeError:
+            return False
+        return True
+
+
+def _is_behind(report: StateReport | None) -> bool:
+    """Return whether a member with a `StateMachine` has answered without the checksum."""
+    return report is not None and bool(report.digest) and report.checksum is None
+
+
+def next_dispute(
+    known: list[Dispute], reports: Reports, configuration: Configuration, index: Index | None
+) -> Dispute:
+    """Return the dispute after a comparison. What is known of a silent member stays.
+
+    Args:
+        known: the open disputes that members have stored.
+        reports: of the members that have answered.
+        configuration: the present members.
+        index: of the checksums in the reports, or None if they are too old to count.
+    """
+    members: set[str] = {one.id for one in configuration}
+    checksums: dict[str, int] = {
+        name: one.checksum
+        for name, one in reports.items()
+        if index is not None and one.checksum is not None and not one.condition
+    }
+    withheld = {name for one in known for name in one.withheld}
+    withheld -= {name for name, one in reports.items() if name in checksums and not one.replayed}
+    withheld |= {name for name, one in reports.items() if one.condition in _REFUTED}
+    withheld &= members
+    answered = {name for one in known for name in one.answered}
+    answered |= {name for name, one in reports.items() if one.has_own_answers}
+
+    known_pairs = {pair for one in known for pair in one.pairs}
+    compared = set(itertools.combinations(sorted(checksums), 2))
+    pairs = known_pairs - compared
+    pairs |= {(one, other) for one, other in compared if checksums[one] != checksums[other]}
+    pairs = {pair for pair in pairs if set(pair) <= members - withheld}
+    if not withheld and not pairs:
+        return Dispute()
+
+    is_new = not known or not pairs <= known_pairs
+    known_index = max((one.index for one in known), default=0)
+    return Dispute(
+        voters=voter_ids(configuration).intersection(*(one.voters for one in known)),
+        quorum=max((one.quorum for one in known), default=configuration.quorum_size),
+        withheld=frozenset(withheld),
+        pairs=frozenset(pairs),
+        index=index if is_new and index is not None else known_index,
+        answered=frozenset(answered & withheld),
+    )

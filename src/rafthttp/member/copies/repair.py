@@ -1,0 +1,351 @@
+"""`Repairs`: gives this member the state of another one, and keeps a backup of what it had.
+
+A member whose replay differs does so by itself. Any other repair needs an operator.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import tempfile
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import closing
+from pathlib import Path
+from typing import Any, Final, TypeAlias
+
+import msgspec
+
+from rafthttp.disk_flush import flush
+from rafthttp.http.messages import ForwardResponse
+from rafthttp.http.streams.handshake import printable
+from rafthttp.member.copies.guard import CopyGuard
+from rafthttp.member.copies.reports import ANSWER_SECONDS, STATE, Condition, Question, StateReport
+from rafthttp.member.copies.witness import FirstRun
+from rafthttp.raft.errors import Outcome, RaftError, SnapshotError
+from rafthttp.raft.offline.backup_file import BackupInfo, write_backup
+from rafthttp.raft.offline.backup_info import describe, meta_of
+from rafthttp.raft.raft import Raft, copy_control
+from rafthttp.raft.runtime.snapshots.repair import CapturedState
+from rafthttp.raft.storage.private_files import make_directory, sync_directory
+from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.types import Index, Server, ServerID
+from rafthttp.state.replica.fsm import TypedFSM
+
+_log: Final = logging.getLogger("rafthttp.node")
+
+COPY: Final = "copy"
+"""The operation that begins to fetch a member's state. The body is a `Wanted` in JSON. The answer,
+and the requests for the pieces, are those of a backup."""
+
+REPLACED: Final = "replaced"
+"""The directory in the data directory with the backups of copies that have differed."""
+
+_COPY_SECONDS: Final = 600.0
+"""For the other member to write its state: as long as `rafthttp backup` waits."""
+_STEP_SECONDS: Final = 10.0
+"""For one piece, and for a member to apply an entry that the other one has applied."""
+_PAUSE_SECONDS: Final = 0.25
+_REMINDER_SECONDS: Final = 60.0
+_FIRST_REMINDER_SECONDS: Final = 10.0
+_PIECE_BYTES: Final = 128 << 10
+"""To compress so much blocks the event loop for a few milliseconds."""
+
+Send: TypeAlias = Callable[[Server, str, bytes, float], Awaitable[ForwardResponse]]
+"""Sends a member an operation with a body, within a timeout."""
+
+
+class Wanted(msgspec.Struct):
+    """What a member requests of another one.
+
+    Attributes:
+        index: the state must have this entry.
+        by_operator: whether an operator has chosen this copy, which may differ from the majority.
+        first_run: the state must agree with it.
+    """
+
+    index: int
+    by_operator: bool = False
+    first_run: FirstRun | None = None
+
+
+class Repairs:
+    """Repairs the copy of one member, and serves it for the repair of others.
+
+    Args:
+        raft: the server of this node.
+        fsm: has the copy.
+        guard: knows its condition.
+        send: reaches other members.
+        cluster_id: returns the id of the cluster.
+        data_dir: None with stores of the application.
+    """
+
+    def __init__(
+        self,
+        raft: Raft,
+        fsm: TypedFSM[Any],
+        guard: CopyGuard,
+        send: Send,
+        cluster_id: Callable[[], str | None],
+        data_dir: Path | None,
+    ) -> None:
+        self._raft, self._fsm, self._guard, self._send = raft, fsm, guard, send
+        self._control = copy_control(raft)
+        self._cluster_id = cluster_id
+        self._data_dir = None if data_dir is None else data_dir.absolute()
+        self._one_at_a_time = asyncio.Lock()
+        self._chosen: ServerID | None = None
+        """The source of an operator's repair that has not ended."""
+
+    async def run(self) -> None:
+        """Keep a backup of a copy that was found to differ, and repair a replay. Never return."""
+        guard = self._guard
+        while True:
+            await self._fsm.cluster_waiters.until(lambda: guard.is_news or guard.awaits_repair)
+            is_news, guard.is_news = guard.is_news, False
+            if is_news:
+                await self._keep_differing()
+            await self._repair_replay(has_backup=is_news)
+
+    def begin(self, source: str, tasks: Supervisor) -> asyncio.Future[Path]:
+        """Take the state of a member, as an operator has chosen. It goes on if no one waits.
+
+        Returns:
+            The backup of the replaced state, or a `RaftError`. Unless its outcome is unknown,
+            nothing has changed.
+        """
+        result: asyncio.Future[Path] = asyncio.get_running_loop().create_future()
+
+        async def repair() -> None:
+            try:
+                result.set_result(await self._repair(source))
+            except RaftError as error:
+                _log.warning("%s was not repaired: %s", self._raft.id, error)
+                result.set_exception(error)
+            finally:
+                if not result.done():
+                    text = f"{self._raft.id} has stopped during the repair"
+                    result.set_exception(SnapshotError(text, outcome=Outcome.UNKNOWN))
+                result.exception()  # the request may have ended
+
+        tasks.start("repairs the copy for an operator", repair())
+        return result
+
+    async def serve(self, wanted: Wanted) -> CapturedState:
+        """Write this member's state for another one. The caller closes it.
+
+        Raises:
+            RaftError: definite; this copy is not fit for that, or it cannot be written.
+        """
+        self._check_fit(wanted)
+        try:
+            async with asyncio.timeout(_STEP_SECONDS):
+                await self._control.wait_applied(wanted.index)
+        except TimeoutError:
+            raise SnapshotError(f"it has not reached log index {wanted.index} yet") from None
+        if wanted.first_run and (objection := self._guard.objection(wanted.first_run)):
+            raise SnapshotError(objection)
+        copy = await self._control.capture()
+        try:
+            self._check_fit(wanted)
+        except SnapshotError:
+            copy.close()
+            raise
+        return copy
+
+    def _check_fit(self, wanted: Wanted) -> None:
+        condition = self._guard.condition
+        if condition is Condition.REPLAY_DIFFERS:
+            raise SnapshotError("its replay differs")
+        if condition is Condition.REPAIRING:
+            raise SnapshotError("it is being repaired")
+        if condition is Condition.DIFFERS and not wanted.by_operator:
+            raise SnapshotError("its state differs from that of a majority")
+        if not (self._guard.is_confirmed or wanted.by_operator):
+            raise SnapshotError("its own replay is still being checked")
+
+    async def _repair(self, source: str) -> Path:
+        raft = self._raft
+        if source == raft.id and self._guard.can_accept:
+            return await self._accept()
+        member = raft.get_configuration().configuration.get(ServerID(source))
+        if member is None or member.id == raft.id:
+            others = ", ".join(one.id for one in self._others()) or "none"
+            raise SnapshotError(f"{source!r:.200} is none of the other members, which are {others}")
+        if self._chosen is not None:
+            raise SnapshotError(f"it is still taking the state of {self._chosen}; wait for that")
+        self._chosen = member.id
+        try:
+            async with self._one_at_a_time:
+                await self._request(member, STATE, b"", ANSWER_SECONDS)
+                with self._guard.repairing(member.id):
+                    backup = await self._back_up()
+                    await self._take(member, by_operator=True)
+        finally:
+            self._chosen = None
+        return backup
+
+    async def _accept(self) -> Path:
+        async with self._one_at_a_time:
+            backup = await self._back_up()
+            if not self._guard.can_accept:
+                raise SnapshotError("its state or the voters have just changed; see its status")
+            self._guard.accept()
+        return backup
+
+    async def _repair_replay(self, *, has_backup: bool) -> None:
+        clock = asyncio.get_running_loop().time
+        warn_at = clock() + _FIRST_REMINDER_SECONDS
+        index = self._fsm.history.index
+        while self._guard.awaits_repair:
+            causes: list[str] = []
+            sources = await self._sources(index, causes)
+            if sources and not has_backup:
+                has_backup = True
+                await self._keep_differing()
+            attempts = [(one, False) for one in sources]
+            attempts += [(one, True) for one in self._majority(sources)]
+            for member, has_majority in attempts:
+                try:
+                    await self._take_unasked(member, has_majority=has_majority)
+                except RaftError as error:
+                    causes.append(str(error))
+                else:
+                    return
+            index = self._fsm.history.index  # the others have it after the pause
+            if clock() >= warn_at and (withheld := self._guard.withheld()) is not None:
+                warn_at = clock() + _REMINDER_SECONDS
+                _log.error(
+                    "%s. No member can give its state: %s. To choose one, run `rafthttp repair`",
+                    withheld.text,
+                    "; ".join(dict.fromkeys(causes)),
+                )
+            await asyncio.sleep(_PAUSE_SECONDS)
+
+    async def _sources(self, index: Index, causes: list[str]) -> dict[Server, int | None]:
+        """Return each member with a usable copy and no open replay, and its checksum at an index.
+
+        Add to `causes` why each other member is left out.
+        """
+        sources: dict[Server, int | None] = {}
+        question = Question(index).encode()
+        for member in self._others():
+            try:
+                answer = await self._request(member, STATE, question, ANSWER_SECONDS)
+            except RaftError as error:
+                causes.append(str(error))
+                continue
+            report = msgspec.msgpack.decode(answer, type=StateReport)
+            if report.condition:
+                causes.append(f"{member.id} withholds its copy, too")
+            elif report.replayed:
+                causes.append(f"the replay of {member.id} is still being checked")
+            else:
+                sources[member] = report.checksum
+        return sources
+
+    def _majority(self, checksums: dict[Server, int | None]) -> list[Server]:
+        """Return the members that have the same checksum as a majority of the voters."""
+        configuration = self._raft.get_configuration().configuration
+        for checksum in set(checksums.values()) - {None}:
+            equal = [member for member in checksums if checksums[member] == checksum]
+            if self._guard.dispute.is_majority({one.id for one in equal}, configuration):
+                return equal
+        return []
+
+    async def _take_unasked(self, member: Server, *, has_majority: bool) -> None:
+        async with self._one_at_a_time:
+            if self._guard.awaits_repair:
+                run = self._guard.first_run(has_majority=has_majority)
+                await self._take(member, by_operator=False, first_run=run)
+
+    def _others(self) -> list[Server]:
+        """Return the other members, the leader first: callers have had their results from it."""
+        raft, leader = self._raft, self._raft.leader_with_id()
+        others = [one for one in raft.get_configuration().configuration if one.id != raft.id]
+        return sorted(others, key=lambda one: leader is None or one.id != leader.id)
+
+    async def _take(
+        self, member: Server, *, by_operator: bool, first_run: FirstRun | None = None
+    ) -> None:
+        # The state ends behind every stored checkpoint, so none of them can refute it later.
+        index = max(self._raft.applied_index, self._guard.checked_index)
+        wanted = Wanted(index, by_operator, first_run)
+        answer = await self._request(member, COPY, msgspec.json.encode(wanted), _COPY_SECONDS)
+        key, info = msgspec.json.decode(answer, type=tuple[str, BackupInfo])
+
+        async def pieces() -> AsyncIterator[bytes]:
+            left = info.size
+            while left > 0:
+                piece = await self._request(member, "backup.read", key.encode(), _STEP_SECONDS)
+                left -= len(piece)
+                yield piece
+
+        await self._control.replace(meta_of(info), pieces(), _STEP_SECONDS)
+        _log.warning(
+            "%s has taken the state of %s at log index %d, and answers reads",
+            self._raft.id,
+            member.id,
+            info.index,
+        )
+
+    async def _request(self, member: Server, op: str, body: bytes, seconds: float) -> bytes:
+        try:
+            response = await self._send(member, op, body, seconds)
+        except RaftError as error:
+            raise SnapshotError(f"{member.id} does not answer: {error}") from None
+        if response.status == 400:
+            raise SnapshotError(f"{member.id} has an earlier release of raft-http: upgrade it")
+        if response.status != 200:
+            raise SnapshotError(f"{member.id} cannot give its state: {printable(response.body)}")
+        return response.body
+
+    async def _keep_differing(self) -> None:
+        """Back up the copy: after a restart with another program, no replay may bring it back."""
+        if not self._guard.keeps_data:
+            return
+        try:
+            async with self._one_at_a_time:
+                await self._back_up()
+        except RaftError as error:
+            _log.error("%s has no backup of the copy that differs: %s", self._raft.id, error)
+
+    async def _back_up(self) -> Path:
+        with closing(await self._control.capture()) as copy:
+            try:
+                path = await _write_backup(copy, self._cluster_id(), self._data_dir)
+            except OSError as error:
+                raise SnapshotError(f"the present state cannot be backed up: {error}") from error
+        _log.warning(
+            "%s keeps its state at log index %d as the backup %s. It may have writes that the other"
+            " members lack",
+            self._raft.id,
+            copy.meta.index,
+            path,
+        )
+        return path
+
+
+async def _write_backup(copy: CapturedState, cluster_id: str | None, data_dir: Path | None) -> Path:
+    """Write a file that only this user can read. It gets its name once all of it is on disk."""
+
+    async def pieces() -> AsyncIterator[bytes]:
+        while piece := await asyncio.to_thread(copy.read, _PIECE_BYTES):
+            yield piece
+
+    directory = Path(tempfile.gettempdir()) if data_dir is None else data_dir / REPLACED
+    await asyncio.to_thread(make_directory, directory)
+    descriptor, name = tempfile.mkstemp(".partial", f"state-{copy.meta.index}-", directory)
+    partial = Path(name)
+    try:
+        with os.fdopen(descriptor, "wb") as file:
+            await write_backup(file, describe(copy.meta, cluster_id), pieces())
+            file.flush()
+            await asyncio.to_thread(flush, descriptor)
+        path = await asyncio.to_thread(partial.rename, partial.with_suffix(".tar.gz"))
+    except BaseException:
+        partial.unlink(missing_ok=True)  # noqa: ASYNC240 - this task may be cancelled
+        raise
+    await asyncio.to_thread(sync_directory, directory)
+    return path

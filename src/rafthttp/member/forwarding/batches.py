@@ -1,0 +1,306 @@
+"""Sends commands to the leader, many in one request.
+
+This module decides which commands share a request, and what a caller may conclude from its end. The
+function `Send` makes the request. A request is never sent twice: if no answer comes, the outcome of
+its commands is unknown, because the leader may have got them. No command waits for a request that
+hangs, and nothing is kept for a caller that has gone.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any, Final, TypeAlias
+
+from rafthttp.http.messages import ForwardResponse
+from rafthttp.member.forwarding.format import (
+    ANSWER_SIZE_BYTES_MAX,
+    ForwardFormatError,
+    body_of,
+    decode_answers,
+    encode_commands,
+)
+from rafthttp.raft.errors import (
+    DifferentLeaderError,
+    ForwardError,
+    Outcome,
+    OverloadedError,
+    RaftError,
+    ShutdownError,
+    TimedOutError,
+)
+from rafthttp.raft.support.timeouts import Timeouts
+from rafthttp.raft.types import Leader
+
+_log = logging.getLogger("rafthttp.node")
+
+# A batch is what one request carries. With these bounds, many small commands cost one request, and
+# large ones do not delay the small ones behind them for long. One command may exceed the size.
+BATCH_COMMANDS_MAX: Final = 1024
+BATCH_SIZE_BYTES_MAX: Final = 1 << 20
+
+_SPLIT_SIZE_BYTES: Final = 32 << 10
+"""More is spread over several requests, so the leader replicates one while the next arrives."""
+
+RECENT_REQUESTS_MAX: Final = 8
+"""Recent requests under way to one leader at a time. More would only make the batches smaller."""
+
+RECENT_SECONDS: Final = 0.25
+"""A request that takes longer may hang. It counts no more, so others can pass it."""
+
+REQUESTS_MAX: Final = 56
+"""All requests under way to one leader, also those that hang. Each has a stream of its own."""
+
+_ANSWER_EXTRA_BYTES: Final = 64
+"""What msgpack adds to an answer."""
+
+Send: TypeAlias = Callable[[Leader, bytes, float, int], Awaitable[ForwardResponse]]
+"""Sends a body to the leader once, within a timeout in seconds. Returns the response, whose body
+may have at most so many bytes, or raises `RaftError`."""
+
+
+@dataclass(slots=True, eq=False)
+class _WaitingCommand:
+    """A command whose caller waits for the answer."""
+
+    data: bytes
+    timeout: float
+    answer: asyncio.Future[Any]
+    request: _SentBatch | None = None
+    """None until it is sent."""
+
+
+@dataclass(slots=True, eq=False)
+class _SentBatch:
+    """A request under way."""
+
+    commands: list[_WaitingCommand]
+    callers: int
+    """How many callers still wait for it."""
+    response: asyncio.Future[ForwardResponse]
+    is_recent: bool = True
+
+
+@dataclass(slots=True, eq=False)
+class _LeaderQueue:
+    """The commands that wait for one leader, and the requests under way to it."""
+
+    leader: Leader
+    waiting: dict[_WaitingCommand, None] = field(default_factory=dict["_WaitingCommand", None])
+    requests: set[_SentBatch] = field(default_factory=set["_SentBatch"])
+    commands_max: int = BATCH_COMMANDS_MAX // 4
+    """For the next batch. It grows while answers are small, and shrinks if they are large, so that
+    a response has about `BATCH_SIZE_BYTES_MAX` too, and neither side is busy with it for long."""
+
+    @property
+    def may_send(self) -> bool:
+        """Whether another request may begin."""
+        recent = sum(request.is_recent for request in self.requests)
+        return recent < RECENT_REQUESTS_MAX and len(self.requests) < REQUESTS_MAX
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether nothing waits and nothing is under way."""
+        return not (self.waiting or self.requests)
+
+    def take_batch(self, size_bytes_max: int) -> list[_WaitingCommand]:
+        """Remove and return the next batch."""
+        batch: list[_WaitingCommand] = []
+        size = 0
+        for command in self.waiting:
+            size += len(command.data)
+            if batch and (len(batch) == self.commands_max or size > size_bytes_max):
+                break
+            batch.append(command)
+        for command in batch:
+            del self.waiting[command]
+        return batch
+
+    def adapt_to_answers(self, commands: int, size_bytes: int) -> None:
+        """Set `commands_max` by the size of the answers to so many commands."""
+        fitting = commands * BATCH_SIZE_BYTES_MAX // max(size_bytes, 1)
+        self.commands_max = max(1, min(fitting, 2 * self.commands_max, BATCH_COMMANDS_MAX))
+
+
+class Forwarder:
+    """Sends the commands of one event-loop iteration to the leader in one request.
+
+    Args:
+        send: makes a request; see `Send`.
+        pending_bytes_max: size of all commands that wait or are under way, beyond which new ones
+            are refused with `OverloadedError`. A single command is always accepted.
+    """
+
+    def __init__(self, send: Send, *, pending_bytes_max: int) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._timeouts = Timeouts()
+        self._send = send
+        self._pending_bytes_max = pending_bytes_max
+        self._pending_bytes = 0
+        self._queues: dict[Leader, _LeaderQueue] = {}
+        self._is_scheduled = False
+
+    async def apply(self, leader: Leader, data: bytes, timeout: float) -> Any:
+        """Send a command and return the state machine's answer, within `timeout` seconds.
+
+        Raises:
+            CommandError: the state machine raised an exception.
+            OverloadedError: definite; too much waits already.
+            ForwardError: the leader did not answer, or its answer cannot be read.
+            TimedOutError: definite if the command was not sent yet.
+            RaftError: any other error is the leader's.
+        """
+        if self._pending_bytes and self._pending_bytes + len(data) > self._pending_bytes_max:
+            raise OverloadedError("too many bytes wait to be forwarded", leader=leader)
+        loop = self._loop
+        command = _WaitingCommand(data, timeout, loop.create_future())
+        self._pending_bytes += len(data)
+        queue = self._queues.get(leader)
+        if queue is None:  # another server leads now
+            self._queues = {key: old for key, old in self._queues.items() if not old.is_empty}
+            queue = self._queues[leader] = _LeaderQueue(leader)
+        queue.waiting[command] = None
+        if not self._is_scheduled:
+            self._is_scheduled = True
+            loop.call_soon(self._send_waiting)
+        self._timeouts.add(
+            command.answer, loop.time() + timeout, partial(self._time_out, queue, command)
+        )
+        try:
+            return await command.answer
+        finally:
+            command.answer.cancel()
+            self._pending_bytes -= len(data)
+            self._drop(queue, command)
+
+    def follow(self, leader: Leader) -> None:
+        """Fail the unsent commands for a server which `leader` has replaced. That is definite."""
+        for queue in self._queues.values():
+            if queue.leader.id == leader.id:
+                continue
+            text = f"{leader.id} leads now, and the command was not sent to {queue.leader.id}"
+            for command in queue.waiting:
+                _fail(command, DifferentLeaderError(text, leader=leader))
+            queue.waiting.clear()  # now, or they could be sent before their callers run again
+
+    def leave_deposed(self, leader: Leader) -> None:
+        """Fail the commands that wait for a server which `leader` has replaced.
+
+        A deposed leader may be frozen or cut off, and never answer. Only for commands that may be
+        sent again although their outcome is unknown.
+        """
+        self.follow(leader)
+        for queue in self._queues.values():
+            if queue.leader.id == leader.id:
+                continue
+            text = f"{leader.id} leads now, and {queue.leader.id} has not answered"
+            for request in queue.requests:
+                for command in request.commands:
+                    _fail(command, ForwardError(text, outcome=Outcome.UNKNOWN, leader=leader))
+
+    async def close(self) -> None:
+        """End all calls. The outcome of commands that were sent is unknown."""
+        responses: list[asyncio.Future[ForwardResponse]] = []
+        for queue in self._queues.values():
+            for command in queue.waiting:
+                _fail(command, ShutdownError("the node was stopped", outcome=Outcome.DEFINITE))
+            queue.waiting.clear()
+            responses += [request.response for request in queue.requests]
+        for response in responses:
+            response.cancel()
+        await asyncio.gather(*responses, return_exceptions=True)
+
+    def _drop(self, queue: _LeaderQueue, command: _WaitingCommand) -> None:
+        """Forget a command whose caller has its answer, or waits no longer."""
+        request = command.request
+        if request is None:
+            queue.waiting.pop(command, None)
+            return
+        command.request = None  # a reference cycle would keep the commands in memory
+        request.callers -= 1
+        if not request.callers:
+            request.response.cancel()  # no effect if it has ended
+
+    def _time_out(self, queue: _LeaderQueue, command: _WaitingCommand, _: object) -> None:
+        queue.waiting.pop(command, None)  # now, or it could be sent before its caller runs again
+        text = f"no answer from the leader {queue.leader.id} within {command.timeout:.3g} s"
+        outcome = Outcome.DEFINITE if command.request is None else Outcome.UNKNOWN
+        _fail(command, TimedOutError(text, outcome=outcome, leader=queue.leader))
+
+    def _send_waiting(self) -> None:
+        self._is_scheduled = False
+        for queue in list(self._queues.values()):
+            self._send_batches(queue)
+
+    def _send_batches(self, queue: _LeaderQueue) -> None:
+        loop = self._loop
+        share = max(self._pending_bytes // RECENT_REQUESTS_MAX, _SPLIT_SIZE_BYTES)
+        while queue.waiting and queue.may_send:
+            batch = queue.take_batch(min(share, BATCH_SIZE_BYTES_MAX))
+            request = _SentBatch(batch, len(batch), self._send_batch(queue.leader, batch))
+            for command in batch:
+                command.request = request
+            queue.requests.add(request)
+            let_pass = partial(self._let_pass, queue, request)
+            self._timeouts.add(request.response, loop.time() + RECENT_SECONDS, let_pass)
+            request.response.add_done_callback(partial(self._end, queue, request))
+
+    def _send_batch(
+        self, leader: Leader, batch: list[_WaitingCommand]
+    ) -> asyncio.Future[ForwardResponse]:
+        timeout = max(command.timeout for command in batch)
+        response_bytes_max = len(batch) * (ANSWER_SIZE_BYTES_MAX + _ANSWER_EXTRA_BYTES)
+        try:
+            body = encode_commands([(command.data, command.timeout) for command in batch])
+            return asyncio.ensure_future(self._send(leader, body, timeout, response_bytes_max))
+        except Exception as error:  # noqa: BLE001 - `_answers` reports it
+            failed: asyncio.Future[ForwardResponse] = self._loop.create_future()
+            failed.set_exception(error)
+            return failed
+
+    def _let_pass(self, queue: _LeaderQueue, request: _SentBatch, _: object) -> None:
+        """Let other requests overtake one that has taken long."""
+        request.is_recent = False
+        self._send_batches(queue)
+
+    def _end(self, queue: _LeaderQueue, request: _SentBatch, _: object) -> None:
+        """Answer the callers of a request that has ended, and let another one take its place."""
+        for command, answer in zip(request.commands, _answers(queue, request), strict=True):
+            if isinstance(answer, Exception):
+                _fail(command, answer)
+            elif not command.answer.done():
+                command.answer.set_result(answer)
+        queue.requests.discard(request)
+        self._send_batches(queue)
+
+
+def _answers(queue: _LeaderQueue, request: _SentBatch) -> Sequence[object]:
+    """Return the leader's answer or an exception for each command of a request that has ended."""
+    leader, count = queue.leader, len(request.commands)
+    if request.response.cancelled():  # callers still wait only if `close` did that
+        return [ShutdownError("the node was stopped", outcome=Outcome.UNKNOWN)] * count
+    try:
+        body = body_of(leader, request.response.result())
+        queue.adapt_to_answers(count, len(body))
+        return decode_answers(body, count)
+    except RaftError as error:
+        return [error] * count
+    except ForwardFormatError as error:
+        text = f"the answer of the leader {leader.id} cannot be read: {error}"
+        return [ForwardError(text, leader=leader)] * count
+    except Exception as error:  # noqa: BLE001 - the top of a callback
+        _log.exception(
+            "%d commands for the leader %s failed after an internal error. Their callers get a"
+            " ForwardError; the commands may have been applied",
+            count,
+            leader.id,
+        )
+        return [ForwardError(f"internal error: {error!r}", leader=leader)] * count
+
+
+def _fail(command: _WaitingCommand, error: Exception) -> None:
+    if not command.answer.done():
+        command.answer.set_exception(error)

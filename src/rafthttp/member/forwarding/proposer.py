@@ -1,0 +1,173 @@
+"""`Proposer`: gives commands to this server's log, and a large one usually only once.
+
+Clients and followers repeat a command whose answer is late. The replicas apply it once, but each
+copy is written to every disk. Copies of large commands would keep a busy cluster from ever catching
+up (ADR 5). A repetition is still written under a new leader that has not yet applied the first
+entry, or if the first attempt never reached the log.
+
+A new leader whose program is not active holds commands back until it has tried to activate it. So
+does a sole member that has waited for the first command of its application.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections import OrderedDict
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Any, Final
+
+from rafthttp.member.forwarding.admission import SMALL_SIZE_BYTES, Admission
+from rafthttp.raft.errors import Outcome, TimedOutError
+from rafthttp.raft.raft import Raft
+from rafthttp.raft.types import State
+from rafthttp.state.builtin_client import is_of_application, is_urgent
+from rafthttp.state.replica.fsm import TypedFSM
+from rafthttp.state.sessions import answers
+from rafthttp.state.sessions.envelope import is_numbered, request_head
+
+_LARGE_SIZE_BYTES: Final = 64 << 10
+
+_PROPOSED_MAX: Final = 4096
+"""So many large commands fit into the default `pending_bytes_max`."""
+
+_CALL_SECONDS: Final = 10.0
+"""The default timeout of a call. A follower tells the leader only the time for one attempt."""
+
+_SECONDS_MIN: Final = 0.001
+"""A barrier may use up the timeout, and `Raft.apply` refuses one that is not above 0."""
+
+_LOOK_SECONDS: Final = 0.005
+"""Between two looks whether commands must still be held back."""
+
+_NO_ROUND: Final = "the new leader has not yet found out whether its release can take effect"
+_NO_WORKER: Final = "no worker of the new release has booted since the reload"
+
+
+class Proposer:
+    """Answers the repetition of a large command as the replicas would, without a second copy.
+
+    Args:
+        remembered: `SessionFSM.remembered` of this server.
+        pending_bytes_max: see `Admission`.
+
+    Attributes:
+        typed: this server's copy, if it has a `StateMachine`.
+    """
+
+    def __init__(
+        self, remembered: Callable[[bytes], bytes | None], pending_bytes_max: float = math.inf
+    ) -> None:
+        self._admission = Admission(_CALL_SECONDS, pending_bytes_max)
+        self._remembered = remembered
+        self.typed: TypedFSM[Any] | None = None
+        self._proposed = OrderedDict[bytes, None]()
+        """The latest envelopes, which may be in the log. To forget one only costs a copy."""
+        self._given_up_index = 0
+        """The end of the log when a caller last gave up a large command. No window counts that
+        command any more, so other large ones wait until the log is applied so far."""
+        self._released: asyncio.Event | None = None
+        """While commands are held back. They go on in the order in which they came."""
+
+    def checked_size_bytes(self) -> int:
+        """Return from which size on a command needs `apply_forwarded`, and not only `Raft`."""
+        is_plain = self.typed is None or not (self.typed.rules.differ or self._released)
+        return SMALL_SIZE_BYTES if is_plain else 0
+
+    def apply_forwarded(self, raft: Raft, data: bytes, timeout: float) -> Awaitable[Any]:
+        """Do the same as `apply` for another member. Most need admission first."""
+        if len(data) < SMALL_SIZE_BYTES or is_urgent(data):
+            return self.apply(raft, data, timeout)
+        return self._admission.run(len(data), partial(self.apply, raft), data, timeout)
+
+    def apply(self, raft: Raft, data: bytes, timeout: float) -> Awaitable[Any]:
+        """Do the same as `Raft.apply`."""
+        typed = self.typed
+        if typed is not None and (typed.rules.differ or self._released is not None):
+            if typed.waits_for_use and is_of_application(data):
+                if typed.awaits_worker:
+                    return self._apply_later(
+                        raft, partial(_new_worker, typed), _NO_WORKER, data, timeout
+                    )
+                typed.note_use()
+            if self._released is None and _must_wait(raft, typed):
+                self._released = asyncio.Event()
+                typed.cluster_waiters.wake()  # `Agreement` then asks at once
+                asyncio.get_running_loop().call_soon(self._release, raft, typed, self._released)
+            if self._released is not None:
+                return self._apply_later(raft, self._released.wait, _NO_ROUND, data, timeout)
+            if typed.rules.is_too_old:
+                return self._apply_checked(raft, typed, data, timeout)
+        is_large = len(data) >= _LARGE_SIZE_BYTES
+        if is_large and raft.state is State.LEADER and (head := request_head(data)):
+            return self._apply_once(raft, head, data, timeout)
+        return raft.apply(data, timeout=timeout)
+
+    def _release(self, raft: Raft, typed: TypedFSM[Any], released: asyncio.Event) -> None:
+        if _must_wait(raft, typed):
+            loop = asyncio.get_running_loop()
+            loop.call_later(_LOOK_SECONDS, self._release, raft, typed, released)
+        else:
+            self._released = None
+            released.set()
+
+    async def _apply_later(
+        self,
+        raft: Raft,
+        wait: Callable[[], Awaitable[object]],
+        obstacle: str,
+        data: bytes,
+        timeout: float,
+    ) -> Any:
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + timeout
+        try:
+            async with asyncio.timeout_at(deadline):
+                await wait()
+        except TimeoutError:
+            raise TimedOutError(obstacle, outcome=Outcome.DEFINITE) from None
+        return await self.apply(raft, data, max(deadline - loop.time(), _SECONDS_MIN))
+
+    async def _apply_checked(
+        self, raft: Raft, typed: TypedFSM[Any], data: bytes, timeout: float
+    ) -> Any:
+        if raft.state is State.LEADER:
+            typed.rules.check_writable(data)
+        return await raft.apply(data, timeout=timeout)
+
+    async def _apply_once(self, raft: Raft, head: bytes, data: bytes, timeout: float) -> Any:
+        known = self._remembered(head)
+        may_be_under_way = known is None and head in self._proposed
+        # A key can expire and be used again, so only a current copy may answer for it.
+        may_be_outdated = known is not None and not is_numbered(head)
+        is_behind = known is None and raft.applied_index < self._given_up_index
+        if may_be_under_way or may_be_outdated or is_behind:
+            loop = asyncio.get_running_loop()
+            deadline = loop.time() + timeout
+            try:
+                await raft.barrier(timeout=timeout)
+            except TimedOutError as error:
+                if may_be_under_way or may_be_outdated:
+                    raise
+                text = f"earlier commands were not stored within {timeout:.3g} s"
+                raise TimedOutError(text, outcome=Outcome.DEFINITE) from error
+            known, timeout = self._remembered(head), max(deadline - loop.time(), _SECONDS_MIN)
+        if known is not None:
+            return answers.repeat(known)
+        self._proposed[head] = None
+        if len(self._proposed) > _PROPOSED_MAX:
+            self._proposed.popitem(last=False)
+        try:
+            return await raft.apply(data, timeout=timeout)
+        except (TimedOutError, asyncio.CancelledError):
+            self._given_up_index = raft.last_index
+            raise
+
+
+async def _new_worker(typed: TypedFSM[Any]) -> None:
+    await typed.cluster_waiters.until(lambda: not (typed.waits_for_use and typed.awaits_worker))
+
+
+def _must_wait(raft: Raft, typed: TypedFSM[Any]) -> bool:
+    return raft.state is State.LEADER and typed.awaits_round(raft.current_term)

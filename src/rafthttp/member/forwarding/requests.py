@@ -1,0 +1,383 @@
+"""Bring the commands and reads of an application to the leader, which may be this very server.
+
+`Requests` decides what may be sent again, and for how long. `LeaderClient` finds the leader for one
+attempt. They know no stores and no membership; `format.py` defines the bodies.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from abc import ABC, abstractmethod
+from collections import Counter
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Any, Final
+
+from rafthttp.http.layer import Layer
+from rafthttp.http.messages import ForwardResponse
+from rafthttp.http.streams.call_frames import Receipt
+from rafthttp.member.forwarding import format as messages
+from rafthttp.member.forwarding.admission import SIZE_BYTES_MIN, SMALL_SIZE_BYTES, Admission
+from rafthttp.member.forwarding.batches import Forwarder
+from rafthttp.member.forwarding.once import OnceClient
+from rafthttp.member.forwarding.proposer import Proposer
+from rafthttp.member.forwarding.retries import Retries
+from rafthttp.member.forwarding.streams import CallClient
+from rafthttp.raft.errors import (
+    ConfigError,
+    EntryTooLargeError,
+    NotLeaderError,
+    Outcome,
+    RaftError,
+    ShutdownError,
+    UnknownLeaderError,
+    describe_failure,
+)
+from rafthttp.raft.raft import Raft
+from rafthttp.raft.reading import Asker
+from rafthttp.raft.types import Index, Leader, ServerAddress, ServerID, State
+from rafthttp.state.builtin_client import is_urgent
+from rafthttp.state.sessions.attempts import IS_URGENT, Effect
+from rafthttp.state.sessions.client import ClientSession
+from rafthttp.state.sessions.envelope import Payload, SessionRequest, plain
+from rafthttp.state.sessions.patience import Patience
+
+_ATTEMPT_SECONDS_MIN: Final = 1.0
+"""An attempt that may be repeated gets half of the time that is left, but at least this much."""
+
+_DEPOSED_SECONDS: Final = 0.1
+"""How long a former leader may still answer commands once another leader is known. A healthy one
+answers within a round trip, a frozen one never. With sessions, commands can then be sent again."""
+
+_INDEX_RESPONSE_BYTES_MAX: Final = 64 << 10
+"""The answer to a read has an index, or an error with its text."""
+
+_HARMLESS, _EACH_TIME = Effect.HARMLESS, Effect.EACH_TIME  # Python 3.11 is slow to look them up
+
+
+class BaseRequests(ABC):
+    """The requests of an application during one run of its node. A subclass makes the attempts.
+
+    Args:
+        retries: repeats attempts.
+        command_size_bytes_max: size of the largest command.
+        sessions: whether commands are applied once, however often they are sent.
+        timeout: seconds for a request without a timeout of its own.
+        ends_reads: returns whether it is useless to repeat a read, although the server runs.
+        pending_bytes_max: see `Admission`.
+
+    Attributes:
+        commands: how many commands were called.
+        failures: how many of them raised a `RaftError`, by its outcome.
+    """
+
+    def __init__(
+        self,
+        retries: Retries,
+        *,
+        command_size_bytes_max: int,
+        sessions: bool,
+        timeout: float,
+        ends_reads: Callable[[], bool],
+        pending_bytes_max: float = math.inf,
+    ) -> None:
+        self._admission = Admission(timeout, pending_bytes_max)
+        self._small = self._admission.queue_for(0)
+        self._clock = asyncio.get_running_loop().time
+        self.commands = 0
+        self.failures = Counter[Outcome]()
+        self._command_size_bytes_max = command_size_bytes_max
+        self._timeout = timeout
+        self._retry = retries.run
+        self._retry_read = retries.also_ended_by(ends_reads).run
+        self._session_client = OnceClient(self.attempt, retries, timeout) if sessions else None
+        self._send = self._session_client.apply if self._session_client else self._send_plain
+
+    @abstractmethod
+    def attempt(self, envelope: bytes, timeout: float) -> Awaitable[Any]:
+        """Send a command once, and leave time for another attempt in case the answer is lost."""
+
+    def _only_attempt(self, envelope: bytes, timeout: float) -> Awaitable[Any]:
+        """Send a command that must not be sent again if the answer is lost."""
+        return self.attempt(envelope, timeout)
+
+    @abstractmethod
+    def _attempt_read(self, timeout: float) -> Awaitable[Index]:
+        """Ask for a read index once, and wait until this process's copy has it."""
+
+    async def apply(
+        self,
+        command: bytes,
+        timeout: float | None,
+        request_id: str | bytes | SessionRequest | None,
+        request_payload: Payload,
+    ) -> Any:
+        """Replicate a command and return the state machine's answer; see `Node.apply`."""
+        self.commands += 1
+        try:
+            size, size_max = len(command), self._command_size_bytes_max
+            if size > size_max:
+                raise EntryTooLargeError(
+                    f"the command has {size} bytes; at most {size_max} are allowed. Send the data"
+                    " in parts, or raise entry_size_bytes_max on all members"
+                )
+            seconds = self._seconds(timeout)
+            small, began = self._small, self._clock()
+            if size >= SMALL_SIZE_BYTES or not small.enter(SIZE_BYTES_MIN, began):
+                if IS_URGENT.get():
+                    return await self._send(command, seconds, request_id, request_payload)
+                return await self._admission.run(
+                    size, self._send, command, seconds, request_id, request_payload
+                )
+            try:  # as `run`, which would cost every small command another coroutine
+                result = await self._send(command, seconds, request_id, request_payload)
+            except BaseException as error:
+                small.fail(SIZE_BYTES_MIN, self._clock(), error)
+                raise
+            small.finish(SIZE_BYTES_MIN, began, self._clock())
+        except RaftError as error:
+            self.failures[error.outcome] += 1
+            raise
+        return result
+
+    async def apply_patiently(
+        self, send: Callable[[SessionRequest], Awaitable[bytes]], patience: Patience
+    ) -> bytes:
+        """Apply a command once, through an outage; see `OnceClient`."""
+        assert self._session_client is not None, "a node with a StateMachine has sessions"
+        return await self._session_client.apply_patiently(send, patience)
+
+    def _send_plain(
+        self,
+        command: bytes,
+        timeout: float,
+        request_id: str | bytes | SessionRequest | None,
+        payload: Payload,
+    ) -> Awaitable[Any]:
+        if request_id is not None:
+            raise ConfigError("request_id needs a SessionFSM: Node(SessionFSM(fsm))")
+        return self._retry(partial(self._only_attempt, plain(command)), timeout, _EACH_TIME)
+
+    async def open_session(self, timeout: float | None) -> ClientSession:
+        """Open a session; see `Node.open_session`."""
+        if self._session_client is None:
+            raise ConfigError("a session needs a SessionFSM: Node(SessionFSM(fsm))")
+        return await self._session_client.open(self._seconds(timeout))
+
+    def read_index(self, timeout: float | None) -> Awaitable[Index]:
+        """Wait until a read of this copy is linearizable; see `Node.read_index`."""
+        return self._retry_read(self._attempt_read, self._seconds(timeout), _HARMLESS)
+
+    async def close(self) -> None:
+        """Wait for a session that is being opened. Call this after the server was shut down."""
+        if self._session_client is not None:
+            await self._session_client.close()
+
+    def _seconds(self, timeout: float | None) -> float:
+        if timeout is None:
+            return self._timeout
+        if not timeout > 0:
+            raise ConfigError(f"timeout is {timeout}; it must be above 0")
+        return timeout
+
+
+class Requests(BaseRequests):
+    """The requests of an application whose process has the server.
+
+    Args:
+        raft: the server of the node.
+        leader_client: sends commands to the leader.
+        command_size_bytes_max: see `BaseRequests`.
+        sessions: see `BaseRequests`.
+        timeout: see `BaseRequests`.
+        ends_reads: see `BaseRequests`.
+    """
+
+    def __init__(
+        self,
+        raft: Raft,
+        leader_client: LeaderClient,
+        *,
+        command_size_bytes_max: int,
+        sessions: bool,
+        timeout: float,
+        ends_reads: Callable[[], bool] = lambda: False,
+    ) -> None:
+        self._raft = raft
+        self._leader_client = leader_client
+        self._leader_changed = asyncio.Event()
+        retries = Retries(
+            lambda: raft.state is State.SHUTDOWN,
+            self._wait_leader_changed,
+            lambda: raft.failure,
+        )
+        super().__init__(
+            retries,
+            command_size_bytes_max=command_size_bytes_max,
+            sessions=sessions,
+            timeout=timeout,
+            ends_reads=ends_reads,
+            pending_bytes_max=leader_client.pending_bytes_max,
+        )
+
+    async def watch_leader(self) -> None:
+        """Wake up waiting requests whenever the leader changes. Runs until it is cancelled."""
+        loop = asyncio.get_running_loop()
+        async for leader in self._raft.leader_changes():
+            if leader is not None:
+                self._leader_client.follow(leader)
+                if self._session_client is not None:
+                    loop.call_later(_DEPOSED_SECONDS, self._leader_client.leave_deposed, self._raft)
+            self._leader_changed.set()
+            self._leader_changed = asyncio.Event()
+
+    def attempt(self, envelope: bytes, timeout: float) -> Awaitable[Any]:
+        """Send a command once, and leave time for another attempt in case the answer is lost."""
+        if self._raft.state is State.LEADER:
+            return self._leader_client.proposer.apply(self._raft, envelope, timeout)
+        timeout = max(timeout / 2, min(timeout, _ATTEMPT_SECONDS_MIN))
+        return self._leader_client.apply(self._raft, envelope, timeout)
+
+    def attempt_for_worker(self, envelope: bytes, timeout: float) -> Awaitable[Any]:
+        """Do the same as `attempt`, after admission: the windows of many workers add up."""
+        if len(envelope) < SMALL_SIZE_BYTES or is_urgent(envelope):
+            return self.attempt(envelope, timeout)
+        return self._admission.run(len(envelope), self.attempt, envelope, timeout)
+
+    def _only_attempt(self, envelope: bytes, timeout: float) -> Awaitable[Any]:
+        return self._leader_client.apply(self._raft, envelope, timeout)
+
+    def _attempt_read(self, timeout: float) -> Awaitable[Index]:
+        return self._raft.read_index(timeout=timeout)
+
+    async def _wait_leader_changed(self) -> None:
+        await self._leader_changed.wait()
+
+
+class LeaderClient:
+    """Sends requests to the leader, as far as the server that is passed with them knows it.
+
+    Args:
+        layer: opens streams to other members.
+        address_of: returns the address at which to dial a member now.
+        pending_bytes_max: how many bytes of commands may be under way before new ones are refused
+            with `OverloadedError`.
+        applies_once: whether a command may be sent again. If not, a command whose stream is cut
+            waits for the leader's receipt.
+        remembered: see `Proposer`.
+
+    Attributes:
+        pending_bytes_max: as given.
+        calls: the streams to the leader.
+        proposer: takes the commands of all members while this server leads.
+        asker: describes this server in its requests for a read index (`Reads.asker`).
+    """
+
+    def __init__(
+        self,
+        layer: Layer,
+        address_of: Callable[[Leader], ServerAddress],
+        *,
+        pending_bytes_max: int,
+        applies_once: bool,
+        remembered: Callable[[bytes], bytes | None] = lambda _: None,
+    ) -> None:
+        self.calls = CallClient(layer, needs_receipts=not applies_once)
+        self.pending_bytes_max = pending_bytes_max
+        self.proposer = Proposer(remembered, pending_bytes_max)
+        self.asker: Callable[[], Asker | None] = lambda: None
+        self._address_of = address_of
+        self._found: Leader | None = None
+        """The leader that `find_leader` found. What the server itself hears takes precedence."""
+        self._forwarder = Forwarder(self._send_commands, pending_bytes_max=pending_bytes_max)
+
+    async def apply(self, raft: Raft, envelope: bytes, timeout: float) -> Any:
+        """Replicate one command, here or through the leader. It is sent once. See `Raft.apply`."""
+        if raft.state is State.LEADER:
+            return await self.proposer.apply(raft, envelope, timeout)
+        if raft.state is State.SHUTDOWN:
+            because = "" if raft.failure is None else f": {describe_failure(raft.failure)}"
+            raise ShutdownError(f"the server is shut down{because}")
+        leader = raft.leader_with_id() or self._found
+        if leader is None or leader.id == raft.id:
+            raise UnknownLeaderError("no leader is known")
+        try:
+            return await self._forwarder.apply(leader, envelope, timeout)
+        except NotLeaderError as error:
+            if leader is self._found:
+                self._found = error.leader
+            raise
+
+    def follow(self, leader: Leader) -> None:
+        """Send nothing more to former leaders, and stop waiting for their receipts."""
+        self._forwarder.follow(leader)
+        self.calls.follow(leader)
+
+    def leave_deposed(self, raft: Raft) -> None:
+        """Fail commands that wait for a former leader (`Forwarder.leave_deposed`)."""
+        leader = raft.leader_with_id()
+        if leader is not None:
+            self._forwarder.leave_deposed(leader)
+
+    async def find_leader(self, raft: Raft, timeout: float) -> None:
+        """Ask the other voters who leads, and send commands there while no leader is heard.
+
+        This is for a server that can reach the others, but cannot be reached by them. If no voter
+        names a leader within `timeout` seconds each, nothing changes.
+        """
+        for server in raft.get_configuration().configuration.voters:
+            if server.id == raft.id:
+                continue
+            asked = Leader(server.id, server.address)
+            try:
+                await self.read_index(asked, timeout)
+                self._found = asked
+            except RaftError as error:
+                self._found = error.leader
+            if self._found is not None and self._found.id != raft.id:
+                return
+
+    async def read_index(self, leader: Leader, timeout: float) -> Index:
+        """Ask another server, the leader, for a read index.
+
+        Raises:
+            RaftError: always definite, as a read changes nothing.
+        """
+        body = messages.encode_read_index(timeout, self.asker())
+        return await self._ask_for_index(leader, messages.READ_INDEX, body, timeout)
+
+    async def lease(self, leader: Leader, timeout: float, horizon_ns: int) -> Index:
+        """Ask the leader for a host lease; otherwise the same as `read_index`."""
+        if (asker := self.asker()) is None:
+            raise UnknownLeaderError("this server follows no leader")
+        body = messages.encode_lease(asker, horizon_ns)
+        return await self._ask_for_index(leader, messages.LEASE, body, timeout)
+
+    async def _ask_for_index(self, leader: Leader, op: str, body: bytes, timeout: float) -> Index:
+        response = await self.calls.call(
+            self.locate(leader), op, body, timeout, _INDEX_RESPONSE_BYTES_MAX
+        )
+        return messages.decode_index(leader, messages.body_of(leader, response))
+
+    async def send_receipt(self, raft: Raft, member: ServerID, receipt: Receipt) -> None:
+        """Send a receipt to a member that has called this server, unless it was removed."""
+        server = raft.get_configuration().configuration.get(member)
+        if server is not None:
+            await self.calls.send_receipt(self.locate(Leader(member, server.address)), receipt)
+
+    async def close(self) -> None:
+        """End the requests under way. Idempotent."""
+        await self._forwarder.close()
+        self.calls.close()
+
+    def locate(self, leader: Leader) -> Leader:
+        """Return a member with the address at which it is dialled."""
+        address = self._address_of(leader)
+        return leader if address == leader.address else Leader(leader.id, address)
+
+    def _send_commands(
+        self, leader: Leader, body: bytes, timeout: float, response_bytes_max: int
+    ) -> Awaitable[ForwardResponse]:
+        member = self.locate(leader)
+        return self.calls.call(member, messages.APPLY, body, timeout, response_bytes_max)

@@ -1,0 +1,113 @@
+"""Repeats a call until a leader answers it, as far as its outcome allows."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Any, Final, TypeVar
+
+from rafthttp.member.forwarding.format import ForwardRefusedError
+from rafthttp.raft.errors import Outcome, RaftError, ShutdownError, TimedOutError, describe_failure
+from rafthttp.state.sessions.attempts import FINAL_ERRORS, Attempts, Effect, Pace
+
+_PACE: Final = Pace(pause_first=0.01, pause_max=0.25, attempt_min=0.001)
+"""A change of leader ends a pause early. An election takes a tenth of a second at best."""
+
+_FINAL: Final = (*FINAL_ERRORS, ForwardRefusedError)
+
+_T = TypeVar("_T")
+
+
+class Retries:
+    """Repeats the calls of one server.
+
+    Args:
+        has_ended: returns whether the server has stopped, so that waiting is useless.
+        wait_changed: returns once the leader has changed.
+        failure: returns the error that has stopped the server, if there is one.
+    """
+
+    def __init__(
+        self,
+        has_ended: Callable[[], bool],
+        wait_changed: Callable[[], Awaitable[Any]],
+        failure: Callable[[], Exception | None] = lambda: None,
+    ) -> None:
+        self._failure = failure
+        self._loop = asyncio.get_running_loop()
+        self._has_ended = has_ended
+        self._wait_changed = wait_changed
+
+    def also_ended_by(self, condition: Callable[[], bool]) -> Retries:
+        """Return the same for calls that are also useless to repeat while a condition is true."""
+        return Retries(lambda: self._has_ended() or condition(), self._wait_changed, self._failure)
+
+    async def run(
+        self, attempt: Callable[[float], Awaitable[_T]], timeout: float, effect: Effect
+    ) -> _T:
+        """Call `attempt` until it succeeds or may not be repeated, and return its result.
+
+        Args:
+            attempt: called with the seconds that are left.
+            timeout: seconds for all attempts together.
+            effect: what the call does if it arrives more than once.
+
+        Raises:
+            RaftError: the error of the last attempt, or `TimedOutError`. The outcome is unknown if
+                any attempt may have had an effect.
+        """
+        began = self._loop.time()
+        try:
+            return await attempt(max(timeout, _PACE.attempt_min))
+        except RaftError as error:
+            return await self.repeat(attempt, error, began, timeout, effect)
+
+    async def repeat(
+        self,
+        attempt: Callable[[float], Awaitable[_T]],
+        error: RaftError,
+        began: float,
+        timeout: float,
+        effect: Effect,
+    ) -> _T:
+        """Go on as `run` does, after the first attempt has raised `error`.
+
+        The timeout counts from `began`, a time of the event loop's clock.
+        """
+        attempts = Attempts(effect, began + timeout, _PACE, _FINAL)
+        try:
+            while attempts.may_repeat(error) and not self._has_ended():
+                if pause := attempts.next_pause(self._loop.time()):
+                    with suppress(TimeoutError):
+                        async with asyncio.timeout(pause):
+                            await self._wait_changed()
+                if not (left := attempts.seconds_left(self._loop.time())):
+                    text = f"not done within {timeout:.3g} s: {error}"
+                    raise TimedOutError(
+                        text, outcome=attempts.outcome, leader=error.leader
+                    ) from error
+                try:
+                    return await attempt(left)
+                except RaftError as later:
+                    error = later
+            if effect is Effect.EACH_TIME and error.outcome is Outcome.UNKNOWN:
+                raise error
+            error = _with_failure(error, self._failure())
+            if effect is Effect.HARMLESS and error.outcome is Outcome.UNKNOWN and self._has_ended():
+                raise ShutdownError(str(error)) from error  # it has no effect
+            raise attempts.final(error)
+        finally:
+            del error  # its traceback refers to this frame, which would be a reference cycle
+
+
+def _with_failure(error: RaftError, failure: Exception | None) -> RaftError:
+    """Return the error of a call, with the failure of the server if that ends the attempts."""
+    if (
+        not failure
+        or isinstance(error, _FINAL)
+        or (cause := describe_failure(failure)) in str(error)
+    ):
+        return error
+    text = error if isinstance(error, ShutdownError) else "the server is shut down"
+    return ShutdownError(f"{text}: {cause}", outcome=error.outcome)

@@ -1,0 +1,92 @@
+"""Hands over leadership as soon as the web server of the application begins to stop.
+
+`PortWatcher` notices the stop, and `Raft` knows how to hand over. While the web server listens, a
+`DescriptorGuard` keeps its connections from taking all file descriptors.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+from collections.abc import Callable
+from functools import partial
+
+from rafthttp.http.incoming.calls import CallServer
+from rafthttp.http.servers.descriptors.guard import DescriptorGuard
+from rafthttp.http.streams.call_frames import SETTLE_SECONDS
+from rafthttp.member.forwarding.requests import LeaderClient
+from rafthttp.member.web_server import STOPPED_CHECK_SECONDS, PortWatcher
+from rafthttp.raft.raft import Raft
+from rafthttp.raft.support.inputs import parse_switch
+from rafthttp.raft.types import ServerID, State
+
+_log = logging.getLogger("rafthttp.node")
+
+
+def closes_silent_connections() -> bool:
+    """Return the switch in the environment, which is on by default, or raise `ConfigError`."""
+    name = "RAFTHTTP_CLOSE_SILENT_CONNECTIONS"
+    return parse_switch(os.environ.get(name, "").strip() or "1", name)
+
+
+async def hand_over_when_web_server_stops(
+    raft: Raft,
+    leader_client: LeaderClient,
+    call_streams: CallServer,
+    port: Callable[[], int | None],
+    seconds: float,
+    end_streams: Callable[[], None],
+    *,
+    hands_over: bool = True,
+    closes_silent: bool = True,
+) -> None:
+    """Watch the web server, and hand over leadership when it stops accepting connections.
+
+    A web server that stops first waits for open responses, such as an event stream or a long
+    download, and only then tells the application that it stops. Meanwhile the other members could
+    not reach a leader in this process, and all their writes would fail.
+
+    The next leader cannot reach this server either. So this server asks who leads, because its open
+    responses may still write.
+
+    Args:
+        raft: the consensus server.
+        leader_client: finds the next leader.
+        call_streams: serves the followers' call streams, which the web server may cut.
+        port: returns the port at which the web server listens, as far as is known now. Without one,
+            any listening socket of this process counts.
+        seconds: for one attempt to hand over. It is repeated as long as this server leads.
+        end_streams: ends the responses that the web server would wait for.
+        hands_over: if false, a leader leads on until it is shut down.
+        closes_silent: see `DescriptorGuard`.
+    """
+    watcher = PortWatcher(port, guard=partial(DescriptorGuard, closes_silent=closes_silent))
+    while True:
+        await watcher.until_closed()
+        end_streams()
+        if hands_over and raft.state is State.LEADER:
+            if not await settle_and_hand_over(raft, call_streams, seconds):
+                await asyncio.sleep(seconds)  # there is no other voter, or none answers
+                continue
+            _log.info(
+                "%s handed over leadership, because its web server accepts no more connections",
+                raft.id,
+            )
+        if raft.leader_with_id() is None:
+            await leader_client.find_leader(raft, seconds)
+        await asyncio.sleep(STOPPED_CHECK_SECONDS)
+
+
+async def settle_and_hand_over(raft: Raft, call_streams: CallServer, seconds: float) -> bool:
+    """Finish the calls of the members that still answer heartbeats, then `Raft.hand_over`."""
+    loop = asyncio.get_running_loop()
+
+    def is_silent(member: ServerID) -> bool:
+        progress = raft.peer_progress(member)
+        if progress is None:
+            return False
+        return loop.time() - progress.contact > raft.reloadable_config().heartbeat_timeout / 2
+
+    await call_streams.settle(SETTLE_SECONDS, is_silent)
+    return await raft.hand_over(timeout=seconds)

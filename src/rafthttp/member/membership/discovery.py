@@ -1,0 +1,138 @@
+"""Ask the listed servers who they are, to find this server's cluster or to notice a second one.
+
+A server without state asks until its cluster is clear. `formation.py` has the rules; this module
+asks, again and again, and knows the time.
+
+After a restore or a recovery, a server is the only voter although its list has others. Raft dials
+nobody then, so the server asks whether they have kept their old data, or have a cluster, too.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final
+
+from rafthttp.http.layer import Layer
+from rafthttp.member.membership.formation import (
+    Adopt,
+    AskAgain,
+    Form,
+    Formation,
+    Introduction,
+    Join,
+    Stage,
+)
+from rafthttp.raft.errors import PeerUnreachableError
+from rafthttp.raft.raft import Raft, is_only_voter
+from rafthttp.raft.types import ServerAddress, ServerID
+
+ANSWER_SECONDS: Final = 2.0
+"""How long to wait for a listed server; the others are asked at the same time."""
+
+PAUSE_SECONDS: Final = 0.25
+"""Between two rounds."""
+
+WARN_SECONDS: Final = 10.0
+"""A wait for other members is a warning after this time. An ordinary start takes less."""
+
+EMPTY_SECONDS: Final = 3.0
+"""How long a server must have answered requests before it calls itself empty. By then its cluster
+has dialled it: even without a leader, voters campaign within two timeouts of one second. The time
+grows with a longer election timeout."""
+
+_ANNOUNCE_SECONDS: Final = 2.0
+"""Between two rounds of the only voter."""
+
+
+async def find_cluster(
+    layer: Layer,
+    introduction: Callable[[], Introduction],
+    dialled_by: Callable[[], Iterable[ServerAddress]],
+    on_wait: Callable[[str], None],
+) -> Adopt | Join | Form:
+    """Return what this server without state has to do, once that is clear.
+
+    Args:
+        layer: Asks the others.
+        introduction: Returns what this server says of itself at the moment.
+        dialled_by: Returns the members that have opened a stream to this server.
+        on_wait: Called in every round with what this server waits for.
+    """
+    formation = Formation()
+    while True:
+        own = introduction()
+        others = {*own.members, *dialled_by()} - {own.address}
+        async with asyncio.TaskGroup() as group:
+            asked = {at: group.create_task(ask(layer, at)) for at in sorted(others)}
+            # Nobody else may ask this server, and it has to know that its own address is served.
+            itself = group.create_task(ask(layer, own.address))
+        answers = {at: task.result() for at, task in asked.items()}
+        step = formation.next_step(introduction(), answers)
+        if not isinstance(step, AskAgain):
+            return step
+        reason = step.reason
+        if isinstance(itself.result(), str) and introduction().stage is Stage.STARTING:
+            reason += f"; it cannot reach its own address ({itself.result()})"
+        on_wait(reason)
+        await asyncio.sleep(PAUSE_SECONDS * random.uniform(0.5, 1.5))  # noqa: S311 - no secret
+
+
+async def wait_until_empty(
+    layer: Layer, others: Sequence[ServerAddress], on_wait: Callable[[str], None]
+) -> None:
+    """Wait until all other listed servers answer that they have no state.
+
+    A majority would not do: two restored servers could count the same empty one.
+    Nor would one round: a server could join another cluster after its answer. Two rounds with the
+    same disks show that all were empty at one moment (`harness/formation/restoring.py`).
+    """
+    before = None
+    while True:
+        answers = await _ask_all(layer, others)
+        disks = [answer.directory_id for answer in answers if not isinstance(answer, str)]
+        if obstacles := _not_empty(others, answers):
+            before = None
+            on_wait(
+                "it was restored from a backup, and leads once all other listed servers run with"
+                f" empty data directories. It waits for {', '.join(obstacles)}"
+            )
+            await asyncio.sleep(PAUSE_SECONDS)
+        elif disks == before:
+            return
+        else:
+            before = disks
+
+
+async def announce(raft: Raft, layer: Layer, others: Sequence[ServerAddress]) -> None:
+    """Ask the others until one has a vote. A member of another cluster then reports a conflict."""
+    while is_only_voter(raft):
+        await _ask_all(layer, others)
+        await asyncio.sleep(_ANNOUNCE_SECONDS)
+
+
+async def ask(layer: Layer, address: ServerAddress) -> Introduction | str:
+    """Return what a server says of itself, or in words why it says nothing."""
+    try:
+        said = await layer.introduce(address, ANSWER_SECONDS)
+        if said:
+            return Introduction.unpack(said)
+    except (PeerUnreachableError, ValueError) as error:
+        return str(error)
+    # A trusted host without an introduction: a member in Go. Its owner has formed the cluster.
+    return Introduction(ServerID(""), address, "", Stage.MEMBER, ())
+
+
+async def _ask_all(layer: Layer, others: Sequence[ServerAddress]) -> list[Introduction | str]:
+    return await asyncio.gather(*(ask(layer, address) for address in others))
+
+
+def _not_empty(others: Sequence[ServerAddress], answers: list[Introduction | str]) -> list[str]:
+    """Return the servers that may have state, each with the reason."""
+    return [
+        f"{address} ({answer if isinstance(answer, str) else 'it has data'})"
+        for address, answer in zip(others, answers, strict=True)
+        # A member in Go has no directory id, and cannot say whether it has state.
+        if isinstance(answer, str) or (answer.stage is Stage.MEMBER and answer.directory_id)
+    ]

@@ -1,0 +1,155 @@
+"""Ask the other members where they are while no leader is known, and log for whom a member waits.
+
+`moves.py` has the rules for new addresses. Once there is a leader, each member that has moved asks
+it to change the configuration (`join.py`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from rafthttp.http.layer import Layer
+from rafthttp.member.membership.discovery import WARN_SECONDS, ask
+from rafthttp.member.membership.formation import Introduction, Stage
+from rafthttp.member.membership.moves import Moves, find_moves
+from rafthttp.raft.errors import RaftError
+from rafthttp.raft.raft import Raft
+from rafthttp.raft.support.repeats import Repeats
+from rafthttp.raft.transport.network import NetworkTransport
+from rafthttp.raft.types import Configuration, ServerAddress, ServerID, State, id_and_address
+
+_log = logging.getLogger("rafthttp.node")
+
+_PAUSE_SECONDS: Final = 1.0
+"""Between two rounds. An ordinary election is over before the second one."""
+
+_CHANGE_SECONDS: Final = 5.0
+
+ON_THE_MOVE: Final = ServerAddress("moving.invalid:1")
+"""Stands in the configuration for a moment while members exchange their addresses. It is never
+dialled on purpose, and no host has this name (RFC 6761 §6.4)."""
+
+
+class MemberFinder:
+    """Looks for the members of one node's cluster. Run `run` as a task.
+
+    Args:
+        raft: The node's server.
+        layer: Asks the others.
+        transport: Gets the new addresses.
+        introduction: Returns what this server says of itself at the moment.
+        takes_part: Returns whether the node is a member with state.
+
+    Attributes:
+        old_addresses: While no leader is known, which members have moved, and what to do; or empty.
+        suspects_move: Set it to ask once although a leader is known.
+    """
+
+    def __init__(
+        self,
+        raft: Raft,
+        layer: Layer,
+        transport: NetworkTransport,
+        introduction: Callable[[], Introduction],
+        takes_part: Callable[[], bool],
+    ) -> None:
+        self._raft = raft
+        self._layer = layer
+        self._transport = transport
+        self._introduction = introduction
+        self._takes_part = takes_part
+        self.old_addresses = ""
+        self.suspects_move = False
+
+    async def run(self) -> None:
+        """Ask once a second while that is needed, until the task is cancelled."""
+        waiting: Repeats | None = None
+        while True:
+            if not self._waits_for_leader():
+                waiting, self.old_addresses = None, ""
+                if self.suspects_move or self._transport.moved:
+                    await self._ask_all()
+            elif waiting is None:
+                waiting = Repeats(WARN_SECONDS)
+                waiting.is_due("")  # the wait begins
+            else:
+                reason = await self._ask_all()
+                if self._waits_for_leader() and waiting.is_due(reason):
+                    _log.warning("%s: waiting for a leader: %s", self._raft.id, reason)
+            await asyncio.sleep(_PAUSE_SECONDS)
+
+    def _waits_for_leader(self) -> bool:
+        """Return whether a leader is all that is missing. A server that has failed follows none."""
+        raft = self._raft
+        return raft.leader_with_id() is None and raft.failure is None and self._takes_part()
+
+    async def _ask_all(self) -> str:
+        """Dial the members where they are from now on; return why there may be no leader."""
+        self.suspects_move = False
+        own, configuration = self._introduction(), self._raft.get_configuration().configuration
+        addresses = {*own.members, *(server.address for server in configuration)} - {ON_THE_MOVE}
+        async with asyncio.TaskGroup() as group:
+            asked = {at: group.create_task(ask(self._layer, at)) for at in sorted(addresses)}
+        answers = {at: task.result() for at, task in asked.items()}
+        configuration = self._raft.get_configuration().configuration
+        moves = find_moves(configuration, own, answers)
+        self._use(configuration, moves)
+        self.old_addresses = _old_addresses(configuration, moves) if own.members else ""
+        if self._raft.state is State.LEADER and not moves.obstacle:
+            await self._free_an_address(configuration, moves.found)
+        reasons = [
+            f"{at} ({one if isinstance(one, str) else 'it has no data'})"
+            for at, one in answers.items()
+            if isinstance(one, str) or one.stage is not Stage.MEMBER
+        ]
+        reason = f"no member answers at {', '.join(reasons)}"
+        if not reasons:
+            reason = "all members answer, but no election succeeds: read their logs"
+        voters = ", ".join(map(id_and_address, configuration.voters))
+        return f"{reason}. {self.old_addresses or f'More than half of {voters} must run'}"
+
+    def _use(self, configuration: Configuration, moves: Moves) -> None:
+        """Keep a new address until the configuration has it, also while its member is down."""
+        before, moved = self._transport.moved, {}
+        for server in configuration:
+            key = (server.id, server.address)
+            address = before.get(key, server.address)
+            if not moves.obstacle:
+                address = moves.found.get(server.id, address)
+            if address != server.address:
+                moved[key] = address
+                if before.get(key) != address:
+                    _log.info("%s: finds %s at %s", self._raft.id, server.id, address)
+        self._transport.moved = moved
+
+    async def _free_an_address(
+        self, configuration: Configuration, found: Mapping[ServerID, ServerAddress]
+    ) -> None:
+        """Take one member's address away, if each member that has moved needs that of another.
+
+        A change concerns one member, and no configuration has an address twice.
+        """
+        moved = [one for one in configuration if found.get(one.id, one.address) != one.address]
+        if not moved or not all(configuration.by_address(found[one.id]) for one in moved):
+            return
+        latest = self._raft.get_configuration()
+        server_id = moved[0].id
+        self._transport.moved[server_id, ON_THE_MOVE] = found[server_id]
+        try:  # a member keeps its vote
+            await self._raft.add_nonvoter(
+                server_id, ON_THE_MOVE, latest.index, timeout=_CHANGE_SECONDS
+            )
+        except RaftError as error:
+            _log.info("%s: cannot move %s yet: %s", self._raft.id, server_id, error)
+
+
+def _old_addresses(configuration: Configuration, moves: Moves) -> str:
+    """Return a sentence about the members that have moved, or nothing if none has."""
+    if all(moves.found.get(one.id, one.address) == one.address for one in configuration):
+        return ""
+    old = ", ".join(map(id_and_address, configuration))
+    remedy = moves.obstacle or "A leader notes the new ones; all members need the new list"
+    return f"Members have moved, and the cluster still has the old addresses: {old}. {remedy}"

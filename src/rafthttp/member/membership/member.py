@@ -1,0 +1,467 @@
+"""Make a node a member of its cluster, and keep it one.
+
+`Node` calls `Membership.open` before the server starts, and `start` when it runs. `formation.py`
+has the rules by which servers without state find or form their cluster.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import uuid
+from bisect import bisect_right
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from rafthttp.http.layer import Layer
+from rafthttp.http.membership import ChangeRequest
+from rafthttp.http.outgoing.changes import Changed
+from rafthttp.member.membership.discovery import (
+    EMPTY_SECONDS,
+    WARN_SECONDS,
+    announce,
+    find_cluster,
+    wait_until_empty,
+)
+from rafthttp.member.membership.find_members import ON_THE_MOVE, MemberFinder
+from rafthttp.member.membership.formation import (
+    Adopt,
+    FirstConfiguration,
+    Introduction,
+    Join,
+    Stage,
+)
+from rafthttp.member.membership.join import end_join, join
+from rafthttp.member.membership.notes import Notes
+from rafthttp.member.membership.twins import original_answers, twin_text
+from rafthttp.member.stores import Stores
+from rafthttp.raft.config import Config
+from rafthttp.raft.errors import ConfigurationChangeError, DataDirectoryError, MembershipError
+from rafthttp.raft.offline.bootstrap import bootstrap_cluster, has_existing_state
+from rafthttp.raft.offline.cluster_id import CLUSTER_ID, RESTORE, RESTORE_BEGUN, finish_recovery
+from rafthttp.raft.raft import Raft, is_only_voter
+from rafthttp.raft.status import LatestConfiguration
+from rafthttp.raft.support.repeats import Repeats
+from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.transport.network import NetworkTransport
+from rafthttp.raft.types import Configuration, LogPosition, Server, ServerAddress, State
+
+_log = logging.getLogger("rafthttp.node")
+
+_JOINS: Final = "forms or joins the cluster"
+
+
+class Membership:
+    """The membership of one node: how it becomes a member, moves and leaves.
+
+    Create it with `open`.
+
+    Args:
+        config: The node's id and timeouts.
+        address: Where the other members reach it.
+        members: The addresses that all servers of the cluster are started with; none if the node
+            runs alone.
+        notes: What the node remembers.
+        has_state: Whether its stores have the state of a member.
+        is_restoring: Whether that state is a backup that no other listed server has yet.
+
+    Attributes:
+        has_state: A node without state may be a voter that lost its disk. It may have voted in the
+            current term, and only its cluster can make sure that its forgotten votes no longer
+            count (S62). So its server answers no member until the node has joined the cluster.
+        is_joining: Whether this node is looking for its cluster, or is asking to be added or moved.
+        error: Why that has not succeeded yet, or None.
+    """
+
+    def __init__(
+        self,
+        config: Config,
+        address: ServerAddress,
+        members: tuple[ServerAddress, ...],
+        notes: Notes,
+        *,
+        has_state: bool,
+        is_restoring: bool = False,
+    ) -> None:
+        self._id = config.local_id
+        self._empty_seconds = EMPTY_SECONDS * max(1.0, config.election_timeout)
+        self._twin_pause_seconds = config.heartbeat_timeout / 2
+        """A server campaigns after a whole timeout at the earliest."""
+        self._may_join = asyncio.Event()
+        self._may_join.set()
+        self._twin_text = ""
+        """What to do, once this node has turned out to be a twin (`twins.py`)."""
+        self._address = address
+        self._members = members
+        self.notes = notes
+        self.has_state = has_state
+        self.is_restoring = is_restoring
+        self._others = [member for member in members if member != address]
+        self.is_joining = False
+        self.error: str | None = None
+        self._asked: Sequence[ServerAddress] = ()
+        """The members that were asked last to add this node."""
+        self._waits, self._changes, self._errors = Repeats(WARN_SECONDS), Repeats(), Repeats()
+        self._finder: MemberFinder | None = None
+        self._raft: Raft | None = None
+        self._layer: Layer
+        self._transport: NetworkTransport
+        self._tasks: Supervisor
+        self._timeout: float
+
+    @classmethod
+    async def open(
+        cls,
+        config: Config,
+        address: ServerAddress,
+        members: tuple[ServerAddress, ...],
+        stores: Stores,
+    ) -> Membership:
+        """Read what the stores say. A node that runs alone gets its first state.
+
+        Raises:
+            DataDirectoryError: There are snapshots, but no log; or a restore did not finish.
+        """
+        server_id = config.local_id
+        restore = stores.log.get(RESTORE)
+        if restore == RESTORE_BEGUN:
+            raise DataDirectoryError(
+                f"the restore into {stores.location} did not finish, so {server_id} would begin a"
+                " cluster without the data. Empty the directory, and restore again"
+            )
+        if restore is not None and len(members) == 1:
+            stores.log.set({RESTORE: None})
+        finish_recovery(stores.log, stores.snapshots)
+        if not members and not has_existing_state(stores.log, stores.snapshots):
+            stores.log.set({CLUSTER_ID: uuid.uuid4().hex.encode()})
+            alone = Configuration((Server(server_id, address),))
+            await bootstrap_cluster(config, stores.log, None, alone)
+        notes = Notes(server_id, stores.log)
+        notes.make_directory_id()
+        has_state = has_existing_state(stores.log, None)
+        if not has_state and stores.snapshots is not None and stores.snapshots.list():
+            # Joining does not help: the snapshot says that the server is a voter, so it would
+            # campaign.
+            raise DataDirectoryError(
+                f"{server_id} found snapshots, but no log, in {stores.location}: it has forgotten"
+                " its votes, and must not serve with them. Restore the log (raft.db), or move the"
+                " snapshots aside and let the node join its cluster again"
+            )
+        restoring = restore is not None and len(members) > 1
+        return cls(config, address, members, notes, has_state=has_state, is_restoring=restoring)
+
+    def start(
+        self,
+        raft: Raft,
+        layer: Layer,
+        transport: NetworkTransport,
+        introduction: Callable[[], Introduction],
+        tasks: Supervisor,
+        *,
+        timeout: float,
+    ) -> None:
+        """Begin in the background what this node has to do to be a member at its address."""
+        self._raft, self._layer, self._transport, self._timeout = raft, layer, transport, timeout
+        self._tasks = tasks
+        self.notes.write_through(raft)
+        if layer.identity is not None:  # only members that sign can ask who another is
+            self._finder = MemberFinder(raft, layer, transport, introduction, self.takes_part)
+            tasks.keep("looks for the other members", self._finder.run, is_needed=False)
+        latest = raft.get_configuration()
+        known = latest.configuration.get(self._id)
+        if self.has_state and not self.is_restoring and known and known.address != ON_THE_MOVE:
+            if known.address != self._address:
+                transport._isolate(is_isolated=True)
+                self._may_join.clear()
+            tasks.depend_on("looks for a twin", self._stay_out_if_twin(raft, known))
+        if not self.has_state:
+            work = self._find_cluster(introduction)
+        elif self.is_restoring:
+            work = self._begin_restored_cluster(raft)
+        elif self.notes.pending:
+            work = self._join((*self.notes.pending, *self._members))  # a stop interrupted it
+        elif not self.is_member(latest):
+            _log.warning("%s", self._has_left_text)
+            return
+        elif self._has_moved(latest):
+            work = self._join(self._members)
+        else:
+            if self._others:
+                tasks.start("looks for a second cluster", announce(raft, layer, self._others))
+            return
+        self.is_joining = True
+        # Its steps write to the stores, and only a new start reads how far they came.
+        tasks.depend_on(_JOINS, work)
+
+    # -- what this node is
+
+    async def check_sender(self, request: ChangeRequest, timeout: float) -> None:
+        """Refuse a server that joins, if another process answers with its id at its address.
+
+        If it got the address later, it would lack what that process has acknowledged. `Raft`
+        refuses an address at which nobody answers.
+        """
+        if request.address is None or request.run_id is None:
+            return
+        if self._raft is not None and self._finder is not None:
+            owner = self._raft.get_configuration().configuration.by_address(request.address)
+            if owner is not None and owner.id != request.id:
+                self._finder.suspects_move = True  # the two may have exchanged their addresses
+        address = self._transport.address_of(Server(request.id, request.address))
+        if await self._layer.run_id_of(address, request.id, timeout) not in ("", request.run_id):
+            raise ConfigurationChangeError(
+                f"another process with the id {request.id} answers at {address}: stop one of the"
+                " two, or give the new one its own id (RAFTHTTP_ID) and address"
+            )
+
+    def introduction(self, answers_since: float | None) -> Introduction:
+        """Return what this server tells other members about itself.
+
+        Args:
+            answers_since: When it answered its first request, in the event loop's time.
+        """
+        now = asyncio.get_running_loop().time()
+        has_answered_long = answers_since is not None and now - answers_since >= self._empty_seconds
+        stage = Stage.STARTING
+        if self.has_state:
+            stage = Stage.MEMBER
+        elif has_answered_long and not self._dialled_by():
+            stage = Stage.EMPTY
+        notes = self.notes
+        return Introduction(
+            self._id, self._address, notes.directory_id, stage, self._members, notes.first
+        )
+
+    def is_member(self, latest: LatestConfiguration) -> bool:
+        """Return whether this node is a member, as far as it knows."""
+        return latest.configuration.get(self._id) is not None and not self.notes.has_left(latest)
+
+    @property
+    def join_refusal(self) -> str:
+        """Why this node adds no others, if it does not.
+
+        Otherwise two clusters could form: the others may have another list.
+        """
+        if self._members not in ((), (self._address,)):
+            return ""
+        return (
+            f"{self._id} was started as the only member: start it again with the addresses of all"
+            " members before others join"
+        )
+
+    @property
+    def obstacle(self) -> str | None:
+        """Why this running node cannot serve a cluster's state, and what to do; None if it can."""
+        assert self._raft is not None, "`start` comes first"
+        latest = self._raft.get_configuration()
+        if self._twin_text:
+            return self._twin_text
+        if self.is_joining and not self.takes_part():
+            return f"{self._id} is not a member yet: {self.error or 'it has just started'}"
+        if not self.is_member(latest):
+            return self._has_left_text
+        if not self._members and len(latest.configuration.servers) == 1:
+            return (
+                f"{self._id} runs alone, with a state of its own: set RAFTHTTP_MEMBERS to the"
+                " addresses of all members, also if it is the only one"
+            )
+        return None
+
+    @property
+    def old_addresses(self) -> str:
+        """Which members have moved while no leader is known, and what to do; or empty."""
+        return "" if self._finder is None else self._finder.old_addresses
+
+    def takes_part(self) -> bool:
+        """Return whether this node is a member with the cluster's state, as far as it knows."""
+        assert self._raft is not None, "`start` comes first"
+        latest = self._raft.get_configuration()
+        is_kept_out = self.is_restoring or self._twin_text
+        return self.has_state and not is_kept_out and self.is_member(latest)
+
+    @property
+    def _has_left_text(self) -> str:
+        return (
+            f"{self._id} left its cluster, or was removed. To add it again, stop it, move its data"
+            " directory aside, and start it as before"
+        )
+
+    def _dialled_by(self) -> frozenset[ServerAddress]:
+        return frozenset() if self._raft is None else self._raft.refused_members
+
+    async def _stay_out_if_twin(self, raft: Raft, known: Server) -> None:
+        """Take no part in this run, if another process answers as this member.
+
+        That also holds once the other one stops: it may have acknowledged entries since the copy.
+        """
+        if not await self._finds_original(raft, known):
+            return
+        self._transport._isolate(is_isolated=True)
+        self._twin_text = twin_text(known)
+        await self._tasks.stop(_JOINS)
+        self.is_joining, self.error = True, self._twin_text
+        _log.error("%s", self._twin_text)
+        if is_only_voter(raft):  # it would commit without any other
+            await raft.shutdown()
+
+    async def _finds_original(self, raft: Raft, known: Server) -> bool:
+        """Ask until the cluster has this node's new address, or once if the address is the same."""
+        layer, transport = self._layer, self._transport
+        if known.address == self._address:
+            await asyncio.sleep(self._twin_pause_seconds)
+            leader = raft.leader_with_id()
+            if is_only_voter(raft) or (leader is not None and leader.id != self._id):
+                return False  # it has nobody to mislead, or is the one that the leader dials
+            return await original_answers(layer, transport, known)
+        while not await original_answers(layer, transport, known):
+            transport._isolate(is_isolated=False)
+            self._may_join.set()
+            await asyncio.sleep(self._twin_pause_seconds)
+            now = raft.get_configuration().configuration.get(self._id)
+            if not self.is_joining or now is None or now.address != known.address:
+                return False
+        return True
+
+    # -- becoming a member
+
+    async def _find_cluster(self, introduction: Callable[[], Introduction]) -> None:
+        """Form the cluster with the listed servers, or join it if it exists."""
+        assert self._raft is not None, "`start` comes first"
+        step = await find_cluster(self._layer, introduction, self._dialled_by, self._on_wait)
+        if isinstance(step, Join):
+            # The others as well: this one may be gone when the node asks.
+            await self._join((step.address, *self._members))
+            return
+        if isinstance(step, Adopt):
+            first = step.first
+        else:
+            first = FirstConfiguration(uuid.uuid4().hex, step.servers)
+        # This is written before other servers get it. After a crash between the two writes, the
+        # next start finds the id of its own directory in it, and continues.
+        await self.notes.set_first(first)
+        self._layer.cluster_id = first.cluster_id
+        await self._raft.bootstrap_cluster(first.configuration)
+        self.has_state, self.is_joining, self.error = True, False, None
+        _log.info(
+            "%s: formed cluster %s with %s",
+            self._id,
+            first.cluster_id,
+            ", ".join(server.id for server in first.servers if server.id != self._id) or "nobody",
+        )
+
+    async def _begin_restored_cluster(self, raft: Raft) -> None:
+        """Lead once no listed server can belong to another cluster; the others then join."""
+        await wait_until_empty(self._layer, self._others, self._on_wait)
+        # This comes first: once another server has joined, a restart could never pass the check.
+        await raft.write_values({RESTORE: None})
+        await raft.readmit(LogPosition(0, 0))  # it has forgotten no vote
+        _log.info("%s: begins cluster %s from a backup", self._id, self._layer.cluster_id)
+        if self._has_moved(raft.get_configuration()):
+            await self._join(self._members)
+        self.is_joining, self.error = False, None
+        await announce(raft, self._layer, self._others)
+        self.is_restoring = False
+
+    def _has_moved(self, latest: LatestConfiguration) -> bool:
+        """Return whether the configuration has this node at another address, and log that."""
+        server = latest.configuration.get(self._id)
+        if not self._members or server is None or server.address == self._address:
+            return False
+        _log.info("%s: has moved from %s to %s", self._id, server.address, self._address)
+        return True
+
+    def _on_wait(self, reason: str) -> None:
+        text = "%s: waiting to form or join a cluster: %s"
+        if self._waits.is_due(reason):
+            _log.warning(text, self._id, reason)
+        elif self._changes.is_due(reason):
+            _log.info(text, self._id, reason)
+        self.error = reason
+
+    async def _join(self, members: Sequence[ServerAddress]) -> None:
+        """Ask until a member agrees that this node is one, too, at its present address.
+
+        This also asks the members of the latest configuration. The node gets the log as soon as it
+        was added, and those that it asked first may have stopped by then.
+        """
+        assert self._raft is not None, "`start` comes first"
+        raft, layer = self._raft, self._layer
+        others = [member for member in dict.fromkeys(members) if member != layer.address]
+
+        def asked() -> Sequence[ServerAddress]:
+            self._asked = self._members_to_ask(raft, others)
+            return self._asked
+
+        async def on_readmitted(answer: Changed) -> None:
+            position = answer.votes_from
+            if position is None:  # Go does not send it, so ask for the end of its log
+                position = await self._transport.log_end(answer.member, self._timeout)
+            await self.notes.set_cluster(layer.cluster_id)
+            await raft.readmit(position)
+            self.has_state = True
+
+        await self._may_join.wait()
+        await self.notes.begin_join(others)
+        _log.info("%s: asks %s to be added", self._id, " or ".join(others) or "its cluster")
+        readmitted = None if self.has_state else on_readmitted
+        try:
+            await join(layer, self._id, asked, self._timeout, self._on_error, readmitted)
+        except Exception as error:  # for `Node.join_error`; the supervisor logs it
+            self._on_error(f"stopped joining after an internal error: {error!r}")
+            raise
+        self.is_joining, self.error = False, None
+        _log.info("%s: a member of cluster %s", self._id, layer.cluster_id)
+        await self.notes.end_join(layer.cluster_id)
+
+    def _members_to_ask(
+        self, raft: Raft, others: Sequence[ServerAddress]
+    ) -> Sequence[ServerAddress]:
+        """Return the given members and those of the latest configuration; a leader asks itself."""
+        if raft.state is State.LEADER:
+            return [self._layer.address]
+        servers = raft.get_configuration().configuration
+        known = (self._transport.address_of(server) for server in servers if server.id != self._id)
+        members = sorted({*others, *known})
+        # Each comes first in turn: one that hangs may use up the whole time of a request.
+        first = bisect_right(members, self._asked[0]) if self._asked else 0
+        return members[first:] + members[:first]
+
+    def _on_error(self, text: str) -> None:
+        if self._errors.is_due(text):
+            _log.warning("%s: %s", self._id, text)
+        self.error = text
+
+    # -- leaving
+
+    async def leave(self, timeout: float, *, force: bool = False) -> None:
+        """Ask the cluster to remove this node.
+
+        Raises:
+            MembershipError: The node belongs to no cluster yet; or the cluster refused, or did not
+                answer within `timeout` seconds.
+        """
+        assert self._raft is not None, "`start` comes first"
+        raft, layer = self._raft, self._layer
+        if self._twin_text:  # the cluster would remove the original
+            raise MembershipError(self._twin_text, server_id=self._id)
+        if not self.has_state and not self._asked:
+            raise MembershipError(f"{self._id} belongs to no cluster yet", server_id=self._id)
+        asked = await self._stop_joining()
+        if not asked or not await end_join(layer, self._id, asked, timeout, raft.get_configuration):
+            leader = raft.leader_with_id()
+            servers = list(raft.get_configuration().configuration)
+            servers.sort(key=lambda server: leader is None or server.id != leader.id)
+            members = [self._transport.address_of(server) for server in servers]
+            await layer.leave(self._id, members or [layer.address], timeout, force=force)
+        await self.notes.leave(raft.get_configuration())
+
+    async def _stop_joining(self) -> Sequence[ServerAddress]:
+        """Stop asking to be added, and return the members that were asked.
+
+        Otherwise the node could be added again after it was removed.
+        """
+        if not self.is_joining:
+            return ()
+        await self._tasks.stop(_JOINS)
+        self.is_joining = False
+        return self._asked

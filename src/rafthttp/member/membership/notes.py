@@ -1,0 +1,151 @@
+"""What a node remembers about its membership, beside the log.
+
+The log says who the members are, but not always whether this node has left or is still joining: its
+own removal or addition may not have reached it before it stopped.
+"""
+
+from __future__ import annotations
+
+import logging
+import uuid
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+import msgpack
+
+from rafthttp.member.membership.formation import FirstConfiguration
+from rafthttp.raft.errors import ShutdownError, StorageError
+from rafthttp.raft.offline.cluster_id import CLUSTER_ID
+from rafthttp.raft.raft import Raft
+from rafthttp.raft.status import LatestConfiguration
+from rafthttp.raft.storage.protocols import LogStore
+from rafthttp.raft.types import ServerAddress, ServerID
+
+_log = logging.getLogger("rafthttp.node")
+
+PENDING_JOIN: Final = b"PendingJoin"
+"""Key: the members to ask, from the first request to join until the node was added."""
+
+FIRST_CONFIGURATION: Final = b"FirstConfiguration"
+"""Key: the members that formed the cluster (`formation.FirstConfiguration`)."""
+
+DIRECTORY_ID: Final = b"DirectoryID"
+"""Key: random text. If it has changed, other members know that this server lost its disk."""
+
+LEFT: Final = b"Left"
+"""Key: the index of the latest configuration that this node had when it left.
+
+The node may not have received its own removal. If it is added again, the configuration has a higher
+index. If it joins again, this key is deleted."""
+
+
+class Notes:
+    """The notes of one node.
+
+    Args:
+        server_id: The node.
+        store: Keeps the notes.
+
+    Attributes:
+        first: What the cluster was formed with, if this node knows it.
+        pending: The members that this node was asking to add it.
+    """
+
+    def __init__(self, server_id: ServerID, store: LogStore) -> None:
+        self._id = server_id
+        self._store = store
+        self._raft: Raft | None = None
+        self._left_index = int(store.get(LEFT) or 0)
+        packed = store.get(PENDING_JOIN)
+        addresses: Any = [] if packed is None else msgpack.unpackb(packed)
+        self.pending = [ServerAddress(str(address)) for address in addresses]
+        first = store.get(FIRST_CONFIGURATION)
+        self.first = None if first is None else FirstConfiguration.unpack(first)
+        if self.first is not None and self.first.cluster_id != self.cluster_id:
+            self.first = None  # the cluster was recovered since, with other members
+        self.directory_id = (store.get(DIRECTORY_ID) or b"").decode()
+
+    @property
+    def cluster_id(self) -> str | None:
+        """The id of the cluster, or None if this node was never a member of one."""
+        noted = self._store.get(CLUSTER_ID)
+        return None if noted is None else noted.decode()
+
+    def make_directory_id(self) -> None:
+        """Give the data directory an id if it has none. Call this before the server starts."""
+        if not self.directory_id:
+            self.directory_id = uuid.uuid4().hex
+            self._store.set({DIRECTORY_ID: self.directory_id.encode()})
+
+    def write_through(self, raft: Raft) -> None:
+        """Write through the running server from now on: it owns the store."""
+        self._raft = raft
+
+    def has_left(self, latest: LatestConfiguration) -> bool:
+        """Return whether this node has left, and was not added again since, as far as it knows."""
+        return 0 < latest.index <= self._left_index
+
+    async def set_cluster(self, cluster_id: str | None) -> None:
+        """Store the id of the cluster, before this server answers its members.
+
+        A server that lost its state may have been a member of another cluster. That cluster's
+        leader may still send its log, which must be refused, also after a crash.
+
+        Raises:
+            StorageError: The id could not be written.
+        """
+        if cluster_id is not None:
+            await self._write({CLUSTER_ID: cluster_id.encode()})
+
+    async def set_first(self, first: FirstConfiguration) -> None:
+        """Store what the cluster was formed with.
+
+        Raises:
+            StorageError: It could not be written.
+        """
+        await self._write(
+            {FIRST_CONFIGURATION: first.pack(), CLUSTER_ID: first.cluster_id.encode()}
+        )
+        self.first = first
+
+    async def begin_join(self, members: Sequence[ServerAddress]) -> None:
+        """Remember which members this node asks to add it. A failure is only logged."""
+        self.pending = list(members)
+        await self._try({PENDING_JOIN: msgpack.packb(self.pending)}, "which members it joins")
+
+    async def end_join(self, cluster_id: str | None) -> None:
+        """Remember that this node was added. A failure is only logged."""
+        values: dict[bytes, bytes | None] = {PENDING_JOIN: None, LEFT: None}
+        if cluster_id is not None:
+            values[CLUSTER_ID] = cluster_id.encode()
+        self.pending, self._left_index = [], 0
+        await self._try(values, "that it joined")
+
+    async def leave(self, latest: LatestConfiguration) -> None:
+        """Remember that the cluster has removed this node. A failure is only logged.
+
+        If the log of this node contains the removal, no note is needed. With `shutdown_on_remove`,
+        the stores are closed by then.
+        """
+        self._left_index = latest.index
+        values: dict[bytes, bytes | None] = {}
+        if latest.configuration.get(self._id) is not None:
+            values[LEFT] = b"%d" % latest.index
+        if self.pending:  # the next start must not continue that join
+            values[PENDING_JOIN] = None
+            self.pending = []
+        if values:
+            await self._try(values, "that it left")
+
+    async def _try(self, values: Mapping[bytes, bytes | None], what: str) -> None:
+        """Store notes for the next start. The current run continues without them."""
+        try:
+            await self._write(values)
+        except (StorageError, ShutdownError) as error:
+            _log.warning("%s: could not note %s: %s", self._id, what, error)
+
+    async def _write(self, values: Mapping[bytes, bytes | None]) -> None:
+        if self._raft is None:
+            self._store.set(values)
+        else:
+            await self._raft.write_values(values)

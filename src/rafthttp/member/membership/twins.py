@@ -1,0 +1,41 @@
+"""Find out whether this node runs on a copy of the data directory of a member that still answers.
+
+Raft counts votes and entries by id, and a candidate dials the others itself. So such a twin can win
+an election although nobody dials it, and then each of the two lacks what the other acknowledges.
+The others cannot tell it from a member that has moved, so the twin has to ask.
+"""
+
+from __future__ import annotations
+
+from rafthttp.http.layer import Layer
+from rafthttp.member.membership.discovery import ANSWER_SECONDS
+from rafthttp.raft.errors import TransportError
+from rafthttp.raft.transport.network import NetworkTransport
+from rafthttp.raft.types import Server
+
+
+async def original_answers(layer: Layer, transport: NetworkTransport, known: Server) -> bool:
+    """Return whether another process answers as `known`, this node in its configuration."""
+    if known.address != layer.address:
+        try:  # members in Go and of earlier releases answer this, too; servers without state do not
+            header = await transport.identify(known, ANSWER_SECONDS)
+        except TransportError:
+            return False
+        return header.id == known.id and header.address != layer.address
+    # A cloned machine has the same settings, so only the run id differs.
+    identity = layer.identity
+    if identity is None:
+        return False
+    before = identity.run_id
+    run_id = await layer.run_id_of(known.address, known.id, ANSWER_SECONDS)
+    return before == identity.run_id and run_id not in ("", before)
+
+
+def twin_text(known: Server) -> str:
+    """Return why a twin takes no part, and what to do."""
+    return (
+        f"{known.id} runs twice: another server {known.id} still answers at {known.address}, so"
+        " this one takes no part. Stop it, and never start it with these data, which are out of"
+        " date. To add a server, give it its own id and address, and an empty data directory. To"
+        " move one, stop it before you copy its data"
+    )

@@ -1,0 +1,175 @@
+"""What a server reports about itself to operators."""
+
+from __future__ import annotations
+
+import shutil
+import time
+from collections import deque
+from collections.abc import Callable, Sequence
+from functools import cache
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from msgspec import Struct, convert
+
+from rafthttp.http.incoming.admission import Conflict
+from rafthttp.member.membership.health import ClusterHealth
+from rafthttp.member.releases.hold import Hold, ReleaseReport
+from rafthttp.raft.raft import Raft, copy_control
+from rafthttp.raft.runtime.reporting.metrics import BOUNDS
+from rafthttp.raft.types import State
+
+SAMPLE_SECONDS: Final = 1.0
+_SAMPLES: Final = 5
+"""The load is that of the last five seconds: steady enough to read, and still current."""
+
+
+class Times(Struct, frozen=True):
+    """The median and the 99th percentile of recent durations in seconds, estimated from buckets."""
+
+    median: float
+    p99: float
+
+
+class Report(Struct, frozen=True):
+    """What a server reports about itself. For older releases, a new field needs a default.
+
+    Attributes:
+        version: its release of raft-http.
+        leader: the id of the leader that it knows.
+        failure: why it has stopped serving.
+        conflict: what to do, if another cluster takes it for a member.
+        snapshot_error: why its last snapshot failed.
+        snapshot_receiving_size: the size of a snapshot that it is receiving now.
+        disk_free_bytes: None without a data directory.
+        commits_per_second: the entries that it committed as the leader.
+        commit_time: None without recent commits.
+        store_logs: the time of a flush to its disk; None without recent writes.
+        is_format_1: whether its `StateMachine` is still stored in format 1.
+        withheld: why it does not use its copy of the state, and what to do.
+        release: its hold, and whether its program waits; None with an `FSM`, and up to release 0.6.
+    """
+
+    id: str
+    version: str
+    state: str
+    term: int
+    leader: str | None = None
+    last_index: int = 0
+    commit_index: int = 0
+    applied_index: int = 0
+    snapshot_index: int = 0
+    failure: str | None = None
+    conflict: str | None = None
+    snapshot_error: str | None = None
+    snapshot_receiving_bytes: int | None = None
+    snapshot_receiving_size: int | None = None
+    disk_free_bytes: int | None = None
+    commits_per_second: float = 0.0
+    commit_time: Times | None = None
+    store_logs: Times | None = None
+    is_format_1: bool = False
+    withheld: str | None = None
+    release: ReleaseReport | None = None
+
+
+class _Sample(NamedTuple):
+    time: float
+    leads: bool
+    commits: Sequence[int]
+    flushes: Sequence[int]
+
+
+class Reporter:
+    """Makes the reports of one server.
+
+    Attributes:
+        health: returns the health of all members, while this server leads.
+        version: the release of raft-http.
+    """
+
+    def __init__(
+        self,
+        raft: Raft,
+        health: Callable[[], ClusterHealth | None],
+        conflict: Conflict,
+        data_dir: Path | None,
+        is_format_1: Callable[[], bool],
+        hold: Hold | None,
+    ) -> None:
+        self.health = health
+        self.version = installed_version()
+        self._raft = raft
+        self._hold = hold
+        self._conflict = conflict
+        self._data_dir = data_dir
+        self._is_format_1 = is_format_1
+        self._samples = deque([self._counts()], _SAMPLES)
+
+    def sample(self) -> None:
+        """Note the counts, to compute the load from. Call this every `SAMPLE_SECONDS`."""
+        self._samples.append(self._counts())
+
+    def report(self) -> Report:
+        """Return the current report."""
+        raft, old, new = self._raft, self._samples[0], self._counts()
+        if new.leads:  # the load of a new leader begins with its election
+            old = next((one for one in reversed(self._samples) if not one.leads), old)
+        commits = [now - then for now, then in zip(new.commits, old.commits, strict=True)]
+        flushes = [now - then for now, then in zip(new.flushes, old.flushes, strict=True)]
+        leader, stats = raft.leader_with_id(), raft.stats()
+        fields: dict[str, object] = {
+            **stats,  # the fields that have the same name
+            "id": raft.id,
+            "version": self.version,
+            "leader": None if leader is None else leader.id,
+            "conflict": self._conflict.text,
+            "last_index": raft.last_index,
+            "snapshot_index": stats["last_snapshot_index"],
+            "disk_free_bytes": self.disk_free_bytes(),
+            "commits_per_second": sum(commits) / max(new.time - old.time, SAMPLE_SECONDS),
+            "commit_time": times(commits),
+            "store_logs": times(flushes),
+            "is_format_1": self._is_format_1(),
+            "withheld": copy_control(raft).withheld,
+            "release": None if self._hold is None else self._hold.report(),
+        }
+        return convert(fields, Report)
+
+    def disk_free_bytes(self) -> int | None:
+        """Return the free space. A local file system knows it without waiting for the disk."""
+        try:
+            return None if self._data_dir is None else shutil.disk_usage(self._data_dir).free
+        except OSError:
+            return None
+
+    def _counts(self) -> _Sample:
+        metrics = self._raft.metrics()
+        commits, flushes = metrics.commit_time.counts, metrics.store_logs.counts
+        leads = self._raft.state is State.LEADER
+        return _Sample(time.monotonic(), leads, tuple(commits), tuple(flushes))
+
+
+def times(counts: Sequence[int]) -> Times | None:
+    """Estimate percentiles from the counts of a `Histogram`, as Prometheus does."""
+    total = sum(counts)
+    return Times(_at(counts, 0.5 * total), _at(counts, 0.99 * total)) if total else None
+
+
+def _at(counts: Sequence[int], rank: float) -> float:
+    for low, high, count in zip((0.0, *BOUNDS), BOUNDS, counts, strict=False):
+        if rank <= count:
+            return low + (high - low) * rank / count
+        rank -= count
+    return BOUNDS[-1]
+
+
+@cache
+def installed_version() -> str:
+    """Return the release of raft-http, as it was at the first call."""
+    from importlib import metadata
+
+    try:
+        return metadata.version("raft-http")
+    except metadata.PackageNotFoundError:  # the sources were copied, not installed
+        return "unknown"

@@ -1,0 +1,201 @@
+"""Answer an administrator who asks for a snapshot, a backup or a repair.
+
+A backup is a snapshot that the administrator fetches in pieces, each with a signed request. So it
+passes every web server and proxy that other calls pass, and needs the memory of one piece. A member
+that is repaired fetches the state of another in the same way.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import secrets
+from collections.abc import Awaitable
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import BinaryIO, Final, TypeVar
+
+import msgspec
+
+from rafthttp.http.administrator import PIECE_BYTES
+from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
+from rafthttp.member.copies.repair import Repairs, Wanted
+from rafthttp.member.parts import NodeOfParts
+from rafthttp.raft.errors import (
+    NothingNewToSnapshotError,
+    Outcome,
+    RaftError,
+    RaftHttpError,
+    ShutdownError,
+    SnapshotError,
+)
+from rafthttp.raft.offline.backup_info import describe
+from rafthttp.raft.runtime.snapshots.repair import CapturedState
+from rafthttp.raft.runtime.worker import Worker
+from rafthttp.raft.storage.protocols import SnapshotMeta, SnapshotStore
+from rafthttp.raft.support.supervisor import Supervisor
+
+_log: Final = logging.getLogger("rafthttp.node")
+
+# An open snapshot keeps its disk space, also after newer ones have replaced it.
+_OPEN_MAX: Final = 4
+IDLE_SECONDS: Final = 60.0
+
+_T = TypeVar("_T")
+
+
+@dataclass(slots=True)
+class _OpenBackup:
+    file: BinaryIO | CapturedState
+    left_bytes: int
+    expiry: asyncio.TimerHandle
+
+
+class Backups:
+    """The backups that are being fetched from one node.
+
+    Args:
+        node: the node.
+        store: its snapshots.
+    """
+
+    def __init__(self, node: NodeOfParts, store: SnapshotStore | None) -> None:
+        self._node = node
+        self._store = store
+        self._open: dict[str, _OpenBackup] = {}
+        self._waits: dict[asyncio.Timeout, None] = {}  # ordered, so that simulations repeat
+
+    def end_waits(self) -> None:
+        """End the requests that wait for a snapshot: a web server that stops waits for them."""
+        while self._waits:
+            wait, _ = self._waits.popitem()
+            wait.reschedule(0)
+
+    def close(self) -> None:
+        """Close all open snapshots."""
+        for key in list(self._open):
+            self._close(key)
+
+    async def answer(self, request: ForwardRequest) -> ForwardResponse:
+        """Answer `snapshot`, `backup` or `backup.read`."""
+        node, store = self._node, self._store
+        try:
+            if store is None:
+                raise SnapshotError(f"{node.id} has no snapshot store")
+            if request.op == "backup.read":
+                return ForwardResponse(200, await self._read(request.body.decode("latin-1")))
+            _log.info("%s: asked for a %s by %s", node.id, request.op, request.client or "a member")
+            if request.op == "backup":
+                return await self._begin(store, stale=request.body == b"stale")
+            meta = await self._snapshot(store)
+            return ForwardResponse(200, msgspec.json.encode((node.id, meta.index, meta.size)))
+        except (RaftHttpError, OSError) as error:
+            return ForwardResponse(500, str(error).encode())
+
+    async def answer_copy(self, repairs: Repairs, request: ForwardRequest) -> ForwardResponse:
+        """Answer a member that is being repaired."""
+        try:
+            wanted = msgspec.json.decode(request.body, type=Wanted)
+            copy = await self._until_stop(repairs.serve(wanted), self._stopped())
+        except (RaftHttpError, msgspec.MsgspecError) as error:
+            return ForwardResponse(503, str(error).encode())
+        return self._offer(copy.meta, copy, self._node.cluster_id)
+
+    async def answer_repair(
+        self, repairs: Repairs, tasks: Supervisor, request: ForwardRequest
+    ) -> ForwardResponse:
+        """Take the state of the member that the body names. Answer with the backup's path."""
+        name = self._node.id
+        _log.info("%s: asked for a repair by %s", name, request.client or "a member")
+        repair = repairs.begin(request.body.decode("utf-8", "replace"), tasks)
+        stopped = SnapshotError(f"{name} is shutting down", outcome=Outcome.UNKNOWN)
+        try:
+            await self._until_stop(asyncio.wait({repair}), stopped)
+            return ForwardResponse(200, msgspec.json.encode((name, str(repair.result()))))
+        except RaftError as error:
+            if error.outcome is Outcome.UNKNOWN:
+                return ForwardResponse(504, str(error).encode())
+            return ForwardResponse(409, f"{name} was not repaired: {error}".encode())
+
+    async def _snapshot(self, store: SnapshotStore) -> SnapshotMeta:
+        """Return a snapshot with everything that is applied now."""
+        raft = self._node.raft
+        applied = raft.applied_index
+        with suppress(NothingNewToSnapshotError):
+            return await self._until_stop(raft.snapshot(), self._stopped())
+        newest = next(iter(await asyncio.to_thread(store.list)), None)
+        if newest is None or newest.index < applied:
+            raise SnapshotError(f"{raft.id} has no usable snapshot: ask another member")
+        return newest
+
+    def _stopped(self) -> SnapshotError:
+        return SnapshotError(
+            f"{self._node.id} is shutting down, and its snapshot is not complete: ask another"
+            " member, or this one after its restart"
+        )
+
+    async def _until_stop(self, work: Awaitable[_T], stopped: SnapshotError) -> _T:
+        """Wait for something, or raise an error once the web server stops."""
+        wait = asyncio.timeout(None)
+        try:
+            async with wait:
+                self._waits[wait] = None
+                return await work
+        except TimeoutError:
+            if not wait.expired():
+                raise
+            raise stopped from None
+        finally:
+            self._waits.pop(wait, None)
+
+    async def _begin(self, store: SnapshotStore, *, stale: bool) -> ForwardResponse:
+        if not stale:
+            try:
+                await self._node.linearizable()
+            except RaftError as error:
+                if isinstance(error.__cause__ or error, ShutdownError):  # as for a withheld copy
+                    raise  # by a 503, the administrator would take it for a lost quorum
+                return ForwardResponse(503, str(error).encode())
+        cluster_id = self._node.cluster_id
+        meta, thread = await self._snapshot(store), Worker("rafthttp-backup")
+        try:
+            meta, file = await thread.open(store.open, meta.id)
+        finally:
+            thread.finish()
+        return self._offer(meta, file, cluster_id)
+
+    def _offer(
+        self, meta: SnapshotMeta, file: BinaryIO | CapturedState, cluster_id: str | None
+    ) -> ForwardResponse:
+        if len(self._open) >= _OPEN_MAX:
+            self._close(next(iter(self._open)))  # the one that was not read for longest
+        key = secrets.token_hex(16)
+        self._keep(key, file, meta.size)
+        return ForwardResponse(200, msgspec.json.encode((key, describe(meta, cluster_id))))
+
+    async def _read(self, key: str) -> bytes:
+        opened = self._open.pop(key, None)  # nothing closes it while a thread reads
+        if opened is None:
+            raise SnapshotError("this member has restarted, or has given the backup up: try again")
+        opened.expiry.cancel()
+        left_bytes = 0
+        try:
+            piece = await asyncio.to_thread(opened.file.read, PIECE_BYTES)
+            if not piece:
+                raise SnapshotError("the snapshot is cut short: ask another member")
+            left_bytes = opened.left_bytes - len(piece)
+        finally:
+            self._keep(key, opened.file, left_bytes)
+        return piece
+
+    def _keep(self, key: str, file: BinaryIO | CapturedState, left_bytes: int) -> None:
+        if left_bytes <= 0:
+            file.close()
+            return
+        expiry = asyncio.get_running_loop().call_later(IDLE_SECONDS, self._close, key)
+        self._open[key] = _OpenBackup(file, left_bytes, expiry)
+
+    def _close(self, key: str) -> None:
+        opened = self._open.pop(key)
+        opened.expiry.cancel()
+        opened.file.close()

@@ -1,0 +1,159 @@
+"""Answer `rafthttp release hold` and `rafthttp release activate`, with lines for the operator.
+
+The leader activates first, and ends the hold afterwards. So a failure on the way leaves the hold in
+force, and no release becomes active without the check for filled fields.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+from collections.abc import Collection
+from typing import Final
+
+from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
+from rafthttp.member.copies.agreement import Agreement
+from rafthttp.member.operations.administrators import response_for
+from rafthttp.member.parts import NodeOfParts, NodeParts
+from rafthttp.member.releases.hold import HOLD, Hold, Step
+from rafthttp.raft.errors import NotLeaderError, RaftError
+from rafthttp.raft.raft import Raft
+from rafthttp.raft.types import State
+from rafthttp.state.replica.dispute import Dispute
+from rafthttp.state.replica.new_parts import KEEP_WRITES
+
+_log: Final = logging.getLogger("rafthttp.node")
+
+RELEASE_HOLD: Final = "release.hold"
+RELEASE_ACTIVATE: Final = "release.activate"
+
+_SETTLE_SECONDS: Final = 2.0
+"""How long new commands may wait for those that are under way."""
+
+_SEARCH_SECONDS: Final = 60.0
+"""For a search, and for the activation. Both may read the whole state."""
+
+
+class _RefusedError(Exception):
+    """The activation was not begun."""
+
+    def __init__(self, status: int, cause: str) -> None:
+        super().__init__(f"nothing was activated, and any hold stays: {cause}")
+        self.status = status
+
+
+async def answer(node: NodeOfParts, parts: NodeParts, request: ForwardRequest) -> ForwardResponse:
+    """Answer an administrator, or a member that acts for one."""
+    agreement = parts.agreement
+    if agreement is None:
+        return ForwardResponse(409, b"only a member with a StateMachine has releases")
+    if request.op == HOLD:
+        return await agreement.hold.answer(request.body)
+    _log.info("%s: asked for %s by %s", node.id, request.op, request.client or "a member")
+    if request.op == RELEASE_HOLD:
+        return await _hold(parts.raft, agreement.hold)
+    try:
+        filled = await _search_members(parts.raft, agreement)
+        async with agreement.deciding:
+            return await _activate(parts.raft, agreement, filled, force=request.body == b"force")
+    except _RefusedError as error:
+        return ForwardResponse(error.status, str(error).encode())
+    except RaftError as error:
+        return response_for(error, node)
+
+
+async def _hold(raft: Raft, hold: Hold) -> ForwardResponse:
+    """Give all members the hold. It needs neither a leader nor a quorum."""
+    members = raft.get_configuration().configuration
+    if members.get(raft.id) is None:
+        return ForwardResponse(503, b"it is no member of a cluster, and nothing was held")
+    reports, failures = await hold.ask(members, Step.BEGIN)
+    if not reports:
+        text = f"no member has confirmed the hold: {', '.join(failures)}"
+        return ForwardResponse(504, text.encode())
+    holders = ", ".join(sorted(reports))
+    lines = [f"The active release is held on {holders}, until `rafthttp release activate`"]
+    lines += [f"{failure}. The leader passes the hold on once it can" for failure in failures]
+    if in_memory := sorted(name for name, report in reports.items() if not report.is_durable):
+        lines.append(
+            f"Without a data directory, a restart ends the hold on {', '.join(in_memory)}, unless"
+            " another member still has it"
+        )
+    return ForwardResponse(200, json.dumps(lines).encode())
+
+
+async def _search_members(raft: Raft, agreement: Agreement) -> set[str]:
+    """Return the filled new fields of all members, which got the new code at different times."""
+    if raft.state is not State.LEADER:
+        text = f"nothing was activated: {raft.id} does not lead"
+        raise NotLeaderError(text, leader=raft.leader_with_id())
+    _, obstacles = await agreement.activation_despite_hold()
+    _check_members(obstacles)  # before a long wait for a silent member
+    members = raft.get_configuration().configuration
+    reports, failures = await agreement.hold.ask(members, Step.SEARCH, _SEARCH_SECONDS)
+    _check_members(failures)
+    return {name for report in reports.values() for name in report.filled}
+
+
+async def _activate(
+    raft: Raft, agreement: Agreement, filled: set[str], *, force: bool
+) -> ForwardResponse:
+    hold = agreement.hold
+    term = raft.current_term
+    members = raft.get_configuration().configuration
+    await raft.read_index(timeout=_SEARCH_SECONDS)
+    activation, obstacles = await agreement.activation_despite_hold()
+    _check_members(obstacles)
+    done = "The members' release was already active"
+    if activation is not None:
+        _check_losses(filled, agreement.dispute, force=force)
+        agreement.hold_commands_back()
+        await _settle(raft)
+        filled = filled.union(await hold.filled.search())
+        _check_losses(filled, agreement.dispute, force=force)
+        if raft.current_term != term or raft.get_configuration().configuration != members:
+            raise _RefusedError(503, "the leader or the members have just changed. Try again")
+        await agreement.write(activation, term, _SEARCH_SECONDS)
+        done = "The new release is active"
+        if filled:
+            done += f", and has reset {', '.join(sorted(filled))}"
+    _, failures = await hold.ask(members, Step.END)
+    if failures:
+        text = f"{done}, but the hold may remain: {', '.join(failures)}. Repeat this command"
+        return ForwardResponse(504, text.encode())
+    return ForwardResponse(200, json.dumps([f"{done}. Nothing is held"]).encode())
+
+
+async def _settle(raft: Raft) -> None:
+    """Wait until the commands that are under way are applied. They could still fill a field."""
+    try:
+        async with asyncio.timeout(_SETTLE_SECONDS):
+            await raft.barrier()
+            while raft.applied_index < raft.last_index:
+                await raft.barrier()
+    except (TimeoutError, RaftError):
+        raise _RefusedError(503, "earlier commands were not applied in time. Try again") from None
+
+
+def _check_members(obstacles: Collection[str]) -> None:
+    if obstacles:
+        advice = "Start the same program on every member, or remove a member that is gone"
+        raise _RefusedError(503, f"{', '.join(obstacles)}. {advice}")
+
+
+def _check_losses(filled: Collection[str], dispute: Dispute, *, force: bool) -> None:
+    """Name all that --force would accept, in one refusal."""
+    causes = []
+    if dispute:
+        causes.append(
+            f"{dispute.describe()}, and the right state may need the active release. First run"
+            " `rafthttp repair`. To activate anyway, add --force"
+        )
+    if filled:
+        causes.append(
+            f"commands have filled {', '.join(sorted(filled))}, which the activation would reset."
+            f" {KEEP_WRITES}. To discard the values, add --force"
+        )
+    if causes and not force:
+        raise _RefusedError(409, ". Also, ".join(causes))

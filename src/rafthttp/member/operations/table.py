@@ -1,0 +1,177 @@
+"""The table from the operation of a forwarded request to the function that answers it.
+
+`Handler` has checked that the sender may use the operation (`http/incoming/admission.py`).
+The short operations of members are below the table; `forwarding/format.py` defines their bodies. A
+request is never forwarded any further: if this server does not lead, the member that asked tries
+the next leader itself.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Any
+
+from rafthttp.features.feature import Features
+from rafthttp.http.incoming.handler import ForwardHandler, ForwardRequest, ForwardResponse
+from rafthttp.http.messages import NOTHING_DONE
+from rafthttp.http.streams.call_frames import RECEIPT, Receipt
+from rafthttp.member.copies.agreement import Agreement, answer_state_request
+from rafthttp.member.copies.repair import COPY
+from rafthttp.member.copies.reports import STATE
+from rafthttp.member.forwarding import format as messages
+from rafthttp.member.forwarding.format import APPLY, LEASE, READ_INDEX
+from rafthttp.member.given_state import TypedState
+from rafthttp.member.monitoring.poll import REPORT
+from rafthttp.member.operations import administrators, releases
+from rafthttp.member.operations.backups import Backups
+from rafthttp.member.operations.client_format import CALL
+from rafthttp.member.operations.clients import ClientEndpoint
+from rafthttp.member.parts import NodeOfParts, NodeParts
+from rafthttp.member.releases.hold import HOLD
+from rafthttp.raft.errors import RaftError, ShutdownError
+from rafthttp.raft.raft import leases_of, reads_of
+
+
+def operation_table(
+    node: NodeOfParts,
+    parts: Callable[[], NodeParts],
+    backups: Backups,
+    typed: TypedState | None,
+    features: Features | None,
+    agreement: Callable[[], Agreement | None],
+) -> ForwardHandler:
+    """Return the function that answers all forwarded requests, for one run of a node.
+
+    Args:
+        node: the node.
+        parts: returns its parts, or raises `ShutdownError` while it starts or stops.
+        backups: answers requests for its snapshots.
+        typed: None with an `FSM`. Such a node does not know the operations `call` and `state`.
+        features: likewise.
+        agreement: returns None while the node starts or stops.
+    """
+    answer_release = partial(answer_member, partial(releases.answer, node), parts)
+    table: dict[str, ForwardHandler] = {
+        APPLY: partial(answer_member, apply, parts),
+        READ_INDEX: partial(answer_member, read_index, parts),
+        LEASE: partial(answer_member, lease, parts),
+        RECEIPT: partial(answer_member, take_receipt, parts),
+        REPORT: partial(answer_member, report, parts),
+        "leave": partial(administrators.answer, administrators.leave, node),
+        "overview": partial(administrators.answer, administrators.overview, node),
+        "transfer": partial(administrators.answer, administrators.transfer, node),
+        "snapshot": backups.answer,
+        "backup": backups.answer,
+        "backup.read": backups.answer,
+        "repair": partial(answer_member, partial(repair, backups), parts),
+        COPY: partial(answer_member, partial(repair, backups), parts),
+        releases.RELEASE_HOLD: answer_release,
+        releases.RELEASE_ACTIVATE: answer_release,
+        HOLD: answer_release,
+    }
+    if typed is not None and features is not None:
+        table[CALL] = ClientEndpoint(
+            node, typed.fsm, typed.calls, features, lambda: parts().allows_stale_read()
+        ).answer
+        table[STATE] = partial(answer_state_request, typed.fsm, agreement)
+    unknown = partial(answer_member, refuse_unknown, parts)
+
+    def answer(request: ForwardRequest) -> Awaitable[ForwardResponse]:
+        return table.get(request.op, unknown)(request)
+
+    return answer
+
+
+async def answer_member(
+    operation: Callable[[NodeParts, ForwardRequest], Awaitable[ForwardResponse]],
+    parts: Callable[[], NodeParts],
+    request: ForwardRequest,
+) -> ForwardResponse:
+    """Run one of the operations below, and turn its refusal into a response.
+
+    Args:
+        operation: answers the request.
+        parts: returns the parts of the node, or raises `ShutdownError` if it does not run.
+        request: from another member.
+    """
+    try:
+        return await operation(parts(), request)
+    except messages.ForwardFormatError as error:  # nothing was proposed
+        return ForwardResponse(400, str(error).encode())
+    except ShutdownError as error:
+        return ForwardResponse(503, str(error).encode(), NOTHING_DONE)
+
+
+async def apply(parts: NodeParts, request: ForwardRequest) -> ForwardResponse:
+    """Replicate commands, and return the result or the error of each."""
+    raft, proposer = parts.raft, parts.leader_client.proposer
+    checked = proposer.checked_size_bytes()
+    calls = [
+        raft.apply(data, timeout=timeout)
+        if len(data) < checked
+        else proposer.apply_forwarded(raft, data, timeout)
+        for data, timeout in messages.decode_commands(request.body)
+    ]
+    if len(calls) == 1:
+        # `gather` would add a task and three event-loop iterations (`bench/lone_command.py`).
+        answers = [await _result_or_error(calls[0])]
+    else:
+        answers = await asyncio.gather(*calls, return_exceptions=True)
+    return ForwardResponse(200, messages.encode_answers(answers))
+
+
+async def read_index(parts: NodeParts, request: ForwardRequest) -> ForwardResponse:
+    """Return the index that a linearizable read must include."""
+    raft, (timeout, asker) = parts.raft, messages.decode_read_index(request.body)
+    index = None if asker is None else reads_of(raft).confirm_with(asker)
+    if index is None:
+        try:
+            index = await raft.confirm_read_index(timeout=timeout)
+        except RaftError as error:
+            return ForwardResponse(200, messages.encode_answers([error]))
+    if asker is None or asker.commit_index < index:
+        raft.flush_commit()  # the follower that asked waits until it hears of this commit
+    return ForwardResponse(200, messages.encode_answers([index]))
+
+
+async def lease(parts: NodeParts, request: ForwardRequest) -> ForwardResponse:
+    """Grant a host lease, and return its read index."""
+    granting = leases_of(parts.raft).grant(*messages.decode_lease(request.body))
+    return ForwardResponse(200, messages.encode_answers([await _result_or_error(granting)]))
+
+
+async def take_receipt(parts: NodeParts, request: ForwardRequest) -> ForwardResponse:
+    """Learn from a leader what became of the commands on a stream that was cut."""
+    receipt = Receipt.unpack(request.body)
+    if receipt is None:
+        raise messages.ForwardFormatError("the receipt is too short")
+    parts.leader_client.calls.take_receipt(receipt)
+    return ForwardResponse(200)
+
+
+async def report(parts: NodeParts, _: ForwardRequest) -> ForwardResponse:
+    """Return this member's report, for another member's overview."""
+    return parts.monitor.answer()
+
+
+async def repair(backups: Backups, parts: NodeParts, request: ForwardRequest) -> ForwardResponse:
+    """Take the state of another member, or give this one's."""
+    if parts.copy is None:
+        return ForwardResponse(409, b"only a member with a StateMachine can be repaired")
+    if request.op == COPY:
+        return await backups.answer_copy(parts.copy.repairs, request)
+    return await backups.answer_repair(parts.copy.repairs, parts.tasks, request)
+
+
+async def refuse_unknown(_: NodeParts, request: ForwardRequest) -> ForwardResponse:
+    """Refuse an operation that this node lacks. By the 400, later releases know an earlier one."""
+    raise messages.ForwardFormatError(f"the operation {request.op[:40]!r} is unknown")
+
+
+async def _result_or_error(call: Awaitable[Any]) -> Any:
+    try:
+        return await call
+    except Exception as error:  # noqa: BLE001 - it is the answer
+        return error

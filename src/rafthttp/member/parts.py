@@ -1,0 +1,280 @@
+"""`NodeParts`: the parts of a member, from one start to the next stop, and their background tasks.
+
+`assembly.py` creates them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from contextlib import AsyncExitStack
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Any, Final, Protocol
+
+from rafthttp.features.feature import Features
+from rafthttp.http.incoming.handler import Handler
+from rafthttp.http.layer import Layer
+from rafthttp.http.membership import handle_change_requests
+from rafthttp.member.copies.agreement import Agreement
+from rafthttp.member.copies.own_copy import OwnCopy
+from rafthttp.member.forwarding.requests import LeaderClient, Requests
+from rafthttp.member.hand_over import hand_over_when_web_server_stops, settle_and_hand_over
+from rafthttp.member.membership.autopilot import Autopilot
+from rafthttp.member.membership.health import ClusterHealth
+from rafthttp.member.membership.member import Membership
+from rafthttp.member.monitoring.overview import Overview
+from rafthttp.member.monitoring.poll import Monitor
+from rafthttp.member.monitoring.readiness import why_not_healthy, why_not_ready
+from rafthttp.member.monitoring.status_page import status_page
+from rafthttp.member.serving import Standing
+from rafthttp.member.settings import NO_ADDRESS
+from rafthttp.raft.config import Config
+from rafthttp.raft.errors import ShutdownError
+from rafthttp.raft.raft import Raft, is_only_voter, leases_of, reads_of
+from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.types import Leader, ServerAddress, ServerID
+from rafthttp.state.log_clock import LogClock
+from rafthttp.state.sessions.client import ClientSession
+
+_log = logging.getLogger("rafthttp.node")
+
+HAND_OVER_SECONDS: Final = 1.0
+"""How long a stop may wait until another member leads: the default election timeout. In a healthy
+cluster it takes milliseconds."""
+
+_CHANGES: Final = "changes the membership"
+
+_FINISH_SECONDS_MAX: Final = 5.0
+"""How long a stop waits for the task that changes the membership. The task ends with the server;
+this bound only keeps a defect from hanging the stop."""
+
+
+class NodeOfParts(Protocol):
+    """What the assembly and the operations need of a `Node`."""
+
+    config: Config
+    timeout: float
+
+    @property
+    def id(self) -> ServerID:
+        """The node's id."""
+        ...
+
+    @property
+    def path(self) -> str:
+        """The endpoint's path."""
+        ...
+
+    @property
+    def raft(self) -> Raft:
+        """The consensus server."""
+        ...
+
+    @property
+    def cluster_id(self) -> str | None:
+        """The id of the cluster."""
+        ...
+
+    async def linearizable(self) -> None:
+        """Wait until this node has every acknowledged change."""
+        ...
+
+    async def overview(self) -> Overview:
+        """Ask all members how they are."""
+        ...
+
+    async def leave(self, *, force: bool = False) -> None:
+        """Leave the cluster."""
+        ...
+
+    async def leadership_transfer(self, to: str | None = None) -> Leader:
+        """Let another member lead."""
+        ...
+
+    async def open_session(self, *, timeout: float) -> ClientSession:
+        """Open a session."""
+        ...
+
+
+@dataclass(frozen=True, slots=True)
+class NodeParts:
+    """The parts of a member between one start and the next stop. They implement `Serving`."""
+
+    loop: asyncio.AbstractEventLoop
+    raft: Raft
+    layer: Layer
+    handler: Handler
+    membership: Membership
+    autopilot: Autopilot
+    leader_client: LeaderClient
+    requests: Requests
+    monitor: Monitor
+    end_streams: Callable[[], None]
+    tasks: Supervisor
+    features: Features | None
+    """None with an `FSM`, whose log has no place for them."""
+    agreement: Agreement | None
+    """Compares the members' copies of a `StateMachine`; None with an `FSM`."""
+    copy: OwnCopy | None
+    """Guards and repairs this member's copy of a `StateMachine`; None with an `FSM`."""
+    clock: LogClock | None
+    """Of the application's state machine, if that has keys that expire."""
+    hands_over: bool
+    """Whether a leader transfers leadership when its web server stops."""
+    snapshot_seconds: float
+    """How long the snapshot at a stop may take."""
+    closes_silent: bool = True
+    """Whether silent connections to the web server are closed when file descriptors run out."""
+
+    @property
+    def is_member(self) -> bool:
+        """Whether the node is in the latest configuration it knows, and has not left since."""
+        return self.membership.is_member(self.raft.get_configuration())
+
+    @property
+    def leader(self) -> Leader | None:
+        """The leader that this member knows."""
+        return self.raft.leader_with_id()
+
+    def standing(self) -> Standing:
+        """Return how this member stands to its cluster."""
+        membership, configuration = self.membership, self.raft.get_configuration()
+        is_reached = self.handler.first_request_at is not None or self.leader is not None
+        return Standing(
+            membership.is_member(configuration),
+            membership.is_joining,
+            membership.error,
+            membership.notes.has_left(configuration),
+            self.layer.cluster_id,
+            needs_port=not is_reached and (membership.is_restoring or not is_only_voter(self.raft)),
+            withheld=None if self.copy is None else self.copy.guard.withheld(),
+        )
+
+    def allows_stale_read(self) -> bool:
+        """See `Serving.allows_stale_read`."""
+        if not self.membership.takes_part() and (obstacle := self.membership.obstacle):
+            raise ShutdownError(obstacle)
+        return reads_of(self.raft).allows_stale_read()
+
+    def health(self) -> ClusterHealth | None:
+        """Return the health of every member, or None if this member does not lead."""
+        health, agreement = self.autopilot.health(), self.agreement
+        if health is None or agreement is None or not agreement.differing:
+            return health
+        return replace(health, healthy=False, differing=agreement.differing)
+
+    async def overview(self) -> Overview:
+        """Ask all members for their reports, and add what keeps this node from joining."""
+        has_joined = self.is_member and not self.membership.is_joining
+        obstacle = None if has_joined else self.membership.obstacle
+        return await self.monitor.overview(obstacle)
+
+    async def status_page(self) -> dict[str, Any]:
+        """Return the fields of the admin page `/status`."""
+        standing = self.standing()
+        return status_page(
+            self.raft,
+            self.layer,
+            self.health(),
+            member=standing.is_member,
+            join_error=standing.join_error,
+            conflict=self.handler.conflict.text,
+        )
+
+    async def obstacle(self, *, must_be_ready: bool) -> str | None:
+        """Return why a probe fails, or None."""
+        obstacle = why_not_healthy(self.raft) or self.tasks.failure
+        if obstacle is not None or not must_be_ready:
+            return obstacle
+        obstacle = None if self.copy is None else self.copy.guard.why_not_ready()
+        return obstacle or await why_not_ready(self.raft, self.membership, self.requests)
+
+    async def leave(self, seconds: float, *, force: bool = False) -> None:
+        """Ask the cluster to remove this member."""
+        await self.membership.leave(seconds, force=force)
+
+    async def transfer_leadership(self, to: str | None, seconds: float | None) -> Leader:
+        """Let another member lead; see `Node.leadership_transfer`."""
+        raft = self.raft
+        if to is None:
+            return await raft.leadership_transfer(timeout=seconds)
+        target = ServerID(to)
+        server = raft.get_configuration().configuration.get(target)
+        address = ServerAddress("") if server is None else server.address
+        return await raft.leadership_transfer_to_server(target, address, timeout=seconds)
+
+    async def prepare_stop(self, seconds: float) -> None:
+        """Close the features and give back the leadership, each within these seconds."""
+        if self.features is not None:
+            await self.features.close(seconds)
+        if seconds > 0:
+            await settle_and_hand_over(self.raft, self.handler.call_streams, seconds)
+            await leases_of(self.raft).outlast()
+
+    def start_tasks(self, stack: AsyncExitStack) -> None:
+        """Start the background tasks. `stack` ends them, and shuts the server down between them."""
+        tasks = self.tasks
+        tasks.keep(_CHANGES, self._handle_change_requests)
+        stack.push_async_callback(_finish, tasks)
+        stack.push_async_callback(self.requests.close)
+        stack.push_async_callback(self.raft.shutdown)
+        if self.copy is not None:  # also if the event loop ends without a call of `stop`
+            stack.callback(self.copy.snapshots.take_at_shutdown, self.snapshot_seconds)
+        stack.push_async_callback(self.leader_client.close)
+        stack.push_async_callback(self.monitor.close)
+        stack.push_async_callback(partial(tasks.close, but=_CHANGES))
+        tasks.keep("follows the leader", self.requests.watch_leader)
+        tasks.keep("measures the load", self.monitor.run, is_needed=False)
+        tasks.keep("watches the web server", self._watch_web_server, is_needed=False)
+        self.autopilot.start(tasks)
+        if self.features is not None:
+            self.features.start(tasks, lambda: self.leader is not None, self.raft)
+        if self.agreement is not None:
+            self.agreement.start(tasks)
+        if self.copy is not None:
+            self.copy.start(tasks)
+        if self.clock is not None:
+            tasks.keep("removes expired keys", partial(self.clock.remove_expired, self.raft))
+
+    async def _handle_change_requests(self) -> None:
+        await handle_change_requests(
+            self.raft,
+            self.handler.requests(),
+            wait_stable=self.autopilot.wait_stable,
+            check_sender=self.membership.check_sender,
+        )
+
+    async def _watch_web_server(self) -> None:
+        address = self.layer.address
+        advertised_port = None if address == NO_ADDRESS else int(address.rpartition(":")[2])
+        await hand_over_when_web_server_stops(
+            self.raft,
+            self.leader_client,
+            self.handler.call_streams,
+            lambda: self.handler.port or advertised_port,
+            HAND_OVER_SECONDS,
+            self._end_open_responses,
+            hands_over=self.hands_over,
+            closes_silent=self.closes_silent,
+        )
+
+    def _end_open_responses(self) -> None:
+        self.end_streams()
+        self.handler.client_streams.stop()
+
+
+async def _finish(tasks: Supervisor) -> None:
+    """Wait for the tasks that end with the server, but not for ever."""
+    if not tasks.tasks:
+        return
+    _, left = await asyncio.wait(tasks.tasks, timeout=_FINISH_SECONDS_MAX)
+    for task in left:
+        _log.error(
+            "the task that %s had not ended %g s after the server, and was cancelled. This is a"
+            " defect of raft-http; nothing is lost",
+            task.get_name(),
+            _FINISH_SECONDS_MAX,
+        )
+    await tasks.close()

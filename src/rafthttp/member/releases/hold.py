@@ -1,0 +1,214 @@
+"""`Hold`: keeps the active release in force, for an operator or until the new one is used.
+
+A member that holds offers its digest with a suffix, so no leader finds that all programs are equal.
+One such member is enough. The leader passes an operator's hold on to every member that lacks it,
+such as a new one. So only `rafthttp release activate` ends it, on all members together.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
+from enum import StrEnum
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+
+from rafthttp.http.incoming.handler import ForwardResponse
+from rafthttp.http.layer import Layer
+from rafthttp.http.streams.handshake import printable
+from rafthttp.member.copies.reports import ANSWER_SECONDS
+from rafthttp.member.releases.filled import FilledParts
+from rafthttp.member.releases.hold_file import has_hold, store_hold
+from rafthttp.raft.errors import ForwardError
+from rafthttp.raft.raft import Raft
+from rafthttp.raft.types import Leader, Server, ServerAddress, ServerID
+from rafthttp.state.replica.fsm import TypedFSM
+
+_log: Final = logging.getLogger("rafthttp.node")
+
+HOLD: Final = "hold"
+"""The operation between members. Its body is a `Step`, and its answer a `ReleaseReport`."""
+
+_HELD: Final = b" held"
+_UNUSED: Final = b" unused"
+"""End the digest of a member with an operator's hold, and of one that waits for a use."""
+
+_STEP_SECONDS: Final = 4.0
+"""For a member to flush its directory."""
+
+_SPREAD_SECONDS: Final = 1.0
+"""Between two attempts to pass the hold on. A member of an earlier release never takes it."""
+
+
+class Step(StrEnum):
+    """What a member is asked to do."""
+
+    BEGIN = "begin"
+    END = "end"
+    SEARCH = "search"
+
+
+class ReleaseReport(msgspec.Struct, frozen=True):
+    """What a member reports about its release.
+
+    Attributes:
+        is_held: whether it has an operator's hold.
+        is_durable: whether it has a data directory, in which a hold outlasts a restart.
+        is_waiting: whether its program is another than the active one.
+        is_unused: whether it is the sole member, and waits for a use of that program.
+        filled: the new fields and attributes whose values an activation would discard.
+    """
+
+    is_held: bool = False
+    is_durable: bool = False
+    is_waiting: bool = False
+    is_unused: bool = False
+    filled: tuple[str, ...] = ()
+
+
+def without_hold(digest: bytes) -> bytes:
+    """Return the digest that a member would offer if it held nothing."""
+    return digest.removesuffix(_HELD).removesuffix(_UNUSED)
+
+
+class Hold:
+    """The hold of one member, and its requests to the others.
+
+    Args:
+        raft: the server of this node.
+        layer: asks other members.
+        address_of: returns the address at which to dial a member now.
+        fsm: this process's copies of the state machines.
+        data_dir: without one, the hold is kept in memory.
+
+    Attributes:
+        filled: searches this member's copy.
+    """
+
+    def __init__(
+        self,
+        raft: Raft,
+        layer: Layer,
+        address_of: Callable[[Leader], ServerAddress],
+        fsm: TypedFSM[Any],
+        data_dir: Path | None,
+    ) -> None:
+        self._raft = raft
+        self._layer = layer
+        self._address_of = address_of
+        self._fsm = fsm
+        self._data_dir = None if data_dir is None else data_dir.resolve()
+        self._is_in_memory = False
+        self._logged = b""
+        self._spread_at = 0.0
+        self.filled = FilledParts(raft.id, fsm)
+        fsm.is_held = lambda: self.is_held
+
+    @property
+    def is_held(self) -> bool:
+        """Whether this member has an operator's hold. Another process may write the file."""
+        return self._is_in_memory if self._data_dir is None else has_hold(self._data_dir)
+
+    @property
+    def _is_alone(self) -> bool:
+        members = self._raft.get_configuration().configuration
+        return [member.id for member in members] == [self._raft.id]
+
+    def report(self) -> ReleaseReport:
+        """Return the current report."""
+        rules = self._fsm.rules
+        is_waiting = bool(rules.active) and rules.differ
+        return ReleaseReport(
+            is_held=self.is_held,
+            is_durable=self._data_dir is not None,
+            is_waiting=is_waiting,
+            is_unused=is_waiting and self._fsm.waits_for_use and self._is_alone,
+            filled=tuple(self.filled.names),
+        )
+
+    def suffix(self) -> bytes:
+        """Return the end of this member's digest, and log why its release waits.
+
+        A copy that has not replayed its log has no active release yet. So it offers its hold all
+        the same, and only the leader knows whether an activation is the cluster's first.
+        """
+        if not self._is_alone:
+            self._fsm.waits_for_use = False
+        report = self.report()
+        suffix = _HELD if report.is_held else _UNUSED if report.is_unused else b""
+        if suffix and suffix != self._logged:
+            end = "`rafthttp release activate`" if report.is_held else "the new one is used"
+            _log.info("%s: the active release stays in force until %s", self._raft.id, end)
+        self._logged = suffix
+        return suffix
+
+    async def ask_for_release(self, seconds: float) -> None:
+        """Note that a call needs this release. On a sole member, try to activate it."""
+        raft = self._raft
+        fsm = self._fsm
+        fsm.note_use()
+        if self._is_alone:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(seconds):
+                    await fsm.cluster_waiters.until(lambda: not fsm.awaits_round(raft.current_term))
+
+    async def spread(self, digests: Mapping[ServerID, bytes | None]) -> None:
+        """Pass a hold on to the members that lack it, by the digests that they have offered."""
+        holders = {name for name, digest in digests.items() if digest and digest.endswith(_HELD)}
+        members = self._raft.get_configuration().configuration
+        lacking = [one for one in members if digests.get(one.id) and one.id not in holders]
+        now = asyncio.get_running_loop().time()
+        if holders and lacking and now >= self._spread_at:
+            self._spread_at = now + _SPREAD_SECONDS
+            await self.ask(lacking, Step.BEGIN, ANSWER_SECONDS)  # `status` shows who has it
+
+    async def ask(
+        self, members: Iterable[Server], step: Step, seconds: float = _STEP_SECONDS
+    ) -> tuple[dict[ServerID, ReleaseReport], list[str]]:
+        """Have members take a step. Return their reports, and a sentence for each that failed."""
+        reports: dict[ServerID, ReleaseReport] = {}
+        failures: list[str] = []
+
+        async def ask(member: Server) -> None:
+            try:
+                response = await self._request(member, step.encode(), seconds)
+            except ForwardError:
+                failures.append(f"{member.id} does not answer")
+                return
+            if response.status == 200:
+                reports[member.id] = msgspec.json.decode(response.body, type=ReleaseReport)
+            elif response.status in (400, 405):  # the latter is of a member in Go
+                failures.append(f"{member.id} runs an earlier release of raft-http, without holds")
+            else:
+                failures.append(f"{member.id} has failed ({printable(response.body)})")
+
+        await asyncio.gather(*map(ask, members))
+        return reports, sorted(failures)
+
+    async def _request(self, member: Server, body: bytes, seconds: float) -> ForwardResponse:
+        if member.id == self._raft.id:
+            return await self.answer(body)
+        address = self._address_of(Leader(member.id, member.address))
+        return await self._layer.forward(address, HOLD, body, seconds)
+
+    async def answer(self, body: bytes) -> ForwardResponse:
+        """Take the step that a member has asked for."""
+        try:
+            step = Step(body.decode())
+        except ValueError:
+            return ForwardResponse(400, b"the step is unknown")
+        if step is Step.SEARCH:
+            await self.filled.search()
+        elif self._data_dir is None:
+            self._is_in_memory = step is Step.BEGIN
+        else:
+            try:
+                await asyncio.to_thread(store_hold, self._data_dir, is_held=step is Step.BEGIN)
+            except OSError as error:
+                text = f"cannot write to its data directory: {error.strerror}"
+                return ForwardResponse(507, text.encode())
+        return ForwardResponse(200, msgspec.json.encode(self.report()))

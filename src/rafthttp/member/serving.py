@@ -1,0 +1,93 @@
+"""`Serving`: what `Node` needs of its running parts, wherever its member runs.
+
+`NodeParts` (`parts.py`) has the member in this process. `WorkerParts` (`workers/worker_parts.py`)
+has a copy of the state, and reaches a member process. `Node` documents the methods.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any, Protocol
+
+from msgspec import Struct
+
+from rafthttp.features.feature import Features
+from rafthttp.member.forwarding.requests import BaseRequests
+from rafthttp.member.given_state import Withheld
+from rafthttp.member.membership.health import ClusterHealth
+from rafthttp.member.monitoring.overview import Overview
+from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.types import Leader
+
+
+class Standing(Struct, frozen=True):
+    """How a member stands to its cluster. The defaults are those of a node that does not run.
+
+    Attributes:
+        needs_port: whether no call can succeed before the web server opens its port.
+        withheld: why the member's copy of the state must not be read.
+    """
+
+    is_member: bool = False
+    is_joining: bool = False
+    join_error: str | None = None
+    has_left: bool = False
+    cluster_id: str | None = None
+    needs_port: bool = False
+    withheld: Withheld | None = None
+
+
+class Serving(Protocol):
+    """The parts of a node between one start and the next stop."""
+
+    @property
+    def loop(self) -> asyncio.AbstractEventLoop:
+        """The event loop that the parts belong to."""
+
+    @property
+    def requests(self) -> BaseRequests:
+        """Takes commands and reads."""
+
+    @property
+    def features(self) -> Features | None:
+        """Those of this process; None with an `FSM`."""
+
+    @property
+    def leader(self) -> Leader | None:
+        """The leader that the member knows."""
+
+    @property
+    def tasks(self) -> Supervisor:
+        """Owns the background tasks."""
+        ...
+
+    def standing(self) -> Standing:
+        """Return how the member stands to its cluster."""
+
+    def allows_stale_read(self) -> bool:
+        """Return whether this process's copy may answer a stale read. If not, it needs a quorum.
+
+        Raises:
+            ShutdownError: the copy no longer follows the cluster.
+        """
+
+    def health(self) -> ClusterHealth | None:
+        """Return the health of every member, or None if the member does not lead."""
+
+    async def overview(self) -> Overview:
+        """Ask all members for their reports."""
+
+    async def status_page(self) -> dict[str, Any]:
+        """Return the fields of the admin page `/status`."""
+
+    async def obstacle(self, *, must_be_ready: bool) -> str | None:
+        """Return why a probe fails, or None."""
+
+    async def leave(self, seconds: float, *, force: bool = False) -> None:
+        """Ask the cluster to remove the member."""
+
+    async def transfer_leadership(self, to: str | None, seconds: float | None) -> Leader:
+        """Let another member lead."""
+
+    async def prepare_stop(self, seconds: float) -> None:
+        """Close the features and give back the leadership, each within these seconds."""

@@ -1,0 +1,111 @@
+"""How a cluster is judged from reports, in situations that real servers pass through quickly."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from rafthttp import (
+    ClusterHealth,
+    Configuration,
+    Server,
+    ServerAddress,
+    ServerHealth,
+    ServerID,
+    Suffrage,
+)
+from rafthttp.member.monitoring.overview import Heard, Overview, make_overview
+from rafthttp.member.monitoring.own_report import Report, Times, times
+from rafthttp.raft.runtime.reporting.leader_history import TERMS_MAX, LeaderHistory, LeaderTerm
+from rafthttp.raft.runtime.reporting.metrics import Histogram
+
+C = ServerID("c")
+MEMBERS = Configuration(
+    tuple(
+        Server(id=ServerID(n), address=ServerAddress(f"{n}:1"), suffrage=Suffrage.VOTER)
+        for n in "abc"
+    )
+)
+
+
+def says(
+    name: str, leader: str | None, term: int = 2, health: ClusterHealth | None = None, **fields: Any
+) -> Heard:
+    state = "leader" if name == leader else "follower"
+    return Heard(Report(name, "1.0", state, term, leader, **fields), health)
+
+
+def c_is_seen(last_contact: float | None, lag: int) -> ClusterHealth:
+    seen = ServerHealth(C, ServerAddress("c:1"), Suffrage.VOTER, False, last_contact, lag, None, 0)
+    return ClusterHealth(False, 0, (seen,))
+
+
+def judge(*terms: LeaderTerm, **heard: Heard) -> Overview:
+    return make_overview("a", MEMBERS, heard, terms, now=100, unix_now=1100)
+
+
+def test_of_two_leaders_the_one_with_the_higher_term_is_shown() -> None:
+    terms = LeaderTerm(3, "b", 90, 100), LeaderTerm(2, "c", 10, 100)
+    overview = judge(*terms, a=says("a", "b", 3), b=says("b", "b", 3), c=says("c", "c", 2))
+    assert (overview.leader, overview.term, overview.headline) == ("b", 3, "c is not healthy")
+    assert [(one.since, one.until) for one in overview.leaders] == [(1090, None), (1010, 1090)]
+
+
+def test_format_1_is_noted_and_is_no_fault() -> None:
+    overview = judge(a=says("a", "b", is_format_1=True), b=says("b", "b"), c=says("c", "b"))
+    assert overview.healthy
+    assert overview.detail.endswith("The state is still stored in format 1.")
+
+
+def test_a_leader_that_stepped_down_is_not_shown_although_others_still_name_it() -> None:
+    overview = judge(a=says("a", "b"), b=says("b", None), c=says("c", "b"))
+    assert (overview.leader, overview.headline) == (None, "No leader: writes wait")
+    assert not any(server.may_stop for server in overview.servers)
+
+
+@pytest.mark.parametrize(
+    ("health", "fields", "reason"),
+    [
+        (c_is_seen(0.1, 12_000), {}, "behind by 12,000: it is catching up"),
+        (c_is_seen(4, 7), {}, "has not replied to the leader for 4.0 s"),
+        (c_is_seen(None, 7), {}, "has not replied to the leader yet"),
+        (ClusterHealth(False, 1, (), {C: 41}), {}, "differs from the others' since entry 42"),
+        (None, {"failure": "disk full"}, "has stopped: disk full"),
+        (None, {"commit_index": 20_000}, "20,000 entries to apply"),
+        (None, {"snapshot_receiving_size": 8, "snapshot_receiving_bytes": 2}, "25% of a snapshot"),
+    ],
+)
+def test_an_unhealthy_server_has_a_reason_and_no_other_may_stop(
+    health: ClusterHealth | None, fields: dict[str, Any], reason: str
+) -> None:
+    overview = judge(a=says("a", "a", 2, health), b=says("b", "a"), c=says("c", "a", **fields))
+    assert reason in str(overview.servers[2].reason)
+    assert (overview.healthy, overview.failure_tolerance) == (False, 0)
+    assert [server.may_stop for server in overview.servers] == [False, False, True]
+
+
+def test_a_follower_learns_reasons_and_times_from_a_leader_with_another_clock() -> None:
+    leader, follower = LeaderHistory("a"), LeaderHistory("b")
+    leader.changed(3610, 2, "a", "elected")
+    leader.changed(3650, 2, None, "no quorum")
+    follower.changed(30, 2, "a", "why b ended its campaign")
+    follower.changed(40, 2, None, "why b campaigns")
+    follower.merge(leader.terms(3660), -3600)
+    assert follower.terms(60) == [LeaderTerm(2, "a", 10, 50, "elected", "no quorum")]
+
+
+def test_only_the_last_leaders_are_kept() -> None:
+    history = LeaderHistory("a")
+    for term in range(1, 151):
+        history.changed(term, term, "b", None)
+    assert [one.term for one in history.terms(200)] == list(range(150, 150 - TERMS_MAX, -1))
+
+
+def test_percentiles_are_estimated_within_their_buckets() -> None:
+    histogram = Histogram()
+    assert times(histogram.counts) is None
+    histogram.observe(0.7, 100)
+    assert times(histogram.counts) == Times(0.75, 0.995)
+    histogram.observe(60, 100)
+    assert times(histogram.counts) == Times(1.0, 2.5)

@@ -4,17 +4,18 @@ from __future__ import annotations
 
 from typing import Final
 
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.kv.state import KeyValues
 from rafthttp.raft.types import Log, LogType
 from rafthttp.state.replica.fsm import TypedFSM
 
-ACTIVATION: Final = TypedFSM(KeyValues).activation()
+ACTIVATION: Final = TypedFSM(KeyValues, ClusterState).activation()
 """The first command of every log."""
 
 
 def activated() -> TypedFSM[KeyValues]:
     """Return an empty state machine that accepts commands."""
-    fsm = TypedFSM(KeyValues)
+    fsm = TypedFSM(KeyValues, ClusterState)
     fsm.apply(Log(0, 1, LogType.COMMAND, ACTIVATION))
     return fsm
 

@@ -9,11 +9,11 @@ from typing import Any
 from unittest import mock
 
 from rafthttp import Log, StateMachine
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.operations import Event, Join, Settlement, Update, Wish, Work
 from rafthttp.features.queues.records import Consumer, Figures
 from rafthttp.raft.types import LogType
-from rafthttp.state.builtin.state import ClusterState
 from rafthttp.state.replica.fsm import TypedFSM
 
 
@@ -33,8 +33,8 @@ class QueueCopy:
         self.leader_error_ns = 0
         self.turns: Counter[str] = Counter()
         with mock.patch.object(ClusterState, "version", version):
-            activation = TypedFSM(machine).activation()
-        self.fsm = TypedFSM(machine)
+            activation = TypedFSM(machine, ClusterState).activation()
+        self.fsm = TypedFSM(machine, ClusterState)
         self._apply(activation)
 
     @property
@@ -158,5 +158,5 @@ class QueueCopy:
         """Replace the copy by one from its snapshot."""
         sink = BytesIO()
         self.fsm.snapshot().persist(sink)
-        self.fsm = TypedFSM(self._machine)
+        self.fsm = TypedFSM(self._machine, ClusterState)
         self.fsm.restore(BytesIO(sink.getvalue()))

@@ -29,8 +29,8 @@ from harness.releases import ROOT, Library
 from harness.servers.ports import free_ports
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import RaftHttpError
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.http import Administrator, dial_tcp, new_secret
-from rafthttp.state.builtin.state import ClusterState
 
 APPLICATIONS: Final = ROOT / "tests" / "release" / "applications"
 

@@ -8,6 +8,7 @@ from typing import Any
 
 from rafthttp import Log, StateMachine
 from rafthttp.compat.format1.rules import old_schema
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.raft.types import LogType
 from rafthttp.state.replica.active_rules import encode_activation
 from rafthttp.state.replica.fsm import TypedFSM
@@ -22,7 +23,7 @@ _FORMAT_1_COMMANDS = [
 
 def format_1_activation(machine: type[StateMachine]) -> bytes:
     """Return the first entry of a cluster as a release writes it that only has format 1."""
-    fsm = TypedFSM(machine)
+    fsm = TypedFSM(machine, ClusterState)
     cluster = old_schema(fsm.cluster._definition, 1)
     cluster.commands = {name: cluster.commands[name] for name in _FORMAT_1_COMMANDS}
     schemas = {"": old_schema(fsm.application._definition, machine.version), "raft.": cluster}
@@ -33,7 +34,7 @@ class Member:
     """One copy."""
 
     def __init__(self, machine: type[StateMachine]) -> None:
-        self.fsm: TypedFSM[Any] = TypedFSM(machine)
+        self.fsm: TypedFSM[Any] = TypedFSM(machine, ClusterState)
         self.state = self.fsm.application
 
     def snapshot(self) -> io.BytesIO:

@@ -34,10 +34,10 @@ from bench.peers.base import MissingPeerError
 from bench.peers.seats import start_redis
 from harness.servers.processes import serve_cluster
 from rafthttp import Log, StateMachine
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.operations import Join, Settlement, Update
 from rafthttp.raft.types import LogType
-from rafthttp.state.builtin.state import ClusterState
 from rafthttp.state.replica.fsm import TypedFSM
 
 _APP: Final = "bench.peers.queue_app"
@@ -153,7 +153,7 @@ class HandOuts:
     """A state with messages that wait, or with consumers that do."""
 
     def __init__(self, waiting: int, consumers: int) -> None:
-        self._fsm, self._indexes = TypedFSM(StateMachine), count(1)
+        self._fsm, self._indexes = TypedFSM(StateMachine, ClusterState), count(1)
         self._apply(self._fsm.activation())
         self._state = self._fsm.cluster
         for number in range(consumers):

@@ -18,6 +18,7 @@ from typing import Any, Final
 
 from pydantic import BaseModel
 
+from harness.any_release import make_copy
 from rafthttp import Log, Node, StateMachine, command
 from rafthttp.raft import LogType
 from rafthttp.state.replica.fsm import TypedFSM
@@ -122,7 +123,7 @@ def _apply(name: str) -> float:
 
 @cache
 def _filled(field: str) -> tuple[TypedFSM[Shop], bytes]:
-    fsm, (count, make) = _activated(TypedFSM(Shop)), FIELDS[field]
+    fsm, (count, make) = _activated(make_copy(Shop)), FIELDS[field]
     getattr(fsm.application, field).update((str(number), make(number)) for number in range(count))
     sink = io.BytesIO()
     fsm.snapshot().persist(sink)
@@ -136,7 +137,9 @@ MEASUREMENTS: Final[dict[str, Callable[[str], float]]] = {
     "replica": _apply,
     "pause": lambda field: _timed(_filled(field)[0].snapshot),
     "write": lambda field: _timed(partial(_filled(field)[0].snapshot().persist, io.BytesIO())),
-    "restore": lambda field: _timed(partial(TypedFSM(Shop).restore, io.BytesIO(_filled(field)[1]))),
+    "restore": lambda field: _timed(
+        partial(make_copy(Shop).restore, io.BytesIO(_filled(field)[1]))
+    ),
 }
 
 if __name__ == "__main__":

@@ -36,13 +36,13 @@ from rafthttp import (
     command,
     query,
 )
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.features.locks.requests import Acquire
 from rafthttp.http import Role, dial_tcp, new_secret, read_secrets, role_key, write_secret
 from rafthttp.http.outgoing.requests import MemberClient
 from rafthttp.http.security.identity import Identity
 from rafthttp.http.security.secret_files import shared_secret_file
 from rafthttp.member.forwarding.format import decode_answers
-from rafthttp.state.builtin.state import ClusterState
 
 
 @dataclass

@@ -19,12 +19,12 @@ from harness.waiting import until, wait_until
 from rafthttp import Client, Node, features
 from rafthttp.admin import admin_app
 from rafthttp.cli.commands.status import describe
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.host.copy import worker_parts
 from rafthttp.http import ForwardRequest, Principal
 from rafthttp.http.headers import Headers
+from rafthttp.member import given_state
 from rafthttp.member.forwarding.format import decode_answers
-from rafthttp.state.builtin.state import ClusterState
-from rafthttp.state.replica import fsm
 
 
 class WithInbox(InboxState, ClusterState, prefix="raft."):
@@ -34,7 +34,7 @@ class WithInbox(InboxState, ClusterState, prefix="raft."):
 @pytest.fixture(autouse=True)
 def _with_inbox(monkeypatch):
     """Make the two changes that a feature needs outside its folder."""
-    monkeypatch.setattr(fsm, "ClusterState", WithInbox)
+    monkeypatch.setattr(given_state, "ClusterState", WithInbox)
     features.FOLDERS.append(inbox.__name__)
     yield
     features.FOLDERS.remove(inbox.__name__)

@@ -10,8 +10,8 @@ import pytest
 from harness.pages import ROOT
 from rafthttp import StateMachine, command
 from rafthttp.features import FOLDERS
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.state.builtin.feature_state import FeatureState
-from rafthttp.state.builtin.state import ClusterState
 
 SOURCE = ROOT / "src/rafthttp"
 GENERIC = [

@@ -15,12 +15,12 @@ from rafthttp import Log, Node, StateMachine
 from rafthttp.features.cache.local.reader import Report, Tally
 from rafthttp.features.cache.operations import Fetch, UseCache
 from rafthttp.features.cache.requests import Requests
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.features.locks import requests as locks
 from rafthttp.features.queues import operations as queues
 from rafthttp.host.copy import worker_parts
 from rafthttp.host.protocol import questions
 from rafthttp.raft.types import LogType
-from rafthttp.state.builtin.state import ClusterState
 from rafthttp.state.replica.active_rules import encode_activation
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.sessions.envelope import SessionRequest
@@ -36,7 +36,7 @@ def snapshot_of(fsm):
 
 
 def used_state(activation=None):
-    fsm = TypedFSM(StateMachine)
+    fsm = TypedFSM(StateMachine, ClusterState)
     fsm.apply(Log(1, 1, LogType.COMMAND, activation or fsm.activation(), appended_at_ns=10**18))
     calls = [
         (ClusterState.acquire, "job/a", "n1", "r1", 10.0),
@@ -52,7 +52,7 @@ def used_state(activation=None):
 
 
 def test_the_schema_has_its_digest_and_its_commands():
-    assert TypedFSM(StateMachine).digest.hex() == "9019e45514ed7d0e6e152df2e0d22fc8"
+    assert TypedFSM(StateMachine, ClusterState).digest.hex() == "9019e45514ed7d0e6e152df2e0d22fc8"
     names = """acquire activate begin begin_attempt change_cache change_queues compare
         confirm_lease_members consume declare end end_attempt expire expire_all find_holders
         poll_clocks release renew report_clock rewind_cache share_cache trim_cache unshare_cache
@@ -65,7 +65,7 @@ def test_a_snapshot_has_its_bytes():
 
 
 def test_a_snapshot_of_version_6_is_restored():
-    restored = TypedFSM(StateMachine)
+    restored = TypedFSM(StateMachine, ClusterState)
     restored.restore(BytesIO(SNAPSHOT.read_bytes()))
     used = used_state(encode_activation(restored.cluster.schemas))
     assert crc32(snapshot_of(used)) == 0xF7D8C23B

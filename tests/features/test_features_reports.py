@@ -4,6 +4,7 @@ import json
 
 import msgspec
 
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.features.jobs.feature import lock_names
 from rafthttp.features.jobs.report import summarize_jobs
 from rafthttp.features.jobs.state import Run
@@ -11,7 +12,6 @@ from rafthttp.features.jobs.status import JobStatus
 from rafthttp.features.locks.report import AwaitedLock, LockSummary, summarize_locks
 from rafthttp.features.locks.state import Claim
 from rafthttp.http.administrator import PIECE_BYTES
-from rafthttp.state.builtin.state import ClusterState
 
 NOW = 1000
 

@@ -17,6 +17,7 @@ from rafthttp import (
     Log,
     ReplicaFailedError,
 )
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.kv.model import KEY_SIZE_BYTES_MAX, BadRequestError, KeyInfo, check_key
 from rafthttp.kv.state import KeyValues
 from rafthttp.raft import LogType
@@ -48,7 +49,7 @@ def test_the_bytes_of_a_put_and_a_delete_are_fixed() -> None:
 
 def test_the_log_of_another_program_is_not_taken_for_an_empty_state() -> None:
     with pytest.raises(ReplicaFailedError, match="another program"):
-        TypedFSM(KeyValues).apply(Log(1, 1, LogType.COMMAND, b"\x01\x01\x00\x01kv"))
+        TypedFSM(KeyValues, ClusterState).apply(Log(1, 1, LogType.COMMAND, b"\x01\x01\x00\x01kv"))
 
 
 @pytest.mark.parametrize(

@@ -8,10 +8,10 @@ import pytest
 
 from harness.waiting import until
 from rafthttp import Log, Node, ShutdownError, StateMachine, command
+from rafthttp.features.cluster_state import ClusterState, is_urgent
+from rafthttp.member import given_state
 from rafthttp.raft.types import LogType
-from rafthttp.state.builtin.state import ClusterState
-from rafthttp.state.builtin_client import ClusterClient, is_urgent
-from rafthttp.state.replica import fsm as typed_fsm
+from rafthttp.state.builtin_client import ClusterClient
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.sessions.envelope import ENVELOPE_SIZE_BYTES
 
@@ -42,7 +42,7 @@ class Turns(ClusterState):
 
 @pytest.fixture(autouse=True)
 def turns(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(typed_fsm, "ClusterState", Turns)
+    monkeypatch.setattr(given_state, "ClusterState", Turns)
 
 
 def cluster_of(node: Node[Application]) -> ClusterClient:
@@ -97,7 +97,7 @@ async def test_a_wait_sees_a_state_that_was_restored_on_another_thread() -> None
 
 
 def test_only_the_librarys_rare_commands_are_urgent_whatever_their_size():
-    fsm, fences = TypedFSM(StateMachine), list(range(1000))
+    fsm, fences = TypedFSM(StateMachine, ClusterState), list(range(1000))
     fsm.apply(Log(1, 1, LogType.COMMAND, fsm.activation()))
     renewal = fsm.encode(ClusterState.renew, (fences,), {})[1]
     change = fsm.encode(ClusterState.change_cache, (0, bytes(100) + renewal), {})[1]

@@ -152,7 +152,7 @@ class Features:
     def __init__(
         self,
         node: Any,
-        cluster: ClusterClient,
+        cluster: ClusterClient[Any],
         owner: str,
         *,
         is_in_memory: bool = False,

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from io import BytesIO
 from typing import Any, Final, NamedTuple, TypeVar, cast
 
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.raft.errors import ConfigError, describe_error
 from rafthttp.raft.fsm import FSM, FSMSnapshot
 from rafthttp.state.builtin_client import ClusterClient
@@ -57,7 +58,7 @@ class GivenState(NamedTuple):
             TypeError: the class cannot be used; the text says why, and what to write.
         """
         if isinstance(given, type) and issubclass(given, StateMachine):
-            typed: TypedFSM[Any] = TypedFSM(given)
+            typed: TypedFSM[Any] = TypedFSM(given, ClusterState)
             return cls(typed.application, ForkingFSM(typed), typed, applies_once=True)
         if isinstance(given, StateMachine):
             name = type(given).__name__
@@ -101,7 +102,7 @@ class TypedState:
     ) -> None:
         self.fsm = fsm
         self.calls = Calls(fsm, replicate, read_index, timeout)
-        self.cluster = ClusterClient(fsm, self.calls)
+        self.cluster: ClusterClient[ClusterState] = ClusterClient(fsm, self.calls)
         self.changes = Changes(fsm, read_index)
         is_expiring = isinstance(fsm.application, Expiring)
         self.clock = LogClock(fsm.application, self.calls) if is_expiring else None

@@ -6,6 +6,7 @@ import asyncio
 
 import msgspec
 
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.public_names import accepts_first_release
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import ReplicaFailedError
@@ -73,7 +74,7 @@ async def recover_cluster(
             changed, unless the message says otherwise.
     """
     if isinstance(fsm, type):
-        fsm = TypedFSM(fsm)
+        fsm = TypedFSM(fsm, ClusterState)
     # If the log has no envelopes, the snapshot is that of the state machine alone.
     whole = fsm if isinstance(fsm, SessionFSM) else SessionFSM(fsm)
     await convert_first_log(whole, log_store, snapshot_store)

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from typing import Any, Concatenate, Final, ParamSpec, TypeVar
+from typing import Any, Concatenate, Final, Generic, ParamSpec, TypeVar, cast
 
 from rafthttp.raft.errors import VersionError
-from rafthttp.state.builtin.state import ClusterState
+from rafthttp.state.builtin.feature_state import FeatureState
 from rafthttp.state.calls import Calls
 from rafthttp.state.encoding.methods import MAGIC
 from rafthttp.state.replica.fsm import TypedFSM
@@ -18,10 +18,8 @@ from rafthttp.state.sessions.envelope import MAGIC as ENVELOPE_MAGIC
 
 _P = ParamSpec("_P")
 _R = TypeVar("_R")
+_State_co = TypeVar("_State_co", bound=FeatureState, covariant=True)
 
-_QUIET: Final = "|".join(sorted(ClusterState.all_quiet_commands())).encode()
-_URGENT: Final = re.compile(re.escape(MAGIC) + rb"\x92.(?!%b)raft\." % _QUIET, re.DOTALL)
-"""The beginning of a command of the library, except of the many that users' calls make."""
 _OF_APPLICATION: Final = re.compile(re.escape(MAGIC) + rb"\x92.(?!raft\.)", re.DOTALL)
 
 
@@ -31,13 +29,11 @@ def is_of_application(entry: bytes) -> bool:
     return _OF_APPLICATION.match(entry, start) is not None
 
 
-def is_urgent(envelope: bytes) -> bool:
-    """Return whether a command from another process was sent under `IS_URGENT`."""
-    return _URGENT.search(envelope, 0, ENVELOPE_SIZE_BYTES + 64) is not None
+class ClusterClient(Generic[_State_co]):
+    """The library's own state, as one member uses it.
 
-
-class ClusterClient:
-    """The library's own state, as one member uses it; see `rafthttp.state.builtin.state`.
+    The type argument is the base class of that state which the caller needs, as in
+    `ClusterClient[Locks]`.
 
     Args:
         fsm: this process's copies of the state machines.
@@ -51,7 +47,7 @@ class ClusterClient:
     """
 
     def __init__(self, fsm: TypedFSM[Any], calls: Calls) -> None:
-        self.state = fsm.cluster
+        self.state = cast("_State_co", fsm.cluster)
         self._waiters = fsm.cluster_waiters
         self.fsm = fsm
         self.calls = calls
@@ -72,7 +68,7 @@ class ClusterClient:
 
     async def wait_for_version(self, version: int, subject: str, seconds: float) -> None:
         """Let this copy catch up, and raise `VersionError` if it still lacks a version."""
-        if not self.state.schemas:
+        if not self.fsm.cluster.schemas:
             await self.calls.wait_active(seconds)
         await self.read_index(timeout=seconds)
         if not self.has_version(version):
@@ -87,7 +83,7 @@ class ClusterClient:
     async def call_within(
         self,
         seconds: float,
-        function: Callable[Concatenate[ClusterState, _P], _R],
+        function: Callable[Concatenate[_State_co, _P], _R],
         /,
         *args: _P.args,
         **kwargs: _P.kwargs,
@@ -97,7 +93,7 @@ class ClusterClient:
             result: _R = await self.calls.call(function, args, kwargs, seconds)
         return result
 
-    async def wait_until(self, condition: Callable[[ClusterState], _R | None]) -> _R:
+    async def wait_until(self, condition: Callable[[_State_co], _R | None]) -> _R:
         """Wait until a condition on this process's copy is true, and return its value.
 
         It is checked now, and after each command of the library that is not quiet

@@ -15,6 +15,7 @@ from itertools import zip_longest
 from typing import Any, BinaryIO, Final, TypeAlias
 from zlib import crc32
 
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.raft.errors import ResultUnavailableError
 from rafthttp.raft.fsm import FSM, FSMSnapshot
 from rafthttp.raft.types import Index, Log, LogType
@@ -57,7 +58,7 @@ class Copy(FSM):
     """One copy of a `StateMachine` in a new cluster. Its log may also have queries."""
 
     def __init__(self, machine: type[StateMachine]) -> None:
-        self.fsm = fsm = TypedFSM(machine)
+        self.fsm = fsm = TypedFSM(machine, ClusterState)
         fsm.apply(Log(0, 1, LogType.COMMAND, fsm.activation()))
         self._time_ns = 0
         fsm.application._last_command = lambda: (fsm.history.index, self._time_ns)

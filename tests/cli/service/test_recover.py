@@ -28,6 +28,7 @@ from rafthttp import (
     StateMachine,
     cli,
 )
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.kv.state import KeyValues
 from rafthttp.raft import FileSnapshotStore, SqliteStore, bootstrap_cluster, get_configuration
 from rafthttp.raft.types import LogBatch, LogType, LogWrite
@@ -218,7 +219,7 @@ class Seats(StateMachine):
     ("commands", "says"),
     [
         ([b'{"op": "sell"}'], "a command of another program"),
-        ([TypedFSM(Seats).activation(), put_entry("a", b"1")], "taken is missing"),
+        ([TypedFSM(Seats, ClusterState).activation(), put_entry("a", b"1")], "taken is missing"),
     ],
     ids=["bytes", "typed"],
 )

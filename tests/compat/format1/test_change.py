@@ -12,7 +12,7 @@ from harness.typed_members import Members
 from harness.waiting import until
 from rafthttp import Node, StateMachine, command
 from rafthttp.compat.format1 import change
-from rafthttp.state.builtin.state import ClusterState
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.state.replica import forking
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.replica.rules import Rules

@@ -26,9 +26,9 @@ from rafthttp import (
 )
 from rafthttp.cache import AsyncCache, Cache
 from rafthttp.features.cache.operations import Delete
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.http.security.roles import Role, role_key
 from rafthttp.raft import FileSnapshotStore, SqliteStore
-from rafthttp.state.builtin.state import ClusterState
 
 MIB = 1 << 20
 

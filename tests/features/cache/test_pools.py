@@ -10,7 +10,7 @@ from rafthttp import EntryTooLargeError, OverloadedError
 from rafthttp.features.cache import state
 from rafthttp.features.cache.records import BY_SIZE
 from rafthttp.features.cache.sizes import SizeClass
-from rafthttp.state.builtin.state import ClusterState
+from rafthttp.features.cluster_state import ClusterState
 
 
 def release(copies, number, size_max=100_000, kind="other"):

@@ -8,9 +8,9 @@ import pytest
 from harness.servers.typed_nodes import Empty
 from harness.waiting import until
 from rafthttp import Node, TimedOutError
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.features.jobs import runner
 from rafthttp.features.jobs.state import Permit
-from rafthttp.state.builtin.state import ClusterState
 from rafthttp.state.builtin_client import ClusterClient
 
 

@@ -7,12 +7,12 @@ import pytest
 from harness.servers.typed_nodes import Empty
 from harness.typed_members import Members
 from rafthttp import Log, VersionError
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.features.jobs.job import Job
 from rafthttp.features.jobs.schedules import Every, Once
 from rafthttp.features.jobs.state import Run, Runs
 from rafthttp.features.jobs.status import status_of
 from rafthttp.raft.types import LogType
-from rafthttp.state.builtin.state import ClusterState
 
 YEAR_MS = 365 * 24 * 3600 * 1000
 

@@ -7,11 +7,11 @@ import pytest
 from harness.waiting import until
 from rafthttp import AsyncClient, ConfigError, Node, TimedOutError
 from rafthttp.client.features.queues import ClientConsumer
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.features.locks import turns
 from rafthttp.features.queues import calls, records
 from rafthttp.features.queues.consumer import Consumer
 from rafthttp.features.queues.feature import QueueFeature
-from rafthttp.state.builtin.state import ClusterState
 
 
 @asynccontextmanager

@@ -5,9 +5,9 @@ import re
 import msgspec
 
 from harness.pages import ROOT
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.features.queues.records import QUEUES_MAX, Message, Queue
 from rafthttp.features.queues.report import queue_metrics, summarize_queues
-from rafthttp.state.builtin.state import ClusterState
 
 NOW = 1000
 

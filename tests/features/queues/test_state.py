@@ -10,9 +10,9 @@ import pytest
 from harness.queue_copy import QueueCopy
 from harness.sizes import some_quick
 from rafthttp import QueueFullError, StateMachine, command
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.features.queues import calls, dispatch, records, ring
 from rafthttp.features.queues.operations import Event
-from rafthttp.state.builtin.state import ClusterState
 
 
 class Shop(StateMachine):

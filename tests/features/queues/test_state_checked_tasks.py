@@ -13,10 +13,10 @@ from harness.sizes import some_quick
 from harness.typed_members import Members
 from harness.waiting import until
 from rafthttp import Node, QueueFullError, StateMachine, command
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.features.queues import calls, records
 from rafthttp.features.queues.arguments import Signature
 from rafthttp.features.queues.operations import Join, Work
-from rafthttp.state.builtin.state import ClusterState
 from rafthttp.state.replica.comparison import StateDivider
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.replica.replay import Checkpoint, ReplayCheck
@@ -377,7 +377,7 @@ def test_a_replay_finds_each_change_of_a_task_that_has_left_the_queue(change, ra
     assert ask(members, calls.purge("task/mail")) == 1
     point = Checkpoint.of(fsm.history, fsm.rules, with_sample=True)
     differences = []
-    replayed = TypedFSM(mailer(CHANGES[change], raises))
+    replayed = TypedFSM(mailer(CHANGES[change], raises), ClusterState)
     replayed.replay = ReplayCheck([point], differences.append)
     for log in members.log:
         replayed.apply(log)

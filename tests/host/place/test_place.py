@@ -7,9 +7,9 @@ from contextlib import closing
 import pytest
 
 from rafthttp import ConfigError
+from rafthttp.host.place import place as place_module
 from rafthttp.host.place.origin import Origin
 from rafthttp.host.place.place import Place
-from rafthttp.host.place import place as place_module
 from rafthttp.host.place.starting import Starting
 from rafthttp.member.settings import NodeSettings
 

@@ -21,8 +21,8 @@ from rafthttp import (
     VersionError,
     command,
 )
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.member.copies import agreement
-from rafthttp.state.builtin.state import ClusterState
 
 
 class Seats(StateMachine):

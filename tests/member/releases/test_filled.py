@@ -11,6 +11,7 @@ from pydantic import BaseModel
 
 from harness.sizes import some_quick
 from rafthttp import Log, StateMachine, command
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.member.releases.filled import FilledParts
 from rafthttp.raft.types import LogType
 from rafthttp.state.replica.fsm import TypedFSM
@@ -70,13 +71,13 @@ def values_of(shop):
 @pytest.mark.parametrize("seed", some_quick(list(range(12)), every=4))
 async def test_the_names_are_those_that_the_activation_changes(seed):
     shop = release(is_new=True)
-    fsm = TypedFSM(shop)
+    fsm = TypedFSM(shop, ClusterState)
     filled = FilledParts("n1", fsm)
 
     def apply(entry):
         fsm.apply(Log(fsm.history.index + 1, 1, LogType.COMMAND, entry))
 
-    apply(TypedFSM(release(is_new=False)).activation())
+    apply(TypedFSM(release(is_new=False), ClusterState).activation())
     parts = random.Random(seed).sample(PARTS, seed % 6)
     for part in ["nothing", *parts]:
         apply(fsm.encode(shop.order, (part,), {})[1])
@@ -91,9 +92,11 @@ async def test_the_names_are_those_that_the_activation_changes(seed):
 
 async def test_commands_run_during_a_search_and_the_next_search_sees_them():
     shop = release(is_new=True)
-    fsm = TypedFSM(shop)
+    fsm = TypedFSM(shop, ClusterState)
     filled = FilledParts("n1", fsm)
-    fsm.apply(Log(1, 1, LogType.COMMAND, TypedFSM(release(is_new=False)).activation()))
+    fsm.apply(
+        Log(1, 1, LogType.COMMAND, TypedFSM(release(is_new=False), ClusterState).activation())
+    )
     search = asyncio.create_task(filled.search())
     await asyncio.sleep(0)
     assert not search.done()

@@ -9,11 +9,10 @@ import sys
 from dataclasses import dataclass
 from pathlib import Path
 
+from harness.any_release import make_copy
 from rafthttp import Log, StateMachine, command
 from rafthttp.raft.types import LogType
-from rafthttp.state.builtin.state import ClusterState
 from rafthttp.state.replica.comparison import StateDivider
-from rafthttp.state.replica.fsm import TypedFSM
 
 
 @dataclass(frozen=True)
@@ -34,7 +33,7 @@ class Shop(StateMachine):
 
 
 def main(action, directory):
-    first, second = copies = [TypedFSM(Shop), TypedFSM(Shop)]
+    first, second = copies = [make_copy(Shop), make_copy(Shop)]
     files = {Path(directory, "first"): first, Path(directory, "second"): second}
 
     def apply(entry):
@@ -58,7 +57,7 @@ def main(action, directory):
     apply(first.activation())
     divider = StateDivider(first.rules)
     while parts := divider.next_parts(first.rules):
-        apply(first.encode(ClusterState.compare, [parts], {})[1])
+        apply(first.encode(type(first.cluster).compare, [parts], {})[1])
     if first.history.checksum != second.history.checksum:
         print("differ")
         return

@@ -7,6 +7,7 @@
 import json
 import sys
 from collections import OrderedDict, defaultdict, deque
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -14,15 +15,12 @@ from typing import Any
 from pydantic import BaseModel
 from sortedcontainers import SortedDict
 
+from harness.any_release import make_copy
 from rafthttp import Log, ReplicaFailedError, StateMachine, command
 from rafthttp.raft.types import LogType
 
-try:
-    from rafthttp.state.builtin.state import ClusterState
+with suppress(ImportError):  # a release with only format 1 compares no parts
     from rafthttp.state.replica.comparison import StateDivider
-    from rafthttp.state.replica.fsm import TypedFSM
-except ImportError:  # it has only format 1
-    from rafthttp.state.typed_fsm import TypedFSM
 
 
 @dataclass
@@ -69,7 +67,7 @@ class Venues(StateMachine):
 
 
 def main(action, path):
-    file, fsm = Path(path), TypedFSM(Venues)
+    file, fsm = Path(path), make_copy(Venues)
     log, checksums = [], []
 
     def apply(entry):
@@ -87,7 +85,7 @@ def main(action, path):
             call(Venues.fill_other)
             divider = StateDivider(fsm.rules)
             while parts := divider.next_parts(fsm.rules):
-                call(ClusterState.compare, parts)
+                call(type(fsm.cluster).compare, parts)
 
     try:
         for entry in json.loads(file.read_text()) if file.exists() else ():

@@ -10,13 +10,12 @@ import random
 import sys
 from pathlib import Path
 
+from harness.any_release import make_copy
 from rafthttp import Log, StateMachine
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.operations import Join, Work, encode
 from rafthttp.raft.types import LogType
-from rafthttp.state.builtin.state import ClusterState
 from rafthttp.state.replica.comparison import StateDivider
-from rafthttp.state.replica.fsm import TypedFSM
 
 QUEUES = ["mail", "pictures"]
 CONSUMERS = [f"consumer/{number}" for number in range(3)]
@@ -27,7 +26,8 @@ class Empty(StateMachine):
     pass
 
 
-fsm = TypedFSM(Empty)
+fsm = make_copy(Empty)
+ClusterState = type(fsm.cluster)
 state = fsm.cluster
 log = []
 checksums = []

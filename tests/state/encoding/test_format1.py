@@ -10,6 +10,7 @@ import pytest
 import rafthttp
 from harness.typed_members import format_1_activation
 from rafthttp import Log, StateMachine, command
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.raft.types import LogType
 from rafthttp.state.replica import active_rules
 from rafthttp.state.replica.fsm import TypedFSM
@@ -75,6 +76,7 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 from rafthttp import Log, StateMachine, command
 from rafthttp.raft.types import LogType
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.state.replica.fsm import TypedFSM
 
 class Counter(StateMachine):
@@ -87,7 +89,7 @@ def loaded():
     return {name for name in sys.modules if name.startswith("rafthttp.compat")}
 
 log = Log(1, 1, LogType.COMMAND, bytes.fromhex(sys.argv[1]))
-copies = [TypedFSM(Counter) for _ in range(4)]
+copies = [TypedFSM(Counter, ClusterState) for _ in range(4)]
 assert not loaded()
 with ThreadPoolExecutor(4) as threads:
     list(threads.map(lambda fsm: fsm.apply(log), copies))
@@ -112,7 +114,7 @@ def run(program, argument):
 
 
 def test_a_cluster_that_began_in_format_1_loads_it_before_a_client_needs_it(monkeypatch):
-    old, restarted, loads = TypedFSM(Counter), TypedFSM(Counter), []
+    old, restarted, loads = TypedFSM(Counter, ClusterState), TypedFSM(Counter, ClusterState), []
     old.apply(Log(1, 1, LogType.COMMAND, format_1_activation(Counter)))
     old.apply(Log(2, 1, LogType.COMMAND, old.activation()))
     old.snapshot().persist(saved := BytesIO())

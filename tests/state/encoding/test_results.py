@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from rafthttp import CommandError
-from rafthttp.state.builtin.state import ClusterState
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.state.encoding.results import decode_result, encode_plain_error
 
 

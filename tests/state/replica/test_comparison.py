@@ -20,7 +20,7 @@ from harness.sizes import some_quick
 from harness.typed_members import Members
 from harness.waiting import until
 from rafthttp import StateMachine, command
-from rafthttp.state.builtin.state import ClusterState
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.state.replica import comparison
 from rafthttp.state.replica.comparison import StateDivider, checksum_of, whole_checksum
 from rafthttp.state.values import checksums

@@ -14,6 +14,7 @@ from pydantic import AfterValidator, BaseModel, validate_call
 from harness.sizes import some_quick
 from harness.typed_members import Members
 from rafthttp import CommandError, Log, RaftError, ReplicaFailedError
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.raft.types import LogType
 from rafthttp.state.encoding.methods import MAGIC
 from rafthttp.state.machine import StateMachine, command, query
@@ -81,7 +82,7 @@ class Replica:
     """A copy of the state, with its own position in the log."""
 
     def __init__(self) -> None:
-        self.fsm = TypedFSM(Seats)
+        self.fsm = TypedFSM(Seats, ClusterState)
         self.state = self.fsm.application
         self.index = 0
         self.apply(self.fsm.activation())

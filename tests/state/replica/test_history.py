@@ -7,6 +7,7 @@ import pytest
 
 from harness.typed_members import format_1_activation
 from rafthttp import Log, StateMachine, command
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.raft.types import LogType
 from rafthttp.state.replica import history
 from rafthttp.state.replica.fsm import TypedFSM
@@ -27,7 +28,7 @@ class Prices(StateMachine):
 
 
 def member(format_number: int = 2) -> TypedFSM[Prices]:
-    fsm = TypedFSM(Prices)
+    fsm = TypedFSM(Prices, ClusterState)
     apply(fsm, 1, fsm.activation() if format_number == 2 else format_1_activation(Prices))
     return fsm
 

@@ -8,9 +8,9 @@ import pytest
 
 from harness.waiting import until
 from rafthttp import Config, Node, ReplicaFailedError, StateMachine, command
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.member.copies.snapshot_times import SnapshotTimes
 from rafthttp.raft.types import Log, LogType
-from rafthttp.state.builtin.state import ClusterState
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.sessions.envelope import MAGIC
 from rafthttp.state.sessions.fsm import SessionFSM
@@ -62,7 +62,7 @@ def snapshot_of(fsm):
 
 def refusal_of(snapshot):
     with pytest.raises(ReplicaFailedError) as raised:
-        TypedFSM(Shop).restore(io.BytesIO(snapshot))
+        TypedFSM(Shop, ClusterState).restore(io.BytesIO(snapshot))
     return str(raised.value)
 
 
@@ -106,9 +106,9 @@ async def test_a_start_gets_the_same_refusal_and_tries_no_older_snapshot(
 
 
 def test_a_program_that_runs_gets_the_same_refusal():
-    later = activated(TypedFSM(LaterShop))
-    fsm = TypedFSM(Shop)
-    fsm.apply(Log(1, 1, LogType.COMMAND, TypedFSM(LaterShop).activation()))
+    later = activated(TypedFSM(LaterShop, ClusterState))
+    fsm = TypedFSM(Shop, ClusterState)
+    fsm.apply(Log(1, 1, LogType.COMMAND, TypedFSM(LaterShop, ClusterState).activation()))
     with pytest.raises(ReplicaFailedError, match=GO_FORWARD):
         fsm.apply(Log(2, 1, LogType.COMMAND, later.encode(Shop.order, ["first"], {})[1]))
     assert refusal_of(snapshot_of(later)) == GO_FORWARD
@@ -116,22 +116,23 @@ def test_a_program_that_runs_gets_the_same_refusal():
 
 @pytest.mark.interpreted
 @pytest.mark.parametrize("field", ["clock_ns", "shared_namespaces"])
-def test_a_field_that_a_later_library_has_changed_is_not_reported_as_damage(field, monkeypatch):
+def test_a_field_that_a_later_library_has_changed_is_not_reported_as_damage(field):
     namespace = {"__annotations__": {field: Instant | None}, field: None}
     later_state = type("ClusterState", (ClusterState,), namespace, prefix="raft.")
-    with library(ClusterState.version + 1), monkeypatch.context() as patch:
-        patch.setattr("rafthttp.state.replica.fsm.ClusterState", later_state)
-        later = activated(TypedFSM(Shop))
+    with library(ClusterState.version + 1):
+        later = activated(TypedFSM(Shop, later_state))
         vars(later.cluster)[field] = Instant(5)
         snapshot = snapshot_of(later)
     assert refusal_of(snapshot) == UPGRADE
 
 
 def test_a_later_format_is_not_reported_as_damage():
-    snapshot = snapshot_of(activated(TypedFSM(Shop))).replace(b"RHSTA\x03", b"RHSTA\x04")
+    snapshot = snapshot_of(activated(TypedFSM(Shop, ClusterState))).replace(
+        b"RHSTA\x03", b"RHSTA\x04"
+    )
     assert refusal_of(snapshot).endswith("the later format 4. Upgrade raft-http on this member")
 
 
 def test_a_later_table_of_sessions_is_not_reported_as_damage():
     with pytest.raises(ReplicaFailedError, match="Upgrade raft-http on this member"):
-        SessionFSM(TypedFSM(Shop)).restore(io.BytesIO(MAGIC + b"\x03\xff"))
+        SessionFSM(TypedFSM(Shop, ClusterState)).restore(io.BytesIO(MAGIC + b"\x03\xff"))

@@ -17,6 +17,7 @@ from typing import BinaryIO, Final
 
 from rafthttp.compat.kv.format0 import OldState, is_format_0
 from rafthttp.disk_flush import flush
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.kv.state import KeyValues
 from rafthttp.member.stores import SNAPSHOTS
 from rafthttp.raft.errors import (
@@ -236,7 +237,7 @@ def _commands(store: LogStore, first: Index, last: Index) -> Iterator[Log]:
 
 def _write_state(old: OldState, last: Log, sink: BinaryIO) -> None:
     """Write the snapshot that today's service would have with these keys and sessions."""
-    fsm = TypedFSM(KeyValues)
+    fsm = TypedFSM(KeyValues, ClusterState)
     fsm.apply(Log(last.index, last.term, LogType.COMMAND, fsm.activation()))
     fsm.application.values.update(old.values)
     done = fsm.to_remember(results.NONE)

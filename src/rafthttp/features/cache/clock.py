@@ -36,7 +36,7 @@ def _new_poll(answered: int, state: CacheState) -> int:
 class CacheClock(LogClock):
     """The `LogClock` of the cache. `host` is the id of this host's member."""
 
-    def __init__(self, cluster: ClusterClient, host: str) -> None:
+    def __init__(self, cluster: ClusterClient[CacheState], host: str) -> None:
         super().__init__(cluster.state, cluster.calls)
         self._cluster, self._host = cluster, host
         self._has_polled = False

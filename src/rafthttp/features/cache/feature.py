@@ -26,6 +26,7 @@ from rafthttp.features.requests import split_index
 from rafthttp.raft.errors import EntryTooLargeError
 from rafthttp.raft.raft import Raft, leases_of
 from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.state.builtin_client import ClusterClient
 from rafthttp.state.sessions.envelope import SessionRequest
 
 _ANSWER_SIZE_BYTES_MAX: Final = 32 << 20
@@ -46,7 +47,8 @@ class CacheFeature(Feature):
     counts_key = "reads"
 
     def __init__(self, features: Features) -> None:
-        self._cluster = cluster = features.cluster
+        cluster: ClusterClient[CacheState] = features.cluster
+        self._cluster = cluster
         self._fsm, self._calls = cluster.fsm, cluster.calls
         self.state: CacheState = cluster.state
         self.clock = CacheClock(cluster, features.owner.partition(" (worker ")[0])

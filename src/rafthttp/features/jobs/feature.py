@@ -38,7 +38,8 @@ class JobFeature(Feature):
 
     def start(self, tasks: Supervisor, has_leader: Callable[[], bool], raft: Raft | None) -> None:
         """Connect the jobs with the locks (`Feature.start`)."""
-        locks, state = self._features[LockFeature], self._features.cluster.state
+        locks = self._features[LockFeature]
+        state: Runs = self._features.cluster.state
         self._jobs.attach(tasks, locks.keeper)
         locks.hidden.append(lambda: lock_names(state, [*self._jobs.names, *self._of_workers()]))
 

@@ -21,6 +21,7 @@ from zoneinfo import ZoneInfo
 from rafthttp.features.jobs.job import Job, check_name, name_of, timeout_of
 from rafthttp.features.jobs.runner import JobRunner, Shared, TakeLock
 from rafthttp.features.jobs.schedules import Cron, Every, Once, Schedule, zone_of
+from rafthttp.features.jobs.state import Runs
 from rafthttp.features.jobs.status import JobStatus, status_of
 from rafthttp.features.jobs.task_settings import RUN_TASKS, TaskSettings
 from rafthttp.features.locks.claims import check_ttl, read_clock
@@ -29,7 +30,6 @@ from rafthttp.features.locks.lock import Lock
 from rafthttp.raft.errors import ConfigError, EntryTooLargeError, RaftError
 from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.raft.support.supervisor import Supervisor
-from rafthttp.state.builtin.state import ClusterState
 from rafthttp.state.builtin_client import ClusterClient
 
 _log: Final = logging.getLogger("rafthttp.jobs")
@@ -79,7 +79,7 @@ class Jobs:
         is_stop_requested: whether the jobs were stopped, and not because of an error.
     """
 
-    def __init__(self, cluster: ClusterClient | None, take_lock: TakeLock) -> None:
+    def __init__(self, cluster: ClusterClient[Runs] | None, take_lock: TakeLock) -> None:
         self._cluster = cluster
         self._take_lock = take_lock
         self._jobs: dict[str, Job] = {}
@@ -332,7 +332,7 @@ class Jobs:
         cluster = shared.cluster
         batches = [runners[at : at + _BATCH_JOBS] for at in range(0, len(runners), _BATCH_JOBS)]
         # A query also waits until this member's copy is up to date.
-        has_attempts = partial(cluster.call_within, _REQUEST_SECONDS, ClusterState.has_attempts)
+        has_attempts = partial(cluster.call_within, _REQUEST_SECONDS, Runs.has_attempts)
 
         async def start_all() -> None:
             for batch in batches:
@@ -427,7 +427,7 @@ def _schedule_of(
     return Once() if once else None
 
 
-def _is_unchanged(cluster: ClusterClient, job: Job) -> bool:
+def _is_unchanged(cluster: ClusterClient[Runs], job: Job) -> bool:
     """Return whether the latest run of a job was due at a time of its present schedule."""
     run = cluster.state.runs.get(job.lock_name)
     if run is None or run.due == 0 or job.schedule is None:
@@ -435,11 +435,11 @@ def _is_unchanged(cluster: ClusterClient, job: Job) -> bool:
     return job.schedule.latest((run.due + 0.5) / 1000) == run.due
 
 
-async def _declare(cluster: ClusterClient, jobs: list[Job]) -> list[int]:
+async def _declare(cluster: ClusterClient[Runs], jobs: list[Job]) -> list[int]:
     schedules = {job.lock_name: job.schedule_text for job in jobs}
     unplanned = [job for job in jobs if job.lock_name not in cluster.state.plans]
     unchanged = [job.lock_name for job in unplanned if _is_unchanged(cluster, job)]
-    return await cluster.call_within(_REQUEST_SECONDS, ClusterState.declare, schedules, unchanged)
+    return await cluster.call_within(_REQUEST_SECONDS, Runs.declare, schedules, unchanged)
 
 
 async def _insist(request: Callable[[], Awaitable[_R]]) -> _R:

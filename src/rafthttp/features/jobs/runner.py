@@ -21,12 +21,11 @@ from typing import Final, Protocol
 from rafthttp.features.jobs.call import SLEEP_SECONDS_MAX, JobCall
 from rafthttp.features.jobs.job import Job
 from rafthttp.features.jobs.schedules import zone_of
-from rafthttp.features.jobs.state import CLOCK_SECONDS_MAX, STEADY_SECONDS, Permit
+from rafthttp.features.jobs.state import CLOCK_SECONDS_MAX, STEADY_SECONDS, Permit, Runs
 from rafthttp.features.locks.lock import Lock
 from rafthttp.raft.errors import ConfigError, LockLostError, RaftError, describe_error, one_line
 from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.support.supervisor import Supervisor
-from rafthttp.state.builtin.state import ClusterState
 from rafthttp.state.builtin_client import ClusterClient
 
 _log: Final = logging.getLogger("rafthttp.jobs")
@@ -69,7 +68,7 @@ class Shared:
         remind_at: when the next warning may be logged that a job cannot begin.
     """
 
-    cluster: ClusterClient
+    cluster: ClusterClient[Runs]
     take_lock: TakeLock
     tasks: Supervisor
     is_declared: asyncio.Event
@@ -172,7 +171,7 @@ class JobRunner:
         job = self.job
         return await self._cluster.call_within(
             job.ttl,
-            ClusterState.begin_attempt,
+            Runs.begin_attempt,
             job.lock_name,
             lock.fence,
             due,
@@ -188,7 +187,7 @@ class JobRunner:
         if due is None:
             return Permit("begun", failures=self._failures)
         answer = await self._cluster.call_within(
-            job.ttl, ClusterState.begin, job.lock_name, lock.fence, due, again=job.retry
+            job.ttl, Runs.begin, job.lock_name, lock.fence, due, again=job.retry
         )
         return Permit(answer, zone=str(job.zone), failures=self._failures)
 
@@ -303,7 +302,7 @@ class JobRunner:
             if is_recorded:
                 await cluster.call_within(
                     job.ttl,
-                    ClusterState.end_attempt,
+                    Runs.end_attempt,
                     job.lock_name,
                     lock.fence,
                     due,
@@ -313,7 +312,7 @@ class JobRunner:
                     pause=pause,
                 )
             else:
-                await cluster.call_within(job.ttl, ClusterState.end, job.lock_name, due or 0)
+                await cluster.call_within(job.ttl, Runs.end, job.lock_name, due or 0)
         except RaftError as error:
             effect = "The run may begin again" if job.retry else "It may be shown as interrupted"
             text = "the job %s has ended, but that may not be recorded: %s. %s"

@@ -12,8 +12,8 @@ from typing import Final
 
 from rafthttp.features.locks.claims import FENCES_MAX, read_clock
 from rafthttp.features.locks.leases import Abandoned, Silences
+from rafthttp.features.locks.state import Locks
 from rafthttp.raft.errors import CommandError, RaftError
-from rafthttp.state.builtin.state import ClusterState
 from rafthttp.state.builtin_client import ClusterClient
 
 _EXPIRE_SECONDS: Final = 2.0
@@ -24,7 +24,7 @@ _SINGLE_MAX: Final = 100
 
 
 async def remove_abandoned_claims(
-    cluster: ClusterClient,
+    cluster: ClusterClient[Locks],
     has_leader: Callable[[], bool],
     leads: Callable[[], bool],
     term: Callable[[], int],
@@ -40,17 +40,17 @@ async def remove_abandoned_claims(
         await asyncio.sleep(silences.pause)
 
 
-async def _expire(cluster: ClusterClient, abandoned: list[Abandoned]) -> None:
+async def _expire(cluster: ClusterClient[Locks], abandoned: list[Abandoned]) -> None:
     call = cluster.call_within
-    if cluster.is_active(ClusterState.expire_all):
+    if cluster.is_active(Locks.expire_all):
         for first in range(0, len(abandoned), FENCES_MAX):
             some = abandoned[first : first + FENCES_MAX]
             fences, renewals = [one.fence for one in some], [one.renewed for one in some]
-            await call(_EXPIRE_SECONDS, ClusterState.expire_all, fences, renewals)
+            await call(_EXPIRE_SECONDS, Locks.expire_all, fences, renewals)
         return
     for first in range(0, len(abandoned), _SINGLE_MAX):
         some = abandoned[first : first + _SINGLE_MAX]
-        calls = [call(_EXPIRE_SECONDS, ClusterState.expire, *one) for one in some]
+        calls = [call(_EXPIRE_SECONDS, Locks.expire, *one) for one in some]
         for answer in await asyncio.gather(*calls, return_exceptions=True):
             if isinstance(answer, BaseException):
                 raise answer

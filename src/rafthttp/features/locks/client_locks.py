@@ -9,6 +9,7 @@ from typing import Final
 from rafthttp.features.locks import requests as messages
 from rafthttp.features.locks.claims import Asking, Leaving, Place
 from rafthttp.features.locks.member_claims import MemberClaims
+from rafthttp.features.locks.state import Locks
 from rafthttp.raft.errors import OverloadedError, RaftError
 from rafthttp.state.builtin_client import ClusterClient
 
@@ -26,7 +27,7 @@ _PAUSE_SECONDS_MAX: Final = 5.0
 class ClientLocks:
     """Answers the requests of clients about locks."""
 
-    def __init__(self, cluster: ClusterClient) -> None:
+    def __init__(self, cluster: ClusterClient[Locks]) -> None:
         self._cluster = cluster
         self._turns = cluster.state.turns
 

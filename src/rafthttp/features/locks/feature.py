@@ -13,9 +13,11 @@ from rafthttp.features.locks.keeper import LockKeeper
 from rafthttp.features.locks.member_claims import MemberClaims
 from rafthttp.features.locks.report import LockSummary, lock_metrics, summarize_locks
 from rafthttp.features.locks.requests import LockRequest
+from rafthttp.features.locks.state import Locks
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import State
+from rafthttp.state.builtin_client import ClusterClient
 
 
 class LockFeature(Feature):
@@ -29,7 +31,7 @@ class LockFeature(Feature):
     requests = get_args(LockRequest)
 
     def __init__(self, features: Features) -> None:
-        self._cluster = features.cluster
+        self._cluster: ClusterClient[Locks] = features.cluster
         self._claims = MemberClaims(features.cluster, features.owner)
         self._of_clients = ClientLocks(features.cluster)
         self.keeper = LockKeeper(self._claims, features.owner, features.node.timeout)

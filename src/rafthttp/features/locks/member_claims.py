@@ -10,8 +10,8 @@ from typing import Final
 from rafthttp.features.locks import claims
 from rafthttp.features.locks.claims import FENCES_MAX, Asking, Leaving, Place, Queue
 from rafthttp.features.locks.leases import Lease
+from rafthttp.features.locks.state import Locks
 from rafthttp.raft.errors import CommandError, Outcome, RaftError
-from rafthttp.state.builtin.state import ClusterState
 from rafthttp.state.builtin_client import ClusterClient
 
 _READ_SECONDS: Final = 2.0
@@ -29,7 +29,7 @@ class MemberClaims:
         owner: of the claims, which other processes show to people.
     """
 
-    def __init__(self, cluster: ClusterClient, owner: str) -> None:
+    def __init__(self, cluster: ClusterClient[Locks], owner: str) -> None:
         self._cluster = cluster
         self._owner = owner
         self._watched: dict[Lease, Callable[[], None]] = {}
@@ -54,7 +54,7 @@ class MemberClaims:
     async def renew_fences(self, fences: list[int], seconds: float) -> list[int]:
         """Do the same as `renew`, for claims without a lease in this process."""
         try:
-            return await self._cluster.call_within(seconds, ClusterState.renew, fences)
+            return await self._cluster.call_within(seconds, Locks.renew, fences)
         except CommandError as error:  # a repetition whose first answer was not kept
             raise RaftError(str(error), outcome=Outcome.UNKNOWN) from error
 
@@ -85,13 +85,13 @@ class MemberClaims:
         cluster = self._cluster
         while True:
             await asyncio.sleep(_ASK_SECONDS * (1 + len(self._watched) // FENCES_MAX))
-            if has_leader() or not cluster.is_active(ClusterState.find_holders):
+            if has_leader() or not cluster.is_active(Locks.find_holders):
                 continue
             leases = list(self._watched)
             with suppress(RaftError, CommandError):  # perhaps there really is no leader
                 for first in range(0, len(leases), FENCES_MAX):
                     some = {lease.fence: lease for lease in leases[first : first + FENCES_MAX]}
-                    find = ClusterState.find_holders
+                    find = Locks.find_holders
                     for fence in await cluster.call_within(_READ_SECONDS, find, list(some)):
                         some[fence].is_first = True
                         cluster.state.turns.wake(fence)
@@ -127,14 +127,14 @@ class MemberClaims:
         cluster, name, request = self._cluster, change.name, change.request
         try:
             if isinstance(change, Leaving):
-                withdraws = change.is_unsure and cluster.is_active(ClusterState.withdraw)
-                command = ClusterState.withdraw if withdraws else ClusterState.release
+                withdraws = change.is_unsure and cluster.is_active(Locks.withdraw)
+                command = Locks.withdraw if withdraws else Locks.release
                 await cluster.call_within(seconds, command, name, request)
                 return None
             if not has_room and cluster.state.fence_of(name, request) is None:
                 return claims.too_many_claims()
             fence, is_held = await cluster.call_within(
-                seconds, ClusterState.acquire, name, self._owner, request, change.ttl
+                seconds, Locks.acquire, name, self._owner, request, change.ttl
             )
         except RaftError as error:
             return error

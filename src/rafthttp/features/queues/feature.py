@@ -26,6 +26,7 @@ from rafthttp.raft.errors import VersionError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.support.tasks import post
+from rafthttp.state.builtin_client import ClusterClient
 from rafthttp.state.sessions.attempts import urgently
 from rafthttp.state.sessions.envelope import SessionRequest
 
@@ -49,7 +50,7 @@ class QueueFeature(Feature):
 
     def __init__(self, features: Features) -> None:
         self._features = features
-        self._cluster = features.cluster
+        self._cluster: ClusterClient[QueueState] = features.cluster
         self._state: QueueState = features.cluster.state
 
     def start(self, tasks: Supervisor, has_leader: Callable[[], bool], raft: Raft | None) -> None:

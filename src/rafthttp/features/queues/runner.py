@@ -25,6 +25,7 @@ from rafthttp.features.queues import calls, records
 from rafthttp.features.queues.arguments import Signature
 from rafthttp.features.queues.consumer import Consumer, Delivery
 from rafthttp.features.queues.running import running_task
+from rafthttp.features.queues.state import QueueState
 from rafthttp.raft.errors import one_line
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.support.tasks import post, start_task
@@ -63,7 +64,7 @@ class TaskRunner:
     def __init__(
         self,
         declared: Mapping[str, Task],
-        cluster: ClusterClient,
+        cluster: ClusterClient[QueueState],
         tasks: Supervisor,
         jobs: Jobs,
     ) -> None:

@@ -14,6 +14,7 @@ from rafthttp.features.jobs.task_settings import RUN_TASKS
 from rafthttp.features.queues import calls, records
 from rafthttp.features.queues.arguments import DECLARED, QUEUE_PREFIX, Signature
 from rafthttp.features.queues.runner import Task, TaskRunner
+from rafthttp.features.queues.state import QueueState
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.durations import Duration
 from rafthttp.raft.support.supervisor import Supervisor
@@ -36,7 +37,9 @@ class Tasks:
         runner: the latest one of this process, or None.
     """
 
-    def __init__(self, cluster: ClusterClient | None, jobs: Jobs, ask: calls.Ask) -> None:
+    def __init__(
+        self, cluster: ClusterClient[QueueState] | None, jobs: Jobs, ask: calls.Ask
+    ) -> None:
         self._cluster, self._jobs, self._ask = cluster, jobs, ask
         self._tasks: dict[str, Task] = {}
         """By their queues."""

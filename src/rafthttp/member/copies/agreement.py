@@ -22,6 +22,7 @@ from typing import Any, Final
 
 import msgspec
 
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.features.feature import Features
 from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
 from rafthttp.http.layer import Layer
@@ -40,7 +41,6 @@ from rafthttp.raft.errors import (
 from rafthttp.raft.raft import Raft, check_changes_with
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import Index, Leader, Server, ServerAddress, ServerID, State
-from rafthttp.state.builtin.state import ClusterState
 from rafthttp.state.encoding.format1 import OUTDATED, UNCHECKED, UNFIT, format1
 from rafthttp.state.replica.comparison import StateDivider
 from rafthttp.state.replica.dispute import Dispute

@@ -18,11 +18,12 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Final
 
+from rafthttp.features.cluster_state import is_urgent
 from rafthttp.member.forwarding.admission import SMALL_SIZE_BYTES, Admission
 from rafthttp.raft.errors import Outcome, TimedOutError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.types import State
-from rafthttp.state.builtin_client import is_of_application, is_urgent
+from rafthttp.state.builtin_client import is_of_application
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.sessions import answers
 from rafthttp.state.sessions.envelope import is_numbered, request_head

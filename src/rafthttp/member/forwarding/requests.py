@@ -14,6 +14,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Final
 
+from rafthttp.features.cluster_state import is_urgent
 from rafthttp.http.layer import Layer
 from rafthttp.http.messages import ForwardResponse
 from rafthttp.http.streams.call_frames import Receipt
@@ -37,7 +38,6 @@ from rafthttp.raft.errors import (
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.reading import Asker
 from rafthttp.raft.types import Index, Leader, ServerAddress, ServerID, State
-from rafthttp.state.builtin_client import is_urgent
 from rafthttp.state.sessions.attempts import IS_URGENT, Effect
 from rafthttp.state.sessions.client import ClientSession
 from rafthttp.state.sessions.envelope import Payload, SessionRequest, plain

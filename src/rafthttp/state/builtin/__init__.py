@@ -1,1 +1,1 @@
-"""`ClusterState`: the state machine of the library, which has those of all features."""
+"""The base classes of the library's own state, which `features.cluster_state` completes."""

@@ -15,7 +15,7 @@ from typing import Any, Final, TypeAlias
 import msgspec
 
 from rafthttp.state.builtin.feature_state import CHECKED_TASKS
-from rafthttp.state.builtin.state import CHECKED_REPLAYS, SMALL_SAMPLES, ClusterState
+from rafthttp.state.builtin.versions import CHECKED_REPLAYS, PREFIX, SMALL_SAMPLES
 from rafthttp.state.encoding.format1 import format1
 from rafthttp.state.encoding.methods import PLAIN, WALKED, Method, head_of
 from rafthttp.state.encoding.schema import (
@@ -87,8 +87,8 @@ class ActiveRules:
             format1()  # for its old clients and backups, before an upgrade replaces the files
         self.refusal = self.refusal or self._why_unfit()
         self.is_too_old = any(rules.why_too_old is not None for rules in self.of.values())
-        version = 1 if self.is_format_1 else self.of[ClusterState._prefix].version
-        self.earlier_version = version if version < ClusterState.version else 0
+        version = 1 if self.is_format_1 else self.of[PREFIX].version
+        self.earlier_version = version if version < self.of[PREFIX].machine.version else 0
         self.is_checked = self.is_format_2 and version >= CHECKED_REPLAYS
         self.checks_tasks = self.is_format_2 and version >= CHECKED_TASKS
         for rules in self.of.values():
@@ -105,7 +105,7 @@ class ActiveRules:
 
     def _why_unfit(self) -> str | None:
         """Return the refusal. The library comes first, because it reads the application's state."""
-        if (cause := self.of[ClusterState._prefix].why_unfit) is not None:
+        if (cause := self.of[PREFIX].why_unfit) is not None:
             return library_refusal(cause)
         for rules in self.of.values():
             if rules.why_unfit is not None:
@@ -170,7 +170,7 @@ class ActiveRules:
         """
         rules = next(iter(self.of.values()))
         run = rules.machine._context.run
-        if before.is_format_2 and before.of[ClusterState._prefix].version >= SMALL_SAMPLES:
+        if before.is_format_2 and before.of[PREFIX].version >= SMALL_SAMPLES:
             table = copy.copy(rules.compared)
             table.is_canonical = before.checks_tasks
             return run(sample, table, vars(rules.machine), rules.fields, index)

@@ -16,7 +16,7 @@ from rafthttp.raft.runtime.commands.fsm_calls import answer_of
 from rafthttp.raft.support.object_graphs import discard
 from rafthttp.raft.support.waiters import Waiters
 from rafthttp.raft.types import Log, LogType
-from rafthttp.state.builtin.state import ClusterState
+from rafthttp.state.builtin.versions import Versions
 from rafthttp.state.encoding import results
 from rafthttp.state.encoding.methods import HEAD_SIZES, MAGIC, NAME_AT, Method, decode_call
 from rafthttp.state.encoding.schema import digest
@@ -45,6 +45,7 @@ class TypedFSM(FSM, Generic[_S]):
 
     Args:
         application: the class of the application's state machine.
+        cluster: the class of the library's state machine, `ClusterState`.
 
     Attributes:
         application: this process's copy of the application's state.
@@ -72,10 +73,10 @@ class TypedFSM(FSM, Generic[_S]):
         TypeError: the class cannot be used; the text says why, and what to write.
     """
 
-    def __init__(self, application: type[_S]) -> None:
+    def __init__(self, application: type[_S], cluster: type[Versions]) -> None:
         chosen: Any = NoState if application is StateMachine else application
         self.application: _S = chosen()
-        self.cluster = ClusterState()
+        self.cluster = cluster()
         self.waiters = Waiters()
         self.cluster_waiters = Waiters()
         self._quiet_commands = self.cluster.all_quiet_commands()

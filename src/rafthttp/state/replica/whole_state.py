@@ -36,7 +36,8 @@ class WholeState:
         if fsm.inspector is not None:
             fsm.inspector.check_commands()
             findings = tuple(fsm.inspector.findings)
-        written, restored = io.BytesIO(), TypedFSM(type(fsm.application))
+        written = io.BytesIO()
+        restored = TypedFSM(type(fsm.application), type(fsm.cluster))
         try:
             Snapshot(fsm.rules, fsm.history).persist(written)
         except TypeError as error:

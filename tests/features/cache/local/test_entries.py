@@ -13,8 +13,8 @@ from rafthttp.features.cache.local.entries import Effect, effect_of, is_share
 from rafthttp.features.cache.records import NEVER
 from rafthttp.features.cache.requests import Requests
 from rafthttp.features.cache.windows import MovingWindow
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.raft.types import LogType
-from rafthttp.state.builtin.state import ClusterState
 from rafthttp.state.encoding.methods import head_of
 from rafthttp.state.sessions import envelope
 

@@ -53,7 +53,7 @@ class Holder:
 
     def __init__(
         self,
-        cluster: ClusterClient,
+        cluster: ClusterClient[CacheState],
         clock: CacheClock,
         leases: Leases,
         keeper: TableKeeper,

@@ -1,0 +1,38 @@
+"""`Versions`: the part of the library's state that says which rules are active."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from rafthttp.state.builtin.feature_state import FeatureState
+from rafthttp.state.encoding.schema import Schema, may_follow
+from rafthttp.state.machine import command
+
+PREFIX: Final = "raft."
+"""The names of the library's commands begin with this in the log."""
+
+SMALL_SAMPLES: Final = 4
+"""From this version of `ClusterState` on, a sample of any state takes a bounded amount of work."""
+CHECKED_REPLAYS: Final = 6
+"""From this version on, results have a checksum of their own (`History`), snapshots have format 3,
+members store checksums for their replay, and an activation resets what is new."""
+
+
+class Versions(FeatureState):
+    """The schemas that all members know. Their rules apply to each later entry.
+
+    Attributes:
+        schemas: see `Schemas`; empty before the first activation.
+    """
+
+    schemas: dict[str, Schema]
+
+    @command
+    def activate(self, schemas: dict[str, Schema]) -> None:
+        """Let new schemas apply from here on, if they include what is active now."""
+        if may_follow(schemas, self.schemas):
+            self.schemas = schemas
+
+    @command
+    def compare(self, parts: list[list[int]]) -> None:
+        """Let each copy add these parts of its state to its checksum (`comparison`)."""

@@ -7,10 +7,10 @@ from collections.abc import Callable
 from typing import Any
 
 from rafthttp import Log, StateMachine
-from rafthttp.compat.format1.rules import old_schema
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.raft.types import LogType
 from rafthttp.state.replica.active_rules import encode_activation
+from rafthttp.state.replica.format1_rules import old_schema
 from rafthttp.state.replica.fsm import TypedFSM
 
 _EPOCH_NS = 1_700_000_000_000_000_000

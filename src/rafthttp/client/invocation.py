@@ -17,8 +17,8 @@ from rafthttp.raft.errors import (
 from rafthttp.state.encoding import results
 from rafthttp.state.encoding.callers import caller_id, describe_caller
 from rafthttp.state.encoding.definition import KIND, OWNER, Definition
-from rafthttp.state.encoding.format1 import format1
 from rafthttp.state.encoding.methods import PLAIN, Method
+from rafthttp.state.format1.methods import decode_old_result, encode_request
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.sessions.envelope import SessionRequest
 from rafthttp.state.values.packing import pack
@@ -122,9 +122,7 @@ class Invocation:
 
     def old_request(self) -> Call:
         """Return the request for a member that only has format 1, or raise `VersionError`."""
-        encoded = format1().encode_request(
-            self._method, self._table, self._arguments, self._payload
-        )
+        encoded = encode_request(self._method, self._table, self._arguments, self._payload)
         return Call(self._method.function.__name__, encoded, self.request_id)
 
     def explain(self, error: EntryTooLargeError | CommandError) -> Exception:
@@ -143,7 +141,7 @@ class Invocation:
 
     def result(self, answer: bytes) -> Any:
         """Return the result in an answer, or raise its exception."""
-        return results.decode_result(self._method, self._table, answer)
+        return results.decode_result(self._method, self._table, answer, decode_old_result)
 
 
 @lru_cache(maxsize=1024)  # more methods than an application has

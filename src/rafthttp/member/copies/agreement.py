@@ -28,6 +28,7 @@ from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
 from rafthttp.http.layer import Layer
 from rafthttp.http.removal import check_state_lost
 from rafthttp.member.copies.disputes import Disputes
+from rafthttp.member.copies.format_change import OUTDATED, UNCHECKED, UNFIT, FormatChange
 from rafthttp.member.copies.guard import CopyGuard
 from rafthttp.member.copies.judge import Judge, Sweep
 from rafthttp.member.copies.reports import ANSWER_SECONDS, STATE, Question, StateReport
@@ -41,7 +42,6 @@ from rafthttp.raft.errors import (
 from rafthttp.raft.raft import Raft, check_changes_with
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import Index, Leader, Server, ServerAddress, ServerID, State
-from rafthttp.state.encoding.format1 import OUTDATED, UNCHECKED, UNFIT, format1
 from rafthttp.state.replica.comparison import StateDivider
 from rafthttp.state.replica.dispute import Dispute
 from rafthttp.state.replica.fsm import TypedFSM
@@ -193,13 +193,13 @@ class Agreement:
     def _offered(self) -> bytes:
         """The digest of this member. A leader of any release activates nothing with a suffix."""
         fsm = self._fsm
-        digest: bytes = self._format.digest if fsm.rules.is_format_1 else fsm.digest
+        digest = self._format.digest if fsm.rules.is_format_1 else fsm.digest
         return (fsm.digest + MIXED if fsm.has_unlike_copies() else digest) + self.hold.suffix()
 
     @cached_property
-    def _format(self) -> Any:
+    def _format(self) -> FormatChange:
         """The `FormatChange` of this member. Only a cluster in format 1 needs it."""
-        return format1().FormatChange(self._raft, self._fsm)
+        return FormatChange(self._raft, self._fsm)
 
     async def _follow_upgrades(self) -> None:
         """Warn after each upgrade that the member cannot go back, also after an old backup."""

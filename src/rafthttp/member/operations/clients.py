@@ -28,8 +28,8 @@ from rafthttp.raft.errors import (
 )
 from rafthttp.state.calls import Calls
 from rafthttp.state.encoding.callers import Caller, caller_id
-from rafthttp.state.encoding.format1 import format1
 from rafthttp.state.encoding.methods import Method
+from rafthttp.state.format1.methods import old_method
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.sessions.envelope import Hashed, Payload
 
@@ -186,7 +186,7 @@ class ClientEndpoint:
 
     async def _call(self, call: messages.Call, seconds: float) -> bytes:
         method = self._method(call)
-        old = format1().old_method(method)
+        old = old_method(method)
         if old is None:
             raise VersionError(f"{method.label} has types that need a later release of the client")
         try:

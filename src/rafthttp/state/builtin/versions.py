@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from rafthttp.state.builtin.feature_state import FeatureState
-from rafthttp.state.encoding.schema import Schema, may_follow
+from rafthttp.state.encoding.schema import FORMAT_2, Schema, Schemas, count_activations
+from rafthttp.state.format1.shapes import why_unfit
 from rafthttp.state.machine import command
 
 PREFIX: Final = "raft."
@@ -16,6 +17,16 @@ SMALL_SAMPLES: Final = 4
 CHECKED_REPLAYS: Final = 6
 """From this version on, results have a checksum of their own (`History`), snapshots have format 3,
 members store checksums for their replay, and an activation resets what is new."""
+
+
+def may_follow(schemas: Schemas, active: Schemas) -> bool:
+    """Return whether an activation takes effect: it does not if another one has overtaken it."""
+    if FORMAT_2 in active:
+        return count_activations(schemas) == count_activations(active) + 1
+    return count_activations(schemas) <= 1 and all(
+        prefix in schemas and not why_unfit(schemas[prefix], schema, "")
+        for prefix, schema in active.items()
+    )
 
 
 class Versions(FeatureState):

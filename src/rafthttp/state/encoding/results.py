@@ -17,12 +17,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 import msgspec
 
 from rafthttp.raft.errors import CommandError, ResultUnavailableError, describe_error
-from rafthttp.state.encoding.format1 import format1
 from rafthttp.state.encoding.methods import Method
 from rafthttp.state.sessions import answers
 from rafthttp.state.values import exceptions
@@ -51,6 +50,8 @@ _DROPPED: Final = (
 )
 _TEXT_MAX: Final = 1000
 """Characters that are kept of an exception that is too large to keep."""
+
+OldDecoder: TypeAlias = Callable[[Method, bytes], Any]
 
 
 def encode_result(method: Method, table: Table, result: Any, losses: Sequence[str] = ()) -> bytes:
@@ -172,8 +173,12 @@ def to_remember(answer: bytes) -> bytes:
     return answers.encode_outcome(answer, is_refusal=is_refusal)
 
 
-def decode_result(method: Method, table: Table, answer: bytes) -> Any:
+def decode_result(
+    method: Method, table: Table, answer: bytes, decode_old: OldDecoder | None = None
+) -> Any:
     """Return what the method returned. If that has not its annotated type, it is converted.
+
+    The arguments are those of `read_result`.
 
     Raises:
         Exception: what the method raised, or a `CommandError` in its place.
@@ -182,7 +187,7 @@ def decode_result(method: Method, table: Table, answer: bytes) -> Any:
         return None
     if is_error(answer):
         raise decode_error(table, answer)
-    result, losses = read_result(method, table, answer)
+    result, losses = read_result(method, table, answer, decode_old)
     if type(result) not in method.result.free:
         with suppress(TypeError, RecursionError):  # a plain call would return it, too
             result = method.result.conform(result, Check(table, is_argument=False))
@@ -191,8 +196,16 @@ def decode_result(method: Method, table: Table, answer: bytes) -> Any:
     return result
 
 
-def read_result(method: Method, table: Table, answer: bytes) -> tuple[Any, list[str]]:
+def read_result(
+    method: Method, table: Table, answer: bytes, decode_old: OldDecoder | None = None
+) -> tuple[Any, list[str]]:
     """Return the result in an answer that is no exception, and the warnings that go with it.
+
+    Args:
+        method: the command or query that has answered.
+        table: the table with which the answer was written.
+        answer: the encoded result.
+        decode_old: reads a result in format 1, if the answer may have one.
 
     Raises:
         ResultUnavailableError: it has none, or this program cannot read it.
@@ -208,10 +221,9 @@ def read_result(method: Method, table: Table, answer: bytes) -> tuple[Any, list[
             return Reader(table).value(tree), losses
         if kind == _UNSENDABLE:
             raise ResultUnavailableError(unpack(answer)[1])
-        old = format1().old_method(method) if kind == NONE[1] else None
-        if old is None:
-            raise UnreadableError("it is of another release")
-        return old.decode_result(answer), []
+        if kind == NONE[1] and decode_old is not None:
+            return decode_old(method, answer), []
+        raise UnreadableError("it is of another release")
     except UNFIT as error:
         applied = "" if method.is_query else " was applied, but"
         raise ResultUnavailableError(

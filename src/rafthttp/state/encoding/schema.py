@@ -15,7 +15,6 @@ from typing import Any, Final, TypeAlias
 import msgspec
 
 from rafthttp.state.encoding.context import DecimalSettings
-from rafthttp.state.encoding.format1 import format1
 from rafthttp.state.values.annotations.descriptions import Classes, Fields
 
 Shape: TypeAlias = dict[str, Any]
@@ -113,7 +112,7 @@ def with_descriptions(
     kept = {name for one in descriptions.values() for name in one.commands}
     if removed := {*removed_commands(active), *commands} - kept:
         marks[_REMOVED] = dict.fromkeys(sorted(removed))
-    return {**schemas, FORMAT_2: Schema(_count(active) + 1, plain, marks)}
+    return {**schemas, FORMAT_2: Schema(count_activations(active) + 1, plain, marks)}
 
 
 def removed_commands(active: Schemas) -> Iterable[str]:
@@ -126,17 +125,8 @@ def was_format_1(active: Schemas) -> bool:
     return _WAS_FORMAT_1 in active[FORMAT_2].commands if FORMAT_2 in active else bool(active)
 
 
-def may_follow(schemas: Schemas, active: Schemas) -> bool:
-    """Return whether an activation takes effect: it does not if another one has overtaken it."""
-    if FORMAT_2 in active:
-        return _count(schemas) == _count(active) + 1
-    return _count(schemas) <= 1 and all(
-        prefix in schemas and not format1().why_unfit(schemas[prefix], one, "")
-        for prefix, one in active.items()
-    )
-
-
-def _count(schemas: Schemas) -> int:
+def count_activations(schemas: Schemas) -> int:
+    """Return how many activations in format 2 have led to these schemas."""
     return schemas[FORMAT_2].version if FORMAT_2 in schemas else 0
 
 

@@ -16,7 +16,6 @@ import msgspec
 
 from rafthttp.state.builtin.feature_state import CHECKED_TASKS
 from rafthttp.state.builtin.versions import CHECKED_REPLAYS, PREFIX, SMALL_SAMPLES
-from rafthttp.state.encoding.format1 import format1
 from rafthttp.state.encoding.methods import PLAIN, WALKED, Method, head_of
 from rafthttp.state.encoding.schema import (
     FORMAT_2,
@@ -27,6 +26,7 @@ from rafthttp.state.encoding.schema import (
     with_descriptions,
 )
 from rafthttp.state.machine import StateMachine
+from rafthttp.state.replica.format1_rules import OldRules
 from rafthttp.state.replica.refusals import application_refusal, library_refusal
 from rafthttp.state.replica.rules import ACTIVATE, ExactRules, Rules
 from rafthttp.state.sessions.envelope import ENVELOPE_SIZE_BYTES
@@ -82,9 +82,7 @@ class ActiveRules:
         else:
             for machine in machines:
                 if machine._prefix in active:
-                    self.of[machine._prefix] = format1().OldRules(machine, active[machine._prefix])
-        if was_format_1(active):
-            format1()  # for its old clients and backups, before an upgrade replaces the files
+                    self.of[machine._prefix] = OldRules(machine, active[machine._prefix])
         self.refusal = self.refusal or self._why_unfit()
         self.is_too_old = any(rules.why_too_old is not None for rules in self.of.values())
         version = 1 if self.is_format_1 else self.of[PREFIX].version

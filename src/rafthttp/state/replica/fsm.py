@@ -20,10 +20,12 @@ from rafthttp.state.builtin.versions import Versions
 from rafthttp.state.encoding import results
 from rafthttp.state.encoding.methods import HEAD_SIZES, MAGIC, NAME_AT, Method, decode_call
 from rafthttp.state.encoding.schema import digest
+from rafthttp.state.format1.methods import decode_old_result
 from rafthttp.state.machine import NoState, StateMachine
 from rafthttp.state.replica import inspection
 from rafthttp.state.replica.active_rules import ActiveRules
 from rafthttp.state.replica.comparison import COMPARE, checksum_of
+from rafthttp.state.replica.format1_rules import OldCallRules
 from rafthttp.state.replica.history import History
 from rafthttp.state.replica.inspection import Inspector
 from rafthttp.state.replica.new_parts import reset_new_parts
@@ -162,7 +164,7 @@ class TypedFSM(FSM, Generic[_S]):
         """Return the result in an answer, or raise its exception."""
         if answer == results.NONE:
             return None
-        return results.decode_result(method, self.table_of(method), answer)
+        return results.decode_result(method, self.table_of(method), answer, decode_old_result)
 
     def activation(self) -> bytes:
         """Return the log entry after which all members use what this program knows."""
@@ -294,8 +296,11 @@ class TypedFSM(FSM, Generic[_S]):
                 return f"there is no command {name}, and nothing was done"
         assert found is not None, "the program has every active command"
         rules, method = found
+        if not rules.can_read(method, arguments):
+            # A call in format 1 may still be under way when format 2 becomes active.
+            rules = OldCallRules(rules.machine)
         try:
-            rules, function, values = rules.read(method, arguments)
+            function, values = rules.read(method, arguments)
         except Exception as error:
             raise _unreadable(log, describe_error(error)) from error
         return rules, method, function, values

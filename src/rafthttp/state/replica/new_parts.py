@@ -11,8 +11,8 @@ from collections import deque
 from collections.abc import Iterator
 from typing import Any, Final
 
-from rafthttp.state.encoding.format1 import format1
 from rafthttp.state.encoding.schema import Schema
+from rafthttp.state.replica.format1_fields import OldFields
 from rafthttp.state.replica.rules import ExactRules, Rules
 from rafthttp.state.values.resets import NewAttributes, filled_attributes, resettable, with_defaults
 from rafthttp.state.values.table import Table
@@ -81,7 +81,7 @@ def _active_and_new(rules: Rules, schema: Schema) -> tuple[list[str], NewAttribu
         parts = table.new_parts
     else:
         active = list(schema.fields["object"])
-        parts = format1().OldFields(rules.machine._definition).new_parts(schema.fields)
+        parts = OldFields(rules.machine._definition).new_parts(schema.fields)
     return active, resettable(table, parts)
 
 

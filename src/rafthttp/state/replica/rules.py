@@ -1,6 +1,6 @@
 """The rules for one state machine while a certain schema is active, in either format.
 
-`Rules` and `ExactRules` have format 2. `compat.format1` overrides what differs in format 1.
+`Rules` and `ExactRules` have format 2. `format1_rules` overrides what differs in format 1.
 
 In a rolling upgrade, some members run an old program and some a new one. The new program leaves out
 of its entries what the old one does not know, and refuses calls that need it.
@@ -17,7 +17,6 @@ from msgspec.structs import astuple, replace
 from rafthttp.raft.errors import VersionError
 from rafthttp.state.encoding import results
 from rafthttp.state.encoding.context import DecimalSettings
-from rafthttp.state.encoding.format1 import format1
 from rafthttp.state.encoding.methods import PLAIN, RETURN, WALKED, Method
 from rafthttp.state.encoding.schema import Description, schemas_in
 from rafthttp.state.machine import StateMachine
@@ -104,18 +103,19 @@ class Rules:
         """Return whether a command is active, and so is the format of its encoded arguments."""
         return method.name in self.commands
 
-    def read(self, method: Method, arguments: bytes) -> tuple[Rules, Callable[..., Any], Any]:
-        """Return the rules that answer a call, its function, and its arguments as a tuple.
+    def can_read(self, method: Method, arguments: bytes) -> bool:
+        """Return whether a call has the format of these rules. Each can read an activation."""
+        return arguments.startswith((PLAIN, WALKED)) or method.name == ACTIVATE
 
-        A call in format 1 may still be under way when format 2 becomes active. Damaged arguments
-        may raise any exception.
+    def read(self, method: Method, arguments: bytes) -> tuple[Callable[..., Any], Any]:
+        """Return the function of a call, and its arguments as a tuple.
+
+        Ask `can_read` first. Damaged arguments may raise any exception.
         """
         if arguments.startswith((PLAIN, WALKED)):
-            return self, method.with_values, astuple(method.read(self.table, arguments))
-        if method.name == ACTIVATE:
-            return self, method.with_values, (schemas_in(arguments),)
-        old: Rules = format1().OldCallRules(self.machine)
-        return old.read(method, arguments)
+            return method.with_values, astuple(method.read(self.table, arguments))
+        assert method.name == ACTIVATE, "no other call of these rules has bare arguments"
+        return method.with_values, (schemas_in(arguments),)
 
     def answer(self, method: Method, result: Any) -> tuple[bytes, bytes]:
         """Return the answer with a command's result, and what of it is the same on equal copies.

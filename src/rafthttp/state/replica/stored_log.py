@@ -18,8 +18,9 @@ from rafthttp.raft.storage.protocols import LogStore, SnapshotStore
 from rafthttp.raft.storage.snapshot_state import STATE_FILE
 from rafthttp.raft.types import Index, LogType
 from rafthttp.raft.wire.entries import decode_log
+from rafthttp.state.builtin.versions import may_follow
 from rafthttp.state.encoding.methods import MAGIC, NAME_AT
-from rafthttp.state.encoding.schema import Schemas, may_follow, schemas_in
+from rafthttp.state.encoding.schema import Schemas, schemas_in
 from rafthttp.state.encoding.varying import VaryingDefaults
 from rafthttp.state.replica.active_rules import ACTIVATION_HEAD, ActiveRules
 from rafthttp.state.replica.fsm import TypedFSM

@@ -14,7 +14,7 @@ from pydantic import BaseModel, Field, RootModel
 from harness.sizes import some_quick
 from harness.typed_members import Members
 from rafthttp import StateMachine
-from rafthttp.compat.format1.unusual_values import decode_unusual
+from rafthttp.state.format1.unusual_values import decode_unusual
 from rafthttp.state.values.conversion import ENCODER
 
 HUGE = 1 << 64

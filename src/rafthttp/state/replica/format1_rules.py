@@ -12,16 +12,16 @@ import msgspec
 from msgspec.msgpack import decode
 from msgspec.structs import astuple
 
-from rafthttp.compat.format1.fields import OldFields
-from rafthttp.compat.format1.methods import RESULT, old_method
-from rafthttp.compat.format1.shapes import aligned, changed_defaults, reduced, why_unfit
 from rafthttp.raft.errors import VersionError, describe_error
 from rafthttp.state.encoding import results
 from rafthttp.state.encoding.definition import Definition
 from rafthttp.state.encoding.methods import PLAIN, RETURN, WALKED, Method
 from rafthttp.state.encoding.schema import Schema
+from rafthttp.state.format1.methods import RESULT, old_method
+from rafthttp.state.format1.shapes import aligned, changed_defaults, reduced, why_unfit
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.replica.capture import Captured
+from rafthttp.state.replica.format1_fields import OldFields
 from rafthttp.state.replica.rules import (
     ACTIVATE,
     UNTIL,
@@ -38,14 +38,18 @@ from rafthttp.state.values.table import NotActiveError, UnkeptError
 class OldCallRules(Rules):
     """The rules for one call in format 1, also if format 2 has become active meanwhile."""
 
-    def read(self, method: Method, arguments: bytes) -> tuple[Rules, Callable[..., Any], Any]:
-        """Return these rules, and the function and the arguments of a call (`Rules.read`)."""
+    def can_read(self, method: Method, arguments: bytes) -> bool:
+        """Return whether a call has format 1, or is an activation (`Rules.can_read`)."""
+        return not arguments.startswith((PLAIN, WALKED)) or method.name == ACTIVATE
+
+    def read(self, method: Method, arguments: bytes) -> tuple[Callable[..., Any], Any]:
+        """Return the function and the arguments of a call (`Rules.read`)."""
         if method.name == ACTIVATE:
             return super().read(method, arguments)
         old = old_method(method)
         if old is None:
             raise TypeError(f"{method.label} has a type that format 1 does not know")
-        return self, old.function, astuple(method.bind(**old.decode_committed(arguments)))
+        return old.function, astuple(method.bind(**old.decode_committed(arguments)))
 
     def answer(self, method: Method, result: Any) -> tuple[bytes, bytes]:
         """Return the answer with a result (`Rules.answer`). In format 2, no copy compares it."""

@@ -14,16 +14,16 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import asdict
 
-from rafthttp.compat.format1.shapes import describe, describe_object
-from rafthttp.compat.format1.unusual_values import decode_unusual
-from rafthttp.compat.format1.values import has_type
 from rafthttp.raft.errors import CommandError, VersionError, describe_error
 from rafthttp.state.encoding import results
 from rafthttp.state.encoding.methods import PLAIN, RETURN, Method, struct_default
+from rafthttp.state.format1.shapes import describe, describe_object
+from rafthttp.state.format1.unusual_values import decode_unusual
+from rafthttp.state.format1.values import has_type
 from rafthttp.state.values.annotations.declared import NO_DEFAULT
 from rafthttp.state.values.checksums import Checksums
 from rafthttp.state.values.conversion import ENCODER, make_decoder
-from rafthttp.state.values.packing import unpack
+from rafthttp.state.values.packing import UnreadableError, unpack
 from rafthttp.state.values.reader import Reader
 from rafthttp.state.values.table import Table
 
@@ -150,6 +150,14 @@ def old_method(method: Method) -> OldMethod | None:
         except TypeError:
             method.old = False
     return method.old or None
+
+
+def decode_old_result(method: Method, answer: bytes) -> Any:
+    """Return the result in an answer of format 1, or raise one of `UNFIT`."""
+    old = old_method(method)
+    if old is None:
+        raise UnreadableError("it is of another release")
+    return old.decode_result(answer)
 
 
 def encode_request(

@@ -11,8 +11,8 @@ from harness.servers.typed_nodes import EmptyFSM, TypedNodes
 from harness.typed_members import Members
 from harness.waiting import until
 from rafthttp import Node, StateMachine, command
-from rafthttp.compat.format1 import change
 from rafthttp.features.cluster_state import ClusterState
+from rafthttp.member.copies import format_change as change
 from rafthttp.state.replica import forking
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.replica.rules import Rules

@@ -11,21 +11,23 @@ import io
 import logging
 import time
 from functools import partial
-from typing import TYPE_CHECKING, Any, BinaryIO, Final
+from typing import Any, BinaryIO, Final
 
-from rafthttp.compat.format1.rules import OldRules
 from rafthttp.raft.errors import RaftError
 from rafthttp.raft.fsm import CaptureLostError
-from rafthttp.state.encoding.format1 import OUTDATED, UNCHECKED, UNFIT
+from rafthttp.raft.raft import Raft
 from rafthttp.state.replica.active_rules import encode_activation
 from rafthttp.state.replica.forking import Forker
+from rafthttp.state.replica.format1_rules import OldRules
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.replica.snapshots import Trial
 
-if TYPE_CHECKING:  # a client needs no server
-    from rafthttp.raft.raft import Raft
-
 _log = logging.getLogger("rafthttp.node")
+
+UNCHECKED: Final = b"?"
+UNFIT: Final = b"!"
+OUTDATED: Final = b"~"
+"""These follow the digest of a member that must not change to format 2."""
 
 _PAUSE_SECONDS: Final = 0.05
 _READ_SECONDS: Final = 1.0

@@ -9,7 +9,7 @@ from pydantic import BaseModel, Field
 from harness.servers.typed_nodes import TypedNodes
 from harness.waiting import until
 from rafthttp import Node, StateMachine, command
-from rafthttp.member.copies import agreement
+from rafthttp.member import agreement
 from rafthttp.member.copies.reports import Condition
 
 

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import ast
-from graphlib import TopologicalSorter
+import tomllib
 from pathlib import Path
-
-import pytest
 
 ROOT = Path(__file__).parents[1]
 TESTS = ROOT / "tests"
@@ -41,15 +39,8 @@ def test_each_folder_says_what_it_is_for() -> None:
         assert ast.get_docstring(ast.parse(path.read_bytes())), name
 
 
-@pytest.mark.slow
-def test_no_modules_import_each_other_in_a_circle_however_late() -> None:
-    known, imports = modules(), TopologicalSorter()
-    for name, path in known.items():
-        for node in ast.walk(ast.parse(path.read_bytes())):
-            if isinstance(node, ast.Import):
-                imports.add(name, *(alias.name for alias in node.names))
-            elif isinstance(node, ast.ImportFrom):
-                for alias in node.names:
-                    inner = f"{node.module}.{alias.name}"
-                    imports.add(name, inner if inner in known else node.module)
-    imports.prepare()  # raises `CycleError`, which names the modules
+def test_no_import_contract_has_an_exception() -> None:
+    settings = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))
+    options = {key for rule in settings["tool"]["importlinter"]["contracts"] for key in rule}
+    assert "layers" in options
+    assert [key for key in options if "ignore" in key or "skip" in key] == []

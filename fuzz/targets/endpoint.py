@@ -24,8 +24,8 @@ from fuzz.targets.target import Target, choices, cut
 from harness.servers.endpoints import RecordingReceiver
 from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse, Handler
 from rafthttp.http.servers.listener import Listener
-from rafthttp.http.servers.uvicorn.httptools import RaftHttpToolsProtocol
-from rafthttp.http.servers.uvicorn.protocol import RaftH11Protocol
+from rafthttp.http.uvicorn_support.httptools import RaftHttpToolsProtocol
+from rafthttp.http.uvicorn_support.protocol import RaftH11Protocol
 from rafthttp.raft.transport.socket_stream import TransportStream
 
 _LOGGERS: Final = ("uvicorn", "uvicorn.error", "rafthttp.http")

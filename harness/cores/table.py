@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from rafthttp.raft.core.host_leases.rules import HostLeases, Lease
+from rafthttp.raft.core.host_leases import HostLeases, Lease
 from rafthttp.raft.types import Index
 
 KEYS: Final = 3

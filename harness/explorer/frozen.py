@@ -16,7 +16,7 @@ from msgspec import Struct
 
 from rafthttp.raft.core.clients import Clients
 from rafthttp.raft.core.consensus import Consensus
-from rafthttp.raft.core.host_leases.rules import HostLeases
+from rafthttp.raft.core.host_leases import HostLeases
 from rafthttp.raft.core.leadership import Leadership
 from rafthttp.raft.core.lease import ReadLease, ReadRounds
 from rafthttp.raft.core.ready import CoreConfig, Ready, SoftState

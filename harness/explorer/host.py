@@ -14,8 +14,8 @@ from harness.cores.table import Cache, Change, Record, Table
 from harness.explorer.frozen import NOW_NS, freeze_leases, thaw_leases
 from harness.explorer.server import Event, FrozenServer, Granted, LiveServer, Packet
 from rafthttp.raft.core.consensus import Consensus
-from rafthttp.raft.core.host_leases.holders import HOLD_NS
-from rafthttp.raft.core.host_leases.rules import LeaseRequest
+from rafthttp.raft.core.host_leases import LeaseRequest
+from rafthttp.raft.core.lease_holders import HOLD_NS
 from rafthttp.raft.core.ready import CoreConfig, Ready
 from rafthttp.raft.types import Index, ServerID
 

@@ -7,10 +7,10 @@ from typing import Any, Final
 
 from harness.cores.table import Change, Table
 from harness.mutants.mutant import Patch
-from rafthttp.raft.core.host_leases import holders
-from rafthttp.raft.core.host_leases.holders import LEASE_NS, Holders
-from rafthttp.raft.core.host_leases.rules import HostLeases, LeaseRequest
+from rafthttp.raft.core import lease_holders as holders
+from rafthttp.raft.core.host_leases import HostLeases, LeaseRequest
 from rafthttp.raft.core.leadership import Leadership
+from rafthttp.raft.core.lease_holders import LEASE_NS, Holders
 from rafthttp.raft.core.membership import ConfigurationHistory
 from rafthttp.raft.core.role import RoleChanges
 from rafthttp.raft.types import Index

@@ -20,7 +20,7 @@ from harness.server_simulator.jobs import DEVICE
 from harness.server_simulator.loop import Process, VirtualLoop
 from harness.server_simulator.machine import Registers
 from harness.server_simulator.network import VirtualNetwork
-from rafthttp.http.servers.descriptors.accepting import SocketAcceptor
+from rafthttp.http.descriptors.accepting import SocketAcceptor
 from rafthttp.http.servers.listener import Listener
 from rafthttp.member.membership.autopilot import AutopilotConfig
 from rafthttp.node.node import Node

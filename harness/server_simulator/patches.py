@@ -22,10 +22,10 @@ from harness import failed_runs
 from harness.server_simulator.jobs import VirtualJobs
 from harness.server_simulator.loop import VirtualLoop
 from harness.server_simulator.memory import small_limits
+from rafthttp.http.descriptors import accepting, listening_socket
 from rafthttp.http.membership import ChangeRequest
 from rafthttp.http.outgoing.connection import ClientConnection
 from rafthttp.http.security.secret_files import write_secret
-from rafthttp.http.servers.descriptors import accepting, listening_socket
 from rafthttp.member.membership import discovery as find_cluster
 from rafthttp.member.membership import member as membership
 from rafthttp.raft.runtime import threads

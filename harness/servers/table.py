@@ -21,8 +21,8 @@ from harness.servers.web_servers import COMMANDS
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.servers.aiohttp import AiohttpEndpoint
 from rafthttp.http.servers.listener import Listener
-from rafthttp.http.servers.uvicorn.httptools import RaftHttpToolsProtocol
-from rafthttp.http.servers.uvicorn.protocol import RaftH11Protocol
+from rafthttp.http.uvicorn_support.httptools import RaftHttpToolsProtocol
+from rafthttp.http.uvicorn_support.protocol import RaftH11Protocol
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,8 +15,8 @@ from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.layer import Layer
 from rafthttp.http.outgoing.dial import dial_tcp
 from rafthttp.http.servers.listener import Listener
-from rafthttp.http.servers.uvicorn.httptools import RaftHttpToolsProtocol
-from rafthttp.http.servers.uvicorn.protocol import RaftH11Protocol
+from rafthttp.http.uvicorn_support.httptools import RaftHttpToolsProtocol
+from rafthttp.http.uvicorn_support.protocol import RaftH11Protocol
 from rafthttp.raft.transport.protocols import Stream
 from rafthttp.raft.types import ServerAddress
 

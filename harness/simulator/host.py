@@ -15,8 +15,8 @@ from harness.invariants.fresh_tables import check_hits
 from harness.simulator.faults import MS
 from harness.simulator.process import Process
 from rafthttp.raft.core.consensus import Consensus
-from rafthttp.raft.core.host_leases.holders import Refusal
-from rafthttp.raft.core.host_leases.rules import LeaseRequest
+from rafthttp.raft.core.host_leases import LeaseRequest
+from rafthttp.raft.core.lease_holders import Refusal
 from rafthttp.raft.core.ready import CoreConfig, Ready
 from rafthttp.raft.types import Index
 

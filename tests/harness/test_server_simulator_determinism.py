@@ -6,7 +6,7 @@ import secrets
 import socket
 
 from harness.server_simulator.runs import simulated
-from rafthttp.http.servers.descriptors.listening_socket import Listening
+from rafthttp.http.descriptors.listening_socket import Listening
 from rafthttp.raft.offline.backup_info import describe
 from rafthttp.raft.storage.protocols import SnapshotMeta
 from rafthttp.raft.types import Configuration

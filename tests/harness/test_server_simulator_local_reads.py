@@ -10,9 +10,9 @@ from rafthttp.features.cache.local import entries, keeper
 from rafthttp.features.cache.local.table import Table
 from rafthttp.features.cache.state import CacheState
 from rafthttp.member.assembly import _Stored
-from rafthttp.raft.core.host_leases.holders import Holders
-from rafthttp.raft.core.host_leases.rules import HostLeases
+from rafthttp.raft.core.host_leases import HostLeases
 from rafthttp.raft.core.leadership import Leadership
+from rafthttp.raft.core.lease_holders import Holders
 from rafthttp.raft.leasing import Leases
 from rafthttp.raft.runtime.commands.applier import Applier
 

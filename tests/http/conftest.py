@@ -14,8 +14,8 @@ from harness.servers.endpoints import ServerKind
 from harness.servers.ports import free_ports
 from harness.servers.web_servers import hypercorn_tracebacks
 from harness.servers.websocket_servers import WEBSOCKET_SERVERS
-from rafthttp.http.servers.uvicorn.httptools import RaftHttpToolsProtocol
-from rafthttp.http.servers.uvicorn.protocol import RaftH11Protocol
+from rafthttp.http.uvicorn_support.httptools import RaftHttpToolsProtocol
+from rafthttp.http.uvicorn_support.protocol import RaftH11Protocol
 
 LOOPS = {"asyncio": asyncio.new_event_loop, "uvloop": uvloop.new_event_loop}
 SERVERS = {

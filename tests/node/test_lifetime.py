@@ -229,9 +229,7 @@ async def test_a_node_stops_without_an_error_after_file_descriptors_ran_out(
         looks += 1
         raise OSError(errno.EMFILE, "Too many open files")
 
-    monkeypatch.setattr(
-        "rafthttp.http.servers.descriptors.listening_socket.os.listdir", no_descriptor
-    )
+    monkeypatch.setattr("rafthttp.http.descriptors.listening_socket.os.listdir", no_descriptor)
     async with lone(None):
         await until(lambda: looks > 1, "it looks again")
 

@@ -59,14 +59,14 @@ def run(arguments: list[str]) -> int:
 
 def _run(name: str, arguments: list[str]) -> int:
     if _is_old(name, arguments):
-        from rafthttp.compat.commands import dispatch as commands
+        from rafthttp.cli.deprecated import dispatch as commands
 
         return commands.run(name, arguments)
     parser = parser_of(name)
     if name in COMMANDS:
         options = parser.read(arguments)
         if name == "serve" and began_without_list(options):
-            from rafthttp.compat.commands.serve import serve_again
+            from rafthttp.cli.deprecated.serve import serve_again
 
             return serve_again(options)
         return options.run(options) or ExitCode.DONE

@@ -1,4 +1,4 @@
-"""Programs and data of earlier releases, on today's code.
+"""Programs and data of the first release, on today's code.
 
-The other packages import it only to hand over to it, so it is loaded only when it is used.
+`public_names` and `cli` load it only when it is used.
 """

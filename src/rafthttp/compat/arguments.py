@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from rafthttp import Config, State
-from rafthttp.compat.warn import deprecated
+from rafthttp.deprecation import deprecated
 from rafthttp.raft import LogPosition, LogWrite, RoleCause
 
 _CONFIG_FIELDS: Final = """

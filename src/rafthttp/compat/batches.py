@@ -8,7 +8,7 @@ from functools import partial, wraps
 from typing import Any, Final
 
 from rafthttp import FSM, Log
-from rafthttp.compat.warn import deprecated
+from rafthttp.deprecation import deprecated
 
 _in_batch: Final[ContextVar[object]] = ContextVar("in_batch", default=None)
 """The state machine whose `apply_batch` is running. That may call its `apply`."""

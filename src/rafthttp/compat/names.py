@@ -10,7 +10,7 @@ from importlib.machinery import ModuleSpec
 from types import ModuleType
 from typing import Final
 
-from rafthttp.compat.warn import deprecated
+from rafthttp.deprecation import deprecated
 
 _MOVED: Final = {
     "rafthttp.http": """

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from rafthttp import FSM, Config, ConfigError, Node, ServerID, SessionFSM
 from rafthttp.compat.joining import FirstAdmission, join_target
-from rafthttp.compat.warn import deprecated
+from rafthttp.deprecation import deprecated
 from rafthttp.http.incoming.asgi import serve, serve_lifespan
 from rafthttp.http.messages import NOTHING_DONE, Request, Response, text_response
 

@@ -7,7 +7,7 @@ import ssl as ssl_module
 from collections.abc import Sequence
 
 from rafthttp import ServerID, State, http
-from rafthttp.compat.warn import deprecated
+from rafthttp.deprecation import deprecated
 from rafthttp.http.outgoing.changes import Changed
 from rafthttp.member.membership import autopilot
 from rafthttp.raft.support.supervisor import Supervisor

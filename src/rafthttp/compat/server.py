@@ -7,7 +7,7 @@ from typing import Any, Protocol, Self, runtime_checkable
 
 from rafthttp import FSM, Config, Configuration, Server, ServerAddress, ServerID, raft
 from rafthttp.compat.transports import with_todays_calls
-from rafthttp.compat.warn import deprecated
+from rafthttp.deprecation import deprecated
 from rafthttp.raft import LatestConfiguration, LogBatch, LogPosition, LogStore, Raft, SnapshotStore
 from rafthttp.state.sessions.first_log import convert_first_log
 from rafthttp.state.sessions.fsm import SessionFSM

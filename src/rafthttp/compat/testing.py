@@ -10,7 +10,7 @@ from typing import Any, BinaryIO
 import msgpack
 
 from rafthttp import FSM, BytesSnapshot, Log, ServerID
-from rafthttp.compat.warn import deprecated
+from rafthttp.deprecation import deprecated
 from rafthttp.raft import LogStore, LogType
 from rafthttp.testing import Cluster
 

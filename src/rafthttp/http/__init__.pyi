@@ -1,4 +1,5 @@
 from rafthttp.http.administrator import Administrator as Administrator
+from rafthttp.http.descriptors.accepting import clients_max as clients_max
 from rafthttp.http.incoming.handler import ForwardRequest as ForwardRequest
 from rafthttp.http.incoming.handler import ForwardResponse as ForwardResponse
 from rafthttp.http.incoming.handler import Handler as Handler
@@ -32,7 +33,6 @@ from rafthttp.http.security.secret_files import write_secret as write_secret
 from rafthttp.http.security.tls_files import TLSFiles as TLSFiles
 from rafthttp.http.security.tokens import Tokens as Tokens
 from rafthttp.http.servers.aiohttp import AiohttpEndpoint as AiohttpEndpoint
-from rafthttp.http.servers.descriptors.accepting import clients_max as clients_max
 from rafthttp.http.servers.listener import Listener as Listener
-from rafthttp.http.servers.uvicorn.choose import UvicornServer as UvicornServer
-from rafthttp.http.servers.uvicorn.choose import raft_protocol as raft_protocol
+from rafthttp.http.uvicorn_support.choose import UvicornServer as UvicornServer
+from rafthttp.http.uvicorn_support.choose import raft_protocol as raft_protocol

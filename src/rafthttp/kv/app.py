@@ -100,7 +100,7 @@ def _first_release_routes(node: Node[KeyValues]) -> list[Route]:
     """Return the deprecated routes. With that release's flags, `/healthz` answers JSON."""
 
     async def hand_over(name: str, request: Request) -> Response:
-        from rafthttp.compat.kv import routes as kv_routes
+        from rafthttp.kv.deprecated import routes as kv_routes
 
         response: Response = await getattr(kv_routes, name)(node, request)
         return response

@@ -241,19 +241,19 @@ class KVClient:
 
     async def get_with_digest(self, key: str, *, stale: bool = False) -> tuple[bytes, str] | None:
         """Return a value and its SHA-256. Deprecated: use `get` and `etag`."""
-        from rafthttp.compat.kv.client import get_with_digest
+        from rafthttp.kv.deprecated.client import get_with_digest
 
         return await get_with_digest(self, key, stale)
 
     async def leave(self) -> dict[str, Any]:
         """Make the first node leave its cluster. Deprecated: use `Administrator.leave`."""
-        from rafthttp.compat.kv.client import leave
+        from rafthttp.kv.deprecated.client import leave
 
         return await leave(self)
 
     async def transfer(self, to: str | None = None) -> dict[str, Any]:
         """Let another member lead. Deprecated: use `Administrator.transfer`."""
-        from rafthttp.compat.kv.client import transfer
+        from rafthttp.kv.deprecated.client import transfer
 
         return await transfer(self, to)
 
@@ -431,7 +431,7 @@ def _quoted(tag: str) -> str:
 
 def _chosen(consistency: Consistency | str, stale: bool | None) -> Consistency:
     if stale is not None:
-        from rafthttp.compat.kv.client import consistency_of
+        from rafthttp.kv.deprecated.client import consistency_of
 
         return consistency_of(stale)
     if isinstance(consistency, Consistency):

@@ -4,6 +4,6 @@
 def __getattr__(name: str) -> object:
     if name.startswith("_"):  # tools look for such names in every module
         raise AttributeError(name)
-    from rafthttp.compat.kv.client import name_in_commands
+    from rafthttp.kv.deprecated.client import name_in_commands
 
     return name_in_commands(name)

@@ -33,7 +33,7 @@ class KeyInfo:
 
     def __getitem__(self, position: int) -> str | int:
         """Index or unpack this as a tuple, which is deprecated."""
-        from rafthttp.compat.warn import deprecated
+        from rafthttp.deprecation import deprecated
 
         deprecated("KeyInfo as a tuple", "write info.key and info.size")
         return (self.key, self.size)[position]

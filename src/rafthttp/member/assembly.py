@@ -17,8 +17,8 @@ from rafthttp.http.incoming.handler import ForwardHandler, Handler
 from rafthttp.http.layer import Layer
 from rafthttp.http.security.identity import Identity
 from rafthttp.http.security.secret_files import new_secret
+from rafthttp.member.agreement import Agreement
 from rafthttp.member.connections import Connections
-from rafthttp.member.copies.agreement import Agreement
 from rafthttp.member.copies.own_copy import OwnCopy
 from rafthttp.member.data_dirs import check_relative
 from rafthttp.member.forwarding.batches import BATCH_SIZE_BYTES_MAX

@@ -12,8 +12,8 @@ import os
 from collections.abc import Callable
 from functools import partial
 
+from rafthttp.http.descriptors.guard import DescriptorGuard
 from rafthttp.http.incoming.calls import CallServer
-from rafthttp.http.servers.descriptors.guard import DescriptorGuard
 from rafthttp.http.streams.call_frames import SETTLE_SECONDS
 from rafthttp.member.forwarding.requests import LeaderClient
 from rafthttp.member.web_server import STOPPED_CHECK_SECONDS, PortWatcher

@@ -17,7 +17,7 @@ from rafthttp.features.feature import Features
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.layer import Layer
 from rafthttp.http.membership import handle_change_requests
-from rafthttp.member.copies.agreement import Agreement
+from rafthttp.member.agreement import Agreement
 from rafthttp.member.copies.own_copy import OwnCopy
 from rafthttp.member.forwarding.requests import LeaderClient, Requests
 from rafthttp.member.hand_over import hand_over_when_web_server_stops, settle_and_hand_over

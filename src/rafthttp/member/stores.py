@@ -25,7 +25,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from rafthttp.http.servers.descriptors.listening_socket import served_addresses
+from rafthttp.http.descriptors.listening_socket import served_addresses
 from rafthttp.raft.errors import ConfigError, DataDirectoryError, DirectoryInUseError
 from rafthttp.raft.storage.lock import DirectoryLock
 from rafthttp.raft.storage.memory import MemorySnapshotStore, MemoryStore

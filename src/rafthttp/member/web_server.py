@@ -9,8 +9,8 @@ from collections.abc import Callable
 from contextlib import closing, nullcontext, suppress
 from typing import Final
 
-from rafthttp.http.servers.descriptors.guard import DescriptorGuard
-from rafthttp.http.servers.descriptors.listening_socket import Listening, served_addresses
+from rafthttp.http.descriptors.guard import DescriptorGuard
+from rafthttp.http.descriptors.listening_socket import Listening, served_addresses
 from rafthttp.http.validation import split_address
 from rafthttp.raft.support.backoff import backoff
 

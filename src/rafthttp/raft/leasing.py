@@ -1,4 +1,4 @@
-"""Request and grant host leases. `core/host_leases/rules.py` has the rules."""
+"""Request and grant host leases. `core/host_leases.py` has the rules."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, Protocol
 
 from rafthttp.raft.calls import CallChecks
-from rafthttp.raft.core.host_leases.holders import HOLD_NS, Refusal
-from rafthttp.raft.core.host_leases.rules import Lease, LeaseRequest
+from rafthttp.raft.core.host_leases import Lease, LeaseRequest
+from rafthttp.raft.core.lease_holders import HOLD_NS, Refusal
 from rafthttp.raft.errors import OverloadedError
 from rafthttp.raft.reading import Asker, Reads
 from rafthttp.raft.runtime.clock import boot_ns

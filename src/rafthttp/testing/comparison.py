@@ -11,7 +11,7 @@ import msgspec
 
 from rafthttp.http.outgoing.requests import MemberClient
 from rafthttp.http.validation import parse_address
-from rafthttp.member.copies.agreement import WHOLE
+from rafthttp.member.agreement import WHOLE
 from rafthttp.member.copies.reports import STATE
 from rafthttp.raft.errors import PeerUnreachableError
 from rafthttp.state.replica.inspection import OF_COMMAND

@@ -10,8 +10,8 @@ import pytest
 from harness.servers.endpoints import ServerKind, raw_connection
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.security.access import allow_everybody
-from rafthttp.http.servers.uvicorn.httptools import RaftHttpToolsProtocol
-from rafthttp.http.servers.uvicorn.protocol import RaftH11Protocol
+from rafthttp.http.uvicorn_support.httptools import RaftHttpToolsProtocol
+from rafthttp.http.uvicorn_support.protocol import RaftH11Protocol
 from rafthttp.raft.errors import RemoteError
 from rafthttp.raft.transport.client import check_sender
 from rafthttp.raft.types import Server, ServerAddress, ServerID

@@ -15,8 +15,8 @@ from rafthttp.http.incoming import budgets as bodies
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.security.access import PeerInfo, Principal, Refusal
 from rafthttp.http.servers.aiohttp import AiohttpEndpoint
-from rafthttp.http.servers.uvicorn.httptools import RaftHttpToolsProtocol
-from rafthttp.http.servers.uvicorn.protocol import RaftH11Protocol
+from rafthttp.http.uvicorn_support.httptools import RaftHttpToolsProtocol
+from rafthttp.http.uvicorn_support.protocol import RaftH11Protocol
 
 BODY_BYTES = 12 << 20
 

@@ -269,7 +269,7 @@ async def test_invalid_requests_get_a_reason(kind: ServerKind) -> None:
 async def test_silent_and_slow_clients_are_disconnected(
     kind: ServerKind, beginning: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("rafthttp.http.servers.descriptors.accepting.HEAD_SECONDS", 0.1)
+    monkeypatch.setattr("rafthttp.http.descriptors.accepting.HEAD_SECONDS", 0.1)
     async with kind.serve(Handler()) as port, raw_connection(port) as raw:
         raw.send(beginning)
         rest = asyncio.create_task(raw.rest())
@@ -283,7 +283,7 @@ async def test_an_idle_stream_has_no_deadline(
     kind: ServerKind, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """S76: an idle stream lives on after the handshake's deadline."""
-    monkeypatch.setattr("rafthttp.http.servers.descriptors.accepting.HEAD_SECONDS", 2.0)
+    monkeypatch.setattr("rafthttp.http.descriptors.accepting.HEAD_SECONDS", 2.0)
     handler = Handler(timeout=2.0)
     async with kind.serve(handler) as port, echoing(handler):
         stream = await layer_on(handler, port).dial(local(port), 2.0)

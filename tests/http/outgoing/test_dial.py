@@ -193,7 +193,7 @@ async def test_a_new_certificate_is_used_for_new_connections_only(
 async def test_a_client_that_never_ends_its_tls_handshake_is_closed(
     authority: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("rafthttp.http.servers.descriptors.accepting.HEAD_SECONDS", 0.2)
+    monkeypatch.setattr("rafthttp.http.descriptors.accepting.HEAD_SECONDS", 0.2)
     server = server_context(authority.issue_cert("127.0.0.1"))
     listener = Listener(Handler(), "127.0.0.1", 0, ssl=server)
     async with listener, raw_connection(listener.port) as raw:

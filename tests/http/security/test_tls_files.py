@@ -11,10 +11,10 @@ import trustme
 
 from harness.servers.in_process import address_of, loopback_listener
 from harness.waiting import until
+from rafthttp.http.descriptors.accepting import SocketAcceptor
 from rafthttp.http.outgoing.dial import dial_tls
 from rafthttp.http.security import secret_files
 from rafthttp.http.security.tls_files import TLSFiles
-from rafthttp.http.servers.descriptors.accepting import SocketAcceptor
 from rafthttp.member.settings import NodeSettings
 from rafthttp.raft.errors import ConfigError, PeerUnreachableError
 from rafthttp.raft.transport.socket_stream import TransportStream

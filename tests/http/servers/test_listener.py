@@ -22,11 +22,11 @@ from harness.servers.endpoints import (
     raw_connection,
 )
 from harness.waiting import until
+from rafthttp.http.descriptors import accepting
 from rafthttp.http.incoming.handler import ForwardRequest, Handler
 from rafthttp.http.messages import ForwardResponse
 from rafthttp.http.security.roles import Role
 from rafthttp.http.servers import listener as listener_module
-from rafthttp.http.servers.descriptors import accepting
 from rafthttp.http.servers.listener import Listener
 
 UPGRADE = b"GET /raft HTTP/1.1\r\nHost: x\r\nUpgrade: raft\r\n\r\n"

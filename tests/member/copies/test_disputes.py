@@ -34,7 +34,8 @@ from rafthttp import (
 )
 from rafthttp.cli import run
 from rafthttp.http import Administrator, dial_tcp, read_secrets
-from rafthttp.member.copies import agreement, disputes
+from rafthttp.member import agreement
+from rafthttp.member.copies import disputes
 from rafthttp.member.copies.disputes import next_dispute
 from rafthttp.member.copies.guard import CopyGuard
 from rafthttp.member.copies.reports import Condition, Question, StateReport, Verdict

@@ -10,7 +10,7 @@ from harness.servers.typed_nodes import TypedNodes
 from harness.shop_releases import call, compare_often
 from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import Node, StateMachine, VersionError, cli, command
-from rafthttp.member.copies import agreement
+from rafthttp.member import agreement
 from rafthttp.member.operations import releases
 from rafthttp.member.releases import filled, hold
 from rafthttp.member.releases.hold_file import has_hold, store_hold

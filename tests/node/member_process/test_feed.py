@@ -14,7 +14,7 @@ from harness.servers.typed_nodes import TypedNodes
 from harness.sizes import some_quick
 from harness.waiting import until
 from rafthttp import Config, Node, RaftError, StateMachine, VersionError, command
-from rafthttp.member.copies import agreement
+from rafthttp.member import agreement
 from rafthttp.node.member_process import feed
 from rafthttp.raft.errors import CorruptLogError
 

@@ -6,12 +6,11 @@ from argparse import Namespace
 from pathlib import Path
 from typing import Final
 
+from rafthttp.admin.stored_hold import change_stored_hold
 from rafthttp.cli.commands.members import add_member_options, administer
 from rafthttp.cli.options import file_path
 from rafthttp.cli.output import CommandFailedError, ExitCode, note, out
 from rafthttp.cli.parser import Parser
-from rafthttp.member.releases.hold_file import HOLD_FILE, store_hold
-from rafthttp.raft.storage.sqlite import DATABASE_FILE
 
 _ACTIVATE_SECONDS: Final = 200.0
 """The leader may read the whole state three times."""
@@ -78,16 +77,11 @@ def activate(options: Namespace) -> None:
 def _store(directory: Path, *, is_held: bool) -> None:
     """Create or remove the hold's file. The directory must be empty, or that of a member."""
     try:
-        names = {path.name for path in directory.iterdir()} - {HOLD_FILE, "lost+found"}
-        if names and DATABASE_FILE not in names:
-            raise CommandFailedError(
-                f"{directory} has other files than a member's, and was not changed. Check the path"
-            )
-        store_hold(directory, is_held=is_held)
+        has_data = change_stored_hold(directory, is_held=is_held)
     except OSError as error:
         raise CommandFailedError(
             f"cannot write to {directory}: {error.strerror}. Name the member's data directory, and"
             " run this as its owner"
         ) from None
-    if not names:
+    if not has_data:
         note(f"{directory} has no data yet. If the member has run before, check the path")

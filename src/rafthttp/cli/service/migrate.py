@@ -17,7 +17,7 @@ def migrate_options(parser: Parser) -> None:
 
 def migrate(options: Namespace) -> None:
     """Hand over to the code that knows the old format."""
-    from rafthttp.compat.kv.migrate import migrate as write_backup
+    from rafthttp.compat.migrate import migrate as write_backup
 
     for line in write_backup(options.data_dir, options.file).splitlines():
         out(line)

@@ -9,8 +9,8 @@ from typing import Final
 
 from rafthttp.host.guesses.runners import has_test_runner, is_in_django_test
 from rafthttp.host.role import Caller, Guesses, Occasion, given_role
-from rafthttp.http.servers.descriptors.listening_socket import served_addresses
-from rafthttp.http.servers.uvicorn.server import is_run_without_tls
+from rafthttp.http.descriptors.listening_socket import served_addresses
+from rafthttp.http.uvicorn_support.server import is_run_without_tls
 from rafthttp.raft.errors import ConfigError
 
 _SERVERS: Final = ("uvicorn.", "hypercorn.", "granian.", "daphne.", "gunicorn.asgi.")

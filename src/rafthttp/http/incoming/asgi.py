@@ -1,8 +1,8 @@
 """The endpoint as an ASGI application, on any ASGI server.
 
 ASGI has no way to hand over a connection's socket, so streams use WebSocket (`asgi_websocket.py`),
-except under uvicorn (`http/servers/uvicorn/connection.py`). A server with an adapter puts a
-`Connection` into `scope["extensions"]` (`http/servers/uvicorn/protocol.py`).
+except under uvicorn (`http/uvicorn_support/connection.py`). A server with an adapter puts a
+`Connection` into `scope["extensions"]` (`http/uvicorn_support/protocol.py`).
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ from urllib.parse import quote
 
 from rafthttp.http.headers import HeaderFields, Headers, PeerCertificate, SocketAddress
 from rafthttp.http.incoming.asgi_websocket import AsgiStream
-from rafthttp.http.messages import Request, Response, encoded_headers, text_response
-from rafthttp.http.servers.uvicorn.connection import UvicornConnection
-from rafthttp.http.servers.uvicorn.server import prepare_for_upgrades
+from rafthttp.http.messages import EXTENSION, Request, Response, encoded_headers, text_response
+from rafthttp.http.uvicorn_support.connection import UvicornConnection
+from rafthttp.http.uvicorn_support.server import prepare_for_upgrades
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.transport.protocols import Stream
 from rafthttp.raft.transport.socket_stream import TransportStream
@@ -30,9 +30,6 @@ Handle: TypeAlias = Callable[[Request], Awaitable[Response | None]]
 """`Handler.handle`."""
 
 _T = TypeVar("_T")
-
-EXTENSION: Final = "rafthttp.connection"
-"""Key in `scope["extensions"]` for a server's `Connection`."""
 
 STOP_SECONDS: Final = 1.0
 """How long a stop waits for forwarded calls: the outcome of a cancelled call is unknown."""

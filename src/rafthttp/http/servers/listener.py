@@ -2,7 +2,7 @@
 
 For applications without a web server, or members on a port of their own. It limits everything that
 a client can do before it is authorised: the number of connections, the size of a request head, and
-the time until the head is complete (`http/servers/descriptors/accepting.py`).
+the time until the head is complete (`http/descriptors/accepting.py`).
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ from typing import Final, Self
 
 import h11
 
+from rafthttp.http.descriptors.accepting import AcceptedConnection, SocketAcceptor
 from rafthttp.http.headers import HEAD_SIZE_BYTES_MAX, Headers, RequestHead, usual_upgrade
 from rafthttp.http.incoming.asgi import Handle
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.messages import Request, Response, text_response
-from rafthttp.http.servers.descriptors.accepting import AcceptedConnection, SocketAcceptor
 from rafthttp.http.streams.handshake import printable
 from rafthttp.http.validation import parse_path
 from rafthttp.raft.errors import RequestRefusedError

@@ -13,7 +13,7 @@ from collections.abc import Collection
 from typing import Final
 
 from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
-from rafthttp.member.copies.agreement import Agreement
+from rafthttp.member.agreement import Agreement
 from rafthttp.member.operations.administrators import response_for
 from rafthttp.member.parts import NodeOfParts, NodeParts
 from rafthttp.member.releases.hold import HOLD, Hold, Step

@@ -17,7 +17,7 @@ from rafthttp.features.feature import Features
 from rafthttp.http.incoming.handler import ForwardHandler, ForwardRequest, ForwardResponse
 from rafthttp.http.messages import NOTHING_DONE
 from rafthttp.http.streams.call_frames import RECEIPT, Receipt
-from rafthttp.member.copies.agreement import Agreement, answer_state_request
+from rafthttp.member.agreement import Agreement, answer_state_request
 from rafthttp.member.copies.repair import COPY
 from rafthttp.member.copies.reports import STATE
 from rafthttp.member.forwarding import format as messages

@@ -9,10 +9,10 @@ import ssl
 from typing import Final
 
 from rafthttp.host.protocol.messages import Supervision
+from rafthttp.http.descriptors.accepting import SocketAcceptor
 from rafthttp.http.incoming.asgi import Handle
 from rafthttp.http.messages import NOTHING_DONE, Request, Response, text_response
 from rafthttp.http.probes import probe_paths
-from rafthttp.http.servers.descriptors.accepting import SocketAcceptor
 from rafthttp.http.servers.listener import ServedConnections, listen
 from rafthttp.http.validation import split_address
 from rafthttp.node.served import ServedNode

@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Final
 
-from rafthttp.http.servers.uvicorn.server import logged_request
+from rafthttp.http.uvicorn_support.server import logged_request
 from rafthttp.member.copies.reports import STATE
 from rafthttp.member.forwarding.format import APPLY, READ_INDEX
 from rafthttp.member.monitoring.poll import REPORT

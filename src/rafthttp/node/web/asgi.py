@@ -14,7 +14,7 @@ from rafthttp.http.details import MAY_SEE_DETAILS
 from rafthttp.http.incoming.asgi import Receive, Scope, Send, serve, serve_lifespan
 from rafthttp.http.messages import NOTHING_DONE, Request, Response, text_response
 from rafthttp.http.probes import HEALTH, is_probe, probe_paths
-from rafthttp.http.servers.uvicorn.server import root_path_of
+from rafthttp.http.uvicorn_support.server import root_path_of
 from rafthttp.node.runner import Runner
 from rafthttp.node.served import ServedNode
 from rafthttp.node.web.asgi_passing import AsgiPasser

@@ -28,13 +28,13 @@ from rafthttp.http.messages import (
     text_response,
 )
 from rafthttp.http.probes import is_probe
-from rafthttp.http.servers.uvicorn.connection import (
+from rafthttp.http.uvicorn_support.connection import (
     NO_SOCKET,
     UvicornConnection,
     is_http_1,
     why_never_detached,
 )
-from rafthttp.http.servers.uvicorn.server import drop_upgrade_warnings
+from rafthttp.http.uvicorn_support.server import drop_upgrade_warnings
 from rafthttp.member.settings import NO_ADDRESS
 from rafthttp.member.web_server import is_served_here
 from rafthttp.raft.errors import ConfigError, RequestRefusedError

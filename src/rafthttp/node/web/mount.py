@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from rafthttp.http.incoming.asgi import Application, Receive, Scope, Send
 from rafthttp.http.probes import probe_paths
-from rafthttp.http.servers.uvicorn.server import prepare_for_upgrades
+from rafthttp.http.uvicorn_support.server import prepare_for_upgrades
 from rafthttp.node.web.error_answers import ErrorAnswers, answer_error
 from rafthttp.node.web.first_request import FirstRequest
 from rafthttp.node.web.lifespan import Lifespan

@@ -40,7 +40,7 @@ from __future__ import annotations
 import random
 
 from rafthttp.raft.core.clients import Clients
-from rafthttp.raft.core.host_leases.rules import HostLeases
+from rafthttp.raft.core.host_leases import HostLeases
 from rafthttp.raft.core.messages import Seq
 from rafthttp.raft.core.ready import CoreConfig, InitialState, ProgressState, Ready, SoftState
 from rafthttp.raft.core.reasons import RoleCause

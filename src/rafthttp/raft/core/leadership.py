@@ -8,13 +8,13 @@ from __future__ import annotations
 from typing import Final
 
 from rafthttp.raft.core.commitment import leader_commit, quorum_index, shown_commit
-from rafthttp.raft.core.host_leases.holders import Holders
 from rafthttp.raft.core.lease import (
     ReadLease,
     ReadRounds,
     lease_length_ns,
     quorum_contact_ns,
 )
+from rafthttp.raft.core.lease_holders import Holders
 from rafthttp.raft.core.messages import Heartbeat, Send, SendSnapshot
 from rafthttp.raft.core.ready import ProgressState, Ready
 from rafthttp.raft.core.replication import Progress

@@ -53,7 +53,7 @@ def refuse_format_0(log: LogStore, snapshots: SnapshotStore, snapshot_dir: Path)
             is_typed = (first_command(log) or MAGIC).startswith(MAGIC)
         if is_typed:
             return
-        from rafthttp.compat.kv.format0 import is_format_0, refusal
+        from rafthttp.state.sessions.format0 import is_format_0, refusal
 
         if not is_format_0(first_command(log), snapshots):
             return

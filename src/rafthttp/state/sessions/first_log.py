@@ -31,7 +31,7 @@ async def convert_first_log(
         return
     if any(log.get(key) is not None for key in LATER_KEYS):
         return
-    from rafthttp.compat.sessions import convert
+    from rafthttp.state.sessions.first_log_conversion import convert
 
     work = start_task(asyncio.to_thread(convert, log, snapshots))
     try:

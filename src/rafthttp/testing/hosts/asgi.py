@@ -10,7 +10,7 @@ from typing import Any, Final
 import uvicorn
 
 from rafthttp.http import raft_protocol
-from rafthttp.http.servers.uvicorn.server import keep_paused_workers, logged_request
+from rafthttp.http.uvicorn_support.server import keep_paused_workers, logged_request
 from rafthttp.testing.hosts import copies, preparation, reporting, roles
 from rafthttp.testing.hosts.loading import load
 

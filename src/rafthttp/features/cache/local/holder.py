@@ -18,7 +18,7 @@ from rafthttp.features.cache.operations import Get
 from rafthttp.features.cache.records import LOCAL_READS, NAMESPACES_MAX
 from rafthttp.features.cache.state import CacheState
 from rafthttp.features.feature import Family
-from rafthttp.raft.core.host_leases.holders import LEASE_NS
+from rafthttp.raft.core.lease_holders import LEASE_NS
 from rafthttp.raft.errors import CommandError, OverloadedError, RaftError
 from rafthttp.raft.leasing import Leases
 from rafthttp.raft.support.backoff import backoff

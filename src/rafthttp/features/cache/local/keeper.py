@@ -1,4 +1,4 @@
-"""`TableKeeper`: keeps a member's table true to its log (`raft/core/host_leases/rules.py`)."""
+"""`TableKeeper`: keeps a member's table true to its log (`raft/core/host_leases.py`)."""
 
 from __future__ import annotations
 

@@ -1,0 +1,1 @@
+"""The methods and routes that only the first key-value service had."""

@@ -1,0 +1,56 @@
+"""Which connections are closed when file descriptors run out, by what the kernel knows of them."""
+
+from __future__ import annotations
+
+import select
+import socket
+import sys
+from contextlib import ExitStack
+
+import pytest
+
+from harness.waiting import until, wait_until
+from rafthttp import Node
+from rafthttp.http.descriptors import guard as descriptors
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has this TCP_INFO")
+def test_unanswered_connections_go_first_then_silent_ones_and_busy_ones_never(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(descriptors, "_NEWEST_KEPT", 1)
+    with socket.create_server(("127.0.0.1", 0)) as listening, ExitStack() as stack:
+        port, sockets = listening.getsockname()[1], [listening]
+
+        def connect() -> tuple[socket.socket, socket.socket]:
+            client = stack.enter_context(socket.create_connection(("127.0.0.1", port)))
+            sockets.extend((client, stack.enter_context(listening.accept()[0])))
+            return client, sockets[-1]
+
+        def least_useful() -> list[int]:
+            return descriptors._least_useful([one.fileno() for one in sockets], port)
+
+        (_, silent), (_, busy), (slow_client, slow) = connect(), connect(), connect()
+        for answered in (silent, busy):
+            answered.send(b"x")
+        assert least_useful() == []
+        monkeypatch.setattr(descriptors, "HEAD_SECONDS", 0.5)
+        wait_until(lambda: len(least_useful()) == 2, "both are silent")
+        connect()
+        slow_client.send(b"G")  # a byte now and then does not make it newer
+        busy.send(b"x")
+        assert least_useful() == [slow.fileno(), silent.fileno()]
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has this TCP_INFO")
+@pytest.mark.parametrize("switch", ["", "off"])
+async def test_the_variable_keeps_the_applications_connections_open(monkeypatch, caplog, switch):
+    monkeypatch.setenv("RAFTHTTP_CLOSE_SILENT_CONNECTIONS", switch)
+    monkeypatch.setattr(descriptors, "_NEWEST_KEPT", 0)
+    with socket.create_server(("127.0.0.1", 0)) as listening:
+        port = listening.getsockname()[1]
+        with socket.create_connection(("127.0.0.1", port)) as client, listening.accept()[0]:
+            monkeypatch.setattr(descriptors, "_count_in_use", descriptors.descriptors_max)
+            async with Node(address=f"127.0.0.1:{port}"):
+                await until(lambda: "file descriptors are in use" in caplog.text, "a sweep")
+            assert select.select([client], [], [], 0)[0] == ([] if switch else [client])

@@ -10,10 +10,10 @@ from rafthttp.raft.calls import CallChecks
 from rafthttp.raft.core.host_leases import Lease, LeaseRequest
 from rafthttp.raft.core.lease_holders import HOLD_NS, Refusal
 from rafthttp.raft.errors import OverloadedError
-from rafthttp.raft.reading import Asker, Reads
+from rafthttp.raft.reading import Reads
 from rafthttp.raft.runtime.clock import boot_ns
 from rafthttp.raft.runtime.driver import Driver
-from rafthttp.raft.types import Index, Leader, Log, LogType, State
+from rafthttp.raft.types import Asker, Index, Leader, Log, LogType, State
 
 _REQUEST_SECONDS: Final = 1.0
 """Much longer than an answer is of use, because a timeout closes the stream to the leader."""

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import NamedTuple
 
 from rafthttp.raft.calls import CallChecks
 from rafthttp.raft.core.consensus import Consensus
@@ -16,23 +15,14 @@ from rafthttp.raft.errors import (
 from rafthttp.raft.runtime.commands.reads import FollowerReads
 from rafthttp.raft.runtime.driver import Driver
 from rafthttp.raft.types import (
+    Asker,
     Index,
     Leader,
     LogPosition,
-    ServerID,
     State,
-    Term,
 )
 
 ForwardRead = Callable[[Leader, float], Awaitable[Index]]
-
-
-class Asker(NamedTuple):
-    """A follower that requests a read index, as it was after its readers began to wait."""
-
-    id: ServerID
-    term: Term
-    commit_index: Index
 
 
 class Reads:

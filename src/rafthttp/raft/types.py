@@ -214,3 +214,11 @@ class LogWrite(NamedTuple):
     truncate_from: Index | None = None
     batches: tuple[LogBatch, ...] = ()
     reset_to: Index | None = None
+
+
+class Asker(NamedTuple):
+    """A follower that requests a read index, as it was after its readers began to wait."""
+
+    id: ServerID
+    term: Term
+    commit_index: Index

@@ -9,7 +9,7 @@ from rafthttp.member.forwarding.format import (
     decode_read_index,
     encode_read_index,
 )
-from rafthttp.raft.reading import Asker
+from rafthttp.raft.types import Asker
 
 
 @pytest.mark.parametrize("milliseconds", [0, -1, 1 << 63, 1.5, True, "5", None])

@@ -40,8 +40,7 @@ from rafthttp.raft.errors import (
     UnknownLeaderError,
     describe_error,
 )
-from rafthttp.raft.reading import Asker
-from rafthttp.raft.types import Index, Leader, ServerAddress, ServerID
+from rafthttp.raft.types import Asker, Index, Leader, ServerAddress, ServerID
 
 VERSION: Final = 1
 APPLY: Final = "apply"

@@ -36,8 +36,7 @@ from rafthttp.raft.errors import (
     describe_failure,
 )
 from rafthttp.raft.raft import Raft
-from rafthttp.raft.reading import Asker
-from rafthttp.raft.types import Index, Leader, ServerAddress, ServerID, State
+from rafthttp.raft.types import Asker, Index, Leader, ServerAddress, ServerID, State
 from rafthttp.state.sessions.attempts import IS_URGENT, Effect
 from rafthttp.state.sessions.client import ClientSession
 from rafthttp.state.sessions.envelope import Payload, SessionRequest, plain

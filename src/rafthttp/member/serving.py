@@ -1,6 +1,6 @@
 """`Serving`: what `Node` needs of its running parts, wherever its member runs.
 
-`NodeParts` (`parts.py`) has the member in this process. `WorkerParts` (`workers/worker_parts.py`)
+`NodeParts` (`parts.py`) has the member in this process. `WorkerParts` (`host/copy/worker_parts.py`)
 has a copy of the state, and reaches a member process. `Node` documents the methods.
 """
 

@@ -98,7 +98,7 @@ async def test_a_known_member_that_restarts_behind_a_login_is_reported(caplog):
 def test_the_error_page_of_a_proxy_is_a_warning_once_it_lasts(caplog, monkeypatch):
     now = 0
     loop = SimpleNamespace(get_running_loop=lambda: SimpleNamespace(time=lambda: now))
-    for module in ("http.outgoing.foreign_answer", "raft.transport.repeats"):
+    for module in ("http.outgoing.foreign_answer", "raft.support.repeats"):
         monkeypatch.setattr(f"rafthttp.{module}.asyncio", loop)
     log, page = ForeignAnswerLog("/raft"), ClientResponse(502, Headers(()), b"Bad Gateway")
     for now in (*range(8), *range(100, 130)):

@@ -8,7 +8,7 @@ import pytest
 import uvicorn
 
 PACKAGE = Path(__file__).parents[3] / "src" / "rafthttp"
-HOME = PACKAGE / "http" / "servers" / "uvicorn"
+HOME = PACKAGE / "http" / "uvicorn_support"
 
 INTERNALS = {
     "RequestResponseCycle",
@@ -52,7 +52,7 @@ def internals_in(source):
                 yield from (one.name for one in names if one.name not in uvicorn.__all__)
             case ast.ImportFrom(str(module)) if module.startswith("uvicorn."):
                 yield module
-            case ast.ImportFrom(str(module), names) if ".servers.uvicorn" in module:
+            case ast.ImportFrom(str(module), names) if ".uvicorn_support" in module:
                 yield from (one.name for one in names if one.name in LEAKS or one.name[0] == "_")
             case ast.Attribute(ast.Name("uvicorn"), name) if name not in uvicorn.__all__:
                 yield name

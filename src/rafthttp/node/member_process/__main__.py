@@ -1,6 +1,6 @@
 """The program of the member process: import the application's node, and run it.
 
-`workers/launch.py` starts it for a worker, and `node/supervision` for `rafthttp member`. For
+`host/launch.py` starts it for a worker, and `node/supervision` for `rafthttp member`. For
 `rafthttp worker`, the same program runs a `TaskWorker` in place of the member.
 """
 

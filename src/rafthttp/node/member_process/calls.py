@@ -1,4 +1,4 @@
-"""Answer the questions of workers (`workers/questions.py`) with the parts of the member."""
+"""Answer the questions of workers (`host/protocol/questions.py`) with the parts of the member."""
 
 from __future__ import annotations
 

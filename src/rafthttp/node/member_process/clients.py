@@ -1,4 +1,4 @@
-"""`LocalClients`: answers the calls of this host's clients (`workers/client_frames.py`).
+"""`LocalClients`: answers the calls of this host's clients (`host/protocol/client_frames.py`).
 
 The socket has proven their user, so they sign nothing, and `authorize` is not asked.
 """

@@ -2,7 +2,7 @@
 
 These are the lines that no handler takes here, and those of `rafthttp` if a worker has other
 handlers for them. A line that no worker takes goes to the handlers that the member's imports have
-set up, or else to standard error. `workers/log_lines.py` is the other end, and has the messages.
+set up, or else to standard error. `host/log_lines.py` is the other end, and has the messages.
 """
 
 from __future__ import annotations

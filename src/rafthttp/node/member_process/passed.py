@@ -1,4 +1,4 @@
-"""Serve the connections that workers pass to the member (`workers/passing.py`)."""
+"""Serve the connections that workers pass to the member (`host/passing.py`)."""
 
 from __future__ import annotations
 

@@ -36,7 +36,7 @@ _TERMINATED_SECONDS: Final = 0.5
 _ENDS_MAX: Final = 5
 _ENDS_SECONDS: Final = 60.0
 """After so many ends within this time, a member that dies is not replaced again. The pauses of
-`workers/crashes.py` keep tasks from causing that."""
+`host/place/crashes.py` keep tasks from causing that."""
 
 _MARKED: Final = "from now on, no web server starts the member here. To undo that, remove %s"
 

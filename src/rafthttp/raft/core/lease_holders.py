@@ -1,6 +1,6 @@
 """A leader's side of host leases: who gets one, and which commits wait for the holders.
 
-`rules.py` has the rules and their proof.
+`host_leases.py` has the rules and their proof.
 """
 
 from __future__ import annotations

@@ -41,6 +41,7 @@ def load_on_first_use(package_name: str) -> None:
     def load(name: str) -> object:
         if name not in module_of:
             return old_name(package_name, name)
+        # The stub names the module, so that the public names are listed only once.
         value: object = getattr(import_module(module_of[name]), name)
         setattr(package, name, value)  # the next use does not come here
         return value
@@ -81,7 +82,10 @@ sys.meta_path.append(_OldModules())
 
 
 def _compat(name: str) -> Any:
-    """Load `MODULE.FUNCTION` from `rafthttp.compat`."""
+    """Load `MODULE.FUNCTION` from `rafthttp.compat`.
+
+    It is imported by name, so that a program without deprecated calls loads none of that package.
+    """
     module, _, function = name.partition(".")
     return getattr(import_module(f"rafthttp.compat.{module}"), function)
 

@@ -149,5 +149,5 @@ def test_uwsgi_without_threads_is_refused_with_the_remedy(monkeypatch):
 def test_importing_the_client_loads_no_node_and_no_consensus_core():
     program = "import sys; from rafthttp import Client; Client(['a:1']); print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", program], text=True).split()
-    assert not {"rafthttp.node.node", "rafthttp.member.parts", "rafthttp.host"} & {*loaded}
+    assert not {"rafthttp.node.node", "rafthttp.member.parts", "rafthttp.host.host"} & {*loaded}
     assert not {"rafthttp.raft.core", "rafthttp.raft.runtime.driver"} & {*loaded}

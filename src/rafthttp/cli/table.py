@@ -81,7 +81,9 @@ def parser_of(name: str) -> Parser:
     parser = Parser(name, summary)
     if module.startswith("service."):
         parser.epilog = f"It needs the packages of the service: {INSTALL}"
-    functions, verb = vars(import_module(f"rafthttp.cli.{module}")), name.rpartition(" ")[2]
+    # The table names the modules, so that a command loads no package that only others need.
+    functions = vars(import_module(f"rafthttp.cli.{module}"))
+    verb = name.rpartition(" ")[2]
     functions[f"{verb}_options"](parser)
     parser.set_defaults(run=functions[verb])
     return parser

@@ -11,6 +11,7 @@ from types import ModuleType
 from typing import Final
 
 from rafthttp.deprecation import deprecated
+from rafthttp.raft.errors import CommandError
 
 _MOVED: Final = {
     "rafthttp.http": """
@@ -111,12 +112,14 @@ def find_name(module: str, name: str) -> object:
     old, listed = f"{module}.{name}", name in _MODULES.get(module, "").split()
     if name in _TEST_TOOLS and (listed or module == "rafthttp.testing.cluster"):
         deprecated(old, _TEST_TOOLS[name])
-        return getattr(import_module("rafthttp.compat.testing"), name)
+        from rafthttp.compat import testing
+
+        return getattr(testing, name)
     if module == "rafthttp.testing.sim" and not name.startswith("_"):
         raise _not_in_the_wheel(old, "harness/simulator")
     if module == "rafthttp" and name == "RemoteApplyError":
         deprecated(old, "write `from rafthttp import CommandError`")
-        return import_module(module).CommandError
+        return CommandError
     if not listed and not (module == "rafthttp" and (name in _HOME or name in _ADAPTED)):
         raise AttributeError(f"module {module!r} has no attribute {name!r}")
     home = _NEW_MODULE.get(module) or _HOME.get(name, "rafthttp")
@@ -125,6 +128,7 @@ def find_name(module: str, name: str) -> object:
         adapter, more = _ADAPTED[name]
         home, advice = f"rafthttp.compat.{adapter}", f"{advice}, {more}" if name in _HOME else more
     deprecated(old, advice)
+    # The tables name the modules, so that one old name loads nothing that only others need.
     return getattr(import_module(home), name)
 
 

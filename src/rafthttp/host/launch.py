@@ -94,7 +94,7 @@ def import_django_urls() -> Exception | None:
         if has_django() and (
             name := getattr(sys.modules["django.conf"].settings, "ROOT_URLCONF", "")
         ):
-            importlib.import_module(name)
+            importlib.import_module(name)  # only the application's settings name it
     except Exception as error:  # noqa: BLE001 - of the application
         return error
     return None

@@ -47,6 +47,7 @@ def member(options: Namespace) -> int:
         directory=None if options.chdir is None else os.fspath(options.chdir),
         watchdog=options.watchdog,
         listen=options.listen,
+        # Another process loads the pages, so it gets their name.
         pages="rafthttp.admin.pages:open_pages",
         token_file=None if options.token_file is None else os.path.abspath(options.token_file),
         allow=tuple(options.allow),

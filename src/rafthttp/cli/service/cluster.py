@@ -16,7 +16,6 @@ from argparse import Namespace
 from collections.abc import AsyncGenerator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
-from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -94,7 +93,8 @@ def cluster_options(parser: Parser) -> None:
 
 def cluster(options: Namespace) -> None:
     """Start one process and one port a node."""
-    import_module("httpx")  # if it is missing, nothing is started
+    import httpx  # noqa: F401 - if it is missing, nothing is started
+
     nodes, port, data_dir = options.nodes, options.port, options.data_dir
     if port + nodes - 1 > 65535:
         raise CommandFailedError(

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import atexit
 import faulthandler
-import importlib
 import json
 import logging
 import os
@@ -94,7 +93,9 @@ def _carry_out(order: Order) -> NoReturn:
         _enable_loggers()
         factory = None
         with suppress(ImportError):
-            factory = importlib.import_module("uvloop").new_event_loop
+            import uvloop
+
+            factory = uvloop.new_event_loop
         # The runner is not closed: it would wait for threads and tasks of the application.
         asyncio.Runner(loop_factory=factory).run(starter.run(node, order))
     except BaseException as error:  # noqa: BLE001 - the starter reports it

@@ -1,4 +1,7 @@
-"""Import the application's node and jobs as a worker has done, and say why that has failed."""
+"""Import the application's node and jobs as a worker has done, and say why that has failed.
+
+Its modules are imported by name, because only the command line or the worker knows them.
+"""
 
 from __future__ import annotations
 
@@ -75,7 +78,7 @@ def _import_target(supervision: Supervision) -> ServedNode:
         importlib.import_module(entry)
     if settings is not None and not has_django():
         os.environ.setdefault(SETTINGS, settings)
-        importlib.import_module("django").setup()
+        _call_django_setup()
     module = _import_named(name)
     node: Any = module
     for part in attribute.split("."):
@@ -154,11 +157,17 @@ def _set_up_django(order: Order) -> None:
         importlib.import_module(order.entry)
     try:
         if not has_django():
-            importlib.import_module("django").setup()
+            _call_django_setup()
     except Exception as error:
         if order.imports_entry or order.entry is None:
             raise
         raise DjangoUnpreparedError from error
+
+
+def _call_django_setup() -> None:
+    import django
+
+    django.setup()
 
 
 def _import(name: str, order: Order) -> None:
@@ -210,10 +219,11 @@ class _PatcherLoader(SourceFileLoader):
 
 def _closing_connections(job: Job) -> Callable[..., Any]:
     """Close Django's connections around each run, as Django does around each request."""
-    database = importlib.import_module("django.db")
-    close_old = importlib.import_module("asgiref.sync").sync_to_async(
-        database.close_old_connections
-    )
+    from asgiref.sync import sync_to_async
+    from django import db as database
+    from django.conf import settings
+
+    close_old = sync_to_async(database.close_old_connections)
 
     def on_thread(*arguments: object) -> object:
         try:
@@ -228,5 +238,5 @@ def _closing_connections(job: Job) -> Callable[..., Any]:
         finally:
             await close_old()
 
-    is_configured = importlib.import_module("django.conf").settings.configured
+    is_configured = settings.configured
     return job.function if not is_configured else on_loop if job.is_async else on_thread

@@ -10,7 +10,6 @@ This module imports gevent only after the application has patched the process wi
 from __future__ import annotations
 
 import _thread
-import importlib
 import select
 import selectors
 import sys
@@ -80,7 +79,8 @@ def blocking_poll() -> Any:
 
 def wait_for_socket(descriptor: int, seconds: float, *, writes: bool) -> None:
     """Let other greenlets run until a socket can be read or written, or the time is over."""
-    sockets = importlib.import_module("gevent.socket")
+    from gevent import socket as sockets
+
     with suppress(_TimeIsOverError):
         (sockets.wait_write if writes else sockets.wait_read)(
             descriptor, seconds, _TimeIsOverError()
@@ -114,7 +114,9 @@ class PollSelector(_Selector):
             reading = [key.fd for key in keys if key.events & selectors.EVENT_READ]
             writing = [key.fd for key in keys if key.events & selectors.EVENT_WRITE]
             with suppress(OSError):  # `poll` reports a closed descriptor
-                importlib.import_module("gevent.select").select(reading, writing, [], timeout)
+                from gevent.select import select as green_select
+
+                green_select(reading, writing, [], timeout)
             timeout = 0
         return super().select(timeout)
 
@@ -128,8 +130,11 @@ def wait_for_thread(
         on_end: gets the function for that thread to call, and returns whether to wait for it.
         timeout: the most seconds to wait.
     """
-    loop = importlib.import_module("gevent").get_hub().loop
-    done = importlib.import_module("gevent.event").Event()
+    from gevent import get_hub
+    from gevent.event import Event
+
+    loop = get_hub().loop
+    done = Event()
     if on_end(lambda: loop.run_callback_threadsafe(done.set)):
         with closing(loop.async_()) as watcher:
             watcher.start(done.set)  # a hub without a watcher reports a deadlock
@@ -160,9 +165,10 @@ class GreenFuture(Future[_T]):
 
 def start_thread(function: Callable[[], _T]) -> Future[_T]:
     """Call a function on a new real thread, for which the process does not wait at its end."""
+    from gevent import hub as hubs
+
     future = GreenFuture[_T]()
     future.set_running_or_notify_cancel()
-    hubs = importlib.import_module("gevent.hub")
 
     def run() -> None:
         try:

@@ -285,6 +285,7 @@ def class_named(name: str) -> Any:
     """Return the class with a stored name. Raise `LookupError` if none has it."""
     if name not in _NAMED and name[1:] not in _OTHERS:
         raise LookupError(f"this release of raft-http has no class {name[1:]}")
+    # `_OTHERS` names the modules, so that only a state with such a value loads them.
     return _NAMED.get(name) or getattr(importlib.import_module(_OTHERS[name[1:]][0]), name[1:])
 
 

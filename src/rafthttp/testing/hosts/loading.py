@@ -30,7 +30,7 @@ def load(target: str) -> Any:
     name, _, attribute = (part.strip() for part in target.partition(":"))
     if name.endswith(".py") and os.path.isfile(name):
         name = os.path.relpath(name).removesuffix(".py").replace(os.sep, ".")
-    module = importlib.import_module(name)
+    module = importlib.import_module(name)  # only the user knows its name
     attribute = attribute.removesuffix("()") or next(
         (usual for usual in _USUAL_NAMES if hasattr(module, usual)), "app"
     )

@@ -48,7 +48,7 @@ plugins:
             show_bases: false
             show_source: false
 
-# The design, the decisions and the scenarios are for contributors. CONTRIBUTING.md links to them.
+# The decisions (docs/adr) are not listed. The design page links to them.
 nav:
   - Home: index.md
   - Tutorial:
@@ -120,7 +120,6 @@ nav:
       - Command line: reference/command-line.md
       - HTTP API: reference/key-value-api.md
       - reference/metrics-and-logs.md
-      - reference/tasks.md
       - reference/servers.md
       - reference/roles.md
       - reference/your-process.md
@@ -130,7 +129,6 @@ nav:
       - reference/cache.md
       - reference/queues.md
       - reference/workers.md
-      - Session format: reference/sessions.md
       - reference/formats.md
       - reference/glossary.md
       - reference/go-names.md
@@ -144,3 +142,10 @@ nav:
       - explanation/threat-model.md
       - performance.md
       - reliability.md
+  - Internals:
+      - design.md
+      - internals/recipes.md
+      - internals/formats.md
+      - Sessions of commands: internals/sessions.md
+      - internals/tasks.md
+      - scenarios.md

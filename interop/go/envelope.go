@@ -6,7 +6,7 @@ import (
 	"errors"
 )
 
-// The envelope of docs/reference/sessions.md, version 1.
+// The envelope of docs/internals/sessions.md, version 1.
 const (
 	envelopeSize    = 40
 	envelopeVersion = 1

@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// sessionFSM applies enveloped commands once; others as they come (docs/reference/sessions.md). Raft
+// sessionFSM applies enveloped commands once; others as they come (docs/internals/sessions.md). Raft
 // calls Apply, Snapshot and Restore one after the other, so the table needs no lock.
 type sessionFSM struct {
 	inner *ledger

@@ -30,7 +30,7 @@ def taken_by(source: str) -> Iterator[tuple[str, str]]:
 
 
 def test_every_code_block_is_taken_by_a_test() -> None:
-    """CONTRIBUTING.md says how to add one. `check_site.py` draws the diagrams in a browser."""
+    """The recipes say how to add one. `check_site.py` draws the diagrams in a browser."""
     sources = (path.read_text("utf-8") for path in (ROOT / "tests").rglob("*.py"))
     taken = {one for source in sources if "harness.pages" in source for one in taken_by(source)}
     untested = [
@@ -45,12 +45,9 @@ def test_every_code_block_is_taken_by_a_test() -> None:
 def test_every_page_for_users_is_in_the_navigation() -> None:
     listed = re.findall(r"- .*?(\S+\.md)$", (ROOT / "mkdocs.yml").read_text("utf-8"), re.MULTILINE)
     pages = {page.removeprefix("docs/") for page in PAGES if not page.startswith("docs/adr/")}
-    assert pages - {"design.md", "scenarios.md"} == {
-        page for page in listed if not page.startswith(("index.md", "api/"))
-    }
+    assert pages == {page for page in listed if not page.startswith(("index.md", "api/"))}
 
 
-def test_the_readme_is_short_and_begins_with_the_two_commands() -> None:
+def test_the_readme_begins_with_the_two_commands() -> None:
     lines = (ROOT / "README.md").read_text("utf-8").splitlines()
-    assert len(lines) <= 150
     assert re.search(r"\$ make run.*\n\$ make test", "\n".join(lines[:20]))

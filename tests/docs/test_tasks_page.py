@@ -12,7 +12,7 @@ from harness.servers.in_process import address_of, loopback_listener, served
 from harness.waiting import until
 from rafthttp import AsyncClient, Node, StateMachine, command
 
-PAGE = (ROOT / "docs/reference/tasks.md").read_text()
+PAGE = (ROOT / "docs/internals/tasks.md").read_text()
 
 
 class Counter(StateMachine):

@@ -1,4 +1,4 @@
-"""What the library keeps in the log itself. Each feature is one folder; see CONTRIBUTING.md."""
+"""What the library keeps in the log itself, one folder each (docs/internals/recipes.md)."""
 
 from importlib import import_module
 from types import ModuleType
@@ -8,5 +8,9 @@ FOLDERS = [f"rafthttp.features.{name}" for name in ("jobs", "locks", "cache", "q
 
 
 def load(module: str) -> dict[str, ModuleType]:
-    """Import this module of each folder. So the command line, for one, loads no server."""
+    """Import the module with this name from the folder of each feature.
+
+    Importing by name lets a caller load only the part that it needs: `rafthttp status` loads each
+    `terminal`, and no server.
+    """
     return {folder.rpartition(".")[2]: import_module(f"{folder}.{module}") for folder in FOLDERS}

@@ -1,4 +1,4 @@
-"""The bytes of an envelope, as docs/reference/sessions.md specifies them."""
+"""The bytes of an envelope, as docs/internals/sessions.md specifies them."""
 
 import hashlib
 

@@ -41,7 +41,7 @@ def limits(request: pytest.FixtureRequest) -> Iterator[None]:
 
 
 class Model:
-    """The rules of docs/reference/sessions.md, one entry at a time, as plainly as can be."""
+    """The rules of docs/internals/sessions.md, one entry at a time, as plainly as can be."""
 
     def __init__(self) -> None:
         self.clock = self.last = 0

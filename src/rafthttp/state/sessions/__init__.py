@@ -1,4 +1,4 @@
-"""Sessions: a command that is sent more than once is applied once (docs/reference/sessions.md).
+"""Sessions: a command that is sent more than once is applied once (docs/internals/sessions.md).
 
 - `client` numbers the commands of this process.
 - `attempts` decides whether a call is sent again, and what its outcome is.

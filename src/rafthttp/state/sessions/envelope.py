@@ -1,4 +1,4 @@
-"""The envelope of 40 bytes in front of a command in the log (docs/reference/sessions.md)."""
+"""The envelope of 40 bytes in front of a command in the log (docs/internals/sessions.md)."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Read format 0: the commands and snapshots of the first key-value service.
 
-docs/reference/formats.md has the bytes. The sessions in front of them have version 1 as today's do,
+docs/internals/formats.md has the bytes. The sessions in front of them have version 1 as today's do,
 but a request has its `lowest` in another place, and no fingerprint.
 """
 

@@ -1,6 +1,6 @@
 """`SessionFSM`: applies a command once, and answers each repetition with the first answer.
 
-All replicas must use it, or none (docs/reference/sessions.md). bench/sessions.py measures its cost.
+All replicas must use it, or none (docs/internals/sessions.md). bench/sessions.py measures its cost.
 """
 
 from __future__ import annotations

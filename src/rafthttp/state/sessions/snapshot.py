@@ -1,4 +1,4 @@
-"""The table of sessions at the beginning of a snapshot (docs/reference/sessions.md).
+"""The table of sessions at the beginning of a snapshot (docs/internals/sessions.md).
 
 The snapshot of the inner state machine follows. Both are read and written as a stream, whatever
 their size.

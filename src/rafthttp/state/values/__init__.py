@@ -2,5 +2,5 @@
 
 The value decides how it is written, not its annotation. Annotations only list the classes that data
 may name, and check arguments at the caller (`annotations/`). `library` lists the classes of
-Python and of libraries, and docs/reference/formats.md has the bytes.
+Python and of libraries, and docs/internals/formats.md has the bytes.
 """

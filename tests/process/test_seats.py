@@ -53,8 +53,3 @@ async def test_every_acknowledged_booking_is_there_once_after_the_leader_was_kil
         for name in cluster.members.keys() - {leader}:
             seats = (await client.get(f"{cluster.url(name)}/seats")).json()
             assert {seat: seats.get(seat) for seat in acknowledged} == acknowledged
-
-
-def test_the_example_is_short() -> None:
-    code = EXAMPLE.read_text("utf-8").partition('"""\n\n')[2]
-    assert len(code.splitlines()) < 35

@@ -36,7 +36,7 @@ class Site:
         self.directory, self.cluster, self._stack = directory, cluster, stack
         self.url = "rafthttp://" + ",".join(addresses)
         self.app = stack.enter_context(app_with(self.url, broker_url=self.url))
-        self.ask = clients.caches_for(addresses).ask
+        self.ask = clients.cluster_for(addresses).ask
         (directory / "runs").touch()
 
     def start(self, *arguments: str, **settings: Any) -> subprocess.Popen[bytes]:

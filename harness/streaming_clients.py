@@ -51,7 +51,7 @@ class Caller:
     def __init__(self, client: Client | AsyncClient) -> None:
         self.client = client
         self.handed_over = 0
-        self._sender = sender = client._background().sender
+        self._sender = sender = client.internals.get_background().sender
         send_call = sender.send_call
 
         def count(*args: Any) -> Awaitable[Any]:

@@ -194,9 +194,9 @@ def own_adapters(monkeypatch):
     with ThreadPoolExecutor(1) as executor:
         monkeypatch.setattr(SyncToAsync, "single_thread_executor", executor)
         yield
-    in_memory = clients.caches_in_memory()._clients
+    in_memory = clients.cluster_in_memory()._clients
     for client in (*created, in_memory.blocking, in_memory.on_loop):
-        client._close()
+        client.internals.close()
     end_unasked_members()
 
 

@@ -7,6 +7,7 @@ import time
 from collections.abc import AsyncGenerator, Callable, Generator
 from contextlib import asynccontextmanager, contextmanager
 from operator import call
+from types import SimpleNamespace
 from typing import Any
 from unittest import mock
 
@@ -39,12 +40,12 @@ class Link:
         self.home = Home(Listeners(self.ask_on_loop, self.tasks), self._post, call, 10.0)
         self.on_loop = node.cache
         self.async_client = self
-        self._ask = self.ask_on_loop
+        self.internals = SimpleNamespace(ask=self.ask_on_loop)
         self._is_closed = False
 
     def make_layer(self, **config: Any) -> Layer:
         """Return a layer that uses this link."""
-        with mock.patch.object(layer, "caches_for", return_value=self):
+        with mock.patch.object(layer, "cluster_for", return_value=self):
             return Layer(**config)
 
     async def ask_on_loop(self, asked: Call[Any]) -> Any:

@@ -75,7 +75,7 @@ async def test_a_lock_is_released_once_the_key_is_accepted_again(monkeypatch):
     node = Node(Tally, address=address_of(listener))
     async with served(node.mount(FastAPI()), listener), AsyncClient([node.address]) as client:
         async with client.lock("a", ttl=FOR_EVER):
-            sender = client._background().sender
+            sender = client.internals.get_background().sender
             request = sender._request
 
             async def refuse_twice(*args):
@@ -161,7 +161,7 @@ async def test_a_query_without_an_answer_is_known_as_such_on_real_connections(ha
     ):
         await node.call(Tally.add)
         await (caller.use_stream() if has_stream else caller.call(Tally.get))
-        sender, given = caller.client._background().sender, []
+        sender, given = caller.client.internals.get_background().sender, []
         request = sender._request
 
         def record(address, asked, seconds):

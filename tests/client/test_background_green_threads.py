@@ -58,7 +58,8 @@ def wait():
 workers = [gevent.spawn(work, one) for one in [client, other] * 10]
 assert len({one.get() for one in workers}) == 20
 
-while not any(map(len, other._background().sender._pools.values())):  # until it has a stream
+pools = other.internals.get_background().sender._pools
+while not any(map(len, pools.values())):  # until it has a stream
     other.call(Counter.add)
 ticker = gevent.spawn(gevent.sleep, 0.01)
 with pytest.raises(gevent.Timeout), gevent.Timeout(0.05):

@@ -130,7 +130,7 @@ async def test_a_request_for_a_lock_that_arrives_after_its_release_takes_nothing
     async with lone_node() as node, AsyncClient([node.address]) as client:
         async with client.lock("a") as lock:
             late = Acquire("a", locks_of(node).claims[lock.fence].request, 60, 0)
-        await client._background().run_on_loop(lambda sender: sender.send(late, 60))
+        await client.internals.get_background().run_on_loop(lambda sender: sender.send(late, 60))
         assert not locks_of(node).queues
 
 
@@ -251,7 +251,7 @@ def work():
     pathlib.Path(sys.argv[2]).write_text(sys.argv[3])
     with client.lock("a"):
         print("held")
-client._background().run(lambda _: asyncio.sleep(0))  # starts its thread
+client.internals.get_background().run(lambda _: asyncio.sleep(0))  # starts its thread
 threading.Thread(target=work).start()
 """
 

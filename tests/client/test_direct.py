@@ -55,7 +55,7 @@ async def test_callers_number_their_commands_in_one_session_on_both_paths(kind, 
         assert sorted(values) == list(range(2, 102))
         assert 0 < caller.handed_over < 100
         assert node.handler.client_streams.count <= 3
-        assert caller.client._background().sender.numbering.session.span == 0
+        assert caller.client.internals.get_background().sender.numbering.session.span == 0
 
 
 async def test_a_command_whose_answer_is_lost_keeps_its_number(kind):
@@ -67,7 +67,7 @@ async def test_a_command_whose_answer_is_lost_keeps_its_number(kind):
 
 async def test_a_silent_member_is_left_after_one_attempt(kind):
     async with behind_relay(kind, has_second=True) as (node, relay, caller):
-        caller.client._background().sender.first_attempt_seconds = 0.2
+        caller.client.internals.get_background().sender.first_attempt_seconds = 0.2
         relay.holds = True
         assert await caller.call(Tally.add) == 2
         assert await caller.call(Tally.add) == 3
@@ -106,7 +106,7 @@ async def test_one_silent_connection_ends_all_idle_ones_to_its_address(
     ):
         await nat.listen(front)
         try:
-            own = caller.client._background().sender
+            own = caller.client.internals.get_background().sender
             await caller.call(Tally.add)
             while len(own._access.http._members[address].idle) < 2:
                 await asyncio.gather(*(caller.call(Tally.get) for _ in range(8)))
@@ -123,7 +123,7 @@ async def test_one_silent_connection_ends_all_idle_ones_to_its_address(
 
 async def test_the_first_attempt_alone_makes_the_outcome_unknown(kind):
     async with behind_relay(kind) as (node, relay, caller):
-        own = caller.client._background().sender
+        own = caller.client.internals.get_background().sender
         own.timeout = own.first_attempt_seconds = 0.1
         relay.holds = True
         with pytest.raises(TimedOutError, match="may still be applied") as caught:
@@ -141,7 +141,7 @@ async def test_a_stream_that_has_ended_while_idle_leaves_the_outcome_definite(ki
             await caller.call(Tally.add)
             await caller.use_stream()
         assert len(caller.pool(node.address))
-        caller.client._background().sender.timeout = 0.1
+        caller.client.internals.get_background().sender.timeout = 0.1
         with pytest.raises(TimedOutError, match="nothing was done") as caught:
             await caller.call(Tally.add)
     assert caught.value.outcome is Outcome.DEFINITE

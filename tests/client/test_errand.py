@@ -103,7 +103,7 @@ async def test_a_client_works_after_an_exception_at_the_start_of_its_thread(has_
         with pytest.raises(SoftLimitError):
             client.call(Tally.add)
         assert await asyncio.to_thread(client.call, Tally.add) == 1
-        tasks = [task.get_name() for task in client._background().sender.tasks.tasks]
+        tasks = [task.get_name() for task in client.internals.get_background().sender.tasks.tasks]
         assert tasks.count("renews locks") == 1
     for join in joins:
         await asyncio.to_thread(join)

@@ -82,7 +82,9 @@ async def test_calls_of_any_size_go_over_a_stream(name, kind, has_tls, files):
             assert await caller.call(Tally.echo, data, 2) == 2 * data
         assert await caller.call(Tally.add) == 2
         assert caller.handed_over == 0
-        (demand,) = caller.client._background().sender._access.streams._demands.values()
+        (demand,) = (
+            caller.client.internals.get_background().sender._access.streams._demands.values()
+        )
         await until(demand.opening.done, "no further stream is being opened")
         node.handler.client_streams.stop()
         await until(lambda: not len(caller.pool(f"127.0.0.1:{port}")), "the client closes its end")
@@ -112,7 +114,7 @@ async def test_arguments_and_results_that_are_too_large_are_named(monkeypatch):
 async def test_a_script_with_one_command_opens_no_stream():
     async with behind_proxy() as (_, address, upgrades), AsyncClient([address]) as client:
         await client.call(Tally.add)
-        tasks = client._background().sender.tasks.tasks
+        tasks = client.internals.get_background().sender.tasks.tasks
         assert "opens a call stream" not in {task.get_name() for task in tasks}
         assert not upgrades
 

@@ -33,7 +33,7 @@ async def test_no_handshake_is_signed_for_a_member_at_anothers_address(tmp_path,
                 async with AsyncClient([dead]) as client:
                     for count in range(1, 10):
                         assert await client.call(Tally.add) == count
-                    demands = client._background().sender._access.streams._demands
+                    demands = client.internals.get_background().sender._access.streams._demands
                     await until(lambda: demands[dead].pause or b"stream=client" in b"".join(heads))
             finally:
                 await stranger.close()

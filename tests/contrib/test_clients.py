@@ -11,7 +11,7 @@ import pytest
 from harness.servers.ports import free_ports
 from rafthttp import Client, Node
 from rafthttp.contrib import members
-from rafthttp.contrib.clients import caches_for, expect_blocked_loop
+from rafthttp.contrib.clients import cluster_for, expect_blocked_loop
 from rafthttp.contrib.members import find_members
 from rafthttp.host.guesses import callers
 from rafthttp.host.place import origin
@@ -59,14 +59,14 @@ async def lifespan(app):
 
 
 def test_equal_arguments_share_their_clients():
-    assert caches_for("a:1, b:2", timeout=1) is caches_for(["a:1", "b:2"], timeout=1)
-    assert caches_for("") is caches_for(None) is not caches_for(None, timeout=1)
-    with pytest.raises(TypeError, match="time_out"):
-        caches_for(None, time_out=1)
+    assert cluster_for("a:1, b:2", timeout=1) is cluster_for(["a:1", "b:2"], timeout=1)
+    assert cluster_for("") is cluster_for(None) is not cluster_for(None, timeout=1)
+    with pytest.raises(ConfigError, match="time_out"):
+        cluster_for(None, time_out=1)
 
 
 def test_a_node_is_found_also_after_a_call_without_one(no_test):
-    cache = caches_for(None).blocking.namespace("pages")
+    cache = cluster_for(None).blocking.namespace("pages")
     with pytest.raises(ConfigError, match=r"Node\(\).*RAFTHTTP_MEMBERS"):
         cache.get("key")
     for _ in range(2):
@@ -87,7 +87,7 @@ def test_without_a_node_the_member_of_this_host_comes_first(no_test, monkeypatch
     monkeypatch.setenv("RAFTHTTP_MEMBERS", ",".join(THREE))
     assert find_members([], None) == THREE
     monkeypatch.setenv("RAFTHTTP_ADDRESS", THREE[1])
-    addresses, _ = Client(find_members([], None))._settings.find_members()
+    addresses, _ = Client(find_members([], None)).internals.settings.find_members()
     assert addresses == [THREE[1], THREE[0], THREE[2]]
     assert origin.all_nodes() == []
 
@@ -108,7 +108,7 @@ def test_a_worker_knows_its_own_port_by_any_name(no_test, bound, monkeypatch):
         with pytest.raises(ConfigError, match="would wait for itself"):
             find_members([own], None)
         with Client(Node(address=own)) as client:
-            assert not client._background().own_host.admits(own)
+            assert not client.internals.get_background().own_host.admits(own)
         node = at_top()
         node.mount(nothing)
         with node:
@@ -120,7 +120,7 @@ def test_a_test_runs_the_node_in_memory_and_says_so_once(tmp_path, caplog):
     node.wsgi(lambda environ, start_response: [])
     try:
         assert find_members(THREE, None) == THREE
-        assert caches_for(None).blocking.incr("key") == 1
+        assert cluster_for(None).blocking.incr("key") == 1
         with Client(node) as client:
             assert client.cache.get("key") == 1
         assert find_members([], None) is node
@@ -135,7 +135,7 @@ def test_a_test_runs_the_node_in_memory_and_says_so_once(tmp_path, caplog):
 def test_a_test_without_a_node_has_a_member_of_its_own(monkeypatch, is_member_host):
     if is_member_host:
         monkeypatch.setenv("RAFTHTTP_ADDRESS", THREE[0])
-    cache = caches_for(None).blocking
+    cache = cluster_for(None).blocking
     assert cache.incr("logins") == 1
     node = at_top()
     node.process.run_on_thread()  # as the first view with `Client(node)` does
@@ -145,7 +145,7 @@ def test_a_test_without_a_node_has_a_member_of_its_own(monkeypatch, is_member_ho
 
 
 def test_a_test_without_a_node_asks_the_members_in_the_variables(monkeypatch):
-    assert caches_for(None).blocking.add("key", "of an earlier test, in memory")
+    assert cluster_for(None).blocking.add("key", "of an earlier test, in memory")
     monkeypatch.setenv("RAFTHTTP_MEMBERS", ",".join(THREE))
     assert find_members([], None) == THREE
     monkeypatch.setenv("RAFTHTTP_ADDRESS", THREE[1])
@@ -158,7 +158,7 @@ def test_a_test_without_a_node_asks_the_members_in_the_variables(monkeypatch):
 def test_a_test_with_a_node_ignores_the_variables(monkeypatch, create):
     monkeypatch.setenv("RAFTHTTP_MEMBERS", ",".join(THREE))
     (node := create()).mount(nothing)
-    assert caches_for(None).blocking.incr("key") == 1
+    assert cluster_for(None).blocking.incr("key") == 1
     assert node._runner.serving is None
 
 
@@ -168,12 +168,12 @@ async def test_a_server_without_a_socket_is_no_test(no_test, monkeypatch):
     expect_blocked_loop()
     async with lifespan(at_top().mount(nothing)):
         with pytest.raises(RuntimeError, match="would block the event loop"):
-            caches_for(None).blocking.incr("key")
+            cluster_for(None).blocking.incr("key")
 
 
 async def test_a_blocking_call_on_the_loop_of_the_node_fails_at_once():
     expect_blocked_loop()
-    caches = caches_for(None)
+    caches = cluster_for(None)
     async with Node() as node:
         with pytest.raises(RuntimeError, match="workers=True or RAFTHTTP_WORKERS=1"):
             caches.blocking.incr("key")
@@ -183,7 +183,7 @@ async def test_a_blocking_call_on_the_loop_of_the_node_fails_at_once():
 
 
 async def test_under_a_test_client_a_call_may_block_the_loop():
-    node, cache = at_top(), caches_for(None).blocking
+    node, cache = at_top(), cluster_for(None).blocking
     app = node.mount(nothing)
     expect_blocked_loop()
     assert cache.incr("key") == 1

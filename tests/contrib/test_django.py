@@ -65,7 +65,7 @@ def spy_on(cache, monkeypatch, before):
         before(request)
         return send(request)
 
-    for handle in (cache._caches.blocking, cache._caches.on_loop):
+    for handle in (cache._cluster.blocking, cache._cluster.on_loop):
         monkeypatch.setattr(handle, "_send", partial(spying, handle._send))
 
 
@@ -381,7 +381,7 @@ async def test_an_outage_fails_the_request_and_logs_nobody_out(monkeypatch):
 @pytest.mark.parametrize(
     ("options", "text"),
     [
-        ({"MAX_ENTRIES": 5}, "no option MAX_ENTRIES. Its OPTIONS are NAMESPACE, SIZE_MAX, STALE"),
+        ({"MAX_ENTRIES": 5}, "no option MAX_ENTRIES; the options are namespace, size_max, stale"),
         ({"STALE": "false"}, "True or False"),
         ({"local_reads": "0"}, "LOCAL_READS is '0'; it must be True or False"),
         ({"NAMESPACE": ""}, "must be text"),

@@ -29,7 +29,7 @@ def _cluster_is_down(monkeypatch):
 
     before, settings._wrapped = settings._wrapped, UserSettingsHolder(global_settings)
     settings.SECRET_KEY = "secret"
-    monkeypatch.setattr(clients.Caches, "_current", fail)
+    monkeypatch.setattr(clients.AdapterCluster, "_find_clients", fail)
     monkeypatch.setattr(ignoring, "_log", BoundedLog(ignoring._log._logger))
     yield
     settings._wrapped = before
@@ -39,7 +39,7 @@ def test_a_call_that_not_all_members_know_is_not_dropped(monkeypatch):
     def refuse(*_):
         raise VersionError("upgrade all members first")
 
-    monkeypatch.setattr(clients.Caches, "_current", refuse)
+    monkeypatch.setattr(clients.AdapterCluster, "_find_clients", refuse)
     with pytest.raises(VersionError):
         cache_with().delete_pattern("price:*")
 
@@ -167,8 +167,8 @@ def test_the_back_end_needs_no_prometheus_client():
 
 
 def test_call_timeout_is_the_new_name_of_timeout():
-    assert cache_with(CALL_TIMEOUT=2)._caches is cache_with(TIMEOUT=2)._caches
-    assert cache_with(CALL_TIMEOUT=2)._caches is not cache_with()._caches
+    assert cache_with(CALL_TIMEOUT=2)._cluster is cache_with(TIMEOUT=2)._cluster
+    assert cache_with(CALL_TIMEOUT=2)._cluster is not cache_with()._cluster
     with pytest.raises(ImproperlyConfigured, match="earlier name"):
         cache_with(CALL_TIMEOUT=2, TIMEOUT=300)
 
@@ -181,7 +181,7 @@ def test_text_does_not_switch_the_option():
 async def test_a_member_in_this_process_counts_the_ignored_errors():
     cache = cache_with()
     async with Node() as node:
-        cache._caches._clients.outage.node = node
+        cache._cluster._clients.outage.node = node
         await cache.aget("k")
         registry = CollectorRegistry()
         registry.register(node.collector)

@@ -26,8 +26,9 @@ from harness.servers.typed_nodes import Empty, TypedNodes
 from harness.waiting import wait_until
 from rafthttp import ConfigError, Node, RaftError
 from rafthttp.contrib import limits as adapter
+from rafthttp.contrib.clients import cluster_for
 from rafthttp.host.guesses import callers
-from rafthttp.http import Role, TLSFiles, read_secrets, role_key, write_secret
+from rafthttp.http import Role, read_secrets, role_key, write_secret
 from rafthttp.raft.support.bounded_log import LINES_MAX
 
 SCHEMES = ["rafthttp", "async+rafthttp"]
@@ -209,19 +210,17 @@ def test_options_come_from_the_query_and_from_keywords(
     members: str,
     options: dict[str, Any],
     check_seconds: float,
-    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    made = []
-    monkeypatch.setattr(adapter, "caches_for", lambda given, **more: made.append((given, more)))
-    storage_from_string(f"async+rafthttp://{rest}", **keywords)
-    assert made == [(members, options), (members, {**options, "timeout": check_seconds})]
+    storage = storage_from_string(f"async+rafthttp://{rest}", **keywords)
+    assert storage._cluster is cluster_for(members, **options)
+    assert storage._checks is cluster_for(members, **{**options, "timeout": check_seconds})
 
 
 @pytest.mark.parametrize(
     ("rest", "keywords", "message"),
     [
-        ("?name=a", {}, "no option 'name'; its options are namespace, size_max, .*timeout"),
-        ("", {"socket_timeout": 3}, "no option 'socket_timeout'"),
+        ("?name=a", {}, "no option name; the options are namespace, size_max, .*timeout"),
+        ("", {"socket_timeout": 3}, "no option socket_timeout"),
         ("a:1/0", {}, "a path"),
         (":secret@a:1", {}, "^(?!.*secret).*a password"),
         ("?timeout=soon", {}, "timeout"),
@@ -235,13 +234,6 @@ def test_options_come_from_the_query_and_from_keywords(
 def test_a_wrong_setting_is_named(rest: str, keywords: dict[str, Any], message: str) -> None:
     with pytest.raises(ConfigError, match=message):
         storage_from_string(f"async+rafthttp://{rest}", **keywords)
-
-
-def test_tls_can_be_switched_on_by_text(monkeypatch: pytest.MonkeyPatch) -> None:
-    made = []
-    monkeypatch.setattr(adapter, "caches_for", lambda _, **more: made.append(more["tls"]))
-    storage_from_string("async+rafthttp://a:443?tls=true")
-    assert isinstance(made[0], TLSFiles)
 
 
 def test_only_the_blocking_storage_may_block_the_loop() -> None:

@@ -11,7 +11,10 @@ from harness.servers.in_process import address_of, loopback_listener, served
 from harness.waiting import until
 from rafthttp import Node, Outcome, TimedOutError
 from rafthttp.contrib import clients, outages
-from rafthttp.contrib.clients import Caches
+from rafthttp.contrib.clients import AdapterCluster
+from rafthttp.contrib.options import (
+    parse_connection,
+)
 
 pytestmark = pytest.mark.slow
 
@@ -35,7 +38,7 @@ async def test_a_lost_quorum_ends_calls_refuses_new_ones_and_spares_stale_reads(
     listeners = [loopback_listener() for _ in range(2)]
     addresses = [address_of(one) for one in listeners]
     nodes = [node_at(one, addresses) for one in addresses]
-    caches = Caches(addresses, {"timeout": 600})
+    caches = AdapterCluster(parse_connection(addresses, {"timeout": 600}))
     async with served(nodes[0].mount(FastAPI()), listeners[0]), AsyncExitStack() as stack:
         stack.push_async_callback(close, caches)
         async with served(nodes[1].mount(FastAPI()), listeners[1]):
@@ -69,7 +72,9 @@ async def test_a_cluster_that_starts_gets_the_timeout_and_its_leader_ends_the_ou
     listeners = [loopback_listener() for _ in range(2)]
     addresses = [address_of(one) for one in listeners]
     first, second = (node_at(one, addresses).mount(FastAPI()) for one in addresses)
-    patient, hasty = (Caches(addresses, {"timeout": seconds}) for seconds in (600, 1))
+    patient, hasty = (
+        AdapterCluster(parse_connection(addresses, {"timeout": seconds})) for seconds in (600, 1)
+    )
     async with served(first, listeners[0]), AsyncExitStack() as stack:
         stack.push_async_callback(close, patient)
         stack.push_async_callback(close, hasty)

@@ -57,7 +57,7 @@ async def test_adapters_without_options_have_the_defaults_of_the_page(monkeypatc
         call.apply_defaults()
         clients[args[0]] = {name: call.arguments[name] for name in CONNECTION}
         create(*args, **kwargs)
-        clients[args[0]]["timeout"] = args[0]._settings.timeout  # the argument is None by default
+        clients[args[0]]["timeout"] = args[0].internals.settings.timeout  # the argument is None
 
     listener = loopback_listener()
     node = Node(address=address_of(listener))

@@ -102,7 +102,7 @@ async def test_a_client_runs_the_listed_tasks():
     node = Node(Counter, address=address_of(listener))
     async with served(node.mount(FastAPI()), listener), AsyncClient([node.address]) as client:
         await client.call(Counter.add)
-        running = await client._background().run_on_loop(names)
+        running = await client.internals.get_background().run_on_loop(names)
     lasting = ("always", "once it uses HTTP")
     assert running == {name for name, row in rows("Tasks of a client").items() if row[0] in lasting}
     assert running

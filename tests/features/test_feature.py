@@ -63,14 +63,18 @@ async def test_a_node_and_a_worker_write_read_and_wait_and_the_leader_works(kind
 
 def test_a_client_writes_reads_and_waits():
     with Node(Empty) as node, Client(node, timeout=60) as client, ThreadPoolExecutor() as pool:
-        taking = pool.submit(client._use, InboxCall(Take()))
+        taking = pool.submit(client.internals.use_feature, InboxCall(Take()))
         wait_until(lambda: "Take" in counts_of(node), "the call waits")
-        client._use(InboxCall(Put("first")))
+        client.internals.use_feature(InboxCall(Put("first")))
         assert msgpack.decode(taking.result()) == "first"
-        answers = [msgpack.decode(client._use(InboxCall(Put("second")))) for _ in range(2)]
+        answers = [
+            msgpack.decode(client.internals.use_feature(InboxCall(Put("second")))) for _ in range(2)
+        ]
         assert answers == [None, "the inbox has this text already"]
         for is_stale in (False, True):
-            assert msgpack.decode(client._use(InboxCall(Peek(), is_stale=is_stale))) == ["second"]
+            assert msgpack.decode(
+                client.internals.use_feature(InboxCall(Peek(), is_stale=is_stale))
+            ) == ["second"]
 
 
 async def test_a_repeated_change_of_a_client_is_applied_once():

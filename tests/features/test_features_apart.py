@@ -36,6 +36,7 @@ OTHERS = re.compile(
 )
 TYPED_PROPERTIES = {
     "client/client.py": {"cache", "lock", "locks", "subscribe", "_find_patience"},
+    "client/internals.py": {"send_to_cache"},
     "member/monitoring/overview.py": {"cache", "job", "jobs", "lock", "locks", "queues"},
 }
 

@@ -9,7 +9,7 @@ import flask
 import pytest
 
 from rafthttp import Client, ConfigError, Node, StorageError
-from rafthttp.contrib.clients import caches_for
+from rafthttp.contrib.clients import cluster_for
 from rafthttp.host.guesses import callers, runners, stacks
 from rafthttp.host.role import (
     WITH_MEMBER,
@@ -179,7 +179,7 @@ def test_nothing_is_guessed_for_a_given_role_and_the_log_names_it(
         assert app.test_client().get("/raft/healthz").status_code == 200
         with Client(node) as client:
             assert client.cache.incr("key") == 1
-        assert caches_for(None).blocking.incr("other") == 1
+        assert cluster_for(None).blocking.incr("other") == 1
         assert node.process.role == "test"
     finally:
         end_unasked_members()

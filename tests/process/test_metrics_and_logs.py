@@ -56,7 +56,7 @@ def use_the_cache_and_a_queue(cluster: ServeCluster) -> None:
     with Client([node.address for node in cluster.nodes], key_file=cluster.secret_file) as client:
         for key in "abc":
             client.cache.namespace("sessions", size_max=500).set(key, 1)
-        client._ask(calls.put("task/mail", b""))
+        client.internals.ask(calls.put("task/mail", b""))
 
 
 def installed(program: str) -> str:

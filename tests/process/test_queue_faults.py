@@ -116,7 +116,7 @@ class Site:
 
         def ask():
             with suppress(RaftError):
-                return [self.client._ask(calls.figures(queue))]
+                return [self.client.internals.ask(calls.figures(queue))]
 
         return next(iter(wait_until(ask, "a leader answers")[0]), None)
 
@@ -245,7 +245,7 @@ def test_a_task_that_kills_its_process_is_the_only_dead_letter(sites):
         wait_until(lambda: has_dead_letter() or len(site.runs("begin")["poison"]) > 2)
     wait_until(has_dead_letter, "the task is a dead letter")
     check_runs(site, others, killed=site.runs("begin")["poison"])
-    (letter,) = site.client._ask(calls.peek("task/work", dead=True))
+    (letter,) = site.client.internals.ask(calls.peek("task/work", dead=True))
     assert b"poison" in letter.body
 
 
@@ -263,14 +263,14 @@ def test_a_restart_of_all_members_repeats_no_task_of_a_living_client(sites):
     with ExitStack() as stack:
         consumer, taken, lost = consume(site, stack, 10)
         for body in (b"a", b"b"):
-            site.client._ask(calls.put("mail", body))
+            site.client.internals.ask(calls.put("mail", body))
         wait_until(lambda: len(taken) == 2)
         for host in site.hosts:
             host.crash()
         consumer.settle(taken[0].number, "done")
         assert not lost.wait(7)  # the outage outlasts the lease
         site.hosts.start()
-        site.client._ask(calls.put("mail", b"c"))
+        site.client.internals.ask(calls.put("mail", b"c"))
         consumer.flush(TIMEOUT_SECONDS)
         wait_until(lambda: len(taken) > 2)
         assert [one.body for one in taken] == [b"a", b"b", b"c"]
@@ -290,7 +290,7 @@ def test_a_restore_under_living_consumers_loses_and_strands_nothing(sites, tmp_p
         consumer, taken, _ = consume(site, stack, 2)
         bodies = [b"%d" % number for number in range(6)]
         for body in bodies:
-            site.client._ask(calls.put("mail", body))
+            site.client.internals.ask(calls.put("mail", body))
         wait_until(lambda: len(taken) == 2)
         with site.gate("held"):
             site.client.call(Shop.order, ["held-0"])

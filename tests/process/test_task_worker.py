@@ -364,7 +364,7 @@ COUNT_WAITING = """
 from rafthttp import Client
 from rafthttp.features.queues import calls
 from shared import node
-for queue in Client(node)._ask(calls.figures()):
+for queue in Client(node).internals.ask(calls.figures()):
     print(f"{queue.name} has {queue.waiting}.")
 """
 

@@ -44,7 +44,7 @@ def test_calls_are_refused_until_the_last_member_is_upgraded(today, commit, tmp_
 
         number = wait_until(enqueue, "the queues are active")
         assert wait_until(lambda: taken)[0].message == number
-        (figures,) = client._ask(calls.figures("task/mail"))
+        (figures,) = client.internals.ask(calls.figures("task/mail"))
         assert (figures.waiting, figures.held) == (0, 1)
         with client.subscribe("mail", str) as news:
             client.publish("mail", "accepted")

@@ -31,7 +31,9 @@ class Holder:
     def __init__(self, client, queue):
         self.client = client
         self.name = CLAIM_PREFIX + uuid.uuid4().hex
-        self.fence = client._ask(calls.Call(Join(self.name, "holder", LEASE_SECONDS_MAX), int))
+        self.fence = client.internals.ask(
+            calls.Call(Join(self.name, "holder", LEASE_SECONDS_MAX), int)
+        )
         assert self.send_work(turn=1, wish=({queue: 0}, 1))
 
     def get_lost(self):
@@ -40,7 +42,7 @@ class Holder:
 
     def send_work(self, turn, wish):
         work = Work(self.name, self.fence, turn, wish, settled=[], fetches=[], leaves=False)
-        return self.client._ask(calls.Call(work, int))
+        return self.client.internals.ask(calls.Call(work, int))
 
 
 class ParcelOffice(TypedCluster):
@@ -69,12 +71,12 @@ class ParcelOffice(TypedCluster):
         return self.run_client(library, "read", ids=self.ids[queue])
 
     def read_losses(self, name, *, dead=False):
-        messages = self.client._ask(calls.peek(name, dead=dead))
+        messages = self.client.internals.ask(calls.peek(name, dead=dead))
         return [message.losses for message in sorted(messages, key=lambda found: found.number)]
 
     def wait_for_queues(self, names, **expected):
         def has_figures(name):
-            found = self.client._ask(calls.figures(name))
+            found = self.client.internals.ask(calls.figures(name))
             return found and {field: getattr(found[0], field) for field in expected} == expected
 
         for name in names:
@@ -140,7 +142,7 @@ def test_every_message_that_0_6_has_stored_is_delivered(today, tmp_path, has_sna
         office.wait_for_queues(names, waiting=0, delayed=1, held=1, dead=1)
         for name, holder in zip(names, holders, strict=True):
             holder.get_lost()
-            assert office.client._ask(calls.revive(name)) == 1
+            assert office.client.internals.ask(calls.revive(name)) == 1
         office.wait_for_queues(names, waiting=0, delayed=1, held=0, dead=0)
 
         due = [*texts, "soon"]

@@ -8,38 +8,30 @@ renews its locks while the application's code blocks.
 from __future__ import annotations
 
 import asyncio
-import weakref
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import (
     _AsyncGeneratorContextManager,
     _GeneratorContextManager,
 )
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, Self, TypeVar
 from uuid import UUID
 
-from rafthttp.client import direct
-from rafthttp.client.background import Background, Part
-from rafthttp.client.feature_call import SendableUse
 from rafthttp.client.features import locks, queues
-from rafthttp.client.features.cache import CacheOfClient, reader_of
-from rafthttp.client.invocation import Invocation, Sendable
-from rafthttp.client.sender import Sender
+from rafthttp.client.features.cache import reader_of
+from rafthttp.client.internals import AsyncClientInternals, BaseInternals, ClientInternals
+from rafthttp.client.invocation import Invocation
 from rafthttp.client.settings import ClientSettings
 from rafthttp.features.cache.handles import AsyncCache, Cache
-from rafthttp.features.cache.own_writes import OwnWrites
 from rafthttp.features.locks.hold import current_task, watch_enclosing_locks
 from rafthttp.features.locks.lock import Lock
 from rafthttp.features.queues.arguments import task_call
 from rafthttp.features.queues.subscription import AsyncSubscription, Subscription, publish_call
-from rafthttp.features.requests import Decoding, FeatureCall, result_of
 from rafthttp.http.security.access import HeadersFactory
 from rafthttp.http.security.tls_files import TLSFiles
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.durations import Duration, seconds_of
-from rafthttp.raft.support.effects import call_counted, counted
-from rafthttp.raft.support.generations import generation
 from rafthttp.state.sessions.patience import PATIENCE, Patience
 
 if TYPE_CHECKING:
@@ -47,20 +39,13 @@ if TYPE_CHECKING:
 
 P = ParamSpec("P")
 R = TypeVar("R")
+_Internals = TypeVar("_Internals", bound=BaseInternals)
 
 _TIMEOUT_SECONDS: Final = 10.0
 
-_PARTS: Final[list[Callable[[Sender], Part]]] = [
-    CacheOfClient,
-    locks.LocksOfClient,
-    queues.QueuesOfClient,
-]
-"""Of the features that keep something in a client between two calls."""
 
-
-class _BaseClient:
-    _blocks: bool
-    """Whether a call blocks its thread."""
+class _BaseClient(Generic[_Internals]):
+    _internals_class: type[_Internals]
 
     def __init__(
         self,
@@ -76,23 +61,9 @@ class _BaseClient:
         timeout = _TIMEOUT_SECONDS if timeout is None else seconds_of(timeout, "timeout")
         if not timeout > 0:
             raise ConfigError(f"timeout is {timeout}; it must be above 0")
-        self._settings = ClientSettings.of(members, key_file, tls, path, headers, timeout)
-        self._own_writes = OwnWrites()
-        self._backgrounds: dict[int, Background] = {}
-        """By generation. A forked child must use neither the session nor the connections of its
-        parent: its commands would be taken for repetitions of the parent's."""
-        weakref.finalize(self, _stop, self._backgrounds).atexit = False
-
-    def _background(self) -> Background:
-        own = generation()
-        found = self._backgrounds.get(own)
-        if found is not None and found.is_exiting:
-            found = None
-            self._backgrounds.pop(own, None)
-        background = found or self._backgrounds.setdefault(own, Background(self._settings, _PARTS))
-        if background.own_host is not None:
-            background.own_host.prepare(blocks=self._blocks)
-        return background
+        settings = ClientSettings.of(members, key_file, tls, path, headers, timeout)
+        self.internals: _Internals = self._internals_class(settings)
+        """The rest of this package uses the client through this object. It is not public API."""
 
     def _find_patience(self) -> Patience | None:
         """Return the patience of a command or query of the application. A lost lock ends it."""
@@ -100,12 +71,8 @@ class _BaseClient:
             return None
         return patience.until(watch_enclosing_locks())
 
-    def _close(self) -> None:
-        if background := self._backgrounds.pop(generation(), None):
-            background.close()
 
-
-class Client(_BaseClient):
+class Client(_BaseClient[ClientInternals]):
     """Commands, queries, locks, tasks and the cache for Django, Flask, Celery or a script.
 
         client = Client(node)  # or Client(["10.0.0.1:8000", "10.0.0.2:8000", "10.0.0.3:8000"])
@@ -133,25 +100,13 @@ class Client(_BaseClient):
         ConfigError: `timeout` or `path` is not valid. The first use checks the other settings.
     """
 
-    _blocks = True
+    _internals_class = ClientInternals
 
     @property
     def cache(self) -> Cache:
         """Keys that expire, which all members share."""
-        send = partial(self._own_writes.send, self._use)
-        return Cache(send, reader=partial(reader_of, self._background))
-
-    def _use(self, call: FeatureCall, guard: direct.Guard | None = None) -> bytes:
-        return self._send(SendableUse(call), guard)
-
-    def _ask(self, call: Decoding[R], guard: direct.Guard | None = None) -> R:
-        """Return the result of a call whose refusals are definite errors."""
-        background, use = self._background(), SendableUse(call)
-        guard = guard or PATIENCE.get()
-        return call_counted(use.is_query, lambda: call.result(direct.send(background, use, guard)))
-
-    def _send(self, call: Sendable, guard: direct.Guard | None = None) -> bytes:
-        return call_counted(call.is_query, direct.send, self._background(), call, guard)
+        reader = partial(reader_of, self.internals.get_background)
+        return Cache(self.internals.send_to_cache, reader=reader)
 
     def call(
         self, function: Callable[Concatenate[Any, P], R], /, *args: P.args, **kwargs: P.kwargs
@@ -169,7 +124,7 @@ class Client(_BaseClient):
             TypeError: the arguments do not fit, and nothing was sent.
         """
         call = Invocation(function, args, kwargs, None)
-        result: R = call.result(self._send(call, self._find_patience()))
+        result: R = call.result(self.internals.send(call, self._find_patience()))
         return result
 
     def call_once(
@@ -182,7 +137,7 @@ class Client(_BaseClient):
     ) -> R:
         """Call a command once for a key, such as the id of a task; see `Node.call_once`."""
         call = Invocation(function, args, kwargs, key)
-        result: R = call.result(self._send(call, self._find_patience()))
+        result: R = call.result(self.internals.send(call, self._find_patience()))
         return result
 
     def call_stale(
@@ -198,7 +153,7 @@ class Client(_BaseClient):
             Exception: the other errors of `call`.
         """
         call = Invocation(function, args, kwargs, None, is_stale=True)
-        result: R = call.result(self._send(call, self._find_patience()))
+        result: R = call.result(self.internals.send(call, self._find_patience()))
         return result
 
     def lock(
@@ -217,7 +172,7 @@ class Client(_BaseClient):
             LockLostError: at the end of the block, if the lock was lost while it ran.
             Exception: the other errors of `Node.lock`.
         """
-        return locks.block(self._background, self, name, ttl, timeout)
+        return locks.block(self.internals.get_background, self, name, ttl, timeout)
 
     def enqueue(
         self,
@@ -231,11 +186,11 @@ class Client(_BaseClient):
         **kwargs: Any,
     ) -> int:
         """Let a task run, and return the number of its message; see `Node.enqueue`."""
-        return self._ask(task_call(task, args, kwargs, delay, key, priority, expires))
+        return self.internals.ask(task_call(task, args, kwargs, delay, key, priority, expires))
 
     def publish(self, topic: str, value: object) -> int:
         """Send a value to all subscribers of a topic; see `Node.publish`."""
-        return self._ask(publish_call(topic, value))
+        return self.internals.ask(publish_call(topic, value))
 
     def subscribe(
         self, topic: str, kind: Any = Any, *, after: int | None = None
@@ -250,7 +205,7 @@ class Client(_BaseClient):
 
         A program that ends need not call this. A later call connects again.
         """
-        self._close()
+        self.internals.close()
 
     def __enter__(self) -> Self:
         return self
@@ -259,33 +214,23 @@ class Client(_BaseClient):
         self.close()
 
 
-class AsyncClient(_BaseClient):
+class AsyncClient(_BaseClient[AsyncClientInternals]):
     """`Client` for `await`, with the same arguments. Several event loops may share one."""
 
-    _blocks = False
+    _internals_class = AsyncClientInternals
 
     @property
     def cache(self) -> AsyncCache:
         """Keys that expire, which all members share."""
-        send = partial(self._own_writes.send_on_loop, self._use)
-        return AsyncCache(send, reader=partial(reader_of, self._background))
-
-    async def _use(self, call: FeatureCall, guard: direct.Guard | None = None) -> bytes:
-        return await self._send(SendableUse(call), guard)
-
-    async def _ask(self, call: Decoding[R], guard: direct.Guard | None = None) -> R:
-        sent = direct.send_on_loop(self._background(), SendableUse(call), guard or PATIENCE.get())
-        return await counted(result_of(call, sent), call.operation.is_query)
-
-    def _send(self, call: Sendable, guard: direct.Guard | None = None) -> Awaitable[bytes]:
-        return counted(direct.send_on_loop(self._background(), call, guard), call.is_query)
+        reader = partial(reader_of, self.internals.get_background)
+        return AsyncCache(self.internals.send_to_cache, reader=reader)
 
     async def call(
         self, function: Callable[Concatenate[Any, P], R], /, *args: P.args, **kwargs: P.kwargs
     ) -> R:
         """Call a command or a query; see `Client.call`."""
         call = Invocation(function, args, kwargs, None)
-        result: R = call.result(await self._send(call, self._find_patience()))
+        result: R = call.result(await self.internals.send(call, self._find_patience()))
         return result
 
     async def call_once(
@@ -298,7 +243,7 @@ class AsyncClient(_BaseClient):
     ) -> R:
         """Call a command once for a key; see `Node.call_once`."""
         call = Invocation(function, args, kwargs, key)
-        result: R = call.result(await self._send(call, self._find_patience()))
+        result: R = call.result(await self.internals.send(call, self._find_patience()))
         return result
 
     async def call_stale(
@@ -306,14 +251,16 @@ class AsyncClient(_BaseClient):
     ) -> R:
         """Call a query on a copy of the state that may be behind; see `Client.call_stale`."""
         call = Invocation(function, args, kwargs, None, is_stale=True)
-        result: R = call.result(await self._send(call, self._find_patience()))
+        result: R = call.result(await self.internals.send(call, self._find_patience()))
         return result
 
     def lock(
         self, name: str, *, ttl: Duration = 10.0, timeout: Duration | None = None
     ) -> _AsyncGeneratorContextManager[Lock]:
         """Run a block of code under a lock, and cancel it if the lock is lost; see `Node.lock`."""
-        return locks.async_block(self._background, self, current_task(), name, ttl, timeout)
+        return locks.async_block(
+            self.internals.get_background, self, current_task(), name, ttl, timeout
+        )
 
     async def enqueue(
         self,
@@ -327,11 +274,13 @@ class AsyncClient(_BaseClient):
         **kwargs: Any,
     ) -> int:
         """Let a task run, and return the number of its message; see `Node.enqueue`."""
-        return await self._ask(task_call(task, args, kwargs, delay, key, priority, expires))
+        return await self.internals.ask(
+            task_call(task, args, kwargs, delay, key, priority, expires)
+        )
 
     async def publish(self, topic: str, value: object) -> int:
         """Send a value to all subscribers of a topic; see `Node.publish`."""
-        return await self._ask(publish_call(topic, value))
+        return await self.internals.ask(publish_call(topic, value))
 
     def subscribe(
         self, topic: str, kind: Any = Any, *, after: int | None = None
@@ -341,15 +290,10 @@ class AsyncClient(_BaseClient):
 
     async def close(self) -> None:
         """Close the connections; see `Client.close`."""
-        await asyncio.to_thread(self._close)
+        await asyncio.to_thread(self.internals.close)
 
     async def __aenter__(self) -> Self:
         return self
 
     async def __aexit__(self, *_: object) -> None:
         await self.close()
-
-
-def _stop(backgrounds: Mapping[int, Background]) -> None:
-    for background in backgrounds.values():
-        background.stop()

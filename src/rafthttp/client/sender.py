@@ -96,7 +96,7 @@ class Sender:
 
             self.own_host = own_host.OwnHost(settings.node, name, self._pools[LOCAL])
             self._starvation = Starvation(
-                settings.node, self.own_host, addresses, self._try, self.tasks
+                settings.node, self.own_host, addresses, self.try_member, self.tasks
             )
         probe = partial(self._probe, _ATTEMPT_SECONDS, False)
         self._order = self._stale_order = Order(addresses, self.own_host, probe, self.tasks)
@@ -310,20 +310,25 @@ class Sender:
                 return answer
         raise rounds.error()
 
+    def list_members(self) -> list[ServerAddress]:
+        """Return the members in the order in which a call would try them now."""
+        return list(self._order.round())
+
     async def _probe(
         self, seconds: float, is_stale: bool, address: ServerAddress
     ) -> RaftError | None:
         """Return why a member cannot answer a query now, or None."""
-        error = await self._try(address, LOCAL_READ if is_stale else CONFIRMED_READ, seconds)
+        error = await self.try_member(address, LOCAL_READ if is_stale else CONFIRMED_READ, seconds)
         if isinstance(error, UnknownRequestError):  # an earlier release has answered
             return None
         if error and address == LOCAL and self._starvation and not isinstance(error, NoMemberError):
             self._starvation.suspect()
         return error
 
-    async def _try(
+    async def try_member(
         self, address: ServerAddress, request: ClientRequest, seconds: float
     ) -> RaftError | None:
+        """Send a request to one member, once. Return the error, or None if the member answered."""
         try:
             await self._request(address, request, seconds)
         except RaftError as error:

@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any, Final
 
 from rafthttp.contrib import signing
-from rafthttp.contrib.clients import caches_for, never_definite
+from rafthttp.contrib.clients import cluster_for, never_definite
 from rafthttp.features.cache.arguments import Value
 from rafthttp.features.cache.requests import Requests
 from rafthttp.features.cache.scans import Scanner, escaped
@@ -71,7 +71,7 @@ class Cache(BaseCache):
         self._secret = secret_key.encode() if isinstance(secret_key, str) else secret_key
         self._name = namespace
         self.key_prefix = key_prefix or ""
-        self._keys = caches_for(members, **options).blocking.namespace(
+        self._keys = cluster_for(members, **options).blocking.namespace(
             namespace, size_max=size_max, local_reads=local_reads
         )
 
@@ -143,7 +143,7 @@ class Cache(BaseCache):
             return True
         scanner = Scanner(Requests(self._name), f"{escaped(self.key_prefix)}*")
         while not scanner.is_done:
-            if found := scanner.take(self._keys._run(scanner.request())):
+            if found := scanner.take(self._keys.internals.run(scanner.request())):
                 self._keys.delete_many(found)
         return True
 

@@ -1,18 +1,23 @@
-"""The clients through which the adapters reach the cache."""
+"""`AdapterCluster`: how the adapters reach the cache, locks, queues and broadcasts."""
 
 from __future__ import annotations
 
 import os
 from collections.abc import Generator, Sequence
 from contextlib import contextmanager
+from dataclasses import dataclass
 from functools import cache, partial
 from typing import Any, Final, NamedTuple, TypeVar
 
 from rafthttp.client.client import AsyncClient, Client
 from rafthttp.client.direct import Guard
 from rafthttp.client.features.cache import reader_of
-from rafthttp.contrib.members import find_members, situation
+from rafthttp.contrib.members import Members, find_members, situation
 from rafthttp.contrib.memory import member_in_memory
+from rafthttp.contrib.options import (
+    ConnectionOptions,
+    parse_connection,
+)
 from rafthttp.contrib.outages import Outage
 from rafthttp.contrib.reports import report_ignored
 from rafthttp.features.cache.handles import AsyncCache, Cache
@@ -21,7 +26,6 @@ from rafthttp.features.cache.requests import Request
 from rafthttp.features.requests import Decoding
 from rafthttp.host.guesses import callers
 from rafthttp.host.guesses.runners import is_test_process
-from rafthttp.http.address_lists import split_list
 from rafthttp.raft.errors import RaftError, SessionExpiredError
 from rafthttp.raft.support.effects import note_effect
 from rafthttp.raft.support.generations import generation
@@ -29,11 +33,17 @@ from rafthttp.state.sessions.patience import PATIENCE
 
 _T = TypeVar("_T")
 
-_NO_WORKER: Final = (0, None, None)
 
+class _ClientPair(NamedTuple):
+    """A blocking and an async client for the same members.
 
-class _Clients(NamedTuple):
-    """The clients for `made_from`, which were the right ones in `situation`."""
+    Attributes:
+        situation: The pair stays the right one while `situation()` returns this value.
+        made_from: The clients were created for these members and environment variables.
+        blocking: Threads use this client.
+        on_loop: Coroutines use this client.
+        outage: It lets the calls of both clients fail at once while there is no leader.
+    """
 
     situation: object
     made_from: object
@@ -42,89 +52,108 @@ class _Clients(NamedTuple):
     outage: Outage
 
 
-class Caches:
-    """The namespace `default` of one cluster. Each call goes to the members that are known then.
+@dataclass(frozen=True, slots=True)
+class _WorkerReader:
+    """The reader of a web server's worker, with the process and clients for which it is valid."""
+
+    generation: int
+    clients: _ClientPair
+    reader: Reader
+
+
+class AdapterCluster:
+    """One cluster, as the adapters use it. Each call goes to the members that are known then.
 
     Attributes:
-        blocking: for threads.
-        on_loop: for coroutines.
-        for_results: like `blocking`, but within `patiently` its calls wait out an outage.
+        blocking: This is the cache's namespace `default`, for threads.
+        on_loop: This is the same namespace, for coroutines.
+        for_results: It is like `blocking`, but within `patiently` its calls wait out an outage.
 
     Raises:
-        ConfigError: an option is not valid.
-        TypeError: `Client` has no such option.
+        ConfigError: An option is not valid.
     """
 
-    def __init__(self, listed: Sequence[str], options: dict[str, Any]) -> None:
-        self._listed = listed
-        self._options = options
-        self._clients = _Clients(None, None, Client(**options), AsyncClient(**options), Outage())
-        self._of_worker: tuple[int, _Clients | None, Reader | None] = _NO_WORKER
+    def __init__(self, options: ConnectionOptions) -> None:
+        self.options: Final = options
+        # These clients only check the options. The first call replaces them.
+        self._clients = _ClientPair(None, None, *self._create_clients(None), Outage())
+        self._worker_reader: _WorkerReader | None = None
         self.blocking: Final = Cache(self._send, reader=self.reader)
         self.for_results: Final = Cache(self._send_for_results)
-        self.on_loop: Final = AsyncCache(self._send_on_loop, reader=self._reader_on_loop)
+        self.on_loop: Final = AsyncCache(self._send_on_loop, reader=self._find_reader_on_loop)
 
     def reader(self) -> Reader | None:
-        """Return the reader for a blocking call.
+        """Return the reader of this host's shared memory for a blocking call, if there is one.
 
-        Finding the members takes a quarter of a local read. A worker has its node for good, so it
-        does that only for the calls that it sends.
+        Finding the members takes a quarter of a local read. A web server's worker has its node for
+        good, so it caches the reader, and finds the members only for the calls that it sends.
         """
-        own, clients, reader = self._of_worker
-        if own != generation() or clients is not self._clients or reader is None:
-            clients = self._current()
-            reader, node = reader_of(clients.blocking._background), clients.outage.node
-            is_worker = node is not None and node.process.is_worker and not is_test_process()
-            self._of_worker = (generation(), clients, reader) if is_worker else _NO_WORKER
+        cached = self._worker_reader
+        if cached and cached.generation == generation() and cached.clients is self._clients:
+            return cached.reader
+        clients = self._find_clients()
+        reader = reader_of(clients.blocking.internals.get_background)
+        node = clients.outage.node
+        is_worker = node is not None and node.process.is_worker and not is_test_process()
+        if is_worker and reader is not None:
+            self._worker_reader = _WorkerReader(generation(), clients, reader)
+        else:
+            self._worker_reader = None
         return reader
 
-    def _reader_on_loop(self) -> Reader | None:
-        return reader_of(self._current().on_loop._background)
+    def _find_reader_on_loop(self) -> Reader | None:
+        return reader_of(self._find_clients().on_loop.internals.get_background)
 
     def _send(self, request: Request[Any]) -> bytes:
+        """Send a request of the cache. In an outage, it fails at once."""
         try:
-            _, _, client, _, outage = self._current()
-            call = outage.admit(is_query=request.operation.is_query, is_stale=request.is_stale)
-            answer = client._own_writes.send(client._use, request, partial(outage.guard, call))
+            clients = self._find_clients()
+            guard = _admit_request(clients.outage, request)
+            answer = clients.blocking.internals.send_to_cache(request, guard)
         except RaftError:
             note_effect()  # the view may have written to its database, and expects no such error
             raise
-        outage.has_answered |= not request.is_stale
+        _note_answer(clients.outage, request)
         return answer
 
     def _send_for_results(self, request: Request[Any]) -> bytes:
+        """Send a request for a task's result. Within `patiently`, it waits out an outage."""
         if (patience := PATIENCE.get()) is None:
             return self._send(request)
-        _, _, client, _, outage = self._current()
+        clients = self._find_clients()
         try:
-            answer = client._own_writes.send(client._use, request, patience)
+            answer = clients.blocking.internals.send_to_cache(request, patience)
         except SessionExpiredError:  # unlike a message, a result can be stored twice
-            answer = client._own_writes.send(client._use, request, patience)
-        outage.has_answered |= not request.is_stale
+            answer = clients.blocking.internals.send_to_cache(request, patience)
+        _note_answer(clients.outage, request)
         return answer
 
     async def _send_on_loop(self, request: Request[Any]) -> bytes:
+        """Send a request of the cache from a coroutine. In an outage, it fails at once."""
         try:
-            _, _, blocking, client, outage = self._current()
-            call = outage.admit(is_query=request.operation.is_query, is_stale=request.is_stale)
-            answer = await blocking._own_writes.send_on_loop(
-                client._use, request, partial(outage.guard, call)
-            )
+            clients = self._find_clients()
+            guard = _admit_request(clients.outage, request)
+            answer = await clients.on_loop.internals.send_to_cache(request, guard)
         except RaftError:
-            note_effect()
+            note_effect()  # the view may have written to its database, and expects no such error
             raise
-        outage.has_answered |= not request.is_stale
+        _note_answer(clients.outage, request)
         return answer
 
     @property
     def client(self) -> Client:
-        """The blocking client for the members that are known now."""
-        return self._current().blocking
+        """This blocking client reaches the members that are known now."""
+        return self._find_clients().blocking
 
     @property
     def async_client(self) -> AsyncClient:
-        """The same for coroutines, which may run on the event loop of the node."""
-        return self._current().on_loop
+        """This client is for coroutines, which may run on the event loop of the node."""
+        return self._find_clients().on_loop
+
+    @property
+    def outage(self) -> Outage:
+        """This object tracks whether the members that are known now have a leader."""
+        return self._find_clients().outage
 
     def ask(self, call: Decoding[_T]) -> _T:
         """Return the result of a call of a queue or a broadcast.
@@ -132,17 +161,17 @@ class Caches:
         In an outage it fails at once, except within `patiently`.
         """
         with never_definite():
-            _, _, client, _, outage = self._current()
-            result = client._ask(call, _choose_guard(outage, call))
-        outage.has_answered = True
+            clients = self._find_clients()
+            result = clients.blocking.internals.ask(call, _choose_guard(clients.outage, call))
+        clients.outage.has_answered = True
         return result
 
     async def ask_on_loop(self, call: Decoding[_T]) -> _T:
-        """Do the same as `ask`, and let the running event loop wait."""
+        """Return the result of a call of a queue or a broadcast, as `ask` does, to a coroutine."""
         with never_definite():
-            _, _, _, client, outage = self._current()
-            result = await client._ask(call, _choose_guard(outage, call))
-        outage.has_answered = True
+            clients = self._find_clients()
+            result = await clients.on_loop.internals.ask(call, _choose_guard(clients.outage, call))
+        clients.outage.has_answered = True
         return result
 
     def count_ignored(self) -> None:
@@ -150,64 +179,95 @@ class Caches:
         if (node := self._clients.outage.node) is not None:
             report_ignored(node)
 
-    def _current(self) -> _Clients:
-        """Return the clients. Those that it replaces close behind their last call."""
-        clients, now = self._clients, situation()
-        if now != clients.situation:
-            options = self._options
-            members = find_members(self._listed, options.get("path"))
-            variables = {k: os.environ.get(k) for k in os.environ if k.startswith("RAFTHTTP_")}
-            if (made_from := (members, variables)) == clients.made_from:
-                clients = clients._replace(situation=now)
-            else:
-                pair = Client(members, **options), AsyncClient(members, **options)
-                node = None if isinstance(members, Sequence) else members
-                clients = _Clients(now, made_from, *pair, Outage(node))
-            self._clients = clients
+    def _find_clients(self) -> _ClientPair:
+        """Return the clients for the members that are known now.
+
+        If the members or the variables have changed, new clients replace the old ones, which close
+        after their last call.
+        """
+        clients = self._clients
+        current_situation = situation()
+        if current_situation == clients.situation:
+            return clients
+        members = find_members(self.options.members, self.options.client_arguments.get("path"))
+        variables = {name: os.getenv(name) for name in os.environ if name.startswith("RAFTHTTP_")}
+        made_from = (members, variables)
+        if made_from == clients.made_from:
+            clients = clients._replace(situation=current_situation)
+        else:
+            blocking, on_loop = self._create_clients(members)
+            node = None if isinstance(members, Sequence) else members
+            clients = _ClientPair(current_situation, made_from, blocking, on_loop, Outage(node))
+        self._clients = clients
         return clients
+
+    def _create_clients(self, members: Members | None) -> tuple[Client, AsyncClient]:
+        """Return a blocking and an async client whose stale reads see each other's writes."""
+        blocking = Client(members, **self.options.client_arguments)
+        on_loop = AsyncClient(members, **self.options.client_arguments)
+        on_loop.internals.own_writes = blocking.internals.own_writes
+        return blocking, on_loop
+
+
+def _admit_request(outage: Outage, request: Request[Any]) -> Guard:
+    """Raise `TimedOutError` in an outage. Else return a guard that ends the wait if one begins."""
+    call = outage.admit(is_query=request.operation.is_query, is_stale=request.is_stale)
+    return partial(outage.guard, call)
+
+
+def _note_answer(outage: Outage, request: Request[Any]) -> None:
+    """Note that a leader has answered, unless the request was a stale read, which needs none."""
+    if not request.is_stale:
+        outage.has_answered = True
 
 
 def _choose_guard(outage: Outage, call: Decoding[Any]) -> Guard:
-    return PATIENCE.get() or partial(outage.guard, outage.admit(is_query=call.operation.is_query))
+    """Return a guard that waits out an outage within `patiently`, and else fails in an outage."""
+    if (patience := PATIENCE.get()) is not None:
+        return patience
+    return partial(outage.guard, outage.admit(is_query=call.operation.is_query))
 
 
-class _CachesInMemory(Caches):
-    """Those of `memory.py`."""
+class _ClusterInMemory(AdapterCluster):
+    """The cluster of the adapters for tests. Its only member is in the memory of this process."""
 
-    def _current(self) -> _Clients:
-        node, clients = member_in_memory(), self._clients
-        if clients.made_from is not node:
-            self._clients = clients = _Clients(
-                None, node, Client(node), AsyncClient(node), Outage()
-            )
-        return clients
+    def _find_clients(self) -> _ClientPair:
+        node = member_in_memory()
+        if self._clients.made_from is not node:
+            self._clients = _ClientPair(None, node, *self._create_clients(node), Outage())
+        return self._clients
 
 
 @cache
-def caches_in_memory() -> Caches:
-    """Return the caches of a member in memory, which are empty for each test."""
-    return _CachesInMemory((), {})
+def cluster_in_memory() -> AdapterCluster:
+    """Return a cluster of one member in memory, which is empty for each test."""
+    return _ClusterInMemory(ConnectionOptions(members=(), client_arguments={}))
 
 
-_shared: Final[list[Caches]] = []
-"""A list, because an option may have no hash."""
+_shared: Final[list[AdapterCluster]] = []
+"""These clusters are in use. They are in a list, because an option may have no hash."""
 
 
-def caches_for(members: str | Sequence[str] | None, **options: Any) -> Caches:
-    """Return the caches of a cluster. Equal arguments share their connections.
+def cluster_for(members: str | Sequence[str] | None, **options: Any) -> AdapterCluster:
+    """Return the cluster for an adapter's settings. Equal settings share their connections.
 
-    Nothing is read or connected before the first call.
+    Nothing is connected before the first call.
 
     Args:
-        members: their addresses, as people type lists. Without any, see `members.py`.
-        options: those of `Client`.
+        members: These are the addresses, as people type lists. Without any, see `members.py`.
+        options: These are the connection's options; see `options.py`.
+
+    Raises:
+        ConfigError: An option is unknown or not valid.
+        TypeError: An option has the wrong type.
     """
-    listed = split_list(members or (), "members")
-    for caches in _shared:
-        if (caches._listed, caches._options) == (listed, options):
-            return caches
-    _shared.append(caches := Caches(listed, options))
-    return caches
+    connection = parse_connection(members, options)
+    for cluster in _shared:
+        if cluster.options == connection:
+            return cluster
+    cluster = AdapterCluster(connection)
+    _shared.append(cluster)
+    return cluster
 
 
 @contextmanager

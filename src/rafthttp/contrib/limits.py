@@ -12,20 +12,20 @@ from __future__ import annotations
 import hashlib
 import logging
 import time
-from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, Final, TypeVar
 from urllib.parse import parse_qsl
 
-from rafthttp.contrib.clients import caches_for, caches_in_memory, expect_blocked_loop
+from rafthttp.contrib.clients import cluster_for, cluster_in_memory, expect_blocked_loop
+from rafthttp.contrib.options import (
+    split_options,
+)
 from rafthttp.features.cache.records import INTEGER_MAX
 from rafthttp.features.cache.requests import Request, Requests
 from rafthttp.features.cache.windows import MovingWindow, SlidingWindow
-from rafthttp.http.security.tls_files import TLSFiles
 from rafthttp.raft.errors import ConfigError, RaftHttpError
 from rafthttp.raft.support.bounded_log import BoundedLog
-from rafthttp.raft.support.durations import seconds_of
-from rafthttp.raft.support.inputs import parse_duration, parse_switch
+from rafthttp.raft.support.inputs import parse_switch
 from rafthttp.state.expiring import TTL_SECONDS_MAX
 
 try:
@@ -45,10 +45,7 @@ _log: Final = BoundedLog(logging.getLogger("rafthttp.contrib.limits"))
 _T = TypeVar("_T")
 _W = TypeVar("_W", MovingWindow, SlidingWindow)
 
-_OPTIONS: Final = (
-    *("namespace", "size_max", "wrap_exceptions"),
-    *("key_file", "tls", "path", "headers", "timeout"),
-)
+_OPTIONS: Final = ("namespace", "size_max", "wrap_exceptions")
 _CHECK_SECONDS: Final = 1.0
 
 _PREFIXES: Final = {int: "fixed", MovingWindow: "moving", SlidingWindow: "sliding"}
@@ -61,17 +58,22 @@ class _Base:
     """What both storages share: their settings, and the requests for their calls."""
 
     def __init__(self, uri: str | None = None, **options: Any) -> None:
-        members, options = _parse(uri or "", options)
+        members, query = _split_uri(uri or "")
+        options, connection = split_options(query | options, _OPTIONS)
         super().__init__()
-        self.wrap_exceptions = bool(options.pop("wrap_exceptions", False))
-        name, size_max = options.pop("namespace", "limits"), options.pop("size_max", None)
-        self._requests = Requests.of(name, size_max)
+        wrap_exceptions = options.get("wrap_exceptions", False)
+        if isinstance(wrap_exceptions, str):
+            wrap_exceptions = parse_switch(wrap_exceptions, "wrap_exceptions")
+        self.wrap_exceptions = bool(wrap_exceptions)
+        self._requests = Requests.of(options.get("namespace", "limits"), options.get("size_max"))
         if "+memory://" in (uri or "").lower():
-            self._caches = self._checks = caches_in_memory()
+            self._cluster = cluster_in_memory()
+            self._checks = self._cluster
             return
-        self._caches = caches_for(members, **options)
-        seconds = seconds_of(options.pop("timeout", _CHECK_SECONDS), "timeout")
-        self._checks = caches_for(members, **options, timeout=min(seconds, _CHECK_SECONDS))
+        self._cluster = cluster_for(members, **connection)
+        arguments = dict(self._cluster.options.client_arguments)
+        arguments["timeout"] = min(arguments.get("timeout", _CHECK_SECONDS), _CHECK_SECONDS)
+        self._checks = cluster_for(members, **arguments)
 
     @property
     def base_exceptions(self) -> type[Exception]:
@@ -115,8 +117,8 @@ class Storage(_Base, storage.Storage, storage.MovingWindowSupport, SlidingSuppor
             `limits` may refuse a list with an IPv6 address; put that into RAFTHTTP_MEMBERS.
             For tests, `rafthttp+memory://` has a member in memory that is empty for each test.
         options: they replace those of the query. `namespace` is `limits` by default, and `size_max`
-            is its limit. `wrap_exceptions` is that of `limits`. `key_file`, `tls`, `path`,
-            `headers` and `timeout` are those of `Client`; `tls=true` means `TLSFiles()`.
+            is its limit. `wrap_exceptions` is that of `limits`. The others are the options of
+            the connection, which all adapters share.
 
     Raises:
         ConfigError: the URI or an option is not valid.
@@ -126,12 +128,12 @@ class Storage(_Base, storage.Storage, storage.MovingWindowSupport, SlidingSuppor
 
     def __init__(self, uri: str | None = None, **options: Any) -> None:
         super().__init__(uri, **options)
-        if self._caches is not caches_in_memory():
+        if self._cluster is not cluster_in_memory():
             expect_blocked_loop()
 
     def _run(self, request: Request[_T]) -> _T:
         try:
-            return self._caches.blocking._run(request)
+            return self._cluster.blocking.internals.run(request)
         except Exception as error:
             _report(error)
             raise
@@ -184,7 +186,7 @@ class Storage(_Base, storage.Storage, storage.MovingWindowSupport, SlidingSuppor
     def check(self) -> bool:
         """Return whether a quorum answers within a second."""
         with suppress(Exception):
-            self._checks.blocking._run(self._ttl(""))
+            self._checks.blocking.internals.run(self._ttl(""))
             return True
         return False
 
@@ -198,7 +200,7 @@ class AsyncStorage(
 
     async def _run(self, request: Request[_T]) -> _T:
         try:
-            return await self._caches.on_loop._run(request)
+            return await self._cluster.on_loop.internals.run(request)
         except Exception as error:
             _report(error)
             raise
@@ -253,7 +255,7 @@ class AsyncStorage(
     async def check(self) -> bool:
         """Return whether a quorum answers within a second."""
         with suppress(Exception):
-            await self._checks.on_loop._run(self._ttl(""))
+            await self._checks.on_loop.internals.run(self._ttl(""))
             return True
         return False
 
@@ -295,8 +297,8 @@ def _sliding(window: SlidingWindow, expiry: float) -> tuple[int, float, int, flo
     return window.previous, previous_ttl, window.current, current_ttl
 
 
-def _parse(uri: str, keywords: Mapping[str, Any]) -> tuple[str, dict[str, Any]]:
-    """Return the members in a URI, and all options."""
+def _split_uri(uri: str) -> tuple[str, dict[str, Any]]:
+    """Return the members in a URI, and the options in its query."""
     location, _, query = uri.strip().partition("://")[2].partition("?")
     members, _, path = location.partition("/")
     if "@" in members or path:
@@ -304,22 +306,4 @@ def _parse(uri: str, keywords: Mapping[str, Any]) -> tuple[str, dict[str, Any]]:
             "the URI of the storage has a user, a password or a path. Write rafthttp:// or"
             " rafthttp://HOST:PORT,HOST:PORT, and use the options key_file, namespace and path"
         )
-    options = {**dict(parse_qsl(query, keep_blank_values=True)), **keywords}
-    for name, value in options.items():
-        if name not in _OPTIONS:
-            raise ConfigError(
-                f"the storage has no option {name!r:.100}; its options are {', '.join(_OPTIONS)}"
-            )
-        if isinstance(value, str):
-            options[name] = _from_text(name, value)
-    if isinstance(tls := options.get("tls"), bool):
-        options["tls"] = TLSFiles() if tls else None
-    return members, options
-
-
-def _from_text(name: str, text: str) -> object:
-    if name == "headers":
-        raise ConfigError("headers must be a function, so pass it in the options of the storage")
-    if name in ("tls", "wrap_exceptions"):
-        return parse_switch(text, name)
-    return parse_duration(text, name) if name == "timeout" else text
+    return members, dict(parse_qsl(query, keep_blank_values=True))

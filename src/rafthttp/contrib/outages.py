@@ -176,8 +176,8 @@ async def _probe(sender: Sender) -> dict[ServerAddress, RaftError] | None:
     """Return the error of each member, or None if there is a leader, however slow."""
     async with asyncio.TaskGroup() as group:
         reads = {
-            address: group.create_task(sender._try(address, CONFIRMED_READ, _PROBE_SECONDS))
-            for address in sender._order.round()
+            address: group.create_task(sender.try_member(address, CONFIRMED_READ, _PROBE_SECONDS))
+            for address in sender.list_members()
         }
         for read in asyncio.as_completed(reads.values()):
             error = await read

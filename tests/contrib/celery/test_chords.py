@@ -50,7 +50,7 @@ def test_a_part_that_runs_twice_counts_once_and_nothing_is_left(member):
     assert chord.sent == []
     chord.returns("b", 2, 1)
     chords = member.cache.namespace("celery/chords")
-    assert chords._run(chords._requests.clear()) == 0
+    assert chords.internals.run(chords._requests.clear()) == 0
     chord.returns("b", 2, 1)
     assert chord.sent == [[1, 2, 3]]
 

@@ -7,7 +7,7 @@ from celery.exceptions import TaskError
 from harness import celery_results
 from harness.celery_results import app_with
 from rafthttp.contrib.celery.failures import fail_task
-from rafthttp.features.cache.handles import Cache
+from rafthttp.features.cache.internals import CacheInternals
 
 member = celery_results.member
 
@@ -33,15 +33,15 @@ def request_of(app, **fields):
 def test_only_a_success_wins_a_race_with_a_report(app, monkeypatch, earlier, racing, final):
     if earlier:
         app.backend.store_result("a", None, earlier)
-    exchange = Cache._exchange
+    exchange = CacheInternals.exchange
     records = [app.backend.encode({"status": racing, "result": 5}).encode()]
 
     def overtake(cache, key, *rest):
         if records:
-            cache.set(key, records.pop())
+            cache.run(cache.requests.store(key, records.pop(), None, True))
         exchange(cache, key, *rest)
 
-    monkeypatch.setattr(Cache, "_exchange", overtake)
+    monkeypatch.setattr(CacheInternals, "exchange", overtake)
     fail_task(app, request_of(app), TaskError("dead"))
     assert (records, app.AsyncResult("a").state) == ([], final)
     assert bool(app.alarms) == (final == "FAILURE")

@@ -14,7 +14,7 @@ from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import TimedOutError
 from rafthttp.contrib.celery import main_process
 from rafthttp.contrib.celery.sequels import continuing
-from rafthttp.contrib.clients import Caches
+from rafthttp.contrib.clients import AdapterCluster
 from rafthttp.features.cache.handles import Cache
 from rafthttp.features.queues import calls
 
@@ -39,7 +39,7 @@ def recovery(app):
 
 def test_a_message_is_acknowledged_only_after_its_revocation_is_stored(app, member, recovery):
     def count_held():
-        return sum(queue.held for queue in member._ask(calls.figures("celery/celery")))
+        return sum(queue.held for queue in member.internals.ask(calls.figures("celery/celery")))
 
     result = app.send_task("mail")
     with app.connection_for_read() as connection:
@@ -63,7 +63,7 @@ def test_a_new_connection_sends_replies_events_and_callbacks_later(app, recovery
     sent = []
     with app.connection_for_read() as connection:
         connection.connect()
-    monkeypatch.setattr(Caches, "ask", ask_after_outage)
+    monkeypatch.setattr(AdapterCluster, "ask", ask_after_outage)
     with app.producer_or_acquire() as producer:
         producer.publish("pong", "caller", exchange=Exchange("reply.celery.pidbox"), retry=True)
         app.events.Dispatcher(producer.connection).send("worker-online", retry=True)
@@ -103,7 +103,7 @@ def test_an_outage_repeats_a_store_and_another_error_holds_up_no_later_one(app, 
 @pytest.mark.parametrize("protocol", [1, 2])
 def test_a_slow_callback_holds_up_only_its_own_acknowledgement(app, member, recovery, protocol):
     def list_numbers():
-        return [message.number for message in member._ask(calls.peek("celery/celery"))]
+        return [message.number for message in member.internals.ask(calls.peek("celery/celery"))]
 
     app.conf.task_protocol = protocol
     failed = app.send_task("charge")

@@ -27,10 +27,10 @@ def test_their_bytes_and_topics_stay_as_logs_have_them():
 def test_one_entry_stores_and_broadcasts_a_value():
     copies = Copies()
     copies.cache.set("quiet", b"1")
-    copies.cache._announce("k", b"small", 10)
-    copies.cache._announce("k", b"x" * 5000, 10)
+    copies.cache.internals.announce("k", b"small", 10)
+    copies.cache.internals.announce("k", b"x" * 5000, 10)
     with pytest.raises(EntryTooLargeError):
-        copies.cache.namespace("other", size_max=300)._announce("k", b"x" * 300, 10)
+        copies.cache.namespace("other", size_max=300).internals.announce("k", b"x" * 300, 10)
     topic = topic_of("default", "k")
     assert copies.state.ring.after(0, None).broadcasts == [(3, topic, b"small"), (4, topic, b"")]
     assert (copies.cache.get("k"), copies.cache.ttl("k")) == (b"x" * 5000, 10)
@@ -38,11 +38,11 @@ def test_one_entry_stores_and_broadcasts_a_value():
 
 def test_an_exchange_stores_and_broadcasts_only_over_the_value_that_was_read():
     copies = Copies()
-    copies.cache._exchange("k", None, b"first", None)
+    copies.cache.internals.exchange("k", None, b"first", None)
     for key, old in ("k", None), ("k", b"other"), ("missing", b"first"):
         with pytest.raises(KeyError):
-            copies.cache._exchange(key, old, b"refused", None)
-    copies.cache._exchange("k", b"first", b"second", None)
+            copies.cache.internals.exchange(key, old, b"refused", None)
+    copies.cache.internals.exchange("k", b"first", b"second", None)
     bodies = [body for _, _, body in copies.state.ring.after(0, None).broadcasts]
     assert bodies == [b"first", b"second"]
     assert copies.cache.get_many(["k", "missing"]) == {"k": b"second"}
@@ -51,12 +51,14 @@ def test_an_exchange_stores_and_broadcasts_only_over_the_value_that_was_read():
 def test_a_list_has_each_name_once_and_evicts_nothing():
     copies = Copies()
     cache = copies.cache.namespace("lists", size_max=2000)
-    lengths = [cache._append("k", name, place, None, 10**6) for place, name in enumerate("aba")]
+    lengths = [
+        cache.internals.append("k", name, place, None, 10**6) for place, name in enumerate("aba")
+    ]
     assert lengths == [1, 2, 2]
     for size, room in (1, 1000), (1000, 10**6):
         with pytest.raises(EntryTooLargeError):
-            cache._append("k", "c", "x" * size, None, room)
+            cache.internals.append("k", "c", "x" * size, None, room)
     assert [cache.get(cache.get(place)) for place in list_keys("k", cache.get("k"))] == [0, 1]
     with pytest.raises(TypeError, match="no list"):
-        cache._append("k#0", "a", 1, None, 10**6)
+        cache.internals.append("k#0", "a", 1, None, 10**6)
     assert contents(copies.members[0]) == contents(copies.members[1])

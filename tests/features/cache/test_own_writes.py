@@ -16,7 +16,9 @@ def test_a_copy_that_lacks_a_write_of_the_client_does_not_answer_for_its_key(mon
             behind.extend(get.keys)
 
         monkeypatch.setattr(CacheFeature, "answer_stale", answer_stale)
-        client._own_writes._answered.note(history.index + 1, ["new"])  # as from another member
+        client.internals.own_writes._answered.note(
+            history.index + 1, ["new"]
+        )  # as from another member
         assert [client.cache.get(key, stale=True) for key in ("old", "new")] == [1, 1]
         assert behind == ["old"]
 
@@ -24,6 +26,9 @@ def test_a_copy_that_lacks_a_write_of_the_client_does_not_answer_for_its_key(mon
 def test_a_write_tells_its_index_only_to_a_client_that_asks():
     with Node(Empty) as node, Client(node) as client:
         client.cache.set("key", 1)
-        assert client._own_writes._answered.noted(["key"]) == node._typed.fsm.cluster.cache_index
+        assert (
+            client.internals.own_writes._answered.noted(["key"])
+            == node._typed.fsm.cluster.cache_index
+        )
         as_in_release_0_3 = Requests().store("key", 2, None, True)
-        assert as_in_release_0_3.result(client._use(as_in_release_0_3)) is True
+        assert as_in_release_0_3.result(client.internals.use_feature(as_in_release_0_3)) is True

@@ -45,7 +45,7 @@ async def test_a_scan_finds_each_key_that_stays_while_others_change(monkeypatch)
         await cache.set_many(dict.fromkeys([*keys, "other"], 1))
         scanner, steps = Scanner(Requests(), "k*"), []
         while not scanner.is_done:
-            steps.append(scanner.take(await cache._run(scanner.request())))
+            steps.append(scanner.take(await cache.internals.run(scanner.request())))
             await cache.delete_many([*steps[-1], "k7"])
             await cache.touch("k4", 60)
             await cache.touch("k8", 1e-9)
@@ -62,7 +62,7 @@ async def test_a_scan_that_a_member_has_dropped_begins_anew_but_not_for_ever(mon
             await until(
                 lambda: not node._runner.running.features.by_name["cache"]._scans._lists, "idle"
             )
-            return scanner.take(await node.cache._run(scanner.request()))
+            return scanner.take(await node.cache.internals.run(scanner.request()))
 
         scanner = Scanner(Requests(), "*")
         assert [await step(scanner) for _ in range(6)] == [["a"]] * 6
@@ -78,7 +78,7 @@ async def test_one_scan_too_many_is_refused_and_the_others_go_on(monkeypatch):
         *others, last = (Scanner(Requests(), "*") for _ in range(3))
 
         async def step(scanner):
-            return scanner.take(await node.cache._run(scanner.request()))
+            return scanner.take(await node.cache.internals.run(scanner.request()))
 
         assert [await step(one) for one in others] == [["a"], ["a"]]
         with pytest.raises(OverloadedError, match="too many scans"):

@@ -18,7 +18,10 @@ from harness.servers.ports import free_ports
 from harness.sizes import some_quick
 from rafthttp import AsyncClient, Client, Node, Outcome, RaftError, StateMachine, command, query
 from rafthttp.admin import admin_app
-from rafthttp.contrib.clients import Caches
+from rafthttp.contrib.clients import AdapterCluster
+from rafthttp.contrib.options import (
+    parse_connection,
+)
 from rafthttp.host.protocol.messages import Supervision
 from rafthttp.node.member_process.own_port import OwnPort
 from rafthttp.node.web.failed_requests import Visit, visiting
@@ -227,8 +230,8 @@ def test_the_commands_of_a_wsgi_request_count_wherever_they_are_made():
 
 @pytest.mark.parametrize("is_async", [False, True])
 def test_the_error_of_an_adapter_is_never_definite(is_async, monkeypatch):
-    monkeypatch.setattr(Caches, "_current", fail)
-    caches = Caches((), {})
+    monkeypatch.setattr(AdapterCluster, "_find_clients", fail)
+    caches = AdapterCluster(parse_connection((), {}))
 
     def view():
         return asyncio.run(caches.on_loop.get("key")) if is_async else caches.blocking.get("key")

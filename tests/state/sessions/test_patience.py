@@ -22,7 +22,7 @@ from rafthttp import (
     command,
     query,
 )
-from rafthttp.contrib.clients import caches_for
+from rafthttp.contrib.clients import cluster_for
 from rafthttp.features.cache.feature import CacheFeature
 from rafthttp.features.locks.leases import Lease
 from rafthttp.features.queues import calls
@@ -150,7 +150,7 @@ async def test_the_stop_of_a_node_ends_its_waiting_call(faults):
 
 
 def test_results_wait_but_the_cache_does_not(member, faults):
-    caches = caches_for(None)
+    caches = cluster_for(None)
     caches.blocking.set("parts", 0)
     with patiently():
         faults += ["unanswered", "refused", None, "refused"]

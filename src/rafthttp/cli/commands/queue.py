@@ -48,7 +48,7 @@ def list(options: Namespace) -> None:  # noqa: A001 - the table finds a command 
     queues: Any = []
     with _client(options) as client:
         after = ""
-        while page := client._ask(calls.figures(prefix=options.prefix or "", after=after)):
+        while page := client.internals.ask(calls.figures(prefix=options.prefix or "", after=after)):
             queues += map(asdict, page)
             after = page[-1].name
     _print(options, queues, queue_table(queues), "There is no such queue")
@@ -90,11 +90,13 @@ def show(options: Namespace) -> None:
 def _read_first_messages(client: Client, options: Namespace) -> Iterator[Peeked]:
     """Yield messages with whole bodies, if the member can send them. Skip any that has ended."""
     can_find = True
-    for listed in client._ask(calls.peek(options.queue, dead=options.dead, count=options.count)):
+    for listed in client.internals.ask(
+        calls.peek(options.queue, dead=options.dead, count=options.count)
+    ):
         message: Peeked | None = listed
         if can_find and len(listed.body) < listed.size_bytes:
             try:
-                message = client._ask(calls.find(options.queue, listed.number))
+                message = client.internals.ask(calls.find(options.queue, listed.number))
             except VersionError:
                 can_find = False
         if message is not None:
@@ -104,11 +106,11 @@ def _read_first_messages(client: Client, options: Namespace) -> Iterator[Peeked]
 def _read_message(client: Client, queue: str, message_number: int) -> Peeked:
     missing = f"{queue} has no message or dead letter {message_number}"
     try:
-        if message := client._ask(calls.find(queue, message_number)):
+        if message := client.internals.ask(calls.find(queue, message_number)):
             return message
     except VersionError:
         for is_dead in (True, False):
-            for listed in client._ask(calls.peek(queue, dead=is_dead, count=LISTED_MAX)):
+            for listed in client.internals.ask(calls.peek(queue, dead=is_dead, count=LISTED_MAX)):
                 if listed.number == message_number:
                     return listed
         missing += f" among the first {LISTED_MAX:,}, and a member of release 0.6 lists no more"
@@ -151,7 +153,7 @@ def revive(options: Namespace) -> None:
     """Put dead letters back into their queue."""
     with _client(options) as client:
         _check_exists(client, options.queue)
-        count = client._ask(calls.revive(options.queue, options.message))
+        count = client.internals.ask(calls.revive(options.queue, options.message))
     out(f"Revived dead letters of {options.queue}: {count:,}")
     if count < len(set(options.message or ())):
         raise CommandFailedError(f"the other numbers name no dead letter of {options.queue}")
@@ -167,7 +169,7 @@ def purge(options: Namespace) -> None:
     """Remove messages for good. Those that consumers hold stay."""
     with _client(options) as client:
         _check_exists(client, options.queue)
-        count = client._ask(calls.purge(options.queue, dead=options.dead))
+        count = client.internals.ask(calls.purge(options.queue, dead=options.dead))
     out(f"Removed {_kind(options)} of {options.queue}: {count:,}")
 
 
@@ -181,16 +183,16 @@ def limit_options(parser: Parser) -> None:
 def limit(options: Namespace) -> None:
     """Set a limit. A lower one removes no message."""
     with _client(options) as client:
-        if options.queue and not client._ask(calls.figures(options.queue)):
+        if options.queue and not client.internals.ask(calls.figures(options.queue)):
             out(f"There is no queue {options.queue} yet. If the name is wrong, set its limit to 0")
-        client._ask(calls.limit(options.queue, options.size))
+        client.internals.ask(calls.limit(options.queue, options.size))
     size = size_text(options.size) if options.size else "the default"
     out(f"The limit of {options.queue or 'all queues together'} is {size}")
 
 
 def _check_exists(client: Client, name: str) -> None:
-    if not client._ask(calls.figures(name)):
-        known = [one.name for one in client._ask(calls.figures())]
+    if not client.internals.ask(calls.figures(name)):
+        known = [one.name for one in client.internals.ask(calls.figures())]
         like = [one for one in known if one.endswith(f"/{name}")] or get_close_matches(name, known)
         hint = (
             f"Did you mean {like[0]!r}?" if like else "An empty one without consumers is not kept"

@@ -22,8 +22,13 @@ from rafthttp.raft.support.durations import Duration
 _log: Final = logging.getLogger("rafthttp.queues")
 
 
+class _HasBackground(Protocol):
+    def get_background(self) -> Background: ...
+
+
 class _Client(Protocol):
-    def _background(self) -> Background: ...
+    @property
+    def internals(self) -> _HasBackground: ...
 
 
 class QueuesOfClient:
@@ -54,7 +59,7 @@ def _part(background: Background) -> QueuesOfClient:
 
 def home_of(client: _Client, *, blocks: bool) -> Home:
     """Return where the listeners of a client run."""
-    background = client._background()
+    background = client.internals.get_background()
     run: Any = background.run if blocks else background.run_on_loop
     listeners, timeout = _part(background).listeners, background.sender.timeout
     # The subscription keeps the client, whose collection would end the thread.
@@ -67,7 +72,7 @@ class ClientListener:
     def __init__(self, client: _Client, topic: str, take: Callable[[bytes | None], object]) -> None:
         topic = calls.checked_name(topic, "the topic")
         self._listener = Listener(topic, lambda _, body: take(body))
-        self._client, self._background = client, client._background()
+        self._client, self._background = client, client.internals.get_background()
         self._listeners = _part(self._background).listeners
         self._background.post(partial(self._listeners.add, self._listener), starts=True)
 
@@ -102,7 +107,7 @@ class ClientConsumer(Consumer):
         takes_reports: bool = False,
     ) -> None:
         super().__init__(take, on_lost, ttl, takes_reports=takes_reports)
-        self._client, self._background = client, client._background()
+        self._client, self._background = client, client.internals.get_background()
         self._ended = asyncio.Event()
         self._background.post(self._start, starts=True)
 

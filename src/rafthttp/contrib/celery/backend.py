@@ -147,7 +147,7 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
                 with suppress(VersionError):  # the results may be in an older cluster
                     self._set_unless_succeeded(key, encoded)
                     return
-            self._results._announce(key, encoded, self.expires or None)
+            self._results.internals.announce(key, encoded, self.expires or None)
         except EntryTooLargeError as error:
             raise EncodeError(f"the result cannot be stored: {error}") from error  # the task fails
 
@@ -157,7 +157,7 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
             if old and self.decode(old).get("status") == states.SUCCESS:
                 return
             with suppress(KeyError):  # another worker has written meanwhile
-                self._results._exchange(key, old, value, self.expires or None)
+                self._results.internals.exchange(key, old, value, self.expires or None)
                 return
 
     def delete(self, key: str) -> None:

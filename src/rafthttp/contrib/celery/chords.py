@@ -16,7 +16,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from rafthttp.contrib.celery.shortening import shorten_key
-from rafthttp.contrib.clients import Caches
+from rafthttp.contrib.clients import AdapterCluster
 from rafthttp.features.cache.handles import Cache
 from rafthttp.features.cache.operations import list_keys
 from rafthttp.features.cache.records import INTEGER_MAX, KEY_LENGTH_MAX, KEYS_MAX
@@ -49,7 +49,9 @@ class Chords:
         ttl: for the keys of a chord that never completes.
     """
 
-    def __init__(self, cluster: Caches, name: str, room_bytes: int, ttl: float | None) -> None:
+    def __init__(
+        self, cluster: AdapterCluster, name: str, room_bytes: int, ttl: float | None
+    ) -> None:
         self._cache = cluster.for_results.namespace(name, size_max=INTEGER_MAX)
         self._room_bytes = room_bytes
         self._ttl = ttl
@@ -71,7 +73,7 @@ class Chords:
 
     def expect(self, chord: str, task_id: str) -> None:
         """Let a chord wait for one more part."""
-        self._cache._append(f"{chord}/added", task_id, b"", self._ttl, INTEGER_MAX)
+        self._cache.internals.append(f"{chord}/added", task_id, b"", self._ttl, INTEGER_MAX)
 
     def add(self, chord: str, task_id: str, part: str | bytes, *, must_fit: bool = True) -> None:
         """Keep a part, unless that task has returned before.
@@ -81,7 +83,7 @@ class Chords:
         """
         room_bytes = self._room_bytes if must_fit else INTEGER_MAX
         name = shorten_key(str(task_id), KEY_LENGTH_MAX - len(f"{chord}/parts="))
-        self._cache._append(f"{chord}/parts", name, part, self._ttl, room_bytes)
+        self._cache.internals.append(f"{chord}/parts", name, part, self._ttl, room_bytes)
 
     def is_complete(self, chord: str) -> bool:
         """Return whether all parts have returned, and the callback is still to be sent."""

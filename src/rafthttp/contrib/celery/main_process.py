@@ -17,7 +17,7 @@ from celery.worker import state
 
 from rafthttp.contrib.celery.outbox import Outbox
 from rafthttp.contrib.celery.sequels import continuing, find_continued_task, is_continuing
-from rafthttp.contrib.clients import Caches
+from rafthttp.contrib.clients import AdapterCluster
 from rafthttp.raft.errors import Outcome, TimedOutError
 from rafthttp.raft.support.bounded_log import BoundedLog
 from rafthttp.state.sessions.patience import PATIENCE, repeat_harmless
@@ -45,7 +45,7 @@ class MainProcess:
 
     def __init__(self, app: Any) -> None:
         self.event_exchange: str = app.conf.event_exchange
-        self.reached: set[Caches] = set()
+        self.reached: set[AdapterCluster] = set()
         self._app = app
         self._broadcasts = Outbox("an event or a reply")
         self._results = Outbox("the result of a task, or its callback")

@@ -20,7 +20,7 @@ from typing import Any, Final, NamedTuple
 from kombu.transport.virtual.exchange import STANDARD_EXCHANGE_TYPES
 
 from rafthttp.client.features.queues import ClientListener
-from rafthttp.contrib.clients import Caches
+from rafthttp.contrib.clients import AdapterCluster
 from rafthttp.state.sessions.patience import repeat_harmless
 
 NAMESPACE: Final = "celery-bindings"
@@ -64,7 +64,7 @@ class Binding(NamedTuple):
 class Bindings:
     """The stored bindings of an application, and those that one connection has declared."""
 
-    def __init__(self, cluster: Caches, prefix: str) -> None:
+    def __init__(self, cluster: AdapterCluster, prefix: str) -> None:
         self._cluster, self._prefix = cluster, prefix
         self._cache = cluster.blocking.namespace(NAMESPACE)
         self.own: set[Binding] = set()
@@ -103,7 +103,9 @@ class Bindings:
 class PrivateQueue:
     """The broadcasts that have arrived for a queue of this process, and None for each gap."""
 
-    def __init__(self, cluster: Caches, prefix: str, on_arrival: Callable[[], None]) -> None:
+    def __init__(
+        self, cluster: AdapterCluster, prefix: str, on_arrival: Callable[[], None]
+    ) -> None:
         self._cluster, self._prefix, self._on_arrival = cluster, prefix, on_arrival
         self._listeners: dict[str, ClientListener] = {}
         self.bindings: set[Binding] = set()

@@ -11,27 +11,28 @@ import re
 from collections.abc import Mapping
 from typing import Any, Final
 
-from rafthttp.contrib.clients import Caches, caches_for
+from rafthttp.contrib.clients import AdapterCluster, cluster_for
+from rafthttp.contrib.options import (
+    select_connection_options,
+)
 from rafthttp.http.address_lists import parse_addresses, split_list
 from rafthttp.raft.errors import ConfigError
 
 _SCHEME: Final = "rafthttp://"
-_CLIENT_OPTIONS: Final = ("key_file", "tls", "path", "headers", "timeout")
 _ENTRY: Final = re.compile(r"(?P<member>[^/?#@]*)/*(?P<app>[\w.-]{0,64})/*", re.ASCII)
 
 
-def cluster_of(url: str | None, options: Mapping[str, Any] | None = None) -> Caches:
+def cluster_of(url: str | None, options: Mapping[str, Any] | None = None) -> AdapterCluster:
     """Return the cluster of a URL. Nothing is connected.
 
     Args:
         url: None means `rafthttp://`.
-        options: Celery's transport options. Only those of `Client` count here.
+        options: Celery's transport options. Only the connection's options count here.
 
     Raises:
         ConfigError: the URL or an option is not valid.
     """
-    chosen = {name: value for name, value in (options or {}).items() if name in _CLIENT_OPTIONS}
-    return caches_for(_parse(url)[0], **chosen)
+    return cluster_for(_parse(url)[0], **select_connection_options(options or {}))
 
 
 def prefix_of(url: str | None) -> str:

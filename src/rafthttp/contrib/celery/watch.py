@@ -13,7 +13,7 @@ from functools import partial
 
 from rafthttp.client.features.queues import ClientListener
 from rafthttp.contrib.celery.chords import read_all
-from rafthttp.contrib.clients import Caches
+from rafthttp.contrib.clients import AdapterCluster
 from rafthttp.features.cache.handles import Cache
 from rafthttp.features.cache.operations import topic_of
 from rafthttp.raft.support import green_threads
@@ -26,7 +26,7 @@ class Watch:
         keys: those that are still watched.
     """
 
-    def __init__(self, cluster: Caches, name: str, keys: Iterable[str]) -> None:
+    def __init__(self, cluster: AdapterCluster, name: str, keys: Iterable[str]) -> None:
         self.keys = set(keys)
         self._cluster, self._name = cluster, name
         self._cache: Cache = cluster.blocking.namespace(name)

@@ -26,7 +26,11 @@ from rafthttp.client.features.queues import home_of
 from rafthttp.contrib.channels.feed import Feed
 from rafthttp.contrib.channels.inboxes import Broadcast, Inboxes, log, own_channel, warn_of_full
 from rafthttp.contrib.channels.readers import Readers
-from rafthttp.contrib.clients import caches_for
+from rafthttp.contrib.clients import cluster_for
+from rafthttp.contrib.options import (
+    is_redis_location,
+    refuse_unknown_options,
+)
 from rafthttp.features.cache.requests import Requests
 from rafthttp.features.cache.scans import Scanner, escaped
 from rafthttp.features.queues import calls
@@ -40,7 +44,7 @@ MESSAGE_BYTES_MAX: Final = 3 << 20
 """The specification demands 1 MB of JSON. A float can take 4 bytes there, and takes 9 here."""
 _RECEIPT_SECONDS: Final = 1.0
 """How long a sender waits to hear its own broadcast."""
-_CLIENT_OPTIONS: Final = ("key_file", "tls", "path", "headers", "timeout")
+_OPTIONS: Final = ("members", "prefix", "expiry", "group_expiry", "capacity", "channel_capacity")
 
 
 class _Process:
@@ -69,7 +73,7 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
         group_expiry: how long a channel stays in a group after its latest `group_add`.
         capacity: how many unread messages a channel may have.
         channel_capacity: other capacities, by glob or compiled regular expression.
-        options: `key_file`, `tls`, `path`, `headers` and `timeout`, as for `Client`.
+        options: These are the options of the connection, which all adapters share.
 
     Raises:
         ImproperlyConfigured: an argument is unknown or not valid.
@@ -97,7 +101,7 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
             super().__init__(_lifetime(expiry, "expiry"), capacity)
             self.channel_capacity = self.compile_capacities(channel_capacity or {})
             self.group_expiry = _lifetime(group_expiry, "group_expiry")
-            self._cluster = caches_for(members, **options)
+            self._cluster = cluster_for(members, **options)
         except (ConfigError, TypeError) as error:
             raise ImproperlyConfigured(f"CHANNEL_LAYERS: {error}") from error
         self.prefix, self._topic = prefix, LAYER_PREFIX + prefix
@@ -241,21 +245,16 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
     async def _plain_members(self, group: str) -> set[str]:
         scanner, keys = Scanner(Requests.of(self._topic, None), f"{escaped(group)}/*"), []
         while not scanner.is_done:
-            keys += scanner.take(await self._memberships._run(scanner.request()))
+            keys += scanner.take(await self._memberships.internals.run(scanner.request()))
         return {key.partition("/")[2] for key in keys}
 
 
 def _check_settings(
     members: object, prefix: object, capacity: object, others: object, options: Mapping[str, Any]
 ) -> None:
-    if "hosts" in options or re.search(r"(?i)\b(rediss?|valkeys?|unix)://", str(members)):
+    if "hosts" in options or is_redis_location(members):
         raise ConfigError("CONFIG still names the hosts of Redis. Remove them, or list `members`")
-    if unknown := [name for name in options if name not in _CLIENT_OPTIONS]:
-        client = ", ".join(_CLIENT_OPTIONS)
-        raise ConfigError(
-            f"rafthttp.contrib.channels.Layer has no option {', '.join(unknown)}. It has members,"
-            f" prefix, expiry, group_expiry, capacity, channel_capacity, {client}"
-        )
+    refuse_unknown_options(options, _OPTIONS)
     if not (isinstance(prefix, str) and re.fullmatch(r"[^/]{1,100}", prefix)):
         raise ConfigError(f"prefix is {prefix!r}; it must have 1 to 100 characters, and no slash")
     if not isinstance(others, Mapping):

@@ -97,7 +97,7 @@ class _Reader:
                 body = self.taken.popleft().body
                 left = self.taken_at + expiry - monotonic()
                 put = calls.put(self.queue, body, priority=1, expires=left, is_sequel=True)
-                await self.client._ask(put)
+                await self.client.internals.ask(put)
         except RaftError as error:
             log.warning("Messages of %r that were read ahead may be lost: %s", self.queue, error)
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import re
 from collections.abc import Iterable, Mapping
 from functools import cache
 from typing import Any, Final, TypeVar
@@ -13,12 +12,16 @@ from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
 from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import import_string
 
-from rafthttp.contrib.clients import Caches, caches_for, caches_in_memory
+from rafthttp.contrib.clients import AdapterCluster, cluster_for, cluster_in_memory
 from rafthttp.contrib.django import plans
 from rafthttp.contrib.django.calls import Calls
 from rafthttp.contrib.django.layout import Layout
 from rafthttp.contrib.django.locks import CacheLock
 from rafthttp.contrib.django.plans import Plan
+from rafthttp.contrib.options import (
+    is_redis_location,
+    split_options,
+)
 from rafthttp.contrib.signing import storable
 from rafthttp.raft.errors import ConfigError
 
@@ -26,8 +29,7 @@ _T = TypeVar("_T")
 
 _log: Final = logging.getLogger("rafthttp.contrib.django")
 
-_LAYOUT_OPTIONS: Final = ("NAMESPACE", "SIZE_MAX", "STALE", "LOCAL_READS")
-_CLIENT_OPTIONS: Final = ("KEY_FILE", "TLS", "PATH", "HEADERS", "TIMEOUT")
+_OPTIONS: Final = ("namespace", "size_max", "stale", "local_reads", "ignore_exceptions")
 
 
 class Cache(BaseCache):
@@ -58,8 +60,7 @@ class Cache(BaseCache):
     - `IGNORE_EXCEPTIONS`: if true and the cluster fails, a read is a miss and a write is dropped.
       `add` and `incr` then return None, and `set_many` all keys. Calls that may concern a session
       which no database has still raise the error. `cached_db` always reads its database.
-    - `CALL_TIMEOUT`: the seconds for one call. Its earlier name `TIMEOUT` works, too.
-    - `KEY_FILE`, `TLS`, `PATH` and `HEADERS`: the arguments of `Client`.
+    - The options of the connection, such as `CALL_TIMEOUT`, which all adapters share.
 
     Raises:
         ImproperlyConfigured: an option is unknown or not valid.
@@ -67,50 +68,35 @@ class Cache(BaseCache):
 
     def __init__(self, location: str | list[str] | None, params: dict[str, Any]) -> None:
         super().__init__(params)
-        options = {str(name).upper(): value for name, value in params.get("OPTIONS", {}).items()}
-        known = (*_LAYOUT_OPTIONS, *_CLIENT_OPTIONS, "CALL_TIMEOUT", "IGNORE_EXCEPTIONS")
-        if unknown := [name for name in options if name not in known]:
-            raise ImproperlyConfigured(
-                f"CACHES: rafthttp.contrib.django.Cache has no option {', '.join(unknown)}. Its"
-                f" OPTIONS are {', '.join(known)}"
-            )
-        if "LOCAL_READS" in params:
-            raise ImproperlyConfigured("CACHES: move LOCAL_READS into OPTIONS")
-        if re.search(r"(?i)\b(rediss?|valkeys?|unix)://", str(location)):
-            raise ImproperlyConfigured(
-                "CACHES: LOCATION is still that of Redis. Remove it, or list the members there"
-            )
-        if "CALL_TIMEOUT" in options:
-            if "TIMEOUT" in options:
-                raise ImproperlyConfigured(
-                    "CACHES: OPTIONS has CALL_TIMEOUT and its earlier name TIMEOUT. Remove TIMEOUT,"
-                    " or put it beside OPTIONS if it is the lifetime of keys"
-                )
-            options["TIMEOUT"] = options["CALL_TIMEOUT"]
-        ignores = options.get("IGNORE_EXCEPTIONS", False)
-        if not isinstance(ignores, bool):
-            raise ImproperlyConfigured(
-                f"CACHES: IGNORE_EXCEPTIONS is {ignores!r}; it must be True or False"
-            )
         try:
-            layout = Layout(self.key_prefix, **_arguments(options, _LAYOUT_OPTIONS))
-            self._caches = self._open(location, _arguments(options, _CLIENT_OPTIONS))
+            options, connection = split_options(params.get("OPTIONS", {}), _OPTIONS)
+            if "LOCAL_READS" in params:
+                raise ConfigError("move LOCAL_READS into OPTIONS")
+            if is_redis_location(location):
+                raise ConfigError(
+                    "LOCATION is still that of Redis. Remove it, or list the members there"
+                )
+            ignores = options.pop("ignore_exceptions", False)
+            if not isinstance(ignores, bool):
+                raise ConfigError(f"IGNORE_EXCEPTIONS is {ignores!r}; it must be True or False")
+            layout = Layout(self.key_prefix, **options)
+            self._cluster = self._open(location, connection)
         except (ConfigError, TypeError, OverflowError) as error:
             raise ImproperlyConfigured(f"CACHES: {error}") from error
         reverse_key = params.get("REVERSE_KEY_FUNCTION")
         if isinstance(reverse_key, str):
             reverse_key = import_string(reverse_key)
-        self._calls = Calls(self, layout, self._caches, ignores=ignores, reverse_key=reverse_key)
+        self._calls = Calls(self, layout, self._cluster, ignores=ignores, reverse_key=reverse_key)
         _warn_of_shared_keys()
 
-    def _open(self, location: str | list[str] | None, options: dict[str, Any]) -> Caches:
-        return caches_for(location, **options)
+    def _open(self, location: str | list[str] | None, options: dict[str, Any]) -> AdapterCluster:
+        return cluster_for(location, **options)
 
     def _run(self, plan: Plan[_T]) -> _T:
-        return plans.run(self._caches.blocking, plan)
+        return plans.run(self._cluster.blocking, plan)
 
     async def _run_on_loop(self, plan: Plan[_T]) -> _T:
-        return await plans.run_on_loop(self._caches.on_loop, plan)
+        return await plans.run_on_loop(self._cluster.on_loop, plan)
 
     def get(self, key: Any, default: Any = None, version: int | None = None) -> Any:
         """Return the value of a key, or `default`."""
@@ -324,7 +310,7 @@ class Cache(BaseCache):
         del sleep
         place = self._calls.place(key, version)
         return CacheLock(
-            self._caches,
+            self._cluster,
             storable(f"{place.space.name}/{place.key}"),
             timeout,
             blocking=blocking,
@@ -342,13 +328,9 @@ class MemoryCache(Cache):
     arguments of `Client`.
     """
 
-    def _open(self, location: str | list[str] | None, options: dict[str, Any]) -> Caches:
+    def _open(self, location: str | list[str] | None, options: dict[str, Any]) -> AdapterCluster:
         del location, options
-        return caches_in_memory()
-
-
-def _arguments(options: Mapping[str, Any], names: Iterable[str]) -> dict[str, Any]:
-    return {name.lower(): options[name] for name in names if name in options}
+        return cluster_in_memory()
 
 
 @cache

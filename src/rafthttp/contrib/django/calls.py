@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 
 from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
 
-from rafthttp.contrib.clients import Caches
+from rafthttp.contrib.clients import AdapterCluster
 from rafthttp.contrib.django import extras, plans
 from rafthttp.contrib.django.ignoring import ignoring
 from rafthttp.contrib.django.layout import Layout, Place, may_match_only_copy
@@ -31,7 +31,7 @@ class Calls:
     Args:
         backend: has Django's settings for keys, versions and timeouts.
         layout: its namespaces.
-        caches: its cluster.
+        cluster: its cluster.
         ignores: its `IGNORE_EXCEPTIONS`.
         reverse_key: its `REVERSE_KEY_FUNCTION`, if it has one.
     """
@@ -40,12 +40,12 @@ class Calls:
         self,
         backend: BaseCache,
         layout: Layout,
-        caches: Caches,
+        cluster: AdapterCluster,
         *,
         ignores: bool,
         reverse_key: Callable[[str], str] | None,
     ) -> None:
-        self._backend, self._layout, self._caches = backend, layout, caches
+        self._backend, self._layout, self._cluster = backend, layout, cluster
         self._ignores = ignores
         self._reverse_key = reverse_key
         self._sessions, self._copies = SessionReads(), UnusedCopies()
@@ -65,7 +65,7 @@ class Calls:
         """Give a plan the result that it has if the cluster fails, and that may be ignored."""
         if not self._ignores or any(place.is_only_copy for place in places):
             return plan
-        return ignoring(plan, lambda: result, self._caches)
+        return ignoring(plan, lambda: result, self._cluster)
 
     def _scan_or(self, result: object, plan: Plan[_T], pattern: str) -> Plan[_T]:
         return plan if may_match_only_copy(pattern) else self._or(result, plan)
@@ -79,7 +79,7 @@ class Calls:
         if not space.local_reads or (self._ignores and self._is_unused_copy(place)):
             return None
         try:
-            reader = self._caches.reader()
+            reader = self._cluster.reader()
         except (RaftHttpError, RuntimeError):  # the plan meets it, and must not log the user out
             return None
         if reader is None or (found := reader.find(space.name, (place.key,))) is None:
@@ -117,7 +117,7 @@ class Calls:
         if not self._ignores or place.is_only_copy:
             return plans.get_or_set(place, default, ttl)
         once = cache(lambda: default() if callable(default) else default)
-        return ignoring(plans.get_or_set(place, once, ttl), once, self._caches)
+        return ignoring(plans.get_or_set(place, once, ttl), once, self._cluster)
 
     def has_key(self, key: Any, version: int | None) -> Plan[bool]:
         """Look for a value."""

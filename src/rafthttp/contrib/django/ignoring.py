@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Any, Final
 
-from rafthttp.contrib.clients import Caches
+from rafthttp.contrib.clients import AdapterCluster
 from rafthttp.contrib.django.plans import Plan
 from rafthttp.features.cache.requests import Request
 from rafthttp.raft.errors import EntryTooLargeError, RaftError, VersionError
@@ -43,7 +43,7 @@ ignored_errors: Final = _IgnoredErrors()
 """By namespace, for a process whose host has no member. The application must register it."""
 
 
-def ignoring(plan: Plan[Any], fallback: Callable[[], object], caches: Caches) -> Plan[Any]:
+def ignoring(plan: Plan[Any], fallback: Callable[[], object], cluster: AdapterCluster) -> Plan[Any]:
     """Return the result of a plan, or that of `fallback` if one of its requests fails.
 
     Errors of the application's own code, such as the function of `get_or_set`, are raised.
@@ -67,7 +67,7 @@ def ignoring(plan: Plan[Any], fallback: Callable[[], object], caches: Caches) ->
         if error is not failed or isinstance(error, EntryTooLargeError | VersionError):
             raise
         ignored_errors.add(name)
-        caches.count_ignored()
+        cluster.count_ignored()
         _log.warning(
             "A call in the namespace %r failed, and IGNORE_EXCEPTIONS lets the site go on: %s",
             name,

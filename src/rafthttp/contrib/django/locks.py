@@ -20,7 +20,7 @@ from typing import Any, Final, Self, TypeVar, cast
 from rafthttp.client.background import Background
 from rafthttp.client.features.locks import LocksOfClient, _leave
 from rafthttp.client.sender import Sender
-from rafthttp.contrib.clients import Caches, never_definite
+from rafthttp.contrib.clients import AdapterCluster, never_definite
 from rafthttp.features.locks.claims import TTL_SECONDS_MIN
 from rafthttp.features.locks.hold import Hold
 from rafthttp.features.locks.keeper import LockKeeper
@@ -101,7 +101,7 @@ class CacheLock:
 
     def __init__(
         self,
-        caches: Caches,
+        cluster: AdapterCluster,
         name: str,
         timeout: float | None,
         *,
@@ -113,7 +113,7 @@ class CacheLock:
         self.timeout = timeout
         self.blocking = blocking
         self.blocking_timeout = blocking_timeout
-        self._caches = caches
+        self._cluster = cluster
         self._local: Any = threading.local() if thread_local else SimpleNamespace()
 
     def __enter__(self) -> Self:
@@ -142,8 +142,8 @@ class CacheLock:
             wait = 0
         wait = None if wait is None else max(wait, 0)
         hold = Hold(self.name, max(self.timeout or _TTL_SECONDS, TTL_SECONDS_MIN), wait)
-        hold.client = client = self._caches._current().blocking
-        held = _Held(client._background(), hold)
+        hold.client = client = self._cluster.client
+        held = _Held(client.internals.get_background(), hold)
         try:
             is_taken = self._run(held.background, lambda _: held.take(self.timeout))
         except BaseException:  # after a signal's exception, it could be renewed for ever
@@ -162,7 +162,7 @@ class CacheLock:
         """
         held = self._held()
         self._local.held, was_owned = None, held.is_owned
-        if not self._caches._current().outage.is_known:
+        if not self._cluster.outage.is_known:
             _leave(held.background, held.keeper, held.hold)
         with suppress(ShutdownError):
             held.background.run(lambda _: held.end())
@@ -197,10 +197,10 @@ class CacheLock:
             found = await sender.send(Look(self.name, 0, is_current=True), sender.timeout)
             return found is not None
 
-        return self._run(self._caches._current().blocking._background(), look)
+        return self._run(self._cluster.client.internals.get_background(), look)
 
     def _run(self, background: Background, work: Callable[[Sender], Awaitable[_T]]) -> _T:
-        outage = self._caches._current().outage
+        outage = self._cluster.outage
         call = outage.admit(is_query=True)  # a lock that is cut short is given back
         return background.run(lambda sender: outage.guard(call, sender, partial(work, sender)))
 

@@ -42,7 +42,7 @@ def run(cache: Cache, plan: Plan[_T]) -> _T:
         step = next(plan)
         while True:
             try:
-                result = cache._run(step) if isinstance(step, Request) else step()
+                result = cache.internals.run(step) if isinstance(step, Request) else step()
             except Exception as error:  # noqa: BLE001 - the plan handles or raises it
                 step = plan.throw(error)
             else:
@@ -62,7 +62,9 @@ async def run_on_loop(cache: AsyncCache, plan: Plan[_T]) -> _T:
         while True:
             try:
                 result = await (
-                    cache._run(step) if isinstance(step, Request) else sync_to_async(step)()
+                    cache.internals.run(step)
+                    if isinstance(step, Request)
+                    else sync_to_async(step)()
                 )
             except Exception as error:  # noqa: BLE001 - the plan handles or raises it
                 step = plan.throw(error)

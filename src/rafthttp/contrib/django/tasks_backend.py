@@ -23,13 +23,16 @@ from django.core.exceptions import ImproperlyConfigured
 from django.utils import timezone
 from django.utils.module_loading import import_string
 
-from rafthttp.contrib.clients import caches_for
+from rafthttp.contrib.clients import cluster_for
 from rafthttp.contrib.django.tasks_api import (
     BaseTaskBackend,
     TaskResultDoesNotExist,
     base,
     normalize_json,
     signals,
+)
+from rafthttp.contrib.options import (
+    split_options,
 )
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.running import claim_room
@@ -41,11 +44,7 @@ Record: TypeAlias = dict[str, Any]
 
 _log: Final = logging.getLogger("rafthttp.contrib.django")
 
-_CLIENT_OPTIONS: Final = {
-    **{name: name.lower() for name in ("KEY_FILE", "TLS", "PATH", "HEADERS")},
-    "CALL_TIMEOUT": "timeout",
-}
-_OPTIONS: Final = ("NAMESPACE", "RESULT_TTL", "RESULT_SIZE_MAX", *_CLIENT_OPTIONS)
+_OPTIONS: Final = ("namespace", "result_ttl", "result_size_max")
 _MESSAGE_SIZE_BYTES_MAX: Final = 2 << 20
 """Half of a value in the cache, so that the errors of a result always fit beside its arguments."""
 _LEFT_OUT: Final = "<the arguments did not fit into RESULT_SIZE_MAX>"
@@ -94,8 +93,7 @@ class Tasks(BaseTaskBackend):
       alias than `default`.
     - `RESULT_TTL`: how long a result is kept after its last change; by default a day.
     - `RESULT_SIZE_MAX`: beyond this size, at first 64 MiB, old results are evicted.
-    - `CALL_TIMEOUT`: the seconds for one call.
-    - `KEY_FILE`, `TLS`, `PATH` and `HEADERS`: the arguments of `Client`.
+    - The options of the connection, such as `CALL_TIMEOUT`, which all adapters share.
 
     Raises:
         ImproperlyConfigured: an option is unknown or not valid.
@@ -105,19 +103,16 @@ class Tasks(BaseTaskBackend):
 
     def __init__(self, alias: str, params: dict[str, Any]) -> None:
         super().__init__(alias, params)
-        options = {str(name).upper(): value for name, value in self.options.items()}
         default = "django" if alias == "default" else f"django/{alias}"
-        self._prefix = f"{options.get('NAMESPACE', default)}/"
         try:
-            if unknown := ", ".join(name for name in options if name not in _OPTIONS):
-                raise ConfigError(f"there is no option {unknown}, only {', '.join(_OPTIONS)}")
-            self._ttl = seconds_of(options.get("RESULT_TTL", 86_400), "RESULT_TTL")
+            options, connection = split_options(self.options, _OPTIONS)
+            self._prefix = f"{options.get('namespace', default)}/"
+            self._ttl = seconds_of(options.get("result_ttl", 86_400), "RESULT_TTL")
             if not 0 < self._ttl <= TTL_SECONDS_MAX:
                 raise ConfigError(f"RESULT_TTL must be above 0, and at most {TTL_SECONDS_MAX} s")
-            given = {key: options[name] for name, key in _CLIENT_OPTIONS.items() if name in options}
-            self._cluster = caches_for(params.get("LOCATION"), **given)
+            self._cluster = cluster_for(params.get("LOCATION"), **connection)
             self._results = self._cluster.for_results.namespace(
-                f"{self._prefix}tasks", size_max=options.get("RESULT_SIZE_MAX")
+                f"{self._prefix}tasks", size_max=options.get("result_size_max")
             )
         except (ConfigError, TypeError, OverflowError) as error:
             raise ImproperlyConfigured(f"TASKS[{alias!r}]: {error}") from error

@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Any, TypeVar, overload
 
 from rafthttp.features.cache.arguments import Value
+from rafthttp.features.cache.internals import AsyncCacheInternals, CacheInternals
 from rafthttp.features.cache.local.reader import Reader
 from rafthttp.features.cache.requests import Request, Requests
 from rafthttp.raft.support.durations import Duration
@@ -153,14 +154,10 @@ class Cache:
         """Remove all keys of this namespace."""
         self._run(self._requests.clear())
 
-    def _announce(self, key: str, value: bytes, ttl: Duration | None) -> None:
-        self._run(self._requests.announce(key, value, ttl))
-
-    def _exchange(self, key: str, old: bytes | None, value: bytes, ttl: Duration | None) -> None:
-        self._run(self._requests.exchange(key, old, value, ttl))
-
-    def _append(self, key: str, name: str, value: Value, ttl: Duration | None, room: int) -> int:
-        return self._run(self._requests.append(key, name, value, ttl, room))
+    @property
+    def internals(self) -> CacheInternals:
+        """The adapters make their further calls through this object. It is not public API."""
+        return CacheInternals(self._run, self._requests)
 
 
 class AsyncCache:
@@ -251,3 +248,8 @@ class AsyncCache:
     async def clear(self) -> None:
         """Remove all keys of this namespace."""
         await self._run(self._requests.clear())
+
+    @property
+    def internals(self) -> AsyncCacheInternals:
+        """The adapters make their further calls through this object. It is not public API."""
+        return AsyncCacheInternals(self._run)

@@ -117,7 +117,7 @@ def test_what_no_effect_or_eviction_names_stays_as_it_is(seed, monkeypatch):
     for _ in range(500):
         copies.seconds += rng.choice([0, 0, 0.5, 1500])
         with suppress(*operations.REFUSALS):
-            copies.cache._run(random_request(rng))
+            copies.cache.internals.run(random_request(rng))
         copies.trim()
     assert len(evictions) > 20
 

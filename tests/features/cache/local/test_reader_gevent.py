@@ -15,7 +15,7 @@ from rafthttp.contrib import django
 
 reader = types.SimpleNamespace(find=lambda *_: [None])
 backend = django.Cache("", {})
-backend._caches.reader = lambda: reader
+backend._cluster.reader = lambda: reader
 for cache in (backend, Cache(None, reader=lambda: reader).namespace("n", local_reads=True)):
     other = gevent.spawn(gevent.sleep, 0.01)
     while not other.dead:

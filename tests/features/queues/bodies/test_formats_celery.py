@@ -24,8 +24,8 @@ def send(member):
         settings = {"broker_url": "rafthttp://", "task_protocol": protocol}
         with celery_results.app_with("disabled", **settings) as app:
             app.send_task("shop.mail", *args, **options)
-        listed = member._ask(calls.peek(QUEUE))[-1]
-        message = member._ask(calls.find(QUEUE, listed.number))
+        listed = member.internals.ask(calls.peek(QUEUE))[-1]
+        message = member.internals.ask(calls.find(QUEUE, listed.number))
         return replace(message, error=MASKED_ERROR.replace("***", HIDDEN))
 
     yield send_task

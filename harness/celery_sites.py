@@ -89,7 +89,7 @@ class Site:
 
     def figures(self) -> Any:
         """Return the figures of the default queue, if it exists."""
-        return next(iter(self.ask(calls.figures("celery/celery"))), None)
+        return next(iter(self.ask(calls.read_stats("celery/celery"))), None)
 
     def wait_for(self, **figures: int) -> None:
         """Wait until the default queue has these figures."""

@@ -11,7 +11,7 @@ from unittest import mock
 from rafthttp import Log, StateMachine
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.features.queues import calls
-from rafthttp.features.queues.operations import Event, Join, Settlement, Update, Wish, Work
+from rafthttp.features.queues.operations import Event, Join, Prefetch, Settlement, Update, Work
 from rafthttp.features.queues.records import Consumer, Figures
 from rafthttp.raft.types import LogType
 from rafthttp.state.replica.fsm import TypedFSM
@@ -56,12 +56,12 @@ class QueueCopy:
         method, entry = self.fsm.encode(command, args, {})
         return self.fsm.result(method, self._apply(entry))
 
-    def ask(self, call: calls.Call[Any], command: Any = ClusterState.change_queues) -> Any:
+    def ask(self, call: calls.QueueCall[Any], command: Any = ClusterState.change_queues) -> Any:
         """Apply an operation, and return its result."""
         return call.result(self.run(command, self.now_ns, call.data))
 
     def _consume(self, operation: Join | Work | Update) -> Any:
-        return self.ask(calls.Call(operation, int), ClusterState.consume)
+        return self.ask(calls.QueueCall(operation, int), ClusterState.consume)
 
     def put(self, body: bytes, queue: str = "q", **options: Any) -> int:
         """Add a message, and return its number."""
@@ -83,7 +83,7 @@ class QueueCopy:
         self,
         name: str,
         *settled: tuple[Any, ...],
-        wish: Wish | None = None,
+        wish: Prefetch | None = None,
         fetches: Iterable[str] = (),
         leaves: bool = False,
         step: int = 1,

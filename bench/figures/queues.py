@@ -158,7 +158,7 @@ class HandOuts:
         self._state = self._fsm.cluster
         for number in range(consumers):
             name = f"consumer/{number}"
-            self._ask(ClusterState.consume, calls.Call[int](Join(name, "n1", 10.0), int))
+            self._ask(ClusterState.consume, calls.QueueCall[int](Join(name, "n1", 10.0), int))
             self._work(name, ({"q": 0}, 1), [])
         for _ in range(waiting):
             self._ask(ClusterState.change_queues, calls.put("q", b"body"))
@@ -167,7 +167,7 @@ class HandOuts:
         log = Log(next(self._indexes), 1, LogType.COMMAND, entry, appended_at_ns=1)
         return self._fsm.apply(log)
 
-    def _ask(self, command: Any, call: calls.Call[Any]) -> None:
+    def _ask(self, command: Any, call: calls.QueueCall[Any]) -> None:
         method, entry = self._fsm.encode(command, (1, call.data), {})
         call.result(self._fsm.result(method, self._apply(entry)))
 
@@ -176,7 +176,7 @@ class HandOuts:
         work = Update(
             name, consumer.fence, consumer.turn + 1, wish, settled, [], False, 0, True, False
         )
-        self._ask(ClusterState.consume, calls.Call[int](work, int))
+        self._ask(ClusterState.consume, calls.QueueCall[int](work, int))
 
     def microseconds(self, messages: int) -> float:
         """Return the time for a message, from its addition to the end of its delivery."""

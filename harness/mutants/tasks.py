@@ -10,7 +10,7 @@ from harness.server_simulator.site import Plan
 from rafthttp.features.jobs import task_settings
 from rafthttp.features.jobs.jobs import Jobs
 from rafthttp.features.queues import endings, records, refusals, suspects
-from rafthttp.features.queues.consumer import Consumer
+from rafthttp.features.queues.consumer import QueueConsumer
 from rafthttp.features.queues.endings import Endings
 from rafthttp.features.queues.operations import Change, Put, Update
 from rafthttp.features.queues.state import QueueState
@@ -33,12 +33,12 @@ def wanting_nothing_counts_as_a_stop(patch: Patch) -> None:
 
 def stops_are_not_declared(patch: Patch) -> None:
     """A kill counts as a loss although a stop was requested."""
-    patch.set(Consumer, "begin_stop", lambda consumer: consumer.want((), 0))
+    patch.set(QueueConsumer, "begin_stop", lambda consumer: consumer.set_prefetch((), 0))
 
 
 def timeouts_release_their_message(patch: Patch) -> None:
     """A message is handed out again while the task that has timed out still runs."""
-    patch.set(Consumer, "time_out", Consumer.settle)
+    patch.set(QueueConsumer, "time_out", QueueConsumer.settle)
 
 
 def timeouts_do_not_count(patch: Patch) -> None:

@@ -25,7 +25,7 @@ from harness.server_simulator.sockets import read_numbers
 from harness.server_simulator.work import Work
 from rafthttp.contrib.channels import Layer
 from rafthttp.features.queues import calls, ring
-from rafthttp.features.queues.audience import Listener
+from rafthttp.features.queues.audience import TopicListener
 from rafthttp.features.queues.operations import TOPICS_MAX
 
 TRIALS: Final = ("expiry", "reconnect", "resuming", "busy", "runworker")
@@ -167,6 +167,8 @@ async def _join(layer: Layer, group: str) -> str:
 async def _listen(link: Link, topic: str, after: int | None = None) -> list[int | None]:
     """Return a list that gets the index of each broadcast, and None for a gap."""
     heard: list[int | None] = []
-    listener = Listener(topic, lambda index, body: heard.append(index if body else None), after)
-    await link.home.listeners.begin(listener, link.home.timeout)
+    listener = TopicListener(
+        topic, lambda index, body: heard.append(index if body else None), after
+    )
+    await link.listener_loop.listeners.begin(listener, link.listener_loop.timeout)
     return heard

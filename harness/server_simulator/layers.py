@@ -13,11 +13,11 @@ from unittest import mock
 
 from rafthttp import Node
 from rafthttp.contrib.channels import Layer, inboxes, layer, readers
-from rafthttp.features.queues.calls import Call
-from rafthttp.features.queues.consumer import Consumer, Delivery
+from rafthttp.features.queues.calls import QueueCall
+from rafthttp.features.queues.consumer import Delivery, QueueConsumer
 from rafthttp.features.queues.listeners import Listeners
 from rafthttp.features.queues.operations import Listen
-from rafthttp.features.queues.subscription import Home
+from rafthttp.features.queues.subscription import ListenerLoop
 from rafthttp.raft.support.supervisor import Supervisor
 
 
@@ -37,7 +37,9 @@ class Link:
         self.is_open.set()
         self.calls = 0
         self.tasks = Supervisor("a client")
-        self.home = Home(Listeners(self.ask_on_loop, self.tasks), self._post, call, 10.0)
+        self.listener_loop = ListenerLoop(
+            Listeners(self.ask_on_loop, self.tasks), self._post, call, 10.0
+        )
         self.on_loop = node.cache
         self.async_client = self
         self.internals = SimpleNamespace(ask=self.ask_on_loop)
@@ -48,7 +50,7 @@ class Link:
         with mock.patch.object(layer, "cluster_for", return_value=self):
             return Layer(**config)
 
-    async def ask_on_loop(self, asked: Call[Any]) -> Any:
+    async def ask_on_loop(self, asked: QueueCall[Any]) -> Any:
         """Carry out a call."""
         self.calls += 1
         result = await self.node._ask(asked)
@@ -78,7 +80,7 @@ async def open_link(node: Node) -> AsyncGenerator[Link]:
         link.close()
 
 
-class _LinkConsumer(Consumer):
+class _LinkConsumer(QueueConsumer):
     def __init__(self, link: Link, take: Callable[[Delivery], object]) -> None:
         super().__init__(take)
         self._task = link.tasks.start("consumes", self.run(link.ask_on_loop, "a reader"))
@@ -95,7 +97,7 @@ class _LinkConsumer(Consumer):
 def layers_on_links() -> Generator[None]:
     """Let layers use links and the present `time.monotonic` inside the block."""
     with (
-        mock.patch.object(layer, "home_of", lambda link, **_: link.home),
+        mock.patch.object(layer, "get_listener_loop", lambda link, **_: link.listener_loop),
         mock.patch.object(readers, "ClientConsumer", _LinkConsumer),
         mock.patch.object(readers, "Timer"),  # a real thread; simulated readers never pause
         mock.patch.object(readers, "monotonic", time.monotonic),

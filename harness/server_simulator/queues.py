@@ -44,7 +44,7 @@ from rafthttp.features.locks.claims import read_clock
 from rafthttp.features.locks.leases import RENEWALS
 from rafthttp.features.queues import calls, runner
 from rafthttp.features.queues.arguments import QUEUE_PREFIX
-from rafthttp.features.queues.consumer import Consumer, Delivery
+from rafthttp.features.queues.consumer import Delivery, QueueConsumer
 from rafthttp.features.queues.records import Message
 
 EVENTS: Final = ("kill", "pause", "partition", "faults", "restart of all")
@@ -105,7 +105,7 @@ class _Holder(NamedTuple):
     """The last delivery of a message."""
 
     delivery: Delivery
-    consumer: Consumer
+    consumer: QueueConsumer
     process: Process
 
 
@@ -138,9 +138,9 @@ class Tasks(Work):
 
     def observe(self) -> AbstractContextManager[object]:
         """See `Work`."""
-        return mock.patch.object(runner, "Consumer", self._consumer)
+        return mock.patch.object(runner, "QueueConsumer", self._consumer)
 
-    def _consumer(self, take: Callable[[Delivery], object]) -> Consumer:
+    def _consumer(self, take: Callable[[Delivery], object]) -> QueueConsumer:
         """Return a consumer with a short lease, whose deliveries are checked."""
 
         def checked(delivery: Delivery) -> None:
@@ -151,7 +151,7 @@ class Tasks(Work):
             DELIVERY.set(delivery)
             take(delivery)
 
-        consumer = Consumer(checked, ttl=_TTL_SECONDS)
+        consumer = QueueConsumer(checked, ttl=_TTL_SECONDS)
         return consumer
 
     def _check_handed_again(self, holder: _Holder, delivery: Delivery) -> None:
@@ -167,12 +167,12 @@ class Tasks(Work):
         has_begun = before.number in self._begun_deliveries
         if has_begun and not (has_counted or process.is_stop_requested):
             self._fail(f"counted: {process.name} had begun {before}, and nothing has counted")
-        has_left = consumer._leaves or before.life.deaf_seconds >= _TTL_SECONDS
+        has_left = consumer._leaves or before.lease.stalled_seconds >= _TTL_SECONDS
         is_interrupted = is_stopping or process.has_task_fault
-        has_returned = is_interrupted and before.number not in before.life.held
+        has_returned = is_interrupted and before.number not in before.lease.held
         if is_retry or has_left or has_returned:
             return
-        has_lease = self._loop.with_clock_of(process, read_clock) < before.life.valid_until
+        has_lease = self._loop.with_clock_of(process, read_clock) < before.lease.valid_until
         if has_lease or (delivery.losses <= before.losses and not process.is_stop_requested):
             self._fail(f"lease: {process.name} has {before}, and another has {delivery}")
 

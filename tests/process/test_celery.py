@@ -176,7 +176,9 @@ def test_a_chain_goes_on_after_an_outage_and_into_a_full_queue(open_site, pool):
     result = celery.chain(steps, app=site.app).delay()
     wait_until(lambda: "first" in site.runs(), "the first step runs")
     site.wait_for(held=1)
-    site.ask(calls.limit("celery/celery", site.ask(calls.figures("celery/celery"))[0].size_bytes))
+    site.ask(
+        calls.set_limit("celery/celery", site.ask(calls.read_stats("celery/celery"))[0].size_bytes)
+    )
     for node in site.cluster.nodes:
         node.kill()
     gate.unlink()
@@ -229,7 +231,7 @@ def test_a_dead_letter_fails_its_chord_and_chain_and_a_revival_runs_it_again(ope
         chords[way] = celery.chord([site.step("clock"), part], body, app=app).delay()
     chain = celery.chain(site.step("misbehave", "requeues"), site.step("work", "next"), app=app)
     last = chain.delay()
-    site.ask(calls.limit("celery/celery", 1))  # error callbacks need no room
+    site.ask(calls.set_limit("celery/celery", 1))  # error callbacks need no room
     site.worker(pool, task_acks_on_failure_or_timeout=False, **TWO_DELIVERIES)
     assert all(isinstance(failure(chord), ChordError) for chord in chords.values())
     assert "requeued it 2 times" in str(failure(last))
@@ -242,7 +244,7 @@ def test_a_dead_letter_fails_its_chord_and_chain_and_a_revival_runs_it_again(ope
     errbacks.remove("part-unreadable")
     assert sorted(run for run in site.runs() if "-" in run) == sorted(errbacks)
 
-    site.ask(calls.limit("celery/celery", 0))
+    site.ask(calls.set_limit("celery/celery", 0))
     (site.directory / "mended").touch()
     assert site.ask(calls.revive("celery/celery")) == 6
     site.wait_for(dead=2, waiting=0, held=0)

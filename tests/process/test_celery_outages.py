@@ -33,7 +33,7 @@ def wait_for_log(site, text):
 
 
 def count_mails(site):
-    return sum(queue.waiting for queue in site.ask(calls.figures("celery/mail")))
+    return sum(queue.waiting for queue in site.ask(calls.read_stats("celery/mail")))
 
 
 @pytest.mark.parametrize("pool", POOLS)
@@ -119,12 +119,12 @@ def test_a_full_queue_refuses_fan_out_but_no_step_of_accepted_work(open_site, po
     fan_out = site.send("newsletter", 100, link=[work("linked"), work("linked-too")])
     site.app.backend.fallback_chord_unlock(site.app.GroupResult("id", [fan_out]), work("unlocked"))
     site.send("work", "never", countdown=3600)  # the queue stays full
-    site.ask(calls.limit("celery/celery", 1))
-    site.ask(calls.limit("celery/mail", 4096))
+    site.ask(calls.set_limit("celery/celery", 1))
+    site.ask(calls.set_limit("celery/mail", 4096))
     site.worker(pool, include=SETTINGS["include"], **settings)
     assert list(map(value, accepted)) == ["ship", "join", "body", 2, ["left", "right"]]
     assert 0 < value(fan_out) < 100
-    assert 4096 < site.ask(calls.figures("celery/mail"))[0].size_bytes <= 8192
+    assert 4096 < site.ask(calls.read_stats("celery/mail"))[0].size_bytes <= 8192
     wait_until(lambda: {"added", "errback", "linked", "linked-too", "unlocked"} <= {*site.runs()})
 
 

@@ -116,7 +116,7 @@ class Site:
 
         def ask():
             with suppress(RaftError):
-                return [self.client.internals.ask(calls.figures(queue))]
+                return [self.client.internals.ask(calls.read_stats(queue))]
 
         return next(iter(wait_until(ask, "a leader answers")[0]), None)
 
@@ -254,7 +254,7 @@ def consume(site, stack, limit):
     taken, lost = [], Event()
     consumer = ClientConsumer(site.client, taken.append, lost.set, ttl=6)
     stack.callback(consumer.close)
-    consumer.want(["mail"], limit)
+    consumer.set_prefetch(["mail"], limit)
     return consumer, taken, lost
 
 
@@ -267,7 +267,7 @@ def test_a_restart_of_all_members_repeats_no_task_of_a_living_client(sites):
         wait_until(lambda: len(taken) == 2)
         for host in site.hosts:
             host.crash()
-        consumer.settle(taken[0].number, "done")
+        consumer.ack(taken[0].number)
         assert not lost.wait(7)  # the outage outlasts the lease
         site.hosts.start()
         site.client.internals.ask(calls.put("mail", b"c"))
@@ -296,7 +296,7 @@ def test_a_restore_under_living_consumers_loses_and_strands_nothing(sites, tmp_p
             site.client.call(Shop.order, ["held-0"])
             wait_until(lambda: site.runs("begin"))
             run("backup", backup, "--url", f"http://{site.hosts[2].address}")
-            consumer.settle(taken[0].number, "done")  # the backup knows nothing of this
+            consumer.ack(taken[0].number)  # the backup knows nothing of this
             wait_until(lambda: len(taken) == 3)
             for host in site.hosts:
                 host.crash()
@@ -307,7 +307,7 @@ def test_a_restore_under_living_consumers_loses_and_strands_nothing(sites, tmp_p
 
         def has_finished():
             for one in list(taken):
-                consumer.settle(one.number, "done")
+                consumer.ack(one.number)
             return not site.figures("mail").size_bytes
 
         wait_until(has_finished, "the consumer finishes all messages")

@@ -28,7 +28,8 @@ from rafthttp.node.member_process import automatic
 from rafthttp.host.place import crashes
 
 resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-runner.Consumer = functools.partial(consumer.Consumer, ttl=float(os.environ.get("TTL", 60)))
+ttl = float(os.environ.get("TTL", 60))
+runner.QueueConsumer = functools.partial(consumer.QueueConsumer, ttl=ttl)
 automatic.WATCHDOG_SECONDS = float(os.environ.get("WATCHDOG", 30))
 crashes.PAUSES = (1.0, 2.0)
 RELEASE = "first"
@@ -364,7 +365,7 @@ COUNT_WAITING = """
 from rafthttp import Client
 from rafthttp.features.queues import calls
 from shared import node
-for queue in Client(node).internals.ask(calls.figures()):
+for queue in Client(node).internals.ask(calls.read_stats()):
     print(f"{queue.name} has {queue.waiting}.")
 """
 

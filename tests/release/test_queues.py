@@ -28,7 +28,7 @@ def test_calls_are_refused_until_the_last_member_is_upgraded(today, commit, tmp_
         cluster.start(today, *new)
         taken = []
         consumer = ClientConsumer(client, taken.append)
-        consumer.want(["task/mail"], 10)
+        consumer.set_prefetch(["task/mail"], 10)
         for member in (new[0], old):
             with Client([member]) as one:
                 for call in (one.enqueue, one.publish):
@@ -44,7 +44,7 @@ def test_calls_are_refused_until_the_last_member_is_upgraded(today, commit, tmp_
 
         number = wait_until(enqueue, "the queues are active")
         assert wait_until(lambda: taken)[0].message == number
-        (figures,) = client.internals.ask(calls.figures("task/mail"))
+        (figures,) = client.internals.ask(calls.read_stats("task/mail"))
         assert (figures.waiting, figures.held) == (0, 1)
         with client.subscribe("mail", str) as news:
             client.publish("mail", "accepted")

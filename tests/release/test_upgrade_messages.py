@@ -32,7 +32,7 @@ class Holder:
         self.client = client
         self.name = CLAIM_PREFIX + uuid.uuid4().hex
         self.fence = client.internals.ask(
-            calls.Call(Join(self.name, "holder", LEASE_SECONDS_MAX), int)
+            calls.QueueCall(Join(self.name, "holder", LEASE_SECONDS_MAX), int)
         )
         assert self.send_work(turn=1, wish=({queue: 0}, 1))
 
@@ -42,7 +42,7 @@ class Holder:
 
     def send_work(self, turn, wish):
         work = Work(self.name, self.fence, turn, wish, settled=[], fetches=[], leaves=False)
-        return self.client.internals.ask(calls.Call(work, int))
+        return self.client.internals.ask(calls.QueueCall(work, int))
 
 
 class ParcelOffice(TypedCluster):
@@ -76,7 +76,7 @@ class ParcelOffice(TypedCluster):
 
     def wait_for_queues(self, names, **expected):
         def has_figures(name):
-            found = self.client.internals.ask(calls.figures(name))
+            found = self.client.internals.ask(calls.read_stats(name))
             return found and {field: getattr(found[0], field) for field in expected} == expected
 
         for name in names:

@@ -22,7 +22,7 @@ from rafthttp import Node, StateMachine, command, query  # noqa: E402
 from rafthttp.features.queues import consumer, runner  # noqa: E402
 
 logging.basicConfig(format="[%(process)d] %(levelname)s %(name)s: %(message)s")
-runner.Consumer = partial(consumer.Consumer, ttl=2.0)
+runner.QueueConsumer = partial(consumer.QueueConsumer, ttl=2.0)
 
 
 class Shop(StateMachine):

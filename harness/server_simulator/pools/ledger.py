@@ -76,7 +76,7 @@ class Ledger:
 
     def _check_timeout(self, earlier: Attempt, delivery: Delivery) -> None:
         before = earlier.delivery
-        has_lease = self._loop.with_clock_of(earlier.process, read_clock) < before.life.valid_until
+        has_lease = self._loop.with_clock_of(earlier.process, read_clock) < before.lease.valid_until
         if earlier.has_timed_out and earlier.is_running and has_lease:
             self.fail(f"timeout: {before.body!r} still runs, and is handed out again")
         if earlier.is_timeout_logged and delivery.attempts <= before.attempts:

@@ -115,7 +115,7 @@ class Pools(Work):
 
         async def set_limit(node: Node) -> None:
             with suppress(*CALL_ERRORS):
-                await node._ask(calls.limit(FULL_QUEUE, 1))
+                await node._ask(calls.set_limit(FULL_QUEUE, 1))
 
         leader = await self.hosts.start()
         assert leader.node is not None

@@ -1,4 +1,4 @@
-"""`Worker`: a pool of slots on the real `Consumer`. The kind of a message says what its task does.
+"""`Worker`: a pool of slots on the real consumer. The kind of a message says what its task does.
 
 | kind | the task |
 |---|---|
@@ -25,7 +25,7 @@ from harness.server_simulator.task_faults import InjectedError
 from harness.server_simulator.work import CALL_ERRORS
 from rafthttp import Node
 from rafthttp.features.queues import calls, records
-from rafthttp.features.queues.consumer import Consumer, Delivery
+from rafthttp.features.queues.consumer import Delivery, QueueConsumer
 from rafthttp.raft.errors import QueueFullError
 from rafthttp.state.sessions.patience import patiently
 
@@ -58,7 +58,9 @@ class Worker:
         self._hosts = hosts
         self._node = node
         self._ledger = ledger
-        self._consumer = Consumer(self._take_delivery, self.exit, _TTL_SECONDS, takes_reports=True)
+        self._consumer = QueueConsumer(
+            self._take_delivery, self.exit, _TTL_SECONDS, takes_reports=True
+        )
         self._held: dict[int, Attempt] = {}
         self._prefetched: asyncio.Queue[Attempt] = asyncio.Queue()
         self._exits: asyncio.Queue[str] = asyncio.Queue()
@@ -69,7 +71,7 @@ class Worker:
 
     async def run(self) -> None:
         """Work until `exit`, or until a fault hits a task of the consumer."""
-        self._consumer.want(QUEUES, HELD_MAX, SLOTS)
+        self._consumer.set_prefetch(QUEUES, HELD_MAX, SLOTS)
         try:
             async with asyncio.TaskGroup() as group:
                 consuming = group.create_task(self._consume())
@@ -92,7 +94,7 @@ class Worker:
     async def _announce_exit(self, way: str, consuming: asyncio.Task[None]) -> None:
         attempts = list(self._held.values())
         if way == "cancel-kill":
-            self._consumer.want((), 0)
+            self._consumer.set_prefetch((), 0)
             await self._consumer.drain()
         elif way == "error":
             for attempt in attempts:
@@ -126,7 +128,7 @@ class Worker:
         self._ledger.refused.add(delivery.body)
         self._consumer.refuse(delivery, kind, b"unknown " if kind == "unknown" else b"")
 
-    def _settle_attempt(self, attempt: Attempt, ending: records.Ending) -> None:
+    def _settle_attempt(self, attempt: Attempt, ending: records.Disposition) -> None:
         del self._held[attempt.delivery.number]
         self._consumer.settle(attempt.delivery.number, ending)
 
@@ -143,7 +145,7 @@ class Worker:
                 attempt.is_running = False
             self._settle_attempt(attempt, ending)
 
-    async def _run_task(self, attempt: Attempt) -> records.Ending:
+    async def _run_task(self, attempt: Attempt) -> records.Disposition:
         delivery = attempt.delivery
         kind = kind_of(delivery.body)
         await asyncio.sleep(0.02 if kind == "poison" else self._hosts.rng.uniform(*_TASK_SECONDS))

@@ -26,8 +26,12 @@ from rafthttp.client.settings import ClientSettings
 from rafthttp.features.cache.handles import AsyncCache, Cache
 from rafthttp.features.locks.hold import current_task, watch_enclosing_locks
 from rafthttp.features.locks.lock import Lock
-from rafthttp.features.queues.arguments import task_call
-from rafthttp.features.queues.subscription import AsyncSubscription, Subscription, publish_call
+from rafthttp.features.queues.arguments import build_enqueue_call
+from rafthttp.features.queues.subscription import (
+    AsyncSubscription,
+    Subscription,
+    build_publish_call,
+)
 from rafthttp.http.security.access import HeadersFactory
 from rafthttp.http.security.tls_files import TLSFiles
 from rafthttp.raft.errors import ConfigError
@@ -186,17 +190,21 @@ class Client(_BaseClient[ClientInternals]):
         **kwargs: Any,
     ) -> int:
         """Let a task run, and return the number of its message; see `Node.enqueue`."""
-        return self.internals.ask(task_call(task, args, kwargs, delay, key, priority, expires))
+        return self.internals.ask(
+            build_enqueue_call(task, args, kwargs, delay, key, priority, expires)
+        )
 
     def publish(self, topic: str, value: object) -> int:
         """Send a value to all subscribers of a topic; see `Node.publish`."""
-        return self.internals.ask(publish_call(topic, value))
+        return self.internals.ask(build_publish_call(topic, value))
 
     def subscribe(
         self, topic: str, kind: Any = Any, *, after: int | None = None
     ) -> Subscription[Any]:
         """Iterate over the broadcasts of a topic; see `Node.subscribe`."""
-        return Subscription(partial(queues.home_of, self, blocks=True), topic, kind, after)
+        return Subscription(
+            partial(queues.get_listener_loop, self, blocks=True), topic, kind, after
+        )
 
     def close(self) -> None:
         """Close the connections. Calls under way fail, and locks that are held are lost.
@@ -275,18 +283,20 @@ class AsyncClient(_BaseClient[AsyncClientInternals]):
     ) -> int:
         """Let a task run, and return the number of its message; see `Node.enqueue`."""
         return await self.internals.ask(
-            task_call(task, args, kwargs, delay, key, priority, expires)
+            build_enqueue_call(task, args, kwargs, delay, key, priority, expires)
         )
 
     async def publish(self, topic: str, value: object) -> int:
         """Send a value to all subscribers of a topic; see `Node.publish`."""
-        return await self.internals.ask(publish_call(topic, value))
+        return await self.internals.ask(build_publish_call(topic, value))
 
     def subscribe(
         self, topic: str, kind: Any = Any, *, after: int | None = None
     ) -> AsyncSubscription[Any]:
         """Iterate over the broadcasts of a topic; see `Node.subscribe`."""
-        return AsyncSubscription(partial(queues.home_of, self, blocks=False), topic, kind, after)
+        return AsyncSubscription(
+            partial(queues.get_listener_loop, self, blocks=False), topic, kind, after
+        )
 
     async def close(self) -> None:
         """Close the connections; see `Client.close`."""

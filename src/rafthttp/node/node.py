@@ -23,9 +23,13 @@ from rafthttp.features.locks.block import LockBlock
 from rafthttp.features.locks.feature import LockFeature
 from rafthttp.features.locks.hold import Hold, watch_enclosing_locks
 from rafthttp.features.locks.lock import Lock
-from rafthttp.features.queues.arguments import task_call
+from rafthttp.features.queues.arguments import build_enqueue_call
 from rafthttp.features.queues.feature import QueueFeature
-from rafthttp.features.queues.subscription import AsyncSubscription, Home, publish_call
+from rafthttp.features.queues.subscription import (
+    AsyncSubscription,
+    ListenerLoop,
+    build_publish_call,
+)
 from rafthttp.features.queues.tasks import Tasks
 from rafthttp.features.requests import Decoding, FeatureCall, result_of
 from rafthttp.host.host import Host
@@ -547,7 +551,7 @@ class Node(Generic[M]):
             TypeError: the arguments do not fit, and nothing was sent.
         """
         return await self._send_message(
-            task_call(self.task.find(task), args, kwargs, delay, key, priority, expires)
+            build_enqueue_call(self.task.find(task), args, kwargs, delay, key, priority, expires)
         )
 
     async def publish(self, topic: str, value: object) -> int:
@@ -559,7 +563,7 @@ class Node(Generic[M]):
             RaftError: its `outcome` says whether subscribers may still get it.
             TypeError: the value cannot be kept, and nothing was sent.
         """
-        return await self._send_message(publish_call(topic, value))
+        return await self._send_message(build_publish_call(topic, value))
 
     def subscribe(
         self, topic: str, kind: Any = Any, *, after: int | None = None
@@ -583,7 +587,7 @@ class Node(Generic[M]):
             TypeError: from the iterator, for a value that is no `kind`. It can be iterated on.
             RaftError: definite; the subscription could not begin.
         """
-        return AsyncSubscription(self._home, topic, kind, after)
+        return AsyncSubscription(self._get_listener_loop, topic, kind, after)
 
     async def apply(
         self,
@@ -896,8 +900,8 @@ class Node(Generic[M]):
             return None
         return self._features("the cache")[CacheFeature].reader
 
-    def _home(self) -> Home:
-        return self._features("subscribe()")[QueueFeature].home(self._call_timeout)
+    def _get_listener_loop(self) -> ListenerLoop:
+        return self._features("subscribe()")[QueueFeature].get_listener_loop(self._call_timeout)
 
     @refusable
     async def _ask(self, call: Decoding[R]) -> R:

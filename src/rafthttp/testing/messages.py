@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from rafthttp.features.queues.arguments import QUEUE_PREFIX, put_in_command
+from rafthttp.features.queues.arguments import QUEUE_PREFIX, build_command_put
 from rafthttp.state.machine import StateMachine
 
 
@@ -24,6 +24,6 @@ def enqueued(machine: StateMachine) -> list[Enqueued]:
     """
     table = machine._definition.table
     return [
-        Enqueued(put_in_command(table, *one).queue.removeprefix(QUEUE_PREFIX), one[1], one[2])
+        Enqueued(build_command_put(table, *one).queue.removeprefix(QUEUE_PREFIX), one[1], one[2])
         for one in machine._enqueued
     ]

@@ -41,10 +41,10 @@ class Operator:
         taken = queue.SimpleQueue()
         async with AsyncClient([self.node.address], key_file=self.key_file) as client:
             consumer = ClientConsumer(client, taken.put)
-            consumer.want([name], count)
+            consumer.set_prefetch([name], count)
             for _ in range(count):
                 delivery = await asyncio.to_thread(taken.get, timeout=TIMEOUT_SECONDS)
-                consumer.settle(delivery.number, "dead", error=error)
+                consumer.dead_letter(delivery.number, error=error)
             await consumer.aclose()
 
 
@@ -120,7 +120,7 @@ async def test_a_number_finds_a_message_in_every_state_but_in_no_other_queue(tmp
         async with AsyncClient([node.address], key_file=operator.key_file) as client:
             taken = []
             consumer = ClientConsumer(client, taken.append)
-            consumer.want(["mail"], 1)
+            consumer.set_prefetch(["mail"], 1)
             await until(lambda: taken, "a message is held")
             for state, number in numbers.items():
                 _, row = await operator.run("queue", "show", "mail", f"--message={number}")
@@ -138,9 +138,9 @@ async def test_the_report_of_a_dead_letter_is_shown_as_such(tmp_path, capsys):
         async with AsyncClient([operator.node.address], key_file=operator.key_file) as client:
             taken = []
             consumer = ClientConsumer(client, taken.append, takes_reports=True)
-            consumer.want(["mail"], 1)
+            consumer.set_prefetch(["mail"], 1)
             await until(lambda: taken, "the message is held")
-            consumer.settle(taken[0].number, "dead", error="rejected")
+            consumer.dead_letter(taken[0].number, error="rejected")
             await until(lambda: taken[1:], "its report is held")
             await consumer.aclose()
         _, row = await operator.run("queue", "show", "mail")

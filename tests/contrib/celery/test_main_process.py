@@ -39,7 +39,7 @@ def recovery(app):
 
 def test_a_message_is_acknowledged_only_after_its_revocation_is_stored(app, member, recovery):
     def count_held():
-        return sum(queue.held for queue in member.internals.ask(calls.figures("celery/celery")))
+        return sum(queue.held for queue in member.internals.ask(calls.read_stats("celery/celery")))
 
     result = app.send_task("mail")
     with app.connection_for_read() as connection:

@@ -46,7 +46,7 @@ def test_a_task_waits_in_the_queue_until_its_eta(app, member):
     app.send_task("later", countdown=600)
     app.send_task("overdue", countdown=-600)
     assert tasks_in(app) == ["overdue"]
-    assert member.internals.ask(calls.figures("celery/celery"))[0].delayed == 1
+    assert member.internals.ask(calls.read_stats("celery/celery"))[0].delayed == 1
     assert app.control.purge() == 1
 
 
@@ -85,7 +85,7 @@ def test_each_reader_of_a_broadcast_queue_gets_the_task(app, member, caplog):
         for connection in one, other:
             connection.drain_events(timeout=TIMEOUT_SECONDS)
     assert [one.headers["task"] for one in got] == ["flush", "flush"]
-    assert member.internals.ask(calls.figures(prefix="celery/")) == []
+    assert member.internals.ask(calls.read_stats(prefix="celery/")) == []
     assert "dropped" not in caplog.text
 
 
@@ -135,7 +135,7 @@ def test_foreign_bytes_become_a_dead_letter(app, member):
 def test_a_full_queue_and_a_huge_task_are_refused(app, member):
     with pytest.raises(EncodeError, match="8,388,608"):
         app.send_task("huge", ["x" * 2**23], argsrepr="")
-    member.internals.ask(calls.limit("celery/celery", 3000))
+    member.internals.ask(calls.set_limit("celery/celery", 3000))
     app.send_task("first")
     with pytest.raises(OperationalError, match="limit of 3,000"):
         app.send_task("second", ["x" * 2000])

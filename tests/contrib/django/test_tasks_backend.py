@@ -109,7 +109,7 @@ def ask(backend, call, *args, **options):
 
 def counts(backend):
     """Return how many messages are waiting, delayed, held and dead."""
-    found = ask(backend, calls.figures)
+    found = ask(backend, calls.read_stats)
     return next(((one.waiting, one.delayed, one.held, one.dead) for one in found), (0, 0, 0, 0))
 
 
@@ -195,7 +195,7 @@ def test_a_refused_task_leaves_nothing_behind(backend):
         echo.enqueue("x" * (2 << 20))
     with pytest.raises(ImportError, match="names no Task"):
         base.task(plain).enqueue()
-    ask(backend, calls.limit, 1000)
+    ask(backend, calls.set_limit, 1000)
     with pytest.raises(QueueFullError):
         echo.enqueue("x" * 1000)
     assert counts(backend) == (0, 0, 0, 0)
@@ -246,7 +246,7 @@ def test_one_delivery_sets_aside_all_messages_of_a_renamed_task(backend, monkeyp
     monkeypatch.setattr(consumer, "_REFUSAL_PAUSES", (600, 600))
     with working(backend):
         reaches(echo.enqueue(), "SUCCESSFUL")
-    (figures,) = ask(backend, calls.figures)
+    (figures,) = ask(backend, calls.read_stats)
     assert (figures.waiting, figures.failures) == (20, 1)
 
 
@@ -259,7 +259,7 @@ def test_a_task_that_ends_its_workers_fails_unless_it_has_succeeded(backend, cap
     result = echo.enqueue()
     backend._save(backend._load(result.id) | {"status": stored})
     crashing = ClientConsumer(backend._cluster.client, crash, takes_reports=True)
-    crashing.want([f"{backend._prefix}default"], 1)
+    crashing.set_prefetch([f"{backend._prefix}default"], 1)
     wait_until(lambda: ask(backend, calls.peek, dead=True))
     crashing.close()
     with working(backend):
@@ -288,7 +288,7 @@ def test_a_final_state_is_stored_without_arguments_that_do_not_fit(backend):
 
 def test_a_full_queue_takes_the_next_step_of_a_task_but_not_all_that_it_sends(backend):
     result = sends.enqueue(["next", "more"])
-    ask(backend, calls.limit, 1)
+    ask(backend, calls.set_limit, 1)
     with working(backend):
         wait_until(lambda: counts(backend) == (0, 0, 0, 1))
     assert reaches(result, "FAILED").errors[0].exception_class is QueueFullError

@@ -10,14 +10,14 @@ from typing import Annotated
 import pytest
 from pydantic import Field, create_model
 
-from rafthttp.features.queues.arguments import Signature, read_value, write_body
+from rafthttp.features.queues.arguments import TaskSignature, build_value_reader, write_body
 
 
 def signature(kind):
     def task(value): ...
 
     task.__annotations__ = {"value": kind}
-    return Signature("task", task)
+    return TaskSignature("task", task)
 
 
 def read(kind, body):
@@ -85,10 +85,10 @@ def test_limits_are_checked_once():
 def test_a_default_need_not_be_a_value_that_can_be_kept():
     def task(value: int, clock=time.time, *, seen: list[int] = []): ...  # noqa: B006
 
-    own = Signature("task", task)
+    own = TaskSignature("task", task)
     assert own.read(own.write([1], {}), own.method.table) == (1, time.time, [])
 
 
 def test_a_subscriber_of_an_earlier_release_gets_the_fields_that_it_knows():
     body = write_body([NEW_MODEL(to="a", dry_run=True)], {})
-    assert read_value(model())(body).to == "a"
+    assert build_value_reader(model())(body).to == "a"

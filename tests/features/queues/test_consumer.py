@@ -10,7 +10,7 @@ from rafthttp.client.features.queues import ClientConsumer
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.features.locks import turns
 from rafthttp.features.queues import calls, records
-from rafthttp.features.queues.consumer import Consumer
+from rafthttp.features.queues.consumer import QueueConsumer
 from rafthttp.features.queues.feature import QueueFeature
 
 
@@ -24,19 +24,19 @@ async def consuming():
 
 
 async def figures(node):
-    return (await node._ask(calls.figures("q")))[0]
+    return (await node._ask(calls.read_stats("q")))[0]
 
 
 async def test_a_flush_has_passed_on_all_that_was_handed_out():
     async with consuming() as (node, consumer, got, _):
         for body in (b"1" * (3 << 20), b"2", b"3", b"4"):
             await node._ask(calls.put("q", body))
-        consumer.want(["q"], 2)
+        consumer.set_prefetch(["q"], 2)
         consumer.fetch("q")
         consumer.fetch("empty")
         await consumer.aflush()
         assert [one.body[:1] for one in got] == [b"1", b"2"]
-        consumer.settle(got[0].number, "done")
+        consumer.ack(got[0].number)
         await consumer.aclose()
         now = await figures(node)
         assert (now.waiting, now.done, now.failures, now.consumers) == (3, 1, 0, 0)
@@ -45,7 +45,7 @@ async def test_a_flush_has_passed_on_all_that_was_handed_out():
 async def test_a_lost_consumer_joins_again_and_its_old_deliveries_count_for_nothing(caplog):
     async with consuming() as (node, consumer, got, losses):
         cluster = node._typed.cluster
-        consumer.want(["q"], 1)
+        consumer.set_prefetch(["q"], 1)
         await node._ask(calls.put("q", b"1"))
         await until(lambda: got, "the delivery")
         ((fence, claim),) = cluster.state.claims.items()
@@ -55,7 +55,7 @@ async def test_a_lost_consumer_joins_again_and_its_old_deliveries_count_for_noth
             (True, 0, 1),
             (False, 1, 2),
         ]
-        consumer.settle(got[0].number, "done")
+        consumer.ack(got[0].number)
         await consumer.aflush()
         assert (losses, (await figures(node)).held) == ([1], 1)
         assert "the cluster has removed a consumer" in caplog.text
@@ -64,18 +64,18 @@ async def test_a_lost_consumer_joins_again_and_its_old_deliveries_count_for_noth
 @pytest.mark.parametrize("ttl", [0, 3601, float("inf"), float("nan")])
 def test_a_lease_that_no_member_would_give_is_refused(ttl):
     with pytest.raises(ConfigError, match="ttl is"):
-        Consumer(print, ttl=ttl)
+        QueueConsumer(print, ttl=ttl)
 
 
 async def test_many_ends_go_in_few_entries():
     async with consuming() as (node, consumer, got, _):
         for _ in range(100):
             await node._ask(calls.put("q", b""))
-        consumer.want(["q"], 100)
+        consumer.set_prefetch(["q"], 100)
         await consumer.aflush()
         before = node._typed.cluster.applied_index
         for one in got:
-            consumer.settle(one.number, "done")
+            consumer.ack(one.number)
         await consumer.aflush()
         assert (await figures(node)).done == 100
         assert node._typed.cluster.applied_index - before < 50
@@ -84,7 +84,7 @@ async def test_many_ends_go_in_few_entries():
 async def test_a_consumer_without_a_place_to_wait_still_gets_messages(monkeypatch):
     async with consuming() as (node, consumer, got, _):
         monkeypatch.setattr(turns, "_WAITING_MAX", 0)
-        consumer.want(["q"], 1)
+        consumer.set_prefetch(["q"], 1)
         await consumer.aflush()
         await node._ask(calls.put("q", b"1"))
         await until(lambda: got, "the delivery")
@@ -100,7 +100,7 @@ async def test_a_consumer_that_can_write_but_not_read_gives_its_messages_back(mo
         consumer = ClientConsumer(client, got.append, lambda: losses.append(1), ttl=2)
         with monkeypatch.context() as patch:
             patch.setattr(QueueFeature, "_receive", fail)
-            consumer.want(["q"], 1)
+            consumer.set_prefetch(["q"], 1)
             await consumer.aflush(10)
             patch.setattr(QueueFeature, "_listen", fail)
             await node._ask(calls.put("q", b"1"))
@@ -117,7 +117,7 @@ async def test_each_way_to_end_a_delivery_works_before_and_after_an_upgrade(monk
     async with consuming() as (node, consumer, got, losses):
         for _ in range(5):
             await node._ask(calls.put("q", b""))
-        consumer.want(["q"], 5)
+        consumer.set_prefetch(["q"], 5)
         await consumer.aflush()
         consumer.begin_stop()
         consumer.settle(got[0].number, "reported")
@@ -127,7 +127,7 @@ async def test_each_way_to_end_a_delivery_works_before_and_after_an_upgrade(monk
         consumer.time_out(got[4].number, "dead")
         await consumer.aflush()
         assert (await figures(node)).held == 2
-        consumer.settle(got[3].number, "done")
+        consumer.ack(got[3].number)
         await consumer.aclose()
         now = await figures(node)
         assert (now.waiting + now.delayed, now.dead, now.failures, losses) == (2, 3, 5, [])

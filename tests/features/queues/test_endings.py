@@ -59,7 +59,7 @@ def test_a_timeout_counts_once_and_its_message_stays_held(copy, way, event, dela
 def test_a_dead_letter_is_reported_until_a_worker_that_takes_reports_has_done_so(copy):
     copy.join("of 0.6", 9)
     copy.start("x", 1, takes_reports=True)
-    copy.ask(calls.limit("q", 1))
+    copy.ask(calls.set_limit("q", 1))
     copy.work("of 0.6", (copy.consumer("of 0.6").last, "dead", 0, "the cause"))
     copy.ask(calls.purge("q", dead=True))
     copy.lose("x")
@@ -107,8 +107,8 @@ def test_a_report_does_not_wait_behind_the_backlog(copy):
 
 def test_no_limit_refuses_the_next_step_once_all_members_know_that():
     copy = QueueCopy(version=records.ENDINGS_SINCE - 1)
-    copy.ask(calls.limit("q", 1))
-    copy.ask(calls.limit(None, 1))
+    copy.ask(calls.set_limit("q", 1))
+    copy.ask(calls.set_limit(None, 1))
     with pytest.raises(QueueFullError):
         copy.put(b"", is_sequel=True, length_max=records.UNLIMITED)
     copy.upgrade()

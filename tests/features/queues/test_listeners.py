@@ -10,7 +10,7 @@ import pytest
 from harness.virtual_time import in_virtual_time
 from rafthttp.features.locks.claims import read_clock
 from rafthttp.features.queues import listeners, marks, ring
-from rafthttp.features.queues.listeners import Listener, Listeners
+from rafthttp.features.queues.listeners import Listeners, TopicListener
 from rafthttp.features.queues.operations import TOPICS_MAX
 from rafthttp.raft.support.supervisor import Supervisor
 
@@ -49,7 +49,7 @@ class Member:
 
     def listen(self, topic, after=None):
         heard = []
-        listener = Listener(topic, lambda index, _: heard.append(index), after)
+        listener = TopicListener(topic, lambda index, _: heard.append(index), after)
         self.listeners.add(listener)
         return listener, heard
 
@@ -97,7 +97,7 @@ async def test_many_resuming_listeners_leave_others_a_turn():
             asyncio.get_running_loop().call_soon(lambda: counts_at_turns.append(len(heard)))
 
         for _ in range(20):
-            member.listeners.add(Listener("old", take, 0))
+            member.listeners.add(TopicListener("old", take, 0))
         await asyncio.sleep(1)
     assert sorted(set(counts_at_turns)) == [200, 400, 600, 800, 1000]
 

@@ -87,8 +87,8 @@ def test_a_key_merges_messages_until_one_is_handed_out(copy):
 
 
 def test_a_full_queue_refuses_and_evicts_nothing(copy):
-    copy.ask(calls.limit("q", 1000))
-    copy.ask(calls.limit(None, 1500))
+    copy.ask(calls.set_limit("q", 1000))
+    copy.ask(calls.set_limit(None, 1500))
     first = copy.put(b"a" * 500, key="k")
     with pytest.raises(QueueFullError, match="its limit of 1,000 bytes"):
         copy.put(b"")
@@ -255,7 +255,7 @@ def test_the_queue_with_the_most_dead_letters_drops_them(copy, monkeypatch, limi
 
 
 def test_a_full_queue_has_as_much_room_again_for_accepted_work(copy):
-    copy.ask(calls.limit("q", records.MESSAGE_COST_BYTES))
+    copy.ask(calls.set_limit("q", records.MESSAGE_COST_BYTES))
     copy.put(b"")
     with pytest.raises(QueueFullError):
         copy.put(b"")

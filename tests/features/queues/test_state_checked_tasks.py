@@ -15,7 +15,7 @@ from harness.waiting import until
 from rafthttp import Node, QueueFullError, StateMachine, command
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.features.queues import calls, records
-from rafthttp.features.queues.arguments import Signature
+from rafthttp.features.queues.arguments import TaskSignature
 from rafthttp.features.queues.operations import Join, Work
 from rafthttp.state.replica.comparison import StateDivider
 from rafthttp.state.replica.fsm import TypedFSM
@@ -86,7 +86,7 @@ def hand_out(members, ending=None):
     name = f"consumer/{len(members.log)}"
 
     def consume(operation):
-        return ask(members, calls.Call(operation, int), ClusterState.consume)
+        return ask(members, calls.QueueCall(operation, int), ClusterState.consume)
 
     fence = consume(Join(name, "n1", 10.0))
     consume(Work(name, fence, 1, None, [], [QUEUE], False))
@@ -141,7 +141,9 @@ def test_a_task_gets_exactly_what_the_comparison_leaves_out():
     members.call(Shop.check_out)
     assert agree(members)
     table = members.first.fsm.rules.of[""].table
-    cart, stock, profile = Signature("remind", remind).read(waiting(members.first)[0].body, table)
+    cart, stock, profile = TaskSignature("remind", remind).read(
+        waiting(members.first)[0].body, table
+    )
     assert cart[0].tax is cart[1].tax
     assert cart[2].cart is cart
     assert list(stock) == ["tea", "cups", "pot", "none"]
@@ -152,7 +154,7 @@ def test_a_limit_between_the_sizes_of_two_bodies_has_one_effect(monkeypatch):
     members = shops()
     members.call(Shop.check_out)
     smaller = len(waiting(members.first)[0].body)
-    ask(members, calls.limit(QUEUE, 2 * records.MESSAGE_COST_BYTES + smaller))
+    ask(members, calls.set_limit(QUEUE, 2 * records.MESSAGE_COST_BYTES + smaller))
     ask(members, calls.put(QUEUE, b""))
     with pytest.raises(QueueFullError):
         ask(members, calls.put(QUEUE, b""))
@@ -387,7 +389,7 @@ def test_a_replay_finds_each_change_of_a_task_that_has_left_the_queue(change, ra
 
 def test_a_shared_default_is_no_part_that_a_message_relies_on():
     def used_fields(*cart):
-        body = Signature("remind", remind).write([list(cart), defaultdict(int), Profile()], {})
+        body = TaskSignature("remind", remind).write([list(cart), defaultdict(int), Profile()], {})
         return list(unpack(body)[3]["Line"])
 
     assert used_fields(Line("tea"), Line("cups")) == ["item"]

@@ -210,7 +210,7 @@ async def test_a_key_merges_and_a_delay_holds_back():
 
 async def test_a_full_queue_refuses_a_caller_definitely_and_never_a_command():
     async with Node(Shop) as node:
-        await node._ask(calls.limit("task/receipt", 1))
+        await node._ask(calls.set_limit("task/receipt", 1))
         current_effects.set(effects := Effects())
         effects.is_served = True
         with pytest.raises(QueueFullError) as refusal:
@@ -314,7 +314,7 @@ async def test_a_running_task_may_enqueue_into_a_full_queue():
         await node.enqueue("ship")
 
     async with node:
-        await node._ask(calls.limit("task/ship", 1))
+        await node._ask(calls.set_limit("task/ship", 1))
         await node.enqueue(charge)
         await until(lambda: queue_of(node, "ship").waiting, "the next step is accepted")
 
@@ -354,7 +354,7 @@ async def test_a_thread_that_succeeds_during_a_stop_is_not_repeated(tmp_path):
         await until(begun.is_set, "the run")
         asyncio.get_running_loop().call_later(0.2, gate.set)
     async with Node(data_dir=tmp_path) as node:
-        assert await node._ask(calls.figures()) == []
+        assert await node._ask(calls.read_stats()) == []
 
 
 async def test_a_thread_that_hangs_is_logged_at_its_timeout(caplog):
@@ -499,7 +499,7 @@ async def test_a_later_attempt_continues_in_a_full_queue_but_does_not_multiply_i
     @node.task
     async def charge() -> None:
         runs.append("charge")
-        await node._ask(calls.limit(None, 1))
+        await node._ask(calls.set_limit(None, 1))
         if len(runs) == 1:
             raise ConnectionError
         with pytest.raises(QueueFullError):

@@ -88,7 +88,7 @@ async def open_node(caller):
 
 
 async def count_mails(node):
-    return sum(queue.waiting for queue in await node._ask(calls.figures("task/mail")))
+    return sum(queue.waiting for queue in await node._ask(calls.read_stats("task/mail")))
 
 
 async def test_each_message_is_added_once_whatever_fails(caller, faults):
@@ -132,7 +132,7 @@ async def test_an_outer_block_gives_up_with_the_outcome_of_all_attempts(caller, 
 async def test_a_full_queue_is_no_outage(caller):
     async with open_node(caller) as (node, enqueue):
         await enqueue()
-        await node._ask(calls.limit("task/mail", 1))
+        await node._ask(calls.set_limit("task/mail", 1))
         with patiently(), pytest.raises(QueueFullError):
             await enqueue()
 

@@ -48,7 +48,9 @@ def list(options: Namespace) -> None:  # noqa: A001 - the table finds a command 
     queues: Any = []
     with _client(options) as client:
         after = ""
-        while page := client.internals.ask(calls.figures(prefix=options.prefix or "", after=after)):
+        while page := client.internals.ask(
+            calls.read_stats(prefix=options.prefix or "", after=after)
+        ):
             queues += map(asdict, page)
             after = page[-1].name
     _print(options, queues, queue_table(queues), "There is no such queue")
@@ -183,16 +185,16 @@ def limit_options(parser: Parser) -> None:
 def limit(options: Namespace) -> None:
     """Set a limit. A lower one removes no message."""
     with _client(options) as client:
-        if options.queue and not client.internals.ask(calls.figures(options.queue)):
+        if options.queue and not client.internals.ask(calls.read_stats(options.queue)):
             out(f"There is no queue {options.queue} yet. If the name is wrong, set its limit to 0")
-        client.internals.ask(calls.limit(options.queue, options.size))
+        client.internals.ask(calls.set_limit(options.queue, options.size))
     size = size_text(options.size) if options.size else "the default"
     out(f"The limit of {options.queue or 'all queues together'} is {size}")
 
 
 def _check_exists(client: Client, name: str) -> None:
-    if not client.internals.ask(calls.figures(name)):
-        known = [one.name for one in client.internals.ask(calls.figures())]
+    if not client.internals.ask(calls.read_stats(name)):
+        known = [one.name for one in client.internals.ask(calls.read_stats())]
         like = [one for one in known if one.endswith(f"/{name}")] or get_close_matches(name, known)
         hint = (
             f"Did you mean {like[0]!r}?" if like else "An empty one without consumers is not kept"

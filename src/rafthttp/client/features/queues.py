@@ -13,9 +13,9 @@ from rafthttp.client.background import Background
 from rafthttp.client.feature_call import SendableUse
 from rafthttp.client.sender import Sender
 from rafthttp.features.queues import calls
-from rafthttp.features.queues.consumer import Consumer, Delivery
-from rafthttp.features.queues.listeners import Listener, Listeners
-from rafthttp.features.queues.subscription import Home
+from rafthttp.features.queues.consumer import Delivery, QueueConsumer
+from rafthttp.features.queues.listeners import Listeners, TopicListener
+from rafthttp.features.queues.subscription import ListenerLoop
 from rafthttp.raft.errors import Outcome, ShutdownError, TimedOutError
 from rafthttp.raft.support.durations import Duration
 
@@ -38,7 +38,7 @@ class QueuesOfClient:
         self._sender = sender
         self.listeners = Listeners(self.ask, sender.tasks)
 
-    async def ask(self, call: calls.Call[Any]) -> Any:
+    async def ask(self, call: calls.QueueCall[Any]) -> Any:
         """Carry out a call for which no worker of a web server waits."""
         return call.result(await self._sender.send_in_background(SendableUse(call)))
 
@@ -57,21 +57,26 @@ def _part(background: Background) -> QueuesOfClient:
     return cast("QueuesOfClient", background.parts[QueuesOfClient])
 
 
-def home_of(client: _Client, *, blocks: bool) -> Home:
+def get_listener_loop(client: _Client, *, blocks: bool) -> ListenerLoop:
     """Return where the listeners of a client run."""
     background = client.internals.get_background()
     run: Any = background.run if blocks else background.run_on_loop
     listeners, timeout = _part(background).listeners, background.sender.timeout
     # The subscription keeps the client, whose collection would end the thread.
-    return Home(listeners, background.post, lambda work, _=client: run(lambda _: work()), timeout)  # type: ignore[misc]
+    return ListenerLoop(
+        listeners,
+        background.post,
+        lambda work, _=client: run(lambda _: work()),  # type: ignore[misc]
+        timeout,
+    )
 
 
 class ClientListener:
     """Calls `take` on a client's thread with each broadcast of a topic, and with None at a gap."""
 
     def __init__(self, client: _Client, topic: str, take: Callable[[bytes | None], object]) -> None:
-        topic = calls.checked_name(topic, "the topic")
-        self._listener = Listener(topic, lambda _, body: take(body))
+        topic = calls.check_name(topic, "the topic")
+        self._listener = TopicListener(topic, lambda _, body: take(body))
         self._client, self._background = client, client.internals.get_background()
         self._listeners = _part(self._background).listeners
         self._background.post(partial(self._listeners.add, self._listener), starts=True)
@@ -94,8 +99,8 @@ class ClientListener:
         self._background.post(partial(self._listeners.remove, self._listener))
 
 
-class ClientConsumer(Consumer):
-    """A `Consumer` that runs on a client's thread from now on."""
+class ClientConsumer(QueueConsumer):
+    """A `QueueConsumer` that runs on a client's thread from now on."""
 
     def __init__(
         self,
@@ -122,7 +127,7 @@ class ClientConsumer(Consumer):
         self._task = tasks.keep("consumes queues", run)
 
     def flush(self, timeout: float | None = None) -> None:
-        """Do what `Consumer.drain` says, or raise `TimedOutError`."""
+        """Do what `QueueConsumer.drain` says, or raise `TimedOutError`."""
         self._background.run(partial(self._flush, timeout))
 
     async def aflush(self, timeout: float | None = None) -> None:

@@ -18,7 +18,7 @@ from rafthttp.contrib.celery.sequels import read_task_id
 from rafthttp.features.locks.claims import TTL_SECONDS_MIN
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.consumer import Delivery
-from rafthttp.features.queues.records import LEASE_SECONDS_MAX, Ending
+from rafthttp.features.queues.records import LEASE_SECONDS_MAX, Disposition
 from rafthttp.raft.errors import ConfigError, RaftError
 from rafthttp.raft.support.bounded_log import BoundedLog
 from rafthttp.raft.support.durations import seconds_of
@@ -73,7 +73,7 @@ class Channel(PublishingChannel):
         """Raise `ConfigError` or `TypeError` if one of these transport options is not valid."""
         if not isinstance(options.get("lowest_priority_first", False), bool):
             raise TypeError("lowest_priority_first must be True or False")
-        calls.checked_number(options.get("deliveries_max", cls.deliveries_max), "deliveries_max", 1)
+        calls.check_number(options.get("deliveries_max", cls.deliveries_max), "deliveries_max", 1)
         ttl = seconds_of(options.get("consumer_ttl", cls.consumer_ttl), "consumer_ttl")
         if not TTL_SECONDS_MIN <= ttl <= LEASE_SECONDS_MAX:
             bounds = f"at least {TTL_SECONDS_MIN}, and at most {LEASE_SECONDS_MAX}"
@@ -106,7 +106,7 @@ class Channel(PublishingChannel):
             for delivery in self._arrived.copy():
                 if self._queue_of(delivery) not in self._readers:
                     self._arrived.remove(delivery)
-                    self._consumer.settle(delivery.number, "return")
+                    self._consumer.requeue(delivery.number)
 
     def basic_qos(
         self, prefetch_size: int = 0, prefetch_count: int = 0, apply_global: bool = False
@@ -130,7 +130,7 @@ class Channel(PublishingChannel):
         if queues or self._consumer is not None:
             limit = min(self.qos.prefetch_count or _PREFETCH_MAX, _PREFETCH_MAX)
             concurrency = self._count_slots(worker) if worker and queues else None
-            self._joined().want(queues, limit, concurrency)
+            self._joined().set_prefetch(queues, limit, concurrency)
 
     def _count_slots(self, worker: Worker) -> int:
         """Return the size of the pool, plus the messages that wait for a rate limit or an ETA."""
@@ -186,7 +186,7 @@ class Channel(PublishingChannel):
         while self._arrived:
             delivery = self._arrived.popleft()
             if (reader := self._readers.get(self._queue_of(delivery))) is None:
-                self._joined().settle(delivery.number, "return")
+                self._joined().requeue(delivery.number)
             elif message := self._open(delivery, no_ack=reader.no_ack):
                 if self.worker is None:
                     reader.callback(message)
@@ -218,7 +218,7 @@ class Channel(PublishingChannel):
         except ValueError as error:
             if not delivery.is_report:
                 _log.warning("a message of %r is now a dead letter: %s", delivery.queue, error)
-            self._joined().settle(delivery.number, "dead", error=str(error))
+            self._joined().dead_letter(delivery.number, error=str(error))
             return None
         self._held[tag] = message
         if no_ack:
@@ -251,7 +251,7 @@ class Channel(PublishingChannel):
         for tag in list(self._held):
             self._settle(tag, "return")
 
-    def _settle(self, tag: str, outcome: Ending, error: str = "", pause: float = 0) -> None:
+    def _settle(self, tag: str, outcome: Disposition, error: str = "", pause: float = 0) -> None:
         message = self._held.pop(tag, None)
         consumer = self._consumer
         if message is None or (delivery := message.delivery) is None or consumer is None:

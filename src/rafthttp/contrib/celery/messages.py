@@ -10,7 +10,7 @@ from kombu.utils.encoding import str_to_bytes
 from kombu.utils.json import dumps, loads, object_hook
 
 from rafthttp.features.queues.consumer import Delivery
-from rafthttp.features.queues.records import PRIORITY_MAX, Ending
+from rafthttp.features.queues.records import PRIORITY_MAX, Disposition
 
 
 class Message(virtual.Message):
@@ -48,7 +48,7 @@ class Message(virtual.Message):
         """Whether it is back in its queue, so that another worker may have it."""
         return self.delivery is not None and (self.delivery.is_lost or self.channel.closed)
 
-    def settle(self, ending: Ending, error: str = "", pause: float = 0) -> None:
+    def settle(self, ending: Disposition, error: str = "", pause: float = 0) -> None:
         """End its delivery, from any thread. A later `ack` or `reject` changes nothing."""
         self.channel._settle(self.delivery_tag, ending, error, pause)
 

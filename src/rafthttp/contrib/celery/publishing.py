@@ -96,7 +96,7 @@ class PublishingChannel(virtual.Channel):
     def _size(self, queue: str) -> int:
         if queue in self._private:
             return len(self._private[queue].arrived)
-        found = self._cluster.ask(calls.figures(self._prefix + queue))
+        found = self._cluster.ask(calls.read_stats(self._prefix + queue))
         return sum(one.waiting for one in found)
 
     def _purge(self, queue: str) -> int:
@@ -116,7 +116,7 @@ class PublishingChannel(virtual.Channel):
         message["properties"].pop("body_encoding", None)  # of the broker that it comes from
         body = encode(message)
         try:
-            calls._body(body)
+            calls.check_body(body)
         except EntryTooLargeError as error:
             raise EncodeError(str(error)) from error
         is_fanout = self.typeof(exchange).type == "fanout"

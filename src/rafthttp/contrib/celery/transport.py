@@ -76,7 +76,7 @@ class Transport(virtual.Transport):
         """
         main = find_main_process()
         if main is None or self.cluster not in main.reached:
-            self.cluster.ask(calls.figures(self.prefix))
+            self.cluster.ask(calls.read_stats(self.prefix))
         if main is not None:
             main.reached.add(self.cluster)
         return self

@@ -22,7 +22,7 @@ from channels.layers import BaseChannelLayer  # type: ignore[import-untyped]
 from django.core.exceptions import ImproperlyConfigured
 
 from rafthttp.client.client import AsyncClient
-from rafthttp.client.features.queues import home_of
+from rafthttp.client.features.queues import get_listener_loop
 from rafthttp.contrib.channels.feed import Feed
 from rafthttp.contrib.channels.inboxes import Broadcast, Inboxes, log, own_channel, warn_of_full
 from rafthttp.contrib.channels.readers import Readers
@@ -127,7 +127,9 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
             if process.listener is None or process.client is not client:
                 if process.listener is not None:
                     process.listener.close()
-                process.listener = Feed(home_of(client, blocks=False), self._topic, process.inboxes)
+                process.listener = Feed(
+                    get_listener_loop(client, blocks=False), self._topic, process.inboxes
+                )
                 process.client = client
                 weakref.finalize(self, process.listener.close).atexit = False
             listener = process.listener
@@ -187,7 +189,9 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
         await self.close()
         await self._memberships.clear()
         after, prefix = "", f"{self._topic}/"
-        while queues := await self._cluster.ask_on_loop(calls.figures(prefix=prefix, after=after)):
+        while queues := await self._cluster.ask_on_loop(
+            calls.read_stats(prefix=prefix, after=after)
+        ):
             for queue in queues:
                 await self._cluster.ask_on_loop(calls.purge(after := queue.name))
         await self._publish(Broadcast("flush"))

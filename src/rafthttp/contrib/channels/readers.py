@@ -118,23 +118,23 @@ class _Reader:
                 await self.consumer.aflush()
                 self._has_cancelled_batch = False
         self._waiting[self.queue] = woken = asyncio.get_running_loop().create_future()
-        self.consumer.want([self.queue], count)
+        self.consumer.set_prefetch([self.queue], count)
         try:
             await woken
         except BaseException:
             self._has_cancelled_batch = count > 1
             self.streak = 0
             for delivery in self._end_offers():
-                self.consumer.settle(delivery.number, "return")
+                self.consumer.requeue(delivery.number)
             raise
         self.taken = deque(self._end_offers())
         self.taken_at = monotonic()
         self._is_confirmed = False
         for delivery in self.taken:
-            self.consumer.settle(delivery.number, "done")
+            self.consumer.ack(delivery.number)
 
     def _end_offers(self) -> list[Delivery]:
-        self.consumer.want((), 0)
+        self.consumer.set_prefetch((), 0)
         with self._mutex:
             self._waiting.clear()
             offered = self._offered
@@ -144,7 +144,7 @@ class _Reader:
     def _offer(self, delivery: Delivery) -> None:
         with self._mutex:
             if (woken := self._waiting.get(delivery.queue)) is None:
-                self.consumer.settle(delivery.number, "return")
+                self.consumer.requeue(delivery.number)
                 return
             if not self._offered:  # the caller wakes once the rest of this answer is offered
                 asyncio.get_running_loop().call_soon(wake_from_thread, [woken])

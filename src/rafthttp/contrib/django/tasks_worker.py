@@ -65,7 +65,7 @@ class Worker:
 
     def run(self) -> None:
         """Run tasks until `stop`."""
-        self._consumer.want(self._queues, len(self._threads))
+        self._consumer.set_prefetch(self._queues, len(self._threads))
         for thread in self._threads:
             thread.start()
         while not self._is_stopping:
@@ -93,7 +93,7 @@ class Worker:
                 _log.exception(
                     "message %d of %r is a dead letter", delivery.message, delivery.queue
                 )
-                self._consumer.settle(delivery.number, "dead", error=_summary(error))
+                self._consumer.dead_letter(delivery.number, error=_summary(error))
         connections.close_all()
 
     def _limit_patience(self) -> Callable[[], bool]:
@@ -121,9 +121,9 @@ class Worker:
             raise
         except RaftError as error:
             _bounded_log.warning("a dead letter will be reported later: %s", error)
-            self._consumer.settle(report.number, "retry", _REPORT_PAUSE_SECONDS)
+            self._consumer.retry(report.number, _REPORT_PAUSE_SECONDS)
         else:
-            self._consumer.settle(report.number, "done")
+            self._consumer.ack(report.number)
 
     def _fail_dead_letter(self, record: Record, cause: str) -> None:
         close_old_connections()

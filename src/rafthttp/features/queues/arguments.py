@@ -45,7 +45,7 @@ _log: Final = logging.getLogger("rafthttp.node")
 
 QUEUE_PREFIX: Final = "task/"
 DECLARED: Final = "_raft_task"
-"""Attribute of a function that is a task: its `Signature`."""
+"""Attribute of a function that is a task: its `TaskSignature`."""
 
 _UNCHECKED, _COMMAND, _CHECKED = range(3)
 """The source of a body: a caller without the task's annotations, a command, or one with them."""
@@ -55,7 +55,7 @@ _COMMAND_HEAD: Final = bytes([0x94, _COMMAND])
 OPTIONS: Final = ("delay", "key", "priority", "expires")
 
 
-class Signature:
+class TaskSignature:
     """The name and the parameters of a task."""
 
     def __init__(self, name: str, function: Callable[..., Any]) -> None:
@@ -107,15 +107,15 @@ class Signature:
         return astuple(method.bind(**given))
 
 
-def task_call(
-    task: Callable[..., Any] | Signature | str,
+def build_enqueue_call(
+    task: Callable[..., Any] | TaskSignature | str,
     args: Sequence[Any],
     kwargs: Mapping[str, Any],
     delay: Duration,
     key: str | int | UUID | None,
     priority: int,
     expires: Duration | None,
-) -> calls.Call[int]:
+) -> calls.QueueCall[int]:
     """Return the call for `enqueue` of a node or a client."""
     queue, signature = _find(task)
     body = write_body(args, kwargs) if signature is None else signature.write(args, kwargs)
@@ -124,7 +124,7 @@ def task_call(
     )
 
 
-def put_in_command(
+def build_command_put(
     table: Table,
     task: str,
     args: Sequence[Any],
@@ -146,19 +146,19 @@ def put_in_command(
         body = _written(table, args, kwargs, _COMMAND, is_tolerant)
     except RefusedError as error:
         raise TypeError(f"an argument of self.enqueue cannot be kept: {error}") from None
-    put = calls.put_of(_find(task)[0], body, priority, delay, expires, key)
+    put = calls.build_put(_find(task)[0], body, priority, delay, expires, key)
     if table.new_parts and (values := [*args, *kwargs.values()]):
         _warn_of_new_attributes(table, task, values)
     return put
 
 
 def measure_arguments(table: Table, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Measure:
-    """Return the measure of arguments that `put_in_command` has accepted."""
+    """Return the measure of arguments that `build_command_put` has accepted."""
     names = sorted(kwargs)
     return measure(table, [len(args), *args, *names, *map(kwargs.get, names)])
 
 
-def is_of_command(queue: str, body: bytes) -> bool:
+def is_written_by_command(queue: str, body: bytes) -> bool:
     """Return whether a command has written the body of a message."""
     return queue.startswith(QUEUE_PREFIX) and body.startswith(_COMMAND_HEAD)
 
@@ -195,13 +195,13 @@ def write_body(args: Sequence[Any], kwargs: Mapping[str, Any]) -> bytes:
 
 
 @lru_cache(maxsize=256)
-def read_value(kind: Any) -> Callable[[bytes], Any]:
+def build_value_reader(kind: Any) -> Callable[[bytes], Any]:
     """Return what reads the body of a broadcast, and raises `TypeError` unless it is a `kind`."""
 
     def subscribe(value: Any) -> None: ...
 
     subscribe.__annotations__ = {"value": kind}
-    signature = Signature("subscribe", subscribe)
+    signature = TaskSignature("subscribe", subscribe)
     table = signature.method.table
     return lambda body: signature.read(body, table, is_strict=False)[0]
 
@@ -215,12 +215,12 @@ def _table_for(annotations: tuple[Any, ...]) -> Table:
     return types.table()
 
 
-def _find(task: Callable[..., Any] | Signature | str) -> tuple[str, Signature | None]:
+def _find(task: Callable[..., Any] | TaskSignature | str) -> tuple[str, TaskSignature | None]:
     """Return the queue of a task, and its signature unless it is only named."""
     if isinstance(task, str):
         check_name(task, "task")
         return QUEUE_PREFIX + str.__str__(task), None
-    signature = task if isinstance(task, Signature) else getattr(task, DECLARED, None)
+    signature = task if isinstance(task, TaskSignature) else getattr(task, DECLARED, None)
     if signature is None:
         raise TypeError(f"{task!r:.100} is no task: give it @node.task, or pass the name of a task")
     return QUEUE_PREFIX + signature.name, signature

@@ -12,7 +12,7 @@ from rafthttp.features.queues.ring import LAYER_PREFIX, Heard
 
 
 @dataclass(eq=False, slots=True)
-class Listener:
+class TopicListener:
     """Gets the broadcasts of a topic behind a log index.
 
     Attributes:
@@ -58,14 +58,14 @@ class Audience:
     """Its listeners are at `position`, or ahead of it. Their own `after` may be lower."""
 
     def __init__(self) -> None:
-        self.by_topic: dict[str, dict[Listener, None]] = {}
+        self.by_topic: dict[str, dict[TopicListener, None]] = {}
         self.position = 0
 
-    def list_listeners(self) -> list[Listener]:
+    def list_listeners(self) -> list[TopicListener]:
         """Return a copy, so that listeners may leave while the caller iterates."""
         return [listener for same in self.by_topic.values() for listener in same]
 
-    def admit(self, listeners: list[Listener]) -> None:
+    def admit(self, listeners: list[TopicListener]) -> None:
         """Take listeners over, and go back to the earliest. No request may be under way."""
         if not listeners:
             return
@@ -80,7 +80,7 @@ class Audience:
             self.by_topic.setdefault(listener.topic, {})[listener] = None
 
     def pass_on(self, heard: Heard, times: Iterable[float]) -> None:
-        """Give the listeners an answer, with the `Listener.sent_at` of each broadcast."""
+        """Give the listeners an answer, with the `TopicListener.sent_at` of each broadcast."""
         if heard.until < self.position:
             self._report_lost_state(heard.until)
         elif heard.floor > self.position or heard.dropped:

@@ -1,7 +1,7 @@
 """Checks the arguments of each call of a queue or a broadcast, and turns it into an operation.
 
 It waits for nothing, so nodes, blocking clients and async clients share it. Each has a method
-`_ask`, which takes a `Call` and returns its result.
+`_ask`, which takes a `QueueCall` and returns its result.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from rafthttp.state.expiring import TTL_SECONDS_MAX
 _T = TypeVar("_T")
 
 
-class Call(Generic[_T]):
+class QueueCall(Generic[_T]):
     """One call, which implements `FeatureCall`. `gives` is the type of its result."""
 
     kind: ClassVar[type[Use]] = operations.UseQueues
@@ -44,7 +44,7 @@ class Call(Generic[_T]):
         return result
 
 
-Ask: TypeAlias = Callable[[Call[Any]], Awaitable[Any]]
+Ask: TypeAlias = Callable[[QueueCall[Any]], Awaitable[Any]]
 """Carries out a call, and returns its result."""
 
 
@@ -63,7 +63,7 @@ def put(
     key: str | int | UUID | None = None,
     length_max: int = 0,
     is_sequel: bool = False,
-) -> Call[int]:
+) -> QueueCall[int]:
     """Return the call that adds a message, and returns its number.
 
     Args:
@@ -77,11 +77,11 @@ def put(
         is_sequel: whether a running task sends it. Then the limits in bytes count twice.
             If `length_max` is also `records.UNLIMITED`, no limit counts.
     """
-    made = put_of(queue, _body(body), priority, delay, expires, key, length_max, is_sequel)
-    return Call(made, int)
+    made = build_put(queue, check_body(body), priority, delay, expires, key, length_max, is_sequel)
+    return QueueCall(made, int)
 
 
-def put_of(
+def build_put(
     queue: str,
     body: bytes,
     priority: int,
@@ -93,63 +93,63 @@ def put_of(
 ) -> operations.Put:
     """Check the arguments of `put`, except the size of the body."""
     return operations.Put(
-        checked_name(queue),
+        check_name(queue),
         body,
-        checked_number(priority, "priority", -records.PRIORITY_MAX, records.PRIORITY_MAX),
-        ns_of(delay, "delay"),
-        None if expires is None else ns_of(expires, "expires"),
+        check_number(priority, "priority", -records.PRIORITY_MAX, records.PRIORITY_MAX),
+        to_nanoseconds(delay, "delay"),
+        None if expires is None else to_nanoseconds(expires, "expires"),
         "" if key is None else _key(key),
-        checked_number(length_max, "length_max"),
+        check_number(length_max, "length_max"),
         bool(is_sequel),
     )
 
 
-def publish(topic: str, body: bytes) -> Call[int]:
+def publish(topic: str, body: bytes) -> QueueCall[int]:
     """Return the call that broadcasts a body, and returns the log index."""
-    return Call(operations.Publish(checked_name(topic, "the topic"), _body(body)), int)
+    return QueueCall(operations.Publish(check_name(topic, "the topic"), check_body(body)), int)
 
 
-def purge(queue: str, *, dead: bool = False) -> Call[int]:
+def purge(queue: str, *, dead: bool = False) -> QueueCall[int]:
     """Return the call that removes the messages that nobody holds, or the dead letters."""
-    return Call(operations.Purge(checked_name(queue), bool(dead)), int)
+    return QueueCall(operations.Purge(check_name(queue), bool(dead)), int)
 
 
-def revive(queue: str, numbers: Iterable[int] | None = None) -> Call[int]:
+def revive(queue: str, numbers: Iterable[int] | None = None) -> QueueCall[int]:
     """Return the call that lets dead letters wait again; by default all of the queue."""
     if numbers is not None:
-        numbers = [checked_number(one, "a message's number") for one in dict.fromkeys(numbers)]
-        checked_number(len(numbers), "the count of numbers", most=records.DEAD_MAX)
-    return Call(operations.Revive(checked_name(queue), numbers), int)
+        numbers = [check_number(one, "a message's number") for one in dict.fromkeys(numbers)]
+        check_number(len(numbers), "the count of numbers", most=records.DEAD_MAX)
+    return QueueCall(operations.Revive(check_name(queue), numbers), int)
 
 
-def limit(queue: str | None, size_bytes: int) -> Call[None]:
+def set_limit(queue: str | None, size_bytes: int) -> QueueCall[None]:
     """Return the call that sets the limit of a queue, or of all together. 0 is the default."""
-    name = "" if queue is None else checked_name(queue)
-    return Call(operations.Limit(name, checked_number(size_bytes, "the limit")), int)
+    name = "" if queue is None else check_name(queue)
+    return QueueCall(operations.Limit(name, check_number(size_bytes, "the limit")), int)
 
 
-def figures(
+def read_stats(
     queue: str | None = None, *, prefix: str = "", after: str = ""
-) -> Call[list[records.Figures]]:
+) -> QueueCall[list[records.Figures]]:
     """Return the call that reads one queue, or up to 1,000 by their names, behind `after`."""
-    name = None if queue is None else checked_name(queue)
-    count = operations.Count(name, prefix and checked_name(prefix), after and checked_name(after))
-    return Call(count, list[records.Figures])
+    name = None if queue is None else check_name(queue)
+    count = operations.Count(name, prefix and check_name(prefix), after and check_name(after))
+    return QueueCall(count, list[records.Figures])
 
 
-def peek(queue: str, *, dead: bool = False, count: int = 20) -> Call[list[records.Peeked]]:
+def peek(queue: str, *, dead: bool = False, count: int = 20) -> QueueCall[list[records.Peeked]]:
     """Return the call that reads the first messages or dead letters of a queue."""
-    count = checked_number(count, "count", most=operations.LISTED_MAX)
-    return Call(operations.Peek(checked_name(queue), bool(dead), count), list[records.Peeked])
+    count = check_number(count, "count", most=operations.LISTED_MAX)
+    return QueueCall(operations.Peek(check_name(queue), bool(dead), count), list[records.Peeked])
 
 
-def find(queue: str, number: int) -> Call[records.Peeked | None]:
+def find(queue: str, number: int) -> QueueCall[records.Peeked | None]:
     """Return the call that reads a whole message or dead letter. Release 0.6 does not know it."""
-    number = checked_number(number, "a message's number")
-    return Call(operations.Find(checked_name(queue), number), records.Peeked)
+    number = check_number(number, "a message's number")
+    return QueueCall(operations.Find(check_name(queue), number), records.Peeked)
 
 
-def checked_name(
+def check_name(
     name: object, what: str = "the name of the queue", length_max: int = records.NAME_LENGTH_MAX
 ) -> str:
     """Return a name as a plain `str`, or raise `TypeError` or `ConfigError`."""
@@ -165,7 +165,7 @@ def checked_name(
     return name
 
 
-def checked_number(number: object, what: str, least: int = 0, most: int = (1 << 63) - 1) -> int:
+def check_number(number: object, what: str, least: int = 0, most: int = (1 << 63) - 1) -> int:
     """Return a plain `int`, or raise `TypeError` or `ConfigError`."""
     if not isinstance(number, int):
         raise TypeError(f"{what} must be an int, not {type(number).__name__}")
@@ -174,7 +174,7 @@ def checked_number(number: object, what: str, least: int = 0, most: int = (1 << 
     return int(number)
 
 
-def ns_of(duration: Duration, what: str) -> int:
+def to_nanoseconds(duration: Duration, what: str) -> int:
     """Return a duration in nanoseconds. A negative one has passed, so it counts as 0."""
     seconds = seconds_of(duration, what)
     if not seconds <= TTL_SECONDS_MAX:
@@ -207,7 +207,8 @@ def _hashed(text: str) -> str:
     return "\0" + sha256(text.encode(errors="surrogatepass")).hexdigest()
 
 
-def _body(body: bytes) -> bytes:
+def check_body(body: bytes) -> bytes:
+    """Return a body as plain `bytes`, or raise `TypeError` or `EntryTooLargeError`."""
     if not isinstance(body, bytes):
         raise TypeError(f"the body of a message must be bytes, not {type(body).__name__}")
     if len(body) > records.BODY_SIZE_BYTES_MAX:

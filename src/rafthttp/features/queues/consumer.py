@@ -1,4 +1,4 @@
-"""`Consumer`: holds messages for one process, for as long as that lives.
+"""`QueueConsumer`: holds messages for one process, for as long as that lives.
 
 It sends one `Update` at a time, with all that has gathered meanwhile, and repeats it until a leader
 answers. Unlike a lock, it never gives up by itself: only the cluster ends it, so an outage repeats
@@ -26,17 +26,17 @@ from rafthttp.features.feature import shortened
 from rafthttp.features.locks.claims import check_ttl, read_clock
 from rafthttp.features.locks.leases import RELIED_ON, RENEWALS
 from rafthttp.features.queues import calls, records
-from rafthttp.features.queues.insisting import Insisting
 from rafthttp.features.queues.operations import (
     Event,
     Join,
     Listen,
+    Prefetch,
     Receive,
     Received,
     Settlement,
     Update,
-    Wish,
 )
+from rafthttp.features.queues.retrier import Retrier
 from rafthttp.raft.errors import ConfigError, VersionError
 from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.support.bounded_log import BoundedLog
@@ -58,8 +58,8 @@ _REFUSED_SECONDS_MAX: Final = 3600.0
 _UPGRADE_CHECK_SECONDS: Final = 10.0
 """How often a consumer tries an `Update` while some members only know `Work`."""
 
-_NO_WISH: Final[Wish] = ({}, 0)
-_ENDINGS: Final = get_args(records.Ending)
+_NO_WISH: Final[Prefetch] = ({}, 0)
+_ENDINGS: Final = get_args(records.Disposition)
 
 
 class _LostError(Exception):
@@ -67,14 +67,14 @@ class _LostError(Exception):
 
 
 @dataclass(slots=True)
-class Life:
+class ConsumerLease:
     """A consumer in the state, from its `Join` until it leaves or is lost.
 
     Attributes:
         valid_until: until when no other consumer has its messages, by `read_clock`.
         handed: the number of the latest delivery that an `Update` has reported.
         taken: that of the latest one that was passed on.
-        deaf_seconds: for how long it has been renewed without getting a delivery that it holds.
+        stalled_seconds: for how long it has been renewed without getting a delivery that it holds.
         held: the message of each delivery that was passed on, until its end is in `settled`.
         timeouts: how each of those deliveries ends that has timed out.
     """
@@ -84,7 +84,7 @@ class Life:
     valid_until: float = -math.inf
     handed: int = 0
     taken: int = 0
-    deaf_seconds: float = 0.0
+    stalled_seconds: float = 0.0
     is_lost: bool = False
     held: dict[int, int] = field(default_factory=dict)
     settled: deque[Settlement] = field(default_factory=deque)
@@ -96,7 +96,7 @@ class Delivery:
     """A message that a consumer holds. `records.Message` explains its counts.
 
     Attributes:
-        number: for `Consumer.settle`.
+        number: for `QueueConsumer.settle`.
         message: the number of the message.
         is_report: whether it is no task to run, but tells of a dead letter with this body.
         error: with a report, why its message is a dead letter.
@@ -113,15 +113,15 @@ class Delivery:
     is_report: bool
     error: str
     refused_seconds: float
-    life: Life
+    lease: ConsumerLease
 
     @property
     def is_lost(self) -> bool:
         """Whether its consumer was lost, so that another one may have the message."""
-        return self.life.is_lost
+        return self.lease.is_lost
 
 
-class Consumer:
+class QueueConsumer:
     """Any thread may call the methods that are no coroutines. They never wait.
 
     Args:
@@ -150,13 +150,13 @@ class Consumer:
         self._tries_update_at = -math.inf
         self._fetches: deque[str] = deque()
         self._leaves = False
-        self._life = Life("")
+        self._lease = ConsumerLease("")
         self._requests = Waiters()
         self._progress = Waiters()
         self._sent = -1
         """The `changes` of `_requests` up to which all is in the log."""
 
-    def want(
+    def set_prefetch(
         self, queues: Iterable[str] | Mapping[str, int], limit: int, concurrency: int | None = None
     ) -> None:
         """Say which messages to get. After `begin_stop`, this has no effect.
@@ -167,12 +167,12 @@ class Consumer:
             concurrency: how many of those run at a time, if the others are only prefetched.
         """
         wanted = queues if isinstance(queues, Mapping) else dict.fromkeys(queues, 0)
-        calls.checked_number(len(wanted), "the number of queues", most=records.QUEUES_MAX)
+        calls.check_number(len(wanted), "the number of queues", most=records.QUEUES_MAX)
         wish = (
-            {calls.checked_name(k): calls.checked_number(v, "a limit") for k, v in wanted.items()},
-            calls.checked_number(limit, "the limit of a consumer", most=records.HELD_MAX),
+            {calls.check_name(k): calls.check_number(v, "a limit") for k, v in wanted.items()},
+            calls.check_number(limit, "the limit of a consumer", most=records.HELD_MAX),
         )
-        concurrency = min(calls.checked_number(concurrency or 0, "concurrency"), limit)
+        concurrency = min(calls.check_number(concurrency or 0, "concurrency"), limit)
         if wish != self._wish or concurrency != self._concurrency:
             self._concurrency = concurrency
             self._wish = wish
@@ -194,11 +194,27 @@ class Consumer:
 
     def fetch(self, queue: str) -> None:
         """Ask for one message of a queue, if one waits, whatever the consumer wants."""
-        self._fetches.append(calls.checked_name(queue))
+        self._fetches.append(calls.check_name(queue))
         self._requests.wake()
 
+    def ack(self, number: int) -> None:
+        """Acknowledge a delivery, which removes its message from the queue."""
+        self.settle(number, "done")
+
+    def requeue(self, number: int) -> None:
+        """Put the message of a delivery back in its queue, without counting an attempt."""
+        self.settle(number, "return")
+
+    def retry(self, number: int, pause: Duration = 0, error: str = "") -> None:
+        """Count a delivery as a failed attempt, and requeue its message after `pause`."""
+        self.settle(number, "retry", pause, error)
+
+    def dead_letter(self, number: int, error: str = "") -> None:
+        """Move the message of a delivery to the dead letters, with `error` as the reason."""
+        self.settle(number, "dead", error=error)
+
     def settle(
-        self, number: int, ending: records.Ending, pause: Duration = 0, error: str = ""
+        self, number: int, ending: records.Disposition, pause: Duration = 0, error: str = ""
     ) -> None:
         """End a delivery. After "retry" and "return", its message is delayed by `pause`."""
         if ending not in _ENDINGS:
@@ -213,15 +229,17 @@ class Consumer:
         This ending takes effect when the delivery is settled in any way, or the consumer ends.
         Call it on the thread that settles the delivery.
         """
-        life = self._life
-        message = life.held.get(number)
-        if message is None or number in life.timeouts:
+        lease = self._lease
+        message = lease.held.get(number)
+        if message is None or number in lease.timeouts:
             return
         error = shortened(error, records.ERROR_LENGTH_MAX)
-        settlement = Settlement(number, message, ending, calls.ns_of(pause, "pause"), error)
-        life.timeouts[number] = settlement
+        settlement = Settlement(
+            number, message, ending, calls.to_nanoseconds(pause, "pause"), error
+        )
+        lease.timeouts[number] = settlement
         event = "timeout" if ending == "retry" else "last timeout"
-        life.settled.append(replace(settlement, event=event))
+        lease.settled.append(replace(settlement, event=event))
         self._requests.wake()
 
     def refuse(self, delivery: Delivery, error: str, prefix: bytes = b"") -> bool:
@@ -248,16 +266,16 @@ class Consumer:
         self, number: int, event: Event, pause: Duration = 0, error: str = "", label: bytes = b""
     ) -> None:
         error = shortened(error, records.ERROR_LENGTH_MAX)
-        pause_ns = calls.ns_of(pause, "pause")
-        life = self._life
-        if (message := life.held.pop(number, None)) is not None:
+        pause_ns = calls.to_nanoseconds(pause, "pause")
+        lease = self._lease
+        if (message := lease.held.pop(number, None)) is not None:
             settlement = Settlement(number, message, event, pause_ns, error, label)
-            life.settled.append(life.timeouts.pop(number, settlement))
+            lease.settled.append(lease.timeouts.pop(number, settlement))
             self._requests.wake()
 
     def leave(self) -> None:
         """Let `run` send what is left, return the other messages without counting, and end."""
-        for number in list(self._life.timeouts):
+        for number in list(self._lease.timeouts):
             self._end_delivery(number, "return")
         self._leaves = True
         self._requests.wake()
@@ -266,22 +284,22 @@ class Consumer:
         """Wait until all so far is in the log, and what was handed out by then was passed on."""
         asked = self._requests.changes
         await self._progress.until(lambda: self._sent >= asked)
-        life, handed = self._life, self._life.handed
-        await self._progress.until(lambda: life.taken >= handed or life.is_lost)
+        lease, handed = self._lease, self._lease.handed
+        await self._progress.until(lambda: lease.taken >= handed or lease.is_lost)
 
     async def run(self, ask: calls.Ask, owner: str) -> None:
         """Work until `leave`. `owner` is the name under which operators see this process."""
         ask = partial(self._ask_any_release, ask)
-        insist = Insisting(ask, f"{owner}: a consumer of queues cannot reach the cluster")
+        insist = Retrier(ask, f"{owner}: a consumer of queues cannot reach the cluster")
         while not self._leaves:
-            self._life = life = Life(records.CLAIM_PREFIX + os.urandom(12).hex())
-            joining = start_task(self._join(insist, life.name, owner))
+            self._lease = lease = ConsumerLease(records.CLAIM_PREFIX + os.urandom(12).hex())
+            joining = start_task(self._join(insist, lease.name, owner))
             leaving = start_task(self._requests.until(lambda: self._leaves))
             try:
                 await asyncio.wait([joining, leaving], return_when=asyncio.FIRST_COMPLETED)
                 if joining.done():
-                    life.fence = joining.result()
-                    await self._live(insist, life)
+                    lease.fence = joining.result()
+                    await self._live(insist, lease)
                 return
             except _LostError:
                 _log.warning(
@@ -294,12 +312,12 @@ class Consumer:
             finally:
                 joining.cancel()
                 leaving.cancel()
-                life.is_lost = True
+                lease.is_lost = True
                 self._progress.wake()
             if self._on_lost is not None:
                 self._on_lost()
 
-    async def _ask_any_release(self, ask: calls.Ask, call: calls.Call[Any]) -> Any:
+    async def _ask_any_release(self, ask: calls.Ask, call: calls.QueueCall[Any]) -> Any:
         """Make a call. While some member does not know `Update`, send `Work` in its place."""
         if not isinstance(call.operation, Update):
             return await ask(call)
@@ -308,39 +326,39 @@ class Consumer:
                 return await ask(call)
             except VersionError:
                 self._tries_update_at = read_clock() + _UPGRADE_CHECK_SECONDS
-        return await ask(calls.Call[int | None](call.operation.as_work(), int))
+        return await ask(calls.QueueCall[int | None](call.operation.as_work(), int))
 
-    async def _join(self, insist: Insisting, name: str, owner: str) -> int:
+    async def _join(self, insist: Retrier, name: str, owner: str) -> int:
         # A process that can write but not read would only keep messages from the others.
-        await insist(calls.Call[Any](Listen(None, None), Any))
-        return await insist(calls.Call[int](Join(name, owner, self._ttl), int))
+        await insist(calls.QueueCall[Any](Listen(None, None), Any))
+        return await insist(calls.QueueCall[int](Join(name, owner, self._ttl), int))
 
-    async def _live(self, insist: Insisting, life: Life) -> None:
+    async def _live(self, insist: Retrier, lease: ConsumerLease) -> None:
         try:
             async with asyncio.TaskGroup() as group:
-                receiving = group.create_task(self._receive(insist, life))
-                await group.create_task(self._send(insist, life))
+                receiving = group.create_task(self._receive(insist, lease))
+                await group.create_task(self._send(insist, lease))
                 receiving.cancel()
         except* _LostError:
-            life.is_lost = True
-        if life.is_lost:
+            lease.is_lost = True
+        if lease.is_lost:
             raise _LostError
 
-    async def _send(self, insist: Insisting, life: Life) -> None:
+    async def _send(self, insist: Retrier, lease: ConsumerLease) -> None:
         turn, known, before = 0, None, read_clock()
         while True:
             turn += 1
             asked = self._requests.changes
             leaves = self._leaves
             wish = _NO_WISH if self._is_stopping else self._wish
-            if is_deaf := life.deaf_seconds >= self._ttl:
-                self._give_up(life)
-            settled, fetches = _first_of(life.settled), _first_of(self._fetches)
+            if is_deaf := lease.stalled_seconds >= self._ttl:
+                self._give_up(lease)
+            settled, fetches = _first_of(lease.settled), _first_of(self._fetches)
             is_all = max(len(settled), len(fetches)) < _BATCH_MAX
             new, leaves = None if wish is known else wish, leaves and is_all
             update = Update(
-                life.name,
-                life.fence,
+                lease.name,
+                lease.fence,
                 turn,
                 new,
                 settled,
@@ -351,51 +369,51 @@ class Consumer:
                 self._is_stopping,
             )
             sent = read_clock()
-            handed = await insist(calls.Call[int | None](update, int))
+            handed = await insist(calls.QueueCall[int | None](update, int))
             if leaves:
                 return
             if handed is None or is_deaf:
                 self._fetches.extend(fetches)
                 raise _LostError
-            if life.taken < life.handed:
-                life.deaf_seconds += min(sent - before, self._ttl / RENEWALS)
+            if lease.taken < lease.handed:
+                lease.stalled_seconds += min(sent - before, self._ttl / RENEWALS)
             known, before = wish, sent
-            life.valid_until, life.handed = sent + RELIED_ON * self._ttl, handed
+            lease.valid_until, lease.handed = sent + RELIED_ON * self._ttl, handed
             self._sent = asked if is_all else self._sent
             self._progress.wake()
             with suppress(TimeoutError):
                 async with asyncio.timeout(is_all * (sent + self._ttl / RENEWALS - read_clock())):
                     await self._requests.wait(asked)
 
-    def _give_up(self, life: Life) -> None:
+    def _give_up(self, lease: ConsumerLease) -> None:
         """End the lease early. This is no requested stop, so it counts for what was passed on."""
-        life.valid_until = -math.inf
-        life.is_lost = True
-        for number in list(life.held):
+        lease.valid_until = -math.inf
+        lease.is_lost = True
+        for number in list(lease.held):
             self._end_delivery(number, "lost", error="its consumer could not read from the cluster")
 
-    async def _receive(self, insist: Insisting, life: Life) -> None:
+    async def _receive(self, insist: Retrier, lease: ConsumerLease) -> None:
         while True:
-            receive = Receive(life.name, life.fence, life.taken)
+            receive = Receive(lease.name, lease.fence, lease.taken)
             found = await insist.wait(
-                calls.Call[Any](receive, list[Received]), lambda one: one != []
+                calls.QueueCall[Any](receive, list[Received]), lambda one: one != []
             )
             if found is None:
                 if self._leaves:
                     return
                 raise _LostError
             for one in found:
-                await self._progress.until(lambda: read_clock() < life.valid_until)
-                life.taken, life.deaf_seconds = one.number, 0.0
+                await self._progress.until(lambda: read_clock() < lease.valid_until)
+                lease.taken, lease.stalled_seconds = one.number, 0.0
                 if not self._leaves:
-                    self._pass_on(Delivery(*astuple(one), life))  # type: ignore[call-arg]  # the same fields
+                    self._pass_on(Delivery(*astuple(one), lease))  # type: ignore[call-arg]  # the same fields
             self._progress.wake()
 
     def _pass_on(self, one: Delivery) -> None:
         if one.losses > 1:
             text = "message %d of %r has lost %d consumers. Five or six make it a dead letter"
             _bounded_log.warning(text, one.message, one.queue, one.losses)
-        one.life.held[one.number] = one.message
+        one.lease.held[one.number] = one.message
         self._take(one)
 
 

@@ -21,7 +21,7 @@ from rafthttp.features.queues.records import Figures, Message, Peeked
 from rafthttp.features.queues.refusals import time_refused_ns
 from rafthttp.features.queues.ring import ANSWER_BYTES, AT_ONCE, LAYER_PREFIX, Heard
 from rafthttp.features.queues.state import ANY_TOPIC, QueueState
-from rafthttp.features.queues.subscription import Home
+from rafthttp.features.queues.subscription import ListenerLoop
 from rafthttp.raft.errors import VersionError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.support.supervisor import Supervisor
@@ -59,9 +59,9 @@ class QueueFeature(Feature):
         self.listeners = Listeners(self._features.node._ask, tasks)
         self._loop = asyncio.get_running_loop()
 
-    def home(self, timeout: float) -> Home:
+    def get_listener_loop(self, timeout: float) -> ListenerLoop:
         """Return where the subscriptions of the node run."""
-        return Home(self.listeners, partial(post, self._loop), call, timeout)
+        return ListenerLoop(self.listeners, partial(post, self._loop), call, timeout)
 
     def abandon(self) -> None:
         """End the subscriptions."""

@@ -17,16 +17,16 @@ from typing import Final
 from msgspec.structs import replace
 
 from rafthttp.features.locks.claims import read_clock
-from rafthttp.features.queues.audience import Audience, Listener
-from rafthttp.features.queues.calls import Ask, Call
-from rafthttp.features.queues.insisting import Insisting
+from rafthttp.features.queues.audience import Audience, TopicListener
+from rafthttp.features.queues.calls import Ask, QueueCall
 from rafthttp.features.queues.marks import Mark, Marks
 from rafthttp.features.queues.operations import TOPICS_MAX, Listen
+from rafthttp.features.queues.retrier import Retrier
 from rafthttp.features.queues.ring import AT_ONCE, Heard
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.support.tasks import start_task
 
-__all__ = ["Listener", "Listeners"]
+__all__ = ["Listeners", "TopicListener"]
 
 _GRACE_SECONDS: Final = 0.01
 """For a request that lacks a new listener. To cancel one costs a client a connection."""
@@ -39,11 +39,11 @@ class Listeners:
 
     def __init__(self, ask: Ask, tasks: Supervisor) -> None:
         self._ask = ask
-        self._insist = Insisting(self._ask_timed, f"{tasks.owner}: no broadcast can be received")
+        self._insist = Retrier(self._ask_timed, f"{tasks.owner}: no broadcast can be received")
         self._tasks = tasks
-        self._listeners: dict[Listener, None] = {}
-        self._new: dict[Listener, None] = {}
-        self._marked: dict[Listener, Marks] = {}
+        self._listeners: dict[TopicListener, None] = {}
+        self._new: dict[TopicListener, None] = {}
+        self._marked: dict[TopicListener, Marks] = {}
         self._needs_index = asyncio.Event()
         self._behind = Audience()
         self._has_behind = asyncio.Event()
@@ -61,7 +61,7 @@ class Listeners:
         self._task: asyncio.Task[None] | None = None
         self._has_ended = False
 
-    def add(self, listener: Listener) -> None:
+    def add(self, listener: TopicListener) -> None:
         """Let a listener begin soon."""
         if self._has_ended:
             listener.on_end()
@@ -74,7 +74,7 @@ class Listeners:
             self._new[listener] = None
             self._needs_index.set()
 
-    async def begin(self, listener: Listener, seconds: float) -> None:
+    async def begin(self, listener: TopicListener, seconds: float) -> None:
         """Add a listener, and wait until it has begun, or raise a definite `TimedOutError`."""
         self.add(listener)
         try:
@@ -83,7 +83,7 @@ class Listeners:
         except TimeoutError:
             raise self._insist.too_late("the subscription has not begun", seconds) from None
 
-    def add_mark(self, listener: Listener, mark: Mark) -> None:
+    def add_mark(self, listener: TopicListener, mark: Mark) -> None:
         """Let a mark act among the broadcasts of a listener. Concurrent marks share one read."""
         if listener.marks is None:
             listener.marks = Marks()
@@ -94,7 +94,7 @@ class Listeners:
         else:
             listener.marks.run_due(math.inf)
 
-    def remove(self, listener: Listener) -> None:
+    def remove(self, listener: TopicListener) -> None:
         """Undo `add`. Idempotent."""
         self._listeners.pop(listener, None)
         self._new.pop(listener, None)
@@ -124,14 +124,14 @@ class Listeners:
                 await self._needs_index.wait()
                 continue
             began = read_clock()
-            self._latest = (await self._insist(Call[Heard](Listen(None, None), Heard))).until
+            self._latest = (await self._insist(QueueCall[Heard](Listen(None, None), Heard))).until
             self._grace = min(max(_GRACE_SECONDS, 2 * (read_clock() - began)), 1.0)
             self._begin([listener for listener in new if listener in self._new], self._latest)
             for marks, asked in unread.items():
                 marks.place(asked, self._latest)
             self._run_marks()
 
-    def _begin(self, listeners: list[Listener], now: int) -> None:
+    def _begin(self, listeners: list[TopicListener], now: int) -> None:
         for listener in listeners:
             del self._new[listener]
             listener.start = now if listener.start is None else min(listener.start, now)
@@ -143,7 +143,7 @@ class Listeners:
             self._behind.admit(behind)
             self._has_behind.set()
 
-    def _make_ready(self, listeners: list[Listener]) -> None:
+    def _make_ready(self, listeners: list[TopicListener]) -> None:
         if listeners:
             self._ready.admit(listeners)
             self._has_ready.set()
@@ -165,7 +165,7 @@ class Listeners:
             for audience in self._resuming:
                 goal = self._latest
                 listen = Listen([*audience.by_topic, AT_ONCE], audience.position)
-                heard = await self._insist(Call[Heard](listen, Heard))
+                heard = await self._insist(QueueCall[Heard](listen, Heard))
                 crowd = max(map(len, audience.by_topic.values()), default=1)
                 for part in _split_answer(heard, max(_DELIVERIES_MAX // crowd, 1)):
                     self._pass_on(audience, part)
@@ -198,10 +198,10 @@ class Listeners:
 
     async def _listen(self, audience: Audience) -> None:
         topics = list(audience.by_topic) if len(audience.by_topic) <= TOPICS_MAX else None
-        call = Call[Heard](Listen(topics, audience.position), Heard)
+        call = QueueCall[Heard](Listen(topics, audience.position), Heard)
         self._pass_on(audience, await self._insist.wait(call, lambda heard: heard.broadcasts))
 
-    async def _ask_timed(self, call: Call[Heard]) -> Heard:
+    async def _ask_timed(self, call: QueueCall[Heard]) -> Heard:
         """Ask, and correct the offset of the clocks only as far as the answer proves it wrong.
 
         So an answer that has waited for a paused process does not pass for a fresh one.

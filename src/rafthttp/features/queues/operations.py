@@ -13,7 +13,7 @@ from msgspec import Meta, Struct, msgpack
 
 from rafthttp.features.locks.claims import TTL_SECONDS_MIN
 from rafthttp.features.queues import records
-from rafthttp.features.queues.records import Ending
+from rafthttp.features.queues.records import Disposition
 from rafthttp.features.requests import Use
 from rafthttp.state.expiring import TTL_SECONDS_MAX
 
@@ -29,17 +29,17 @@ _Ns: TypeAlias = Annotated[int, Meta(ge=0, le=TTL_SECONDS_MAX * 10**9)]
 _Error: TypeAlias = Annotated[str, Meta(max_length=records.ERROR_LENGTH_MAX)]
 _Consumer: TypeAlias = Annotated[str, Meta(pattern=f"^{records.CLAIM_PREFIX}", max_length=64)]
 
-EarlierEnding: TypeAlias = Literal["done", "retry", "return", "dead"]
-Settled: TypeAlias = tuple[_Count, _Count, EarlierEnding, _Ns, _Error]
+EarlierDisposition: TypeAlias = Literal["done", "retry", "return", "dead"]
+Settled: TypeAlias = tuple[_Count, _Count, EarlierDisposition, _Ns, _Error]
 """The numbers of a delivery and its message, its ending, the pause before the next, its error."""
-Wish: TypeAlias = tuple[
+Prefetch: TypeAlias = tuple[
     Annotated[dict[_Name, _Count], Meta(max_length=records.QUEUES_MAX)],
     Annotated[int, Meta(ge=0, le=records.HELD_MAX)],
 ]
 """The `Queue.held_max` of each queue that a consumer wants, and its `Consumer.limit`."""
 
 
-Event: TypeAlias = Literal[Ending, "refused", "timeout", "last timeout"]
+Event: TypeAlias = Literal[Disposition, "refused", "timeout", "last timeout"]
 """What happens to a delivery. After a timeout, it stays held until the next event."""
 
 
@@ -132,7 +132,7 @@ class Work(_Operation):
     consumer: _Consumer
     fence: _Count
     turn: _Count
-    wish: Wish | None
+    wish: Prefetch | None
     settled: Annotated[list[Settled], Meta(max_length=records.HELD_MAX)]
     fetches: Annotated[list[_Name], Meta(max_length=records.HELD_MAX)]
     leaves: bool
@@ -147,7 +147,7 @@ class Update(_Operation):
     consumer: _Consumer
     fence: _Count
     turn: _Count
-    wish: Wish | None
+    wish: Prefetch | None
     settled: Annotated[list[Settlement], Meta(max_length=records.HELD_MAX)]
     fetches: Annotated[list[_Name], Meta(max_length=records.HELD_MAX)]
     leaves: bool
@@ -167,7 +167,7 @@ class Update(_Operation):
         )
 
 
-_EARLIER_ENDINGS: Final[dict[Event, EarlierEnding]] = {
+_EARLIER_ENDINGS: Final[dict[Event, EarlierDisposition]] = {
     "done": "done",
     "retry": "retry",
     "return": "return",

@@ -52,7 +52,7 @@ CLAIM_PREFIX: Final = "consumer/"
 _NUMBER_BITS: Final = 47
 
 Place: TypeAlias = Literal["held", "waiting", "delayed", "dead"]
-Ending: TypeAlias = Literal["done", "retry", "return", "dead", "reported", "lost"]
+Disposition: TypeAlias = Literal["done", "retry", "return", "dead", "reported", "lost"]
 """How a worker ends a delivery.
 
 - "done": the message is removed.

@@ -22,8 +22,8 @@ from rafthttp.features.locks.hold import Hold
 from rafthttp.features.locks.leases import Lease
 from rafthttp.features.locks.lock import Lock
 from rafthttp.features.queues import calls, records
-from rafthttp.features.queues.arguments import Signature
-from rafthttp.features.queues.consumer import Consumer, Delivery
+from rafthttp.features.queues.arguments import TaskSignature
+from rafthttp.features.queues.consumer import Delivery, QueueConsumer
 from rafthttp.features.queues.running import running_task
 from rafthttp.features.queues.state import QueueState
 from rafthttp.raft.errors import one_line
@@ -45,7 +45,7 @@ class Task:
     """A function with the arguments of `Node.task`."""
 
     function: Callable[..., Any]
-    signature: Signature
+    signature: TaskSignature
     attempts: int
     timeout: float
     concurrency: int
@@ -74,7 +74,9 @@ class TaskRunner:
         self._jobs = jobs
         self._stop_seconds = jobs.task_settings.stop_seconds
         ttl = jobs.task_settings.ttl
-        self._consumer = Consumer(self._take) if ttl is None else Consumer(self._take, ttl=ttl)
+        self._consumer = (
+            QueueConsumer(self._take) if ttl is None else QueueConsumer(self._take, ttl=ttl)
+        )
         self._runs: set[asyncio.Task[None]] = set()
         self._timed_out_at: dict[int, float] = {}
         """By their deliveries, the runs that go on after their timeout."""
@@ -87,7 +89,7 @@ class TaskRunner:
     async def run(self, ask: calls.Ask) -> None:
         """Work until cancelled. Then end the runs, and return their messages."""
         limits = {queue: task.concurrency for queue, task in self._declared.items()}
-        self._consumer.want(limits, min(sum(limits.values()), records.HELD_MAX))
+        self._consumer.set_prefetch(limits, min(sum(limits.values()), records.HELD_MAX))
         consuming = start_task(self._consumer.run(ask, self._tasks.owner))
         try:
             await asyncio.shield(consuming)
@@ -109,7 +111,7 @@ class TaskRunner:
     def stop_taking(self) -> None:
         """Begin no further task, and let the running ones go on."""
         self._is_stopping = True
-        self._consumer.want((), 0)
+        self._consumer.set_prefetch((), 0)
 
     async def _stop(self, consuming: asyncio.Task[None]) -> None:
         self._is_stopping = True
@@ -130,7 +132,7 @@ class TaskRunner:
         if self._is_stop_requested:
             self._consumer.begin_stop()
         else:
-            self._consumer.want((), 0)
+            self._consumer.set_prefetch((), 0)
         seconds = self._stop_seconds if self.has_healthy_runs else 0
         _, left = await asyncio.wait(self._runs, timeout=seconds)
         if left:
@@ -144,7 +146,7 @@ class TaskRunner:
 
     def _take(self, delivery: Delivery) -> None:
         if self._is_stopping:
-            self._consumer.settle(delivery.number, "return")
+            self._consumer.requeue(delivery.number)
             return
         task = self._declared[delivery.queue]
         run = self._tasks.start(
@@ -192,11 +194,11 @@ class TaskRunner:
 
     def _settle(self, task: Task, delivery: Delivery, job: Job, call: JobCall) -> None:
         if call.ending == "done":
-            self._consumer.settle(delivery.number, "done")
+            self._consumer.ack(delivery.number)
         elif call.ending == "failed":
             self._count_failure(task, delivery, job, call)
         elif call.ending == "timed out" or self._is_stop_requested:  # a timeout has counted before
-            self._consumer.settle(delivery.number, "return")
+            self._consumer.requeue(delivery.number)
         else:
             self._consumer.settle(delivery.number, "lost", error="an error has ended its worker")
 

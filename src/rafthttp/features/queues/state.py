@@ -13,7 +13,11 @@ from typing import Any, ClassVar, Final
 from rafthttp.features.cache.records import LEAP_NS
 from rafthttp.features.locks.claims import CLAIMS_MAX, too_many_claims
 from rafthttp.features.queues import operations, records
-from rafthttp.features.queues.arguments import is_of_command, measure_arguments, put_in_command
+from rafthttp.features.queues.arguments import (
+    build_command_put,
+    is_written_by_command,
+    measure_arguments,
+)
 from rafthttp.features.queues.calls import stored_key
 from rafthttp.features.queues.endings import Endings
 from rafthttp.features.queues.operations import (
@@ -232,7 +236,7 @@ class QueueState(Endings):
         compared = table()
         is_checked = self._active_version >= CHECKED_TASKS
         is_tolerant = is_checked and compared.is_tolerant
-        put = put_in_command(compared, task, args, kwargs, *options, is_tolerant=is_tolerant)
+        put = build_command_put(compared, task, args, kwargs, *options, is_tolerant=is_tolerant)
         measure = None
         checked: tuple[Any, ...] = (put.queue,)
         if is_checked:
@@ -388,6 +392,6 @@ def _add_measure(message: Message) -> int:
     To read the bodies of a full queue would block every member for longer than its watchdog allows.
     """
     earlier_cost = message.cost
-    if is_of_command(message.queue, message.body):
+    if is_written_by_command(message.queue, message.body):
         message.set_measure(Measure(0, 0))
     return message.cost - earlier_cost

@@ -9,8 +9,8 @@ from functools import partial
 from typing import Any, Final, Generic, NamedTuple, Self, TypeVar
 
 from rafthttp.features.queues import calls, ring
-from rafthttp.features.queues.arguments import read_value, write_body
-from rafthttp.features.queues.listeners import Listener, Listeners
+from rafthttp.features.queues.arguments import build_value_reader, write_body
+from rafthttp.features.queues.listeners import Listeners, TopicListener
 from rafthttp.raft.errors import MissedBroadcastsError, ShutdownError, one_line
 from rafthttp.raft.support import green_threads
 from rafthttp.raft.support.waiters import Waiters
@@ -21,16 +21,16 @@ _TOPIC_PREFIX: Final = "app/"
 _T = TypeVar("_T")
 
 
-def publish_call(topic: str, value: object) -> calls.Call[int]:
+def build_publish_call(topic: str, value: object) -> calls.QueueCall[int]:
     """Return the call for `publish` of a node or a client."""
     return calls.publish(_full(topic), write_body([value], {}))
 
 
 def _full(topic: str) -> str:
-    return _TOPIC_PREFIX + calls.checked_name(topic, "the topic", 400)
+    return _TOPIC_PREFIX + calls.check_name(topic, "the topic", 400)
 
 
-class Home(NamedTuple):
+class ListenerLoop(NamedTuple):
     """Where the listeners of a node or client run.
 
     Attributes:
@@ -86,15 +86,19 @@ class _Inbox:
 
 class _Base(Generic[_T]):
     def __init__(
-        self, find_home: Callable[[], Home], topic: str, kind: Any, after: int | None
+        self,
+        find_listener_loop: Callable[[], ListenerLoop],
+        topic: str,
+        kind: Any,
+        after: int | None,
     ) -> None:
-        self._find_home, self._topic = find_home, topic
-        self._read = read_value(kind)
+        self._find_listener_loop, self._topic = find_listener_loop, topic
+        self._read = build_value_reader(kind)
         self._inbox = _Inbox()
         self._index: int | None = None
-        start = None if after is None else calls.checked_number(after, "after")
-        self._listener = Listener(_full(topic), self._inbox.put, start, self._inbox.end)
-        self._home: Home | None = None
+        start = None if after is None else calls.check_number(after, "after")
+        self._listener = TopicListener(_full(topic), self._inbox.put, start, self._inbox.end)
+        self._listener_loop: ListenerLoop | None = None
 
     @property
     def index(self) -> int | None:
@@ -107,21 +111,21 @@ class _Base(Generic[_T]):
     def close(self) -> None:
         """End the subscription. One that nothing refers to ends by itself."""
         self._inbox.end()
-        if self._home is not None:
+        if self._listener_loop is not None:
             self._remove()
 
-    def _open(self) -> Home:
-        if self._home is None:
-            self._home = home = self._find_home()
-            remove = partial(home.listeners.remove, self._listener)
-            self._remove = weakref.finalize(self, home.post, remove)
+    def _open(self) -> ListenerLoop:
+        if self._listener_loop is None:
+            self._listener_loop = listener_loop = self._find_listener_loop()
+            remove = partial(listener_loop.listeners.remove, self._listener)
+            self._remove = weakref.finalize(self, listener_loop.post, remove)
             self._remove.atexit = False
-        return self._home
+        return self._listener_loop
 
     async def _begin(self) -> None:
         if not (self._listener.has_begun or self._inbox.has_ended):
-            home = self._open()
-            await home.listeners.begin(self._listener, home.timeout)
+            listener_loop = self._open()
+            await listener_loop.listeners.begin(self._listener, listener_loop.timeout)
 
     def _value(self, index: int, body: bytes | None) -> _T:
         self._index = index

@@ -12,7 +12,7 @@ from rafthttp.features.jobs.job import check_name, check_not_generator, name_of,
 from rafthttp.features.jobs.jobs import Jobs
 from rafthttp.features.jobs.task_settings import RUN_TASKS
 from rafthttp.features.queues import calls, records
-from rafthttp.features.queues.arguments import DECLARED, QUEUE_PREFIX, Signature
+from rafthttp.features.queues.arguments import DECLARED, QUEUE_PREFIX, TaskSignature
 from rafthttp.features.queues.runner import Task, TaskRunner
 from rafthttp.features.queues.state import QueueState
 from rafthttp.raft.errors import ConfigError
@@ -95,8 +95,8 @@ class Tasks:
         """
         if self._cluster is None:
             raise TypeError("tasks need a StateMachine; an FSM has no place for them in its log")
-        attempts = calls.checked_number(attempts, "attempts", 1)
-        concurrency = calls.checked_number(concurrency, "concurrency", 1, records.HELD_MAX)
+        attempts = calls.check_number(attempts, "attempts", 1)
+        concurrency = calls.check_number(concurrency, "concurrency", 1, records.HELD_MAX)
         seconds = timeout_of(timeout)
 
         def declare(function: Any) -> Any:
@@ -105,7 +105,7 @@ class Tasks:
             check_not_generator(function, f"the task {own_name}")
             if QUEUE_PREFIX + own_name in self._tasks:
                 raise ConfigError(f"there are two tasks {own_name}. Give each its own with name=")
-            signature = Signature(own_name, function)
+            signature = TaskSignature(own_name, function)
             with suppress(NameError):  # an annotation may name a class that is defined later
                 _ = signature.method
             self._jobs.add_task(own_name, function, self._run)
@@ -117,7 +117,7 @@ class Tasks:
 
         return declare if function is None else declare(function)
 
-    def find(self, task: Callable[..., Any] | str) -> Callable[..., Any] | Signature | str:
+    def find(self, task: Callable[..., Any] | str) -> Callable[..., Any] | TaskSignature | str:
         """Return the signature for the name of a declared task, and anything else as it is."""
         found = self._tasks.get(QUEUE_PREFIX + task) if isinstance(task, str) else None
         return task if found is None else found.signature

@@ -16,7 +16,7 @@ import msgpack
 import pytest
 from pydantic import BaseModel, PostgresDsn, Secret, SecretBytes, SecretStr
 
-from rafthttp.features.queues.arguments import Signature, put_in_command, write_body
+from rafthttp.features.queues.arguments import TaskSignature, build_command_put, write_body
 from rafthttp.features.queues.bodies.formats import describe_message
 from rafthttp.features.queues.records import Peeked
 
@@ -110,11 +110,13 @@ def test_other_values_are_readable():
 def test_a_declared_task_has_the_names_of_its_arguments_and_a_command_has_none():
     def mail(login: Login, token: str): ...
 
-    signature = Signature("mail", mail)
+    signature = TaskSignature("mail", mail)
     login = Login("ada", HIDDEN)
     body = signature.write([login, "other"], {})
     assert describe(body).arguments == "(login=Login(user='ada', password=***), token=***)"
-    put = put_in_command(signature.method.table, "mail", [login], {"token": "t"}, 0, None, 0, None)
+    put = build_command_put(
+        signature.method.table, "mail", [login], {"token": "t"}, 0, None, 0, None
+    )
     assert describe(put.body).arguments == "(Login(***, ***), token=***)"
 
 

@@ -31,12 +31,12 @@ _JSON_SEPARATORS: Final = re.compile(r"[\s,:]*")
 
 def decode_msgpack(data: bytes) -> Any:
     """Return the first value in some msgpack."""
-    return _MsgpackDecoder(data).read_value(0)
+    return _MsgpackDecoder(data).build_value_reader(0)
 
 
 def decode_json(data: bytes) -> Any:
     """Return the first value in some JSON."""
-    return _JsonDecoder(data).read_value(0)
+    return _JsonDecoder(data).build_value_reader(0)
 
 
 class _Decoder(ABC):
@@ -44,7 +44,7 @@ class _Decoder(ABC):
         self._values_left = _VALUES_MAX
         self._is_cut = False
 
-    def read_value(self, depth: int) -> Any:
+    def build_value_reader(self, depth: int) -> Any:
         self._values_left -= 1
         if self._is_cut or self._values_left < 0 or depth > _DEPTH_MAX:
             self._is_cut = True
@@ -62,7 +62,7 @@ class _Decoder(ABC):
     def _read_list(self, places: Iterable[object], depth: int) -> list[Any]:
         items = []
         for _ in places:
-            items.append(self.read_value(depth))
+            items.append(self.build_value_reader(depth))
             if self._is_cut:
                 break
         return items
@@ -70,8 +70,8 @@ class _Decoder(ABC):
     def _read_dict(self, places: Iterable[object], depth: int) -> dict[Any, Any]:
         items = {}
         for _ in places:
-            key = self.read_value(depth)
-            items[key] = self.read_value(depth)
+            key = self.build_value_reader(depth)
+            items[key] = self.build_value_reader(depth)
             if self._is_cut:
                 break
         return items

@@ -1,4 +1,4 @@
-"""`Insisting`: repeats the calls of a consumer or a listener through any outage."""
+"""`Retrier`: repeats the calls of a consumer or a listener through any outage."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Final, TypeVar
 
 from rafthttp.features.locks.claims import read_clock
-from rafthttp.features.queues.calls import Ask, Call
+from rafthttp.features.queues.calls import Ask, QueueCall
 from rafthttp.raft.errors import (
     CommandError,
     Outcome,
@@ -32,7 +32,7 @@ _POLL_SECONDS: Final = 0.25
 _T = TypeVar("_T")
 
 
-class Insisting:
+class Retrier:
     """Makes calls that are safe to repeat. `trouble` begins the warning if they keep failing."""
 
     def __init__(self, ask: Ask, trouble: str) -> None:
@@ -46,7 +46,7 @@ class Insisting:
         text = f"{what} within {seconds:g} s: {self._error or 'no member has answered'}"
         return kind(text, outcome=Outcome.DEFINITE)
 
-    async def wait(self, call: Call[_T], has_news: Callable[[_T], object]) -> _T:
+    async def wait(self, call: QueueCall[_T], has_news: Callable[[_T], object]) -> _T:
         """Make a call that waits at a member. If that had no place for it, pause here."""
         began = read_clock()
         result = await self(call)
@@ -54,7 +54,7 @@ class Insisting:
             await asyncio.sleep(began + _POLL_SECONDS - read_clock())
         return result
 
-    async def __call__(self, call: Call[_T]) -> _T:
+    async def __call__(self, call: QueueCall[_T]) -> _T:
         """Return the result, however long that takes."""
         began, failures = read_clock(), 0
         while True:

@@ -22,7 +22,7 @@ from rafthttp.client.sender import Sender
 from rafthttp.contrib.django import Tasks, tasks_worker
 from rafthttp.contrib.django.management.commands.rafthttp_worker import Command
 from rafthttp.contrib.django.tasks_api import TaskResultDoesNotExist, base, signals, task_backends
-from rafthttp.contrib.django.tasks_worker import Worker
+from rafthttp.contrib.django.tasks_worker import DjangoWorker
 from rafthttp.features.queues import calls, consumer
 
 THIS = sys.modules[__name__]
@@ -86,7 +86,7 @@ def backend(monkeypatch):
 
 @contextmanager
 def working(backend, queues=("default",), concurrency=1):
-    worker = Worker(backend, queues, concurrency)
+    worker = DjangoWorker(backend, queues, concurrency)
     thread = threading.Thread(target=worker.run)
     thread.start()
     try:
@@ -104,7 +104,9 @@ def reaches(result, status):
 
 
 def ask(backend, call, *args, **options):
-    return backend._cluster.ask(call(f"{backend._prefix}default", *args, **options))
+    return backend.internals.cluster.ask(
+        call(f"{backend.internals.queue_prefix}default", *args, **options)
+    )
 
 
 def counts(backend):
@@ -204,7 +206,7 @@ def test_a_refused_task_leaves_nothing_behind(backend):
 def test_only_a_task_is_called_and_an_unknown_one_waits_for_a_release_that_has_it(
     backend, monkeypatch
 ):
-    record = backend._load(echo.enqueue().id)
+    record = backend.internals.results.load_record(echo.enqueue().id)
     ask(backend, calls.purge)
     for path in (f"{__name__}.plain", "a_later_release.send", "rafthttp.__main__.main"):
         ask(
@@ -257,9 +259,11 @@ def test_a_task_that_ends_its_workers_fails_unless_it_has_succeeded(backend, cap
             crashing.settle(delivery.number, "lost", error="it crashed")
 
     result = echo.enqueue()
-    backend._save(backend._load(result.id) | {"status": stored})
-    crashing = ClientConsumer(backend._cluster.client, crash, takes_reports=True)
-    crashing.set_prefetch([f"{backend._prefix}default"], 1)
+    backend.internals.results.save_record(
+        backend.internals.results.load_record(result.id) | {"status": stored}
+    )
+    crashing = ClientConsumer(backend.internals.cluster.client, crash, takes_reports=True)
+    crashing.set_prefetch([f"{backend.internals.queue_prefix}default"], 1)
     wait_until(lambda: ask(backend, calls.peek, dead=True))
     crashing.close()
     with working(backend):
@@ -275,7 +279,9 @@ def test_a_task_that_ends_its_workers_fails_unless_it_has_succeeded(backend, cap
 
 
 def test_a_final_state_is_stored_without_arguments_that_do_not_fit(backend):
-    backend._results = backend._cluster.for_results.namespace(uuid.uuid4().hex, size_max="16KiB")
+    backend.internals.results._cache = backend.internals.cluster.for_results.namespace(
+        uuid.uuid4().hex, size_max="16KiB"
+    )
     result = fails_once.enqueue("x" * 100_000)
     with working(backend):
         wait_until(lambda: counts(backend) == (0, 0, 0, 1))
@@ -313,7 +319,7 @@ def test_old_connections_are_closed_before_and_after_a_task(backend, monkeypatch
 
 def test_no_late_write_undoes_the_end_of_a_task(backend):
     result = echo.enqueue()
-    first = backend._load(result.id)
+    first = backend.internals.results.load_record(result.id)
     for status, delivery, shown in (
         ("FAILED", 7, "FAILED"),
         ("READY", 0, "FAILED"),
@@ -324,7 +330,7 @@ def test_no_late_write_undoes_the_end_of_a_task(backend):
         ("RUNNING", 11, "SUCCESSFUL"),
         ("FAILED", 11, "SUCCESSFUL"),
     ):
-        backend._save(first | {"status": status, "delivery": delivery})
+        backend.internals.results.save_record(first | {"status": status, "delivery": delivery})
         assert backend.get_result(result.id).status == shown
     with working(backend):
         wait_until(lambda: counts(backend) == (0, 0, 0, 0))
@@ -365,7 +371,10 @@ def test_a_worker_that_stops_during_an_outage_leaves_its_task_in_the_queue(backe
 
 
 def test_each_alias_has_its_own_queues():
-    assert [Tasks(alias, {})._prefix for alias in ("default", "b")] == ["django/", "django/b/"]
+    assert [Tasks(alias, {}).internals.queue_prefix for alias in ("default", "b")] == [
+        "django/",
+        "django/b/",
+    ]
 
 
 @pytest.mark.parametrize(

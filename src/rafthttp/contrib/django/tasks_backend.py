@@ -1,10 +1,7 @@
 """`Tasks`: a back end of `django.tasks`, with messages in queues and results in the cache.
 
-A record is a `TaskResult` as JSON. A message has the first one, so an evicted result loses no task.
-
-Writes may arrive late, and a worker that was taken for lost may still write. So a result has three
-keys: one while it waits or runs, one for a failure and one for a success. A success counts before
-all others, and then the record of the latest delivery.
+A task's message is the first record of its result (see `tasks_results`). A worker needs nothing
+else to run the task, so an evicted result loses no task.
 """
 
 from __future__ import annotations
@@ -17,13 +14,13 @@ import uuid
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from django.core.exceptions import ImproperlyConfigured
 from django.utils import timezone
 from django.utils.module_loading import import_string
 
-from rafthttp.contrib.clients import cluster_for
+from rafthttp.contrib.clients import AdapterCluster, cluster_for
 from rafthttp.contrib.django.tasks_api import (
     BaseTaskBackend,
     TaskResultDoesNotExist,
@@ -31,26 +28,22 @@ from rafthttp.contrib.django.tasks_api import (
     normalize_json,
     signals,
 )
-from rafthttp.contrib.options import (
-    split_options,
-)
+from rafthttp.contrib.django.tasks_results import Record, ResultStore
+from rafthttp.contrib.options import split_options
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.running import claim_room
 from rafthttp.raft.errors import ConfigError, EntryTooLargeError, RaftError
 from rafthttp.raft.support.durations import seconds_of
 from rafthttp.state.expiring import TTL_SECONDS_MAX
 
-Record: TypeAlias = dict[str, Any]
-
 _log: Final = logging.getLogger("rafthttp.contrib.django")
 
 _OPTIONS: Final = ("namespace", "result_ttl", "result_size_max")
 _MESSAGE_SIZE_BYTES_MAX: Final = 2 << 20
-"""Half of a value in the cache, so that the errors of a result always fit beside its arguments."""
-_LEFT_OUT: Final = "<the arguments did not fit into RESULT_SIZE_MAX>"
-_SHORT_TRACEBACK_LENGTH: Final = 200
-_ENDS: Final = ("FAILED", "SUCCESSFUL")
-_TIMES: Final = ("enqueued_at", "started_at", "last_attempted_at", "finished_at")
+"""A message may fill half of a cache value, so that a result's errors fit beside its arguments."""
+_ARGUMENTS_PLACEHOLDER: Final = "<the arguments did not fit into RESULT_SIZE_MAX>"
+_DEFAULT_RESULT_TTL_SECONDS: Final = 24 * 60 * 60
+_TIME_FIELDS: Final = ("enqueued_at", "started_at", "last_attempted_at", "finished_at")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -62,20 +55,32 @@ class Result(base.TaskResult):  # type: ignore[type-arg]  # only the backport's 
     @property
     def return_value(self) -> Any:
         """What the task has returned. It raises `ValueError` unless the task was successful."""
-        _ = super(Result, self).return_value  # with slots, `super()` fails before Python 3.14
+        # Django's property checks the status. With slots, a bare `super()` needs Python 3.14.
+        _ = super(Result, self).return_value
         return self.value
 
     def refresh(self) -> None:
-        """Read the result again."""
-        self._become(self.task.get_backend().get_result(self.id))
+        """Update this result from the cluster."""
+        self._copy_state_from(self.task.get_backend().get_result(self.id))
 
     async def arefresh(self) -> None:
-        """Do the same as `refresh`."""
-        self._become(await self.task.get_backend().aget_result(self.id))
+        """Update this result from the cluster, without blocking the event loop."""
+        self._copy_state_from(await self.task.get_backend().aget_result(self.id))
 
-    def _become(self, other: object) -> None:
-        for name in ("status", "errors", "worker_ids", "value", *_TIMES):
-            object.__setattr__(self, name, getattr(other, name))
+    def _copy_state_from(self, newer: object) -> None:
+        """Copy the fields that a worker changes from a newer result, though this one is frozen."""
+        for name in ("status", "errors", "worker_ids", "value", *_TIME_FIELDS):
+            object.__setattr__(self, name, getattr(newer, name))
+
+
+@dataclass(frozen=True, slots=True)
+class TasksInternals:
+    """The parts of a `Tasks` back end that its worker uses, too. They are not for applications."""
+
+    cluster: AdapterCluster
+    queue_prefix: str
+    """In the cluster, a queue has this prefix before the name that Django knows it by."""
+    results: ResultStore
 
 
 class Tasks(BaseTaskBackend):
@@ -99,23 +104,29 @@ class Tasks(BaseTaskBackend):
         ImproperlyConfigured: an option is unknown or not valid.
     """
 
-    supports_defer = supports_async_task = supports_get_result = supports_priority = True
+    supports_defer = True
+    supports_async_task = True
+    supports_get_result = True
+    supports_priority = True
 
     def __init__(self, alias: str, params: dict[str, Any]) -> None:
         super().__init__(alias, params)
-        default = "django" if alias == "default" else f"django/{alias}"
+        default_namespace = "django" if alias == "default" else f"django/{alias}"
         try:
             options, connection = split_options(self.options, _OPTIONS)
-            self._prefix = f"{options.get('namespace', default)}/"
-            self._ttl = seconds_of(options.get("result_ttl", 86_400), "RESULT_TTL")
-            if not 0 < self._ttl <= TTL_SECONDS_MAX:
+            queue_prefix = f"{options.get('namespace', default_namespace)}/"
+            ttl_seconds = seconds_of(
+                options.get("result_ttl", _DEFAULT_RESULT_TTL_SECONDS), "RESULT_TTL"
+            )
+            if not 0 < ttl_seconds <= TTL_SECONDS_MAX:
                 raise ConfigError(f"RESULT_TTL must be above 0, and at most {TTL_SECONDS_MAX} s")
-            self._cluster = cluster_for(params.get("LOCATION"), **connection)
-            self._results = self._cluster.for_results.namespace(
-                f"{self._prefix}tasks", size_max=options.get("result_size_max")
+            cluster = cluster_for(params.get("LOCATION"), **connection)
+            cache = cluster.for_results.namespace(
+                f"{queue_prefix}tasks", size_max=options.get("result_size_max")
             )
         except (ConfigError, TypeError, OverflowError) as error:
             raise ImproperlyConfigured(f"TASKS[{alias!r}]: {error}") from error
+        self.internals = TasksInternals(cluster, queue_prefix, ResultStore(cache, ttl_seconds))
 
     def enqueue(self, task: base.Task[..., Any], args: Any, kwargs: Any) -> base.TaskResult[Any]:
         """Put a task into its queue at once, also within a transaction of the database.
@@ -127,7 +138,7 @@ class Tasks(BaseTaskBackend):
             ImportError: a worker could not import the task by its function's name.
         """
         self.validate_task(task)
-        due = task.run_after
+        run_after = task.run_after
         record: Record = {
             "task": task.module_path,
             "args": normalize_json(args),
@@ -135,7 +146,7 @@ class Tasks(BaseTaskBackend):
             "id": uuid.uuid4().hex,
             "queue": task.queue_name,
             "priority": int(task.priority),
-            "run_after": due and due.isoformat(),
+            "run_after": run_after.isoformat() if run_after else None,
             "enqueued_at": timezone.now().isoformat(),
             "status": "READY",
             "delivery": 0,
@@ -148,15 +159,15 @@ class Tasks(BaseTaskBackend):
                 f"{task.module_path} was not enqueued: it has {len(body)} bytes with its arguments,"
                 f" and may have {_MESSAGE_SIZE_BYTES_MAX}"
             )
-        import_task(task.module_path)
-        result = self._result(json.loads(body))
-        delay = max(0.0, due.timestamp() - time.time()) if due else 0.0
-        queue = self._prefix + task.queue_name
-        self._cluster.ask(
+        import_task(task.module_path)  # fail here if no worker could import the task
+        result = build_result(json.loads(body), self.alias)
+        delay = max(0.0, run_after.timestamp() - time.time()) if run_after else 0.0
+        queue = self.internals.queue_prefix + task.queue_name
+        self.internals.cluster.ask(
             calls.put(queue, body, priority=record["priority"], delay=delay, **claim_room(queue))
         )
         try:
-            self._results.add(result.id, body, min(delay + self._ttl, TTL_SECONDS_MAX))
+            self.internals.results.add_first_record(result.id, body, delay)
         except RaftError as error:  # if this raised, the caller would enqueue the task again
             _log.warning(
                 "task %s is enqueued, but has no result until it runs: %s", result.id, error
@@ -171,91 +182,72 @@ class Tasks(BaseTaskBackend):
             TaskResultDoesNotExist: there is none, or it has expired or was evicted.
             RaftError: the cluster did not answer.
         """
-        is_id = re.fullmatch("[0-9a-f]{32}", str(result_id))
-        if not (record := is_id and self._load(str(result_id))):
+        record = None
+        if re.fullmatch("[0-9a-f]{32}", str(result_id)):  # an id is a UUID in hexadecimal
+            record = self.internals.results.load_record(str(result_id))
+        if record is None:
             raise TaskResultDoesNotExist(result_id)
-        return self._result(record)
-
-    def _load(self, result_id: str) -> Record | None:
-        found = self._results.get_many([result_id, *(f"{result_id}/{end}" for end in _ENDS)])
-        records = [json.loads(one) for one in found.values() if one and isinstance(one, bytes)]
-        return max(records, key=_rank, default=None)
-
-    def _save(self, record: Record) -> None:
-        """Store a record, shortened if it is too large. Its return value is never shortened."""
-        try:
-            self._store(record)
-        except EntryTooLargeError:
-            self._store(_shorten(record))
-
-    def _store(self, record: Record) -> None:
-        key, body = record["id"], json.dumps(record).encode()
-        if record["status"] in _ENDS:  # no earlier record may outlast an evicted end
-            self._results.set_many({key: b"", f"{key}/{record['status']}": body}, self._ttl)
-        else:
-            self._results.set(key, body, self._ttl)
-
-    def _find_task(self, record: Record) -> base.Task[..., Any]:
-        """Return a task, or a stand-in with its name, so that a renamed one keeps its results."""
-        path = record["task"]
-        with suppress(ImportError):
-            return import_task(path)
-
-        def stand_in(*_: object, **__: object) -> None:
-            raise ImportError(f"{path!r} names no Task that a worker can import")
-
-        stand_in.__module__, _, stand_in.__name__ = path.rpartition(".")
-        stand_in.__qualname__ = stand_in.__name__
-        return base.task(queue_name=record["queue"], backend=self.alias)(stand_in)
-
-    def _result(self, record: Record) -> base.TaskResult[Any]:
-        def moment(name: str) -> datetime | None:
-            return datetime.fromisoformat(record[name]) if record.get(name) else None
-
-        task = self._find_task(record).using(
-            priority=record["priority"],
-            queue_name=record["queue"],
-            run_after=moment("run_after"),
-            backend=self.alias,
-        )
-        return Result(
-            task=task,
-            id=record["id"],
-            status=base.TaskResultStatus(record["status"]),
-            args=record.get("args", [_LEFT_OUT]),
-            kwargs=record.get("kwargs", {}),
-            backend=self.alias,
-            errors=[base.TaskError(**one) for one in record["errors"]],
-            worker_ids=list(record["worker_ids"]),
-            value=record.get("value"),
-            **{name: moment(name) for name in _TIMES},
-        )
+        return build_result(record, self.alias)
 
 
-def _rank(record: Record) -> tuple[bool, int, bool]:
-    return record["status"] == "SUCCESSFUL", record["delivery"], record["status"] == "FAILED"
+def build_result(record: Record, alias: str) -> base.TaskResult[Any]:
+    """Turn a stored record into a `TaskResult` of the back end `TASKS[alias]`.
 
-
-def _shorten(record: Record) -> Record:
-    """Return a record without its arguments, and with only the end of its last error.
-
-    Their keys are removed, because a worker of release 0.6 would call the task with a placeholder.
+    This imports the task's module, and lets Django validate the task. Either can raise.
     """
-    shortened = {name: value for name, value in record.items() if name not in ("args", "kwargs")}
-    shortened["errors"] = [
-        error | {"traceback": "…" + error["traceback"][-_SHORT_TRACEBACK_LENGTH:]}
-        for error in record["errors"][-1:]
-    ]
-    return shortened
+
+    def parse_time(name: str) -> datetime | None:
+        return datetime.fromisoformat(record[name]) if record.get(name) else None
+
+    task = _import_task_or_stand_in(record, alias).using(
+        priority=record["priority"],
+        queue_name=record["queue"],
+        run_after=parse_time("run_after"),
+        backend=alias,
+    )
+    return Result(
+        task=task,
+        id=record["id"],
+        status=base.TaskResultStatus(record["status"]),
+        args=record.get("args", [_ARGUMENTS_PLACEHOLDER]),
+        kwargs=record.get("kwargs", {}),
+        backend=alias,
+        errors=[base.TaskError(**error) for error in record["errors"]],
+        worker_ids=list(record["worker_ids"]),
+        value=record.get("value"),
+        **{name: parse_time(name) for name in _TIME_FIELDS},
+    )
+
+
+def _import_task_or_stand_in(record: Record, alias: str) -> base.Task[..., Any]:
+    """Return the task of a record, or a stand-in with its name if it cannot be imported.
+
+    The stand-in keeps the results of a renamed task readable. Calling it raises `ImportError`.
+    """
+    path = record["task"]
+    with suppress(ImportError):
+        return import_task(path)
+
+    def stand_in(*_: object, **__: object) -> None:
+        raise ImportError(f"{path!r} names no Task that a worker can import")
+
+    module_name, _, function_name = path.rpartition(".")
+    stand_in.__module__ = module_name
+    stand_in.__name__ = function_name
+    stand_in.__qualname__ = function_name
+    return base.task(queue_name=record["queue"], backend=alias)(stand_in)
 
 
 def body_prefix(path: str) -> bytes:
-    """Return the bytes with which each message of a task begins."""
+    """Return the first bytes of every message of a task, whose dotted name is the first field."""
     return json.dumps({"task": path}).removesuffix("}").encode()
 
 
 def import_task(path: str) -> base.Task[..., Any]:
-    """Return the task with a dotted name, or raise `ImportError`."""
+    """Return the task with a dotted name, or raise `ImportError`.
+
+    A `__main__` module is refused: a worker has a different one, and an import may run a program.
+    """
     task = None if "__main__" in path.split(".") else import_string(path)
     if not isinstance(task, base.Task):
         raise ImportError(f"{path!r} names no Task that a worker can import")

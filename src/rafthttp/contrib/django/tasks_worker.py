@@ -1,4 +1,4 @@
-"""`Worker`: runs the tasks of a `Tasks` back end on threads."""
+"""`DjangoWorker`: runs the tasks of a `Tasks` back end on threads."""
 
 from __future__ import annotations
 
@@ -20,7 +20,8 @@ from django.utils import timezone
 
 from rafthttp.client.features.queues import ClientConsumer
 from rafthttp.contrib.django.tasks_api import base, normalize_json, signals
-from rafthttp.contrib.django.tasks_backend import Record, Tasks, body_prefix, import_task
+from rafthttp.contrib.django.tasks_backend import Tasks, body_prefix, build_result, import_task
+from rafthttp.contrib.django.tasks_results import FINAL_STATUSES, Record
 from rafthttp.features.queues.consumer import Delivery
 from rafthttp.features.queues.running import running_task
 from rafthttp.raft.errors import EntryTooLargeError, RaftError, describe_error, one_line
@@ -29,75 +30,105 @@ from rafthttp.raft.support.bounded_log import BoundedLog
 _log: Final = logging.getLogger("rafthttp.contrib.django")
 _bounded_log: Final = BoundedLog(_log)
 
-_PAUSE_SECONDS: Final = 0.5
+_SIGNAL_POLL_SECONDS: Final = 0.5
+"""The main thread wakes this often, so that Python can run its signal handlers."""
 _STOP_SECONDS: Final = 20.0
-"""After `stop`, a task waits for so long for the end of an outage."""
+"""After `stop`, a task waits at most this long for the end of an outage."""
 _REPORT_PAUSE_SECONDS: Final = 10.0
+"""If the failure of a dead letter cannot be stored, its report comes again after this time."""
 _ERRORS_MAX: Final = 10
+"""A result keeps this many of its latest errors."""
 _TRACEBACK_LENGTH_MAX: Final = 16_000
+"""A traceback with more characters loses its middle."""
+_SUMMARY_LENGTH_MAX: Final = 500
+"""A log line or a dead letter shows this many characters of an error."""
+_HOST_NAME_LENGTH_MAX: Final = 50
+"""The id of a worker begins with at most this many characters of its host's name."""
 
 
-class _GivenUpError(BaseException):
-    """The worker stops during an outage."""
+class _StoppedInOutageError(BaseException):
+    """The worker stops during an outage. A task's `except Exception` does not catch this."""
 
 
-class Worker:
-    """Holds at most as many tasks as it has threads, so no task waits here while another idles."""
+class DjangoWorker:
+    """Runs tasks on threads, and stores their results.
+
+    It prefetches only one task for each thread, so no task waits here while another worker idles.
+
+    Args:
+        backend: The tasks were enqueued through this back end.
+        queues: The worker consumes these queues, which are named as in Django's `QUEUES`.
+        concurrency: The worker has this many threads.
+        ttl: If the worker is silent for this many seconds, other workers get its tasks.
+    """
 
     def __init__(
         self, backend: Tasks, queues: Iterable[str], concurrency: int, ttl: float = 10
     ) -> None:
-        self.id = f"{socket.gethostname()[:50]}:{os.getpid()}"
+        self.id = f"{socket.gethostname()[:_HOST_NAME_LENGTH_MAX]}:{os.getpid()}"
         self._backend = backend
-        self._queues = [backend._prefix + name for name in queues]
-        self._threads = [Thread(target=self._work, daemon=True) for _ in range(concurrency)]
-        self._inbox: SimpleQueue[Delivery | None] = SimpleQueue()
-        self._stops: SimpleQueue[None] = SimpleQueue()
+        self._results = backend.internals.results
+        self._queues = [backend.internals.queue_prefix + name for name in queues]
+        self._threads = [
+            Thread(target=self._handle_deliveries, daemon=True) for _ in range(concurrency)
+        ]
+        self._deliveries: SimpleQueue[Delivery | None] = SimpleQueue()
+        self._stop_requests: SimpleQueue[None] = SimpleQueue()
+        """This queue wakes `run`. Unlike an `Event`, it is safe to use in a signal handler."""
         self._is_stopping = False
         self._consumer = ClientConsumer(
-            backend._cluster.client, self._inbox.put, ttl=ttl, takes_reports=True
+            backend.internals.cluster.client, self._deliveries.put, ttl=ttl, takes_reports=True
         )
 
     def stop(self) -> None:
         """Let `run` return once the running tasks have ended. A signal handler may call this."""
         self._is_stopping = True
-        self._stops.put(None)
+        self._stop_requests.put(None)
 
     def run(self) -> None:
-        """Run tasks until `stop`."""
+        """Run tasks until `stop` is called, and then wait for the running tasks."""
         self._consumer.set_prefetch(self._queues, len(self._threads))
         for thread in self._threads:
             thread.start()
         while not self._is_stopping:
             with suppress(Empty):  # a signal that reaches another thread does not end this wait
-                self._stops.get(timeout=_PAUSE_SECONDS)
+                self._stop_requests.get(timeout=_SIGNAL_POLL_SECONDS)
         _log.warning("the worker ends after its running tasks; a second signal interrupts them")
         self._consumer.begin_stop()
         for _ in self._threads:
-            self._inbox.put(None)
+            self._deliveries.put(None)  # each None ends one thread
         for thread in self._threads:
             thread.join()
         self._consumer.close()
 
-    def _work(self) -> None:
-        while (delivery := self._inbox.get()) is not None:
+    def _handle_deliveries(self) -> None:
+        """Handle deliveries on one of the worker's threads, until None arrives in place of one.
+
+        A message that cannot be handled at all, such as one that is no JSON, is dead-lettered.
+        """
+        while (delivery := self._deliveries.get()) is not None:
             try:
-                with running_task(self._limit_patience()):
+                with running_task(self._make_outage_check()):
                     if delivery.is_report:
-                        self._take_report(delivery)
+                        self._handle_dead_letter_report(delivery)
                     else:
-                        self._take(delivery)
-            except _GivenUpError:
+                        self._handle_task(delivery)
+            except _StoppedInOutageError:
                 _log.warning("the worker stops without a cluster, so its task will run again")
             except BaseException as error:  # noqa: BLE001 - the thread must go on
                 _log.exception(
                     "message %d of %r is a dead letter", delivery.message, delivery.queue
                 )
-                self._consumer.dead_letter(delivery.number, error=_summary(error))
+                self._consumer.dead_letter(delivery.number, error=_summarize_error(error))
         connections.close_all()
 
-    def _limit_patience(self) -> Callable[[], bool]:
-        """Return the condition for `patiently`. It raises, so that the task does not fail."""
+    def _make_outage_check(self) -> Callable[[], bool]:
+        """Return the check that a task's calls repeat while they wait out an outage.
+
+        The check lets them wait until `_STOP_SECONDS` after it has noticed that the worker stops.
+        Then it raises `_StoppedInOutageError`, so that the task runs again later. If it returned
+        True, the call would raise an ordinary error, and the task would count as failed.
+        """
         deadline = math.inf
 
         def gives_up() -> bool:
@@ -105,19 +136,32 @@ class Worker:
             if self._is_stopping:
                 deadline = min(deadline, time.monotonic() + _STOP_SECONDS)
             if time.monotonic() > deadline:
-                raise _GivenUpError
+                raise _StoppedInOutageError
             return False
 
         return gives_up
 
-    def _take_report(self, report: Delivery) -> None:
-        """Fail the result of a dead letter, unless it has ended."""
+    def _load_current_record(self, message: Record) -> Record:
+        """Return the record from a task's message, updated with the stored one if that exists.
+
+        The stored record alone is not enough, because it may be evicted or lack the arguments.
+        """
+        stored_record = self._results.load_record(message["id"])
+        if stored_record is None:
+            return dict(message)
+        return message | stored_record
+
+    def _handle_dead_letter_report(self, report: Delivery) -> None:
+        """Mark a task as failed whose message has become a dead letter, unless the task has ended.
+
+        The cluster sends such a report if no worker has stored the failure, as after crashes.
+        """
         message = json.loads(report.body)
         try:
-            record = message | (self._backend._load(message["id"]) or {})
-            if record["status"] not in ("SUCCESSFUL", "FAILED"):
+            record = self._load_current_record(message)
+            if record["status"] not in FINAL_STATUSES:
                 self._fail_dead_letter(record | {"delivery": report.number}, report.error)
-        except EntryTooLargeError:
+        except EntryTooLargeError:  # a retry would fail in the same way
             raise
         except RaftError as error:
             _bounded_log.warning("a dead letter will be reported later: %s", error)
@@ -126,97 +170,123 @@ class Worker:
             self._consumer.ack(report.number)
 
     def _fail_dead_letter(self, record: Record, cause: str) -> None:
+        """Finish a task with a `RuntimeError` that says why its message is a dead letter.
+
+        Receivers of `task_finished` may use the database, so stale connections are closed.
+        """
         close_old_connections()
         try:
             raise RuntimeError(f"the task is a dead letter: {cause}")
         except RuntimeError as error:  # Django logs the exception that is being handled
-            self._finish(_with_error(record, error))
+            self._finish_task(_make_failed_record(record, error))
         finally:
             close_old_connections()
 
     def _refuse_if_unknown(self, delivery: Delivery, message: Record) -> bool:
-        """Leave a task that this release cannot run to another one. Return whether it did so."""
+        """Refuse a task that this worker cannot import or validate. Return whether it did so.
+
+        The message then waits for a worker with another release of the application. If the import
+        has failed, all messages of that task are set aside, by the prefix of their bodies.
+        """
         path = message["task"]
         prefix = body_prefix(path)
         try:
             import_task(path)
-            prefix = b""  # a later error is one of this message alone
-            self._backend._result(message)
+            prefix = b""  # the task exists, so an error below concerns only this message
+            build_result(message, self._backend.alias)
         except Exception as error:  # noqa: BLE001 - whatever the application's modules raise
-            if self._consumer.refuse(delivery, _summary(error), prefix):
+            is_dead_letter = self._consumer.refuse(delivery, _summarize_error(error), prefix)
+            if is_dead_letter:
                 text = "task %r is a dead letter, because no worker could import it for an hour: %s"
             else:
                 text = "task %r waits about an hour for a worker that can import it: %s"
-            _bounded_log.warning(text, path, _summary(error))
+            _bounded_log.warning(text, path, _summarize_error(error))
             return True
         return False
 
-    def _take(self, delivery: Delivery) -> None:
-        backend = self._backend
-        settle = self._consumer.settle
+    def _handle_task(self, delivery: Delivery) -> None:
+        """Run the task of a delivery. Ack it after a success, and dead-letter it after a failure.
+
+        The task is requeued without running if the worker is stopping or has lost its lease.
+        """
         message = json.loads(delivery.body)
         if self._refuse_if_unknown(delivery, message):
-            return None
-        record = message | (backend._load(message["id"]) or {})
-        if record["status"] == "SUCCESSFUL":  # its worker was lost before it could report that
-            return settle(delivery.number, "done")
+            return
+        record = self._load_current_record(message)
+        if record["status"] == "SUCCESSFUL":  # its worker was lost before the ack
+            self._consumer.ack(delivery.number)
+            return
         if delivery.is_lost or self._is_stopping:
-            return settle(delivery.number, "return")
-        now = timezone.now().isoformat()
-        record |= {"status": "RUNNING", "delivery": delivery.number, "finished_at": None}
-        record |= {"started_at": record.get("started_at", now), "last_attempted_at": now}
-        record["worker_ids"].append(self.id)
-        backend._save(record)
-        if delivery.is_lost:  # during an outage
-            return settle(delivery.number, "return")  # type: ignore[unreachable]
+            self._consumer.requeue(delivery.number)
+            return
+        self._mark_running(record, delivery.number)
+        if delivery.is_lost:  # the write may have waited out an outage
+            self._consumer.requeue(delivery.number)  # type: ignore[unreachable]
+            return
         close_old_connections()
         try:
-            failure = self._call(record)
-            settle(delivery.number, "reported" if failure else "done", error=failure)
+            failure = self._call_task(record)
+            if failure:  # the result shows the failure, so this dead letter needs no report
+                self._consumer.settle(delivery.number, "reported", error=failure)
+            else:
+                self._consumer.ack(delivery.number)
         finally:
             close_old_connections()
-        return None
 
-    def _call(self, record: Record) -> str:
-        """Run a task, store its result, and return its error if it has one."""
-        result = self._backend._result(record)
+    def _mark_running(self, record: Record, delivery_number: int) -> None:
+        """Note in `record` that this worker begins an attempt, and store the record."""
+        now = timezone.now().isoformat()
+        record["status"] = "RUNNING"
+        record["delivery"] = delivery_number
+        record["finished_at"] = None
+        record.setdefault("started_at", now)
+        record["last_attempted_at"] = now
+        record["worker_ids"].append(self.id)
+        self._results.save_record(record)
+
+    def _call_task(self, record: Record) -> str:
+        """Call a task and store its result. Return a summary of its error, or "" for a success."""
+        result = build_result(record, self._backend.alias)
         signals.task_started.send_robust(type(self._backend), task_result=result)
         context = [base.TaskContext(task_result=result)] if result.task.takes_context else []
         try:
             value = normalize_json(result.task.call(*context, *result.args, **result.kwargs))
-            self._finish(record | {"status": "SUCCESSFUL", "value": value})
-        except _GivenUpError:
+            self._finish_task(record | {"status": "SUCCESSFUL", "value": value})
+        except _StoppedInOutageError:
             raise
-        except BaseException as error:  # noqa: BLE001 - also `sys.exit` only ends its own task
-            # Within the handler, so that Django logs the exception.
-            self._finish(_with_error(record, error))
-            return _summary(error)
+        except BaseException as error:  # noqa: BLE001 - even `sys.exit` ends only its own task
+            # Django logs the exception that is being handled, so the task must finish in here.
+            self._finish_task(_make_failed_record(record, error))
+            return _summarize_error(error)
         return ""
 
-    def _finish(self, record: Record) -> None:
+    def _finish_task(self, record: Record) -> None:
+        """Store the final record of a task, and send Django's signal `task_finished`."""
         record["finished_at"] = timezone.now().isoformat()
-        self._backend._save(record)
+        self._results.save_record(record)
         try:
-            result = self._backend._result(record)
+            result = build_result(record, self._backend.alias)
         except Exception as error:  # noqa: BLE001 - the module of a reported task may be broken
             text = "task %r has ended without the signal task_finished: %s"
-            _bounded_log.warning(text, record["task"], _summary(error))
+            _bounded_log.warning(text, record["task"], _summarize_error(error))
         else:
             signals.task_finished.send_robust(type(self._backend), task_result=result)
 
 
-def _with_error(record: Record, error: BaseException) -> Record:
-    """Return the record of a task that has failed with an error."""
+def _make_failed_record(record: Record, error: BaseException) -> Record:
+    """Return a copy of a record with the status FAILED, and with `error` as its latest error."""
     text = "".join(traceback.format_exception(error))
     if len(text) > _TRACEBACK_LENGTH_MAX:
         half = _TRACEBACK_LENGTH_MAX // 2
         text = f"{text[:half]}…{text[-half:]}"
-    last = {
+    new_error = {
         "exception_class_path": f"{type(error).__module__}.{type(error).__qualname__}",
         "traceback": text,
     }
-    return record | {"status": "FAILED", "errors": [*record["errors"], last][-_ERRORS_MAX:]}
+    errors = [*record["errors"], new_error]
+    return record | {"status": "FAILED", "errors": errors[-_ERRORS_MAX:]}
 
 
-def _summary(error: BaseException) -> str:
-    return one_line(describe_error(error)[:500])
+def _summarize_error(error: BaseException) -> str:
+    """Describe an error in one short line, for the log or a dead letter."""
+    return one_line(describe_error(error)[:_SUMMARY_LENGTH_MAX])

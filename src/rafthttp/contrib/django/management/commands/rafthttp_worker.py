@@ -10,15 +10,16 @@ from django.core.management import BaseCommand, CommandError, CommandParser
 
 from rafthttp.contrib.django.tasks_api import task_backends
 from rafthttp.contrib.django.tasks_backend import Tasks
-from rafthttp.contrib.django.tasks_worker import Worker
+from rafthttp.contrib.django.tasks_worker import DjangoWorker
 from rafthttp.raft.errors import ConfigError
 
-_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, getattr(signal, "SIGHUP", signal.SIGTERM))
+_STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, getattr(signal, "SIGHUP", signal.SIGTERM))
+"""These signals stop the worker. Windows has no SIGHUP."""
 _CONCURRENCY_MAX: Final = 1000
 
 
 class Command(BaseCommand):
-    """Runs a `Worker`."""
+    """Runs a `DjangoWorker` until a signal stops it."""
 
     help = "Run tasks. TERM, HUP or Ctrl-C lets the running ones finish; a second one does not."
 
@@ -33,26 +34,22 @@ class Command(BaseCommand):
 
     def handle(self, *_: Any, **options: Any) -> None:
         """Run tasks until a signal arrives."""
-        alias, concurrency = options["backend"], options["concurrency"]
-        if alias not in task_backends or not isinstance(backend := task_backends[alias], Tasks):
-            raise CommandError(f"TASKS has no {alias!r} with rafthttp.contrib.django.Tasks")
-        if not (queues := options["queue"] or sorted(backend.queues)):
-            raise CommandError(f"the QUEUES of TASKS[{alias!r}] allow any name: give --queue")
-        if unknown := backend.queues and set(queues) - backend.queues:
-            raise CommandError(f"the QUEUES of TASKS[{alias!r}] lack {', '.join(sorted(unknown))}")
+        backend = _find_backend(options["backend"])
+        queues = _choose_queues(backend, options["queue"])
+        concurrency = options["concurrency"]
         if not 1 <= concurrency <= _CONCURRENCY_MAX:
             raise CommandError(f"--concurrency must be from 1 to {_CONCURRENCY_MAX}")
 
         def stop(*_: object) -> None:
-            _end_at_signals()
+            _restore_default_handlers()
             worker.stop()
 
         try:
-            worker = Worker(backend, queues, concurrency, options["ttl"])
-            for number in _SIGNALS:
-                signal.signal(number, stop)
-            if hasattr(os, "register_at_fork"):  # for a task's own processes
-                os.register_at_fork(after_in_child=_end_at_signals)
+            worker = DjangoWorker(backend, queues, concurrency, options["ttl"])
+            for signal_number in _STOP_SIGNALS:
+                signal.signal(signal_number, stop)
+            if hasattr(os, "register_at_fork"):  # a task's children must not inherit `stop`
+                os.register_at_fork(after_in_child=_restore_default_handlers)
             self.stdout.write(f"Worker {worker.id} runs the tasks of {', '.join(queues)}.")
             self.stdout.flush()
             worker.run()
@@ -60,6 +57,30 @@ class Command(BaseCommand):
             raise CommandError(str(error)) from error
 
 
-def _end_at_signals() -> None:
-    for number in _SIGNALS:
-        signal.signal(number, signal.SIG_DFL)
+def _find_backend(alias: str) -> Tasks:
+    """Return the back end `TASKS[alias]`. Raise `CommandError` unless it is a `Tasks`."""
+    if alias in task_backends:
+        backend = task_backends[alias]
+        if isinstance(backend, Tasks):
+            return backend
+    raise CommandError(f"TASKS has no {alias!r} with rafthttp.contrib.django.Tasks")
+
+
+def _choose_queues(backend: Tasks, requested: list[str] | None) -> list[str]:
+    """Return the queues from `--queue` if the back end allows them, or by default all it has."""
+    setting = f"the QUEUES of TASKS[{backend.alias!r}]"
+    allows_any_name = not backend.queues
+    if not requested:
+        if allows_any_name:
+            raise CommandError(f"{setting} allow any name: give --queue")
+        return sorted(backend.queues)
+    unknown = set(requested) - backend.queues
+    if unknown and not allows_any_name:
+        raise CommandError(f"{setting} lack {', '.join(sorted(unknown))}")
+    return requested
+
+
+def _restore_default_handlers() -> None:
+    """Let the next stop signal end the process at once."""
+    for signal_number in _STOP_SIGNALS:
+        signal.signal(signal_number, signal.SIG_DFL)

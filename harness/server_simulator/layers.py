@@ -12,7 +12,7 @@ from typing import Any
 from unittest import mock
 
 from rafthttp import Node
-from rafthttp.contrib.channels import Layer, inboxes, layer, readers
+from rafthttp.contrib.channels import Layer, inboxes, layer, logs, readers
 from rafthttp.features.queues.calls import QueueCall
 from rafthttp.features.queues.consumer import Delivery, QueueConsumer
 from rafthttp.features.queues.listeners import Listeners
@@ -102,6 +102,6 @@ def layers_on_links() -> Generator[None]:
         mock.patch.object(readers, "Timer"),  # a real thread; simulated readers never pause
         mock.patch.object(readers, "monotonic", time.monotonic),
         mock.patch.object(inboxes, "monotonic", time.monotonic),
-        mock.patch.object(inboxes.log, "_periods", {}),
+        mock.patch.object(logs.log, "_periods", {}),
     ):
         yield

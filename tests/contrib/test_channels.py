@@ -30,14 +30,14 @@ from harness.servers.typed_nodes import Empty, TypedNodes
 from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import Node
 from rafthttp.client.features.queues import ClientConsumer
-from rafthttp.contrib.channels import Layer, inboxes, readers
+from rafthttp.contrib.channels import Layer, backlog, inboxes, logs, readers
 from rafthttp.features.queues import calls
 from rafthttp.raft.support.bounded_log import LINES_MAX
 
 
 @pytest.fixture(autouse=True)
 def own_warnings(monkeypatch):
-    monkeypatch.setattr(inboxes.log, "_periods", {})
+    monkeypatch.setattr(logs.log, "_periods", {})
 
 
 @pytest.fixture
@@ -154,7 +154,7 @@ async def test_only_a_burst_may_exceed_the_capacity_of_a_reader_that_kept_up(lat
         first = asyncio.create_task(layer.receive(channel := await joined(layer)))
         for number in range(6):
             await layer.group_send("room", message(number))
-        later(inboxes.BURST_SECONDS)
+        later(backlog.BURST_SECONDS)
         for number in range(6, 30):
             await layer.group_send("room", message(number))
         assert await first == message(0)
@@ -196,13 +196,13 @@ async def test_closed_sockets_leave_nothing_behind(later, caplog):
         later(61)
         await layer.group_discard("room", alive)
         left = layer._process.inboxes
-        assert (left._inboxes, left._groups, left.receipts) == ({}, {}, {})
+        assert (left._backlogs, left._groups, left._receipts) == ({}, {}, {})
 
 
 async def test_a_layer_that_is_dropped_stops_listening():
     async with layers() as (node, _, _):
         await (layer := Layer(node.address)).new_channel()
-        listeners = layer._process.listener._listeners
+        listeners = layer._process.feed._listeners
         assert listeners._listeners
         del layer
         gc.collect()
@@ -212,7 +212,7 @@ async def test_a_layer_that_is_dropped_stops_listening():
 async def test_a_gap_and_a_foreign_broadcast_are_logged_and_the_layer_goes_on(caplog):
     async with layers() as (node, layer, _):
         channel = await joined(layer)
-        layer._process.listener._listener.take(0, None)
+        layer._process.feed._listener.take(0, None)
         await node._ask(calls.publish("channels/asgi", b"\xc1"))
         await layer.group_send("room", message(1))
         assert await unread(layer, channel) == [1]
@@ -370,7 +370,7 @@ def test_blocking_code_uses_the_member_of_tests_with_a_new_event_loop_for_each_c
 async def test_a_consumer_loses_nothing_while_its_own_send_is_stalled(later, monkeypatch):
     async with layers(capacity=2) as (_, layer, other):
         witness = await joined(layer, "witnesses")
-        channel, resume, members = await joined(layer), asyncio.Event(), layer._plain_members
+        channel, resume, members = await joined(layer), asyncio.Event(), layer._list_plain_channels
 
         async def stalled(group):
             later(1)
@@ -383,7 +383,7 @@ async def test_a_consumer_loses_nothing_while_its_own_send_is_stalled(later, mon
             await other.group_send("witnesses", message(0))
             await layer.receive(witness)
 
-        monkeypatch.setattr(layer, "_plain_members", stalled)
+        monkeypatch.setattr(layer, "_list_plain_channels", stalled)
         sending = asyncio.create_task(layer.group_send("room", message(4)))
         await other.new_channel()  # from here on, this task is another consumer
         await hear(0, 1, 2, 3)
@@ -482,7 +482,7 @@ async def test_close_puts_back_what_a_reader_has_read_ahead(monkeypatch):
         for number in range(7):
             await other.send("jobs", message(number))
         assert await numbers(layer, "jobs", 4) == [0, 1, 2, 3]
-        assert len(layer._process.readers._idle[0].taken) == 2
+        assert len(layer._process.readers._idle[0].unread) == 2
         await layer.close()
         assert await unread(other, "jobs") == [4, 5, 6]
 

@@ -7,8 +7,8 @@ import pytest
 from harness.invariants import InvariantError
 from harness.server_simulator import broadcast_trials
 from harness.server_simulator.site import Plan, simulate_site
-from rafthttp.contrib.channels import inboxes, readers
-from rafthttp.contrib.channels.feed import Feed
+from rafthttp.contrib.channels import backlog, inboxes, readers
+from rafthttp.contrib.channels.feed import LayerFeed
 from rafthttp.features.queues import ring
 from rafthttp.features.queues.listeners import Listeners
 
@@ -35,14 +35,14 @@ def test_sockets_join_and_leave_by_the_log(monkeypatch):
 
 
 def change_at_once(patch, kind):
-    change_group = Feed.change_group
+    change_group = LayerFeed.change_group
 
     async def change_some_at_once(feed, change):
         if change.kind == kind:
             feed._inboxes.prepare_change(change)()
         await change_group(feed, change)
 
-    patch.setattr(Feed, "change_group", change_some_at_once)
+    patch.setattr(LayerFeed, "change_group", change_some_at_once)
 
 
 def join_at_once(patch):
@@ -54,25 +54,31 @@ def leave_at_once(patch):
 
 
 def count_from_the_arrival(patch):
-    patch.setattr(Feed, "_hear", lambda feed, _, body: feed._inboxes.hear(body, 0))
+    patch.setattr(
+        LayerFeed,
+        "_forward_broadcast",
+        lambda feed, _, body: feed._inboxes.handle_broadcast(body, 0),
+    )
 
 
 def end_memberships_by_the_arrival(patch):
-    members = inboxes.Inboxes._members
+    members = inboxes.Inboxes._list_group
     patch.setattr(
-        inboxes.Inboxes, "_members", lambda own, group, _: members(own, group, inboxes.monotonic())
+        inboxes.Inboxes,
+        "_list_group",
+        lambda own, group, _: members(own, group, inboxes.monotonic()),
     )
 
 
 def read_for_each_socket(patch):
-    change_group = Feed.change_group
+    change_group = LayerFeed.change_group
     lock = asyncio.Lock()
 
     async def change_in_turn(feed, change):
         async with lock:
             await change_group(feed, change)
 
-    patch.setattr(Feed, "change_group", change_in_turn)
+    patch.setattr(LayerFeed, "change_group", change_in_turn)
 
 
 def take_live_listeners_back(patch):
@@ -96,7 +102,7 @@ def take_all_groups_for_one(patch):
 
 
 def let_a_busy_group_fill_a_socket(patch):
-    patch.setattr(inboxes._Inbox, "_make_room", lambda *_: False)
+    patch.setattr(backlog.ChannelBacklog, "_evict_from_busiest_group", lambda *_: False)
 
 
 def remove_messages_singly(patch):

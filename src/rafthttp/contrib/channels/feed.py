@@ -1,4 +1,4 @@
-"""`Feed`: gives the inboxes of a process all broadcasts and its own changes, in the log's order."""
+"""`LayerFeed`: passes broadcasts and changes of groups to the inboxes, in the log's order."""
 
 from __future__ import annotations
 
@@ -12,24 +12,32 @@ from rafthttp.features.queues.subscription import ListenerLoop
 from rafthttp.raft.errors import ShutdownError
 
 
-class Feed:
+class LayerFeed:
     """Listens to the topic of a layer. Any event loop may call its methods."""
 
     def __init__(self, listener_loop: ListenerLoop, topic: str, inboxes: Inboxes) -> None:
         self._listener_loop = listener_loop
         self._listeners = listener_loop.listeners
         self._inboxes = inboxes
-        self._listener = TopicListener(topic, self._hear)
+        self._listener = TopicListener(topic, self._forward_broadcast)
 
-    async def await_start(self) -> None:
-        """Wait until it gets all that is published from then on, or raise `TimedOutError`."""
+    async def start_listening(self) -> None:
+        """Subscribe to the topic, and wait until every later broadcast will reach this feed.
+
+        Raises:
+            TimedOutError: the cluster did not answer in time.
+        """
         if not self._listener.has_begun:
             await self._listener_loop.run(
                 partial(self._listeners.begin, self._listener, self._listener_loop.timeout)
             )
 
     async def change_group(self, change: Broadcast) -> None:
-        """Apply a change behind all messages that were sent so far, even if this is cancelled."""
+        """Add a channel of this process to a group or remove it, without a log entry.
+
+        A mark in the stream of broadcasts delays the change until all messages that were sent
+        before have been delivered. The change takes effect even if this call is cancelled.
+        """
         mark = Mark(self._inboxes.prepare_change(change))
         self._listener_loop.post(partial(self._listeners.add_mark, self._listener, mark))
         try:
@@ -38,8 +46,10 @@ class Feed:
             mark.act()
 
     def close(self) -> None:
-        """Stop listening soon."""
+        """Unsubscribe from the topic, without waiting for the client's thread to do so."""
         self._listener_loop.post(partial(self._listeners.remove, self._listener))
 
-    def _hear(self, _index: int, body: bytes | None) -> None:
-        self._inboxes.hear(body, max(read_clock() - self._listener.sent_at, 0.0))
+    def _forward_broadcast(self, _index: int, body: bytes | None) -> None:
+        """Pass a broadcast and its age to the inboxes. None means that broadcasts were missed."""
+        age_seconds = max(read_clock() - self._listener.sent_at, 0.0)
+        self._inboxes.handle_broadcast(body, age_seconds)

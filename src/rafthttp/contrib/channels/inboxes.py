@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import math
 import secrets
-from collections import deque
 from collections.abc import Callable, Generator, Iterable
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
-from dataclasses import dataclass, field
 from functools import partial
 from time import monotonic
 from typing import Final, Literal, NamedTuple
@@ -18,24 +15,26 @@ from typing import Final, Literal, NamedTuple
 import msgspec
 
 from rafthttp.client.connection import wake
-from rafthttp.raft.support.bounded_log import BoundedLog
+from rafthttp.contrib.channels.backlog import BURST_SECONDS, ChannelBacklog, UnreadMessage
+from rafthttp.contrib.channels.logs import log, warn_of_full_channel
 from rafthttp.raft.support.green_threads import thread_lock
 
-log: Final = BoundedLog(logging.getLogger("rafthttp.contrib.channels"))
-
-BURST_SECONDS: Final = 0.5
-"""For so long, a reader that has kept up may exceed its capacity. After a failover, the messages of
-several seconds arrive at once."""
 _SWEEP_SECONDS_MAX: Final = 10.0
+"""While broadcasts arrive, the remains of closed sockets are removed at least this often."""
 
-own_channel: Final = ContextVar("own_channel", default="")
-"""The channel of the running consumer. Channels makes it in the task that runs the handlers."""
+current_channel: Final = ContextVar("current_channel", default="")
+"""This holds the channel of the running consumer. `new_channel` can set it, because Channels calls
+that method in the task that runs the consumer's handlers."""
 
 
 class Broadcast(msgspec.Struct, array_like=True):
-    """An entry of the topic. Its process knows it by `receipt`, its consumer by `sender`.
+    """A call of a layer's method, as it is published to all processes on the layer's topic.
 
     A member reads the first three fields, to tell the groups apart in its ring.
+
+    Attributes:
+        receipt: The publishing process recognizes its broadcast by these random bytes.
+        sender: This is the channel of the consumer that made the call, if a consumer did.
     """
 
     kind: Literal["send", "group_send", "group_add", "group_discard", "flush"]
@@ -46,155 +45,120 @@ class Broadcast(msgspec.Struct, array_like=True):
     sender: str = ""
 
 
-_decode: Final = msgspec.msgpack.Decoder(Broadcast).decode
+_decode_broadcast: Final = msgspec.msgpack.Decoder(Broadcast).decode
 
 
-class _Message(NamedTuple):
-    deadline: float
-    group: str
-    body: bytes
+class _PendingReceipt(NamedTuple):
+    """A broadcast that this process publishes. `arrival` is done once the feed brings it back."""
 
-
-class _Receipt(NamedTuple):
-    began_at: float
-    heard: asyncio.Future[None]
-
-
-@dataclass(slots=True)
-class _Inbox:
-    """The unread messages of a channel. `burst` of them do not count."""
-
-    capacity: int
-    messages: deque[_Message] = field(default_factory=deque)
-    counts: dict[str, int] = field(default_factory=dict)
-    """How many of the messages each group has. Those of `send` count as one group."""
-    readers: list[asyncio.Future[None]] = field(default_factory=list)
-    read_at: float = -math.inf
-    abandoned_at: float = math.inf
-    """When it leaves its groups, unless it is read before."""
-    burst_until: float = -math.inf
-    burst: int = 0
-
-    def add(self, message: _Message, now: float, *, is_excused: bool) -> bool:
-        """Add a message, and return whether all fit. If not, the busiest group loses its newest."""
-        if not self.messages:
-            self.read_at = now if self.readers else self.read_at
-            self.burst, self.burst_until = 0, self.read_at + BURST_SECONDS
-        self.burst += is_excused or now < self.burst_until
-        fits = len(self.messages) < self.capacity + self.burst
-        if fits or self._make_room(message.group):
-            self.messages.append(message)
-            self.counts[message.group] = self.counts.get(message.group, 0) + 1
-        return fits
-
-    def _make_room(self, group: str) -> bool:
-        busiest = max(self.counts, key=self.counts.__getitem__)
-        if self.counts[busiest] <= self.counts.get(group, 0) + 1:
-            return False
-        position = -1
-        while self.messages[position].group != busiest:
-            position -= 1
-        del self.messages[position]
-        self.counts[busiest] -= 1
-        return True
-
-    def pop_oldest(self) -> bytes:
-        """Remove the first message, and return its body."""
-        message = self.messages.popleft()
-        self.counts[message.group] -= 1
-        if not self.counts[message.group]:
-            del self.counts[message.group]
-        return message.body
-
-    def expire(self, now: float) -> int:
-        """Remove the expired messages, and return their number."""
-        before = len(self.messages)
-        while self.messages and self.messages[0].deadline <= now:
-            self.pop_oldest()
-        return before - len(self.messages)
+    published_at: float
+    arrival: asyncio.Future[None]
 
 
 class Inboxes:
-    """The client's thread calls `hear`, and any event loop the other methods.
+    """Delivers broadcasts to the channels of this process, and knows the groups of those channels.
 
-    Attributes:
-        receipts: the broadcasts of this process that it has not heard yet.
+    The client's thread calls `handle_broadcast`. Any event loop may call the other public methods.
+    The caller of a private method holds the mutex, except for `_exempt_channel`.
     """
 
-    def __init__(self, expiry: float, group_expiry: float, capacity: Callable[[str], int]) -> None:
-        self._expiry, self._group_expiry, self._capacity = expiry, group_expiry, capacity
-        self._mark = f".{secrets.token_hex(8)}!"
+    def __init__(
+        self, expiry: float, group_expiry: float, get_capacity: Callable[[str], int]
+    ) -> None:
+        self._expiry = expiry
+        self._group_expiry = group_expiry
+        self._get_capacity = get_capacity
+        self._process_tag = f".{secrets.token_hex(8)}!"
+        """The name of each channel of this process contains this text."""
         self._mutex = thread_lock()
-        self._inboxes: dict[str, _Inbox] = {}
+        self._backlogs: dict[str, ChannelBacklog] = {}
+        """The key is the non-local part of a channel's name."""
         self._groups: dict[str, dict[str, float]] = {}
-        """The channels of each group, with the end of their membership."""
+        """Each group maps its channels to the times at which their memberships expire."""
         self._swept_at = monotonic()
-        self._excused_until: dict[str, float] = {}
-        """By channel: until when the messages of others do not count against its capacity."""
-        self.receipts: dict[bytes, _Receipt] = {}
+        self._exempt_until: dict[str, float] = {}
+        """Until its time here, a channel's capacity does not limit messages from other senders."""
+        self._receipts: dict[bytes, _PendingReceipt] = {}
 
     def expect_receipt(self, receipt: bytes) -> asyncio.Future[None]:
-        """Add to `receipts`, and return a future that is done once the broadcast was heard."""
-        heard = asyncio.get_running_loop().create_future()
-        self.receipts[receipt] = _Receipt(monotonic(), heard)
-        return heard
+        """Return a future that is done once this process has applied the broadcast with `receipt`.
 
-    def new_name(self, prefix: str) -> str:
-        """Return a name with a non-local part of its own, and so with its own capacity."""
+        The caller must call `forget_receipt` when it stops waiting.
+        """
+        arrival = asyncio.get_running_loop().create_future()
+        self._receipts[receipt] = _PendingReceipt(monotonic(), arrival)
+        return arrival
+
+    def forget_receipt(self, receipt: bytes) -> None:
+        """Stop watching for the broadcast that `expect_receipt` has announced."""
+        del self._receipts[receipt]
+
+    def make_channel_name(self, prefix: str) -> str:
+        """Return the name for a new channel of this process.
+
+        Channels whose names are equal up to the `!` share a capacity, so that part is unique, too.
+        """
         token = secrets.token_hex(8)
-        return f"{prefix.removesuffix('.')}.{token}{self._mark}{token}"
+        return f"{prefix.removesuffix('.')}.{token}{self._process_tag}{token}"
 
-    def has(self, channel: str) -> bool:
+    def owns_channel(self, channel: str) -> bool:
         """Return whether a channel belongs to this process."""
-        return self._mark in channel
+        return self._process_tag in channel
 
     def is_full(self, channel: str) -> bool:
         """Return whether a channel of this process has reached its capacity."""
         with self._mutex:
-            inbox, now = self._inboxes.get(_non_local(channel)), monotonic()
-            if inbox is None or len(inbox.messages) < inbox.capacity:
+            backlog = self._backlogs.get(_non_local_name(channel))
+            now = monotonic()
+            if backlog is None or len(backlog.messages) < backlog.capacity:
                 return False
-            self._expire(channel, inbox, now)
-            return len(inbox.messages) >= inbox.capacity
+            self._drop_expired(channel, backlog, now)
+            return len(backlog.messages) >= backlog.capacity
 
     @contextmanager
-    def sending(self) -> Generator[None]:
-        """Let others' messages exceed the running consumer's capacity, now and briefly after.
+    def exempt_sender_from_capacity(self) -> Generator[None]:
+        """Let the running consumer's channel exceed its capacity, in the block and briefly after.
 
-        A consumer does not read while it sends. So one whose member restarts would lose what the
-        other hosts send meanwhile. `expiry` still limits its backlog.
+        A consumer does not read while it sends. So a consumer whose member restarts would lose what
+        the other hosts send meanwhile. The capacity still limits the messages that the consumer
+        sends to itself, and `expiry` limits its whole backlog.
         """
-        self._excuse(channel := own_channel.get(), math.inf)
+        channel = current_channel.get()
+        self._exempt_channel(channel, math.inf)
         try:
             yield
         finally:
-            self._excuse(channel, BURST_SECONDS)
+            self._exempt_channel(channel, BURST_SECONDS)
 
-    def _excuse(self, channel: str, seconds: float) -> None:
-        if self.has(channel):
+    def _exempt_channel(self, channel: str, seconds: float) -> None:
+        """Let messages from other senders exceed a channel's capacity for the next `seconds`."""
+        if self.owns_channel(channel):
             with self._mutex:
-                self._excused_until[channel] = monotonic() + seconds
+                self._exempt_until[channel] = monotonic() + seconds
 
     async def receive(self, channel: str) -> bytes:
         """Wait for a message. No `await` follows its removal, so a cancellation loses none."""
         while True:
             with self._mutex:
-                inbox, now = self._inbox(channel), monotonic()
-                inbox.read_at, inbox.abandoned_at = now, math.inf
-                self._expire(channel, inbox, now)
-                if inbox.messages:
-                    return inbox.pop_oldest()
-                inbox.readers.append(woken := asyncio.get_running_loop().create_future())
+                backlog = self._ensure_backlog(channel)
+                now = monotonic()
+                backlog.read_at = now
+                backlog.abandoned_at = math.inf
+                self._drop_expired(channel, backlog, now)
+                if backlog.messages:
+                    return backlog.pop_oldest()
+                waiter = asyncio.get_running_loop().create_future()
+                backlog.waiters.append(waiter)
             try:
-                await woken
+                await waiter
             finally:
                 with self._mutex:
-                    inbox.readers.remove(woken)
-                    if not (inbox.readers or inbox.messages):
-                        del self._inboxes[_non_local(channel)]
+                    backlog.waiters.remove(waiter)
+                    if not (backlog.waiters or backlog.messages):
+                        del self._backlogs[_non_local_name(channel)]
 
-    def hear(self, encoded: bytes | None, age: float) -> None:
-        """Take a broadcast that was sent `age` seconds ago, or the notice of a gap."""
+    def handle_broadcast(self, encoded: bytes | None, age: float) -> None:
+        """Apply a broadcast that was sent `age` seconds ago. None means that some were missed."""
         if encoded is None:
             log.warning(
                 "The channel layer of this process has missed messages, perhaps only of busy groups"
@@ -203,131 +167,160 @@ class Inboxes:
             )
             return
         try:
-            broadcast = _decode(encoded)
+            broadcast = _decode_broadcast(encoded)
         except msgspec.DecodeError as error:
             log.warning("The channel layer drops a message that it cannot read: %r", str(error))
         else:
-            self.apply(broadcast, monotonic() - age)
+            self.apply_broadcast(broadcast, monotonic() - age)
 
     def prepare_change(self, change: Broadcast) -> Callable[[], None]:
-        """Return a function that applies a change of a group, as one that was sent now."""
-        return partial(self.apply, change, monotonic())
+        """Return a function that applies a `group_add` or `group_discard` later.
 
-    def apply(self, broadcast: Broadcast, sent_at: float) -> None:
-        """Do what a broadcast means for this process."""
-        if (receipt := self.receipts.get(broadcast.receipt)) is not None:
-            sent_at = max(sent_at, receipt.began_at)
-        kind, group, channel = broadcast.kind, broadcast.group, broadcast.channel
-        woken: list[asyncio.Future[None]] = []
+        The membership's `group_expiry` counts from now, however late the function is called.
+        """
+        return partial(self.apply_broadcast, change, monotonic())
+
+    def apply_broadcast(self, broadcast: Broadcast, sent_at: float) -> None:
+        """Deliver a message, change a group or flush, as far as this process is concerned.
+
+        `sent_at` estimates when the broadcast was sent, by `time.monotonic`. The lifetimes of
+        messages and memberships count from then.
+        """
+        receipt = self._receipts.get(broadcast.receipt)
+        if receipt is not None:  # this process is the sender, so it can correct the estimate
+            sent_at = max(sent_at, receipt.published_at)
+        kind = broadcast.kind
+        group = broadcast.group
+        channel = broadcast.channel
+        waiters: list[asyncio.Future[None]] = []
         with self._mutex:
             now = monotonic()
             if now >= self._swept_at + min(self._expiry, _SWEEP_SECONDS_MAX):
-                self._sweep(now, sent_at)
+                self._sweep_channels(now, sent_at)
             if kind == "group_send":
-                woken = self._deliver(self._members(group, sent_at), broadcast, now, sent_at)
-            elif kind == "send" and self.has(channel):
-                woken = self._deliver([channel], broadcast, now, sent_at)
-            elif kind == "group_add" and self.has(channel):
+                channels = self._list_group(group, sent_at)
+                waiters = self._deliver_message(channels, broadcast, now, sent_at)
+            elif kind == "send" and self.owns_channel(channel):
+                waiters = self._deliver_message([channel], broadcast, now, sent_at)
+            elif kind == "group_add" and self.owns_channel(channel):
                 self._groups.setdefault(group, {})[channel] = sent_at + self._group_expiry
             elif kind == "group_discard":
-                self._discard(group, channel)
+                self._remove_from_group(group, channel)
             elif kind == "flush":
                 self._groups.clear()
-                for inbox in self._inboxes.values():
-                    inbox.messages.clear()
-                    inbox.counts.clear()
+                for backlog in self._backlogs.values():
+                    backlog.drop_all()
         if receipt is not None:
-            woken.append(receipt.heard)
-        wake_from_thread(woken)
+            waiters.append(receipt.arrival)
+        wake_from_thread(waiters)
 
-    def _inbox(self, channel: str) -> _Inbox:
-        if (inbox := self._inboxes.get(name := _non_local(channel))) is None:
-            inbox = self._inboxes[name] = _Inbox(self._capacity(channel))
-        return inbox
+    def _ensure_backlog(self, channel: str) -> ChannelBacklog:
+        """Return the backlog of a channel, and create it if there is none."""
+        name = _non_local_name(channel)
+        backlog = self._backlogs.get(name)
+        if backlog is None:
+            backlog = ChannelBacklog(self._get_capacity(channel))
+            self._backlogs[name] = backlog
+        return backlog
 
-    def _deliver(
+    def _deliver_message(
         self, channels: list[str], broadcast: Broadcast, now: float, sent_at: float
     ) -> list[asyncio.Future[None]]:
-        woken: list[asyncio.Future[None]] = []
-        message = _Message(sent_at + self._expiry, broadcast.group, broadcast.body)
-        if channels and message.deadline <= now:
+        """Add a broadcast's message to the backlog of each channel, unless it has expired.
+
+        Return the futures of the waiting `receive` calls, which the caller must wake.
+        """
+        message = UnreadMessage(sent_at + self._expiry, broadcast.group, broadcast.body)
+        if channels and message.expires_at <= now:
             text = "A message for %r is dropped, because it has arrived after %.1f s (`expiry`)"
             log.warning(text, broadcast.group or broadcast.channel, now - sent_at)
-            return woken
+            return []
+        waiters: list[asyncio.Future[None]] = []
         for channel in channels:
-            inbox = self._inbox(channel)
-            if not inbox.messages:
-                woken += inbox.readers
-            until = self._excused_until.get(channel, now)
-            is_excused = now < until and channel != broadcast.sender
-            if not inbox.add(message, now, is_excused=is_excused):
-                warn_of_full(channel)
-        return woken
+            backlog = self._ensure_backlog(channel)
+            if not backlog.messages:  # otherwise an earlier message has woken the waiters
+                waiters += backlog.waiters
+            exempt_until = self._exempt_until.get(channel, now)
+            is_exempt = now < exempt_until and channel != broadcast.sender
+            if not backlog.add_message(message, now, is_exempt=is_exempt):
+                warn_of_full_channel(channel)
+        return waiters
 
-    def _expire(self, channel: str, inbox: _Inbox, now: float) -> None:
-        if count := inbox.expire(now):
+    def _drop_expired(self, channel: str, backlog: ChannelBacklog, now: float) -> None:
+        """Remove the expired messages of a channel, and warn if there were any."""
+        if count := backlog.drop_expired(now):
             text = "The channel %r has lost %d messages, which were unread for %g s (`expiry`)"
             log.warning(text, channel, count, self._expiry)
 
-    def _members(self, group: str, now: float) -> list[str]:
-        """Return the channels of a group, after removing those whose time is over."""
-        for channel in [one for one, end in self._groups.get(group, {}).items() if end <= now]:
+    def _list_group(self, group: str, as_of: float) -> list[str]:
+        """Remove the memberships that had expired at `as_of`, and return the remaining channels."""
+        memberships = self._groups.get(group, {})
+        expired = [channel for channel, expires_at in memberships.items() if expires_at <= as_of]
+        for channel in expired:
             text = "The channel %r leaves the group %r, %g s after `group_add` (`group_expiry`)"
             log.warning(text, channel, group, self._group_expiry)
-            self._discard(group, channel)
-        return list(self._groups.get(group, ()))
+            self._remove_from_group(group, channel)
+        return list(memberships)
 
-    def _discard(self, group: str, channel: str) -> None:
-        channels = self._groups.get(group, {})
-        channels.pop(channel, None)
-        if not channels:
+    def _remove_from_group(self, group: str, channel: str) -> None:
+        memberships = self._groups.get(group, {})
+        memberships.pop(channel, None)
+        if not memberships:
             self._groups.pop(group, None)
 
-    def _sweep(self, now: float, sent_at: float) -> None:
-        """Forget what closed sockets have left. Their last messages are not worth a warning.
+    def _sweep_channels(self, now: float, sent_at: float) -> None:
+        """Remove the messages, memberships and exemptions that closed sockets have left behind.
 
-        Memberships end by `sent_at`, because messages from then on may still be on their way.
+        Memberships expire as of `sent_at`, the time of the broadcast that has just arrived, because
+        messages that were sent between then and now may still be on their way.
         """
-        self._swept_at, abandoned = now, set()
-        self._excused_until = {one: end for one, end in self._excused_until.items() if now < end}
-        for name, inbox in list(self._inboxes.items()):
-            if inbox.readers or now < inbox.read_at + self._expiry:
-                continue
-            if inbox.messages and inbox.messages[0].deadline <= now:
-                inbox.abandoned_at = min(inbox.abandoned_at, now + self._expiry)
-            if inbox.abandoned_at <= now:
-                abandoned.add(name)
-                inbox.expire(now)
-            if not inbox.messages:
-                del self._inboxes[name]
+        self._swept_at = now
+        self._exempt_until = {
+            channel: until for channel, until in self._exempt_until.items() if now < until
+        }
+        abandoned_names = self._sweep_backlogs(now)
+        unread_seconds = 2 * self._expiry  # a message's lifetime, and as long again
         for group in list(self._groups):
-            for channel in self._members(group, sent_at):
-                if abandoned and _non_local(channel) in abandoned:
+            for channel in self._list_group(group, sent_at):
+                if abandoned_names and _non_local_name(channel) in abandoned_names:
                     log.warning(
                         "The channel %r leaves the group %r, because it has not read its messages"
                         " for %g s. Its consumer is stuck, or has ended without `group_discard`",
-                        *(channel, group, 2 * self._expiry),
+                        channel,
+                        group,
+                        unread_seconds,
                     )
-                    self._discard(group, channel)
+                    self._remove_from_group(group, channel)
 
+    def _sweep_backlogs(self, now: float) -> set[str]:
+        """Clean up backlogs that nobody reads. Return the non-local names of abandoned channels.
 
-def warn_of_full(channel: str) -> None:
-    """Log that a message was dropped."""
-    log.warning(
-        "The channel %r is full, so a message for it is dropped. Its consumer is too slow or has"
-        " ended. For bursts, raise `capacity`",
-        channel,
-    )
+        A channel is abandoned if a message has expired in it, and it then stays unread for another
+        `expiry`. Its expired messages are dropped silently, because the last messages of a closed
+        socket are not worth a warning.
+        """
+        abandoned_names = set()
+        for name, backlog in list(self._backlogs.items()):
+            if backlog.waiters or now < backlog.read_at + self._expiry:
+                continue
+            if backlog.messages and backlog.messages[0].expires_at <= now:
+                backlog.abandoned_at = min(backlog.abandoned_at, now + self._expiry)
+            if backlog.abandoned_at <= now:
+                abandoned_names.add(name)
+                backlog.drop_expired(now)
+            if not backlog.messages:
+                del self._backlogs[name]
+        return abandoned_names
 
 
 def wake_from_thread(futures: Iterable[asyncio.Future[None]]) -> None:
-    """End the waits for futures, with one call for each event loop."""
-    by_loop: dict[asyncio.AbstractEventLoop, list[asyncio.Future[None]]] = {}
+    """Complete futures from any thread, with one call for each of their event loops."""
+    futures_by_loop: dict[asyncio.AbstractEventLoop, list[asyncio.Future[None]]] = {}
     for future in futures:
-        by_loop.setdefault(future.get_loop(), []).append(future)
-    for loop, own in by_loop.items():
+        futures_by_loop.setdefault(future.get_loop(), []).append(future)
+    for loop, loop_futures in futures_by_loop.items():
         with suppress(RuntimeError):  # the loop has ended
-            loop.call_soon_threadsafe(_wake_all, own)
+            loop.call_soon_threadsafe(_wake_all, loop_futures)
 
 
 def _wake_all(futures: list[asyncio.Future[None]]) -> None:
@@ -335,5 +328,6 @@ def _wake_all(futures: list[asyncio.Future[None]]) -> None:
         wake(future)
 
 
-def _non_local(channel: str) -> str:
+def _non_local_name(channel: str) -> str:
+    """Return a name up to and including its `!`, which Channels calls the non-local part."""
     return channel[: channel.index("!") + 1]

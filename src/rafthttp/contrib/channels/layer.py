@@ -15,7 +15,6 @@ import weakref
 from collections.abc import Mapping, Sequence
 from typing import Any, ClassVar, Final
 
-import msgpack
 import msgspec
 from channels import exceptions  # type: ignore[import-untyped]
 from channels.layers import BaseChannelLayer  # type: ignore[import-untyped]
@@ -23,14 +22,13 @@ from django.core.exceptions import ImproperlyConfigured
 
 from rafthttp.client.client import AsyncClient
 from rafthttp.client.features.queues import get_listener_loop
-from rafthttp.contrib.channels.feed import Feed
-from rafthttp.contrib.channels.inboxes import Broadcast, Inboxes, log, own_channel, warn_of_full
-from rafthttp.contrib.channels.readers import Readers
+from rafthttp.contrib.channels.encoding import decode_message, encode_dict_message, encode_message
+from rafthttp.contrib.channels.feed import LayerFeed
+from rafthttp.contrib.channels.inboxes import Broadcast, Inboxes, current_channel
+from rafthttp.contrib.channels.logs import log, warn_of_full_channel
+from rafthttp.contrib.channels.readers import ReaderPool
 from rafthttp.contrib.clients import cluster_for
-from rafthttp.contrib.options import (
-    is_redis_location,
-    refuse_unknown_options,
-)
+from rafthttp.contrib.options import is_redis_location, refuse_unknown_options
 from rafthttp.features.cache.requests import Requests
 from rafthttp.features.cache.scans import Scanner, escaped
 from rafthttp.features.queues import calls
@@ -40,21 +38,22 @@ from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.raft.support.generations import generation
 from rafthttp.raft.support.green_threads import thread_lock
 
-MESSAGE_BYTES_MAX: Final = 3 << 20
-"""The specification demands 1 MB of JSON. A float can take 4 bytes there, and takes 9 here."""
 _RECEIPT_SECONDS: Final = 1.0
-"""How long a sender waits to hear its own broadcast."""
+"""A sender waits at most this long for its broadcast to come back to its own process."""
 _OPTIONS: Final = ("members", "prefix", "expiry", "group_expiry", "capacity", "channel_capacity")
 
 
-class _Process:
-    """What a layer has in one process. A forked child begins without channels."""
+class _ProcessState:
+    """The state of a layer in one process. A forked child begins without channels."""
 
-    def __init__(self, inboxes: Inboxes, readers: Readers) -> None:
-        self.inboxes, self.readers = inboxes, readers
+    def __init__(self, inboxes: Inboxes, readers: ReaderPool) -> None:
+        self.inboxes = inboxes
+        self.readers = readers
         self.mutex = thread_lock()
         self.client: AsyncClient | None = None
-        self.listener: Feed | None = None
+        """The feed listens through this client. `mutex` guards the replacement of both."""
+        self.feed: LayerFeed | None = None
+        """A process has no feed before its first `new_channel`."""
 
 
 class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
@@ -67,12 +66,13 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
     outage. Dropped messages cause warnings, up to ten a minute of each kind.
 
     Args:
-        members: their addresses. By default, they are found as for the cache.
-        prefix: keeps layers on one cluster apart.
-        expiry: how long a message may stay unread after it was sent.
-        group_expiry: how long a channel stays in a group after its latest `group_add`.
-        capacity: how many unread messages a channel may have.
-        channel_capacity: other capacities, by glob or compiled regular expression.
+        members: The members have these addresses. By default, they are found as for the cache.
+        prefix: Layers with different prefixes share no channels or groups.
+        expiry: A message is dropped if it is still unread this long after it was sent.
+        group_expiry: A channel stays in a group for this long after its latest `group_add`.
+        capacity: A channel may have this many unread messages.
+        channel_capacity: A channel whose name matches one of these globs or compiled regular
+            expressions has that capacity instead.
         options: These are the options of the connection, which all adapters share.
 
     Raises:
@@ -98,43 +98,52 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
     ) -> None:
         try:
             _check_settings(members, prefix, capacity, channel_capacity or {}, options)
-            super().__init__(_lifetime(expiry, "expiry"), capacity)
+            super().__init__(_parse_lifetime(expiry, "expiry"), capacity)
             self.channel_capacity = self.compile_capacities(channel_capacity or {})
-            self.group_expiry = _lifetime(group_expiry, "group_expiry")
+            self.group_expiry = _parse_lifetime(group_expiry, "group_expiry")
             self._cluster = cluster_for(members, **options)
         except (ConfigError, TypeError) as error:
             raise ImproperlyConfigured(f"CHANNEL_LAYERS: {error}") from error
-        self.prefix, self._topic = prefix, LAYER_PREFIX + prefix
+        self.prefix = prefix
+        self._topic = LAYER_PREFIX + prefix
         self._memberships = self._cluster.on_loop.namespace(self._topic)
-        self._processes: dict[int, _Process] = {}
-        """By generation."""
+        """Each plain channel in a group has the key `GROUP/CHANNEL` in this cache."""
+        self._processes: dict[int, _ProcessState] = {}
+        """The key is `generation()`, so that a forked child does not use its parent's state."""
 
     @property
-    def _process(self) -> _Process:
-        if (found := self._processes.get(generation())) is None:
-            # The listener must not keep this layer alive, as `self.get_capacity` would.
+    def _process(self) -> _ProcessState:
+        """The layer's state in the current process, which is created at its first use."""
+        process = self._processes.get(generation())
+        if process is None:
+            # The feed must not keep this layer alive, as `self.get_capacity` would.
             limits = BaseChannelLayer(self.expiry, self.capacity, self.channel_capacity)
             inboxes = Inboxes(self.expiry, self.group_expiry, limits.get_capacity)
-            made = _Process(inboxes, Readers(self.expiry))
-            found = self._processes.setdefault(generation(), made)
-        return found
+            new_state = _ProcessState(inboxes, ReaderPool(self.expiry))
+            process = self._processes.setdefault(generation(), new_state)  # threads may race
+        return process
 
     async def new_channel(self, prefix: str = "specific") -> str:
-        """Return a channel that only this process can read. Only the first needs the cluster."""
-        process, client = self._process, self._cluster.async_client
-        self.require_valid_channel_name(channel := process.inboxes.new_name(prefix))
+        """Return a new channel that only this process can read.
+
+        Only the first call needs the cluster: it subscribes the process to the layer's broadcasts.
+        """
+        process = self._process
+        client = self._cluster.async_client
+        channel = process.inboxes.make_channel_name(prefix)
+        self.require_valid_channel_name(channel)
         with process.mutex:
-            if process.listener is None or process.client is not client:
-                if process.listener is not None:
-                    process.listener.close()
-                process.listener = Feed(
+            if process.feed is None or process.client is not client:
+                if process.feed is not None:
+                    process.feed.close()
+                process.feed = LayerFeed(
                     get_listener_loop(client, blocks=False), self._topic, process.inboxes
                 )
                 process.client = client
-                weakref.finalize(self, process.listener.close).atexit = False
-            listener = process.listener
-        await listener.await_start()
-        own_channel.set(channel)
+                weakref.finalize(self, process.feed.close).atexit = False
+            feed = process.feed
+        await feed.start_listening()
+        current_channel.set(channel)
         return channel
 
     async def send(self, channel: str, message: dict[str, Any]) -> None:
@@ -147,89 +156,108 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
             TypeError: the name or the message is not valid.
         """
         self.require_valid_channel_name(channel)
-        with self._process.inboxes.sending():
-            if "!" not in channel:
-                await self._put(channel, _encode(message))
+        with self._process.inboxes.exempt_sender_from_capacity():
+            if _is_plain(channel):
+                await self._enqueue_message(channel, encode_message(message))
             elif self._process.inboxes.is_full(channel):
                 raise self.ChannelFull(channel)
             else:
-                await self._publish(Broadcast("send", channel=channel, body=_encode_dict(message)))
+                await self._publish_broadcast(
+                    Broadcast("send", channel=channel, body=encode_dict_message(message))
+                )
 
     async def receive(self, channel: str) -> dict[str, Any]:
         """Wait for the next message of a channel."""
         self.require_valid_channel_name(channel)
         process = self._process
-        if "!" not in channel:
+        if _is_plain(channel):
             client = self._cluster.async_client
-            return _decode(await process.readers.receive(client, f"{self._topic}/{channel}"))
-        if not process.inboxes.has(channel):  # channels_redis raises this class, too
+            return decode_message(await process.readers.receive(client, f"{self._topic}/{channel}"))
+        if not process.inboxes.owns_channel(channel):  # channels_redis raises this class, too
             raise AssertionError(f"{channel!r} is not from `new_channel` of this layer and process")
-        return _decode(await process.inboxes.receive(channel))
+        return decode_message(await process.inboxes.receive(channel))
 
     async def group_add(self, group: str, channel: str) -> None:
         """Add a channel to a group. For a channel of this process, nothing is written."""
-        if not await self._change_in_process(Broadcast("group_add", group, channel)):
+        self.require_valid_group_name(group)
+        self.require_valid_channel_name(channel)
+        if _is_plain(channel):
             await self._memberships.set(f"{group}/{channel}", b"", self.group_expiry)
+        else:
+            await self._change_group_in_owner(Broadcast("group_add", group, channel))
 
     async def group_discard(self, group: str, channel: str) -> None:
         """Remove a channel from a group, if it is in it."""
-        if not await self._change_in_process(Broadcast("group_discard", group, channel)):
+        self.require_valid_group_name(group)
+        self.require_valid_channel_name(channel)
+        if _is_plain(channel):
             await self._memberships.delete(f"{group}/{channel}")
+        else:
+            await self._change_group_in_owner(Broadcast("group_discard", group, channel))
 
     async def group_send(self, group: str, message: dict[str, Any]) -> None:
-        """Send a message to all channels of a group. A full one drops it."""
+        """Send a message to all channels of a group. A full channel drops the message."""
         self.require_valid_group_name(group)
-        with self._process.inboxes.sending():
-            body, plain = _encode_dict(message), await self._plain_members(group)
-            await self._publish(Broadcast("group_send", group, body=body))
-            await asyncio.gather(*(self._put_or_drop(channel, body) for channel in plain))
+        with self._process.inboxes.exempt_sender_from_capacity():
+            body = encode_dict_message(message)
+            plain_channels = await self._list_plain_channels(group)
+            await self._publish_broadcast(Broadcast("group_send", group, body=body))
+            await asyncio.gather(
+                *(self._enqueue_or_drop(channel, body) for channel in plain_channels)
+            )
 
     async def flush(self) -> None:
         """Remove all messages and groups with this prefix, in all processes."""
         await self.close()
         await self._memberships.clear()
-        after, prefix = "", f"{self._topic}/"
-        while queues := await self._cluster.ask_on_loop(
-            calls.read_stats(prefix=prefix, after=after)
-        ):
+        prefix = f"{self._topic}/"
+        after = ""  # the queues are listed in pages, each of which begins after this name
+        while True:
+            queues = await self._cluster.ask_on_loop(calls.read_stats(prefix=prefix, after=after))
+            if not queues:
+                break
             for queue in queues:
-                await self._cluster.ask_on_loop(calls.purge(after := queue.name))
-        await self._publish(Broadcast("flush"))
+                await self._cluster.ask_on_loop(calls.purge(queue.name))
+            after = queues[-1].name
+        await self._publish_broadcast(Broadcast("flush"))
 
     async def close(self) -> None:
         """End the idle consumers of plain channels. The layer can still be used."""
         await self._process.readers.close()
 
-    async def _change_in_process(self, change: Broadcast) -> bool:
-        """Let the process of a channel change its group. Return False for a plain name."""
-        self.require_valid_group_name(change.group)
-        self.require_valid_channel_name(change.channel)
-        process = self._process
-        if process.listener is not None and process.inboxes.has(change.channel):
-            await process.listener.change_group(change)
-        elif "!" in change.channel:
-            await self._publish(change)
-        return "!" in change.channel
+    async def _change_group_in_owner(self, change: Broadcast) -> None:
+        """Apply a `group_add` or `group_discard` in the process that has made the channel.
 
-    async def _publish(self, broadcast: Broadcast) -> None:
-        """Publish, and wait until this process has heard it, if it listens.
+        Only that process knows the channel's groups. Another process reaches it by a broadcast.
+        """
+        process = self._process
+        if process.feed is not None and process.inboxes.owns_channel(change.channel):
+            await process.feed.change_group(change)
+        else:
+            await self._publish_broadcast(change)
+
+    async def _publish_broadcast(self, broadcast: Broadcast) -> None:
+        """Publish a broadcast. If this process has a feed, wait briefly until it is applied here.
 
         Otherwise a `send` that follows would not know that the message has filled a channel.
         """
         process = self._process
-        broadcast.sender = own_channel.get()
-        broadcast.receipt = receipt = os.urandom(8)
-        heard = process.inboxes.expect_receipt(receipt)
+        broadcast.sender = current_channel.get()
+        receipt = os.urandom(8)
+        broadcast.receipt = receipt
+        arrival = process.inboxes.expect_receipt(receipt)
         try:
             call = calls.publish(self._topic, msgspec.msgpack.encode(broadcast))
             await self._cluster.ask_on_loop(call)
-            if process.listener is not None and not heard.done():
-                await asyncio.wait([heard], timeout=_RECEIPT_SECONDS)
+            if process.feed is not None and not arrival.done():
+                await asyncio.wait([arrival], timeout=_RECEIPT_SECONDS)
         finally:
-            del process.inboxes.receipts[receipt]
+            process.inboxes.forget_receipt(receipt)
 
-    async def _put(self, channel: str, body: bytes) -> None:
-        queue, capacity = f"{self._topic}/{channel}", self.get_capacity(channel)
+    async def _enqueue_message(self, channel: str, body: bytes) -> None:
+        """Put a message into the queue of a plain channel, or raise `ChannelFull`."""
+        queue = f"{self._topic}/{channel}"
+        capacity = self.get_capacity(channel)
         try:
             await self._cluster.ask_on_loop(
                 calls.put(queue, body, expires=self.expiry, length_max=capacity)
@@ -237,61 +265,55 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
         except QueueFullError as error:
             raise self.ChannelFull(channel) from error
 
-    async def _put_or_drop(self, channel: str, body: bytes) -> None:
-        """Raise no error of the cluster, because the other channels have the message already."""
+    async def _enqueue_or_drop(self, channel: str, body: bytes) -> None:
+        """Put a group's message into the queue of a plain channel, and only log a failure.
+
+        No error of the cluster is raised, because the other channels have the message already.
+        """
         try:
-            await self._put(channel, body)
+            await self._enqueue_message(channel, body)
         except self.ChannelFull:
-            warn_of_full(channel)
+            warn_of_full_channel(channel)
         except RaftError as error:
             log.warning("The channel %r may miss a message of its group: %s", channel, error)
 
-    async def _plain_members(self, group: str) -> set[str]:
-        scanner, keys = Scanner(Requests.of(self._topic, None), f"{escaped(group)}/*"), []
+    async def _list_plain_channels(self, group: str) -> set[str]:
+        """Return the plain channels of a group, by scanning the cache for `GROUP/CHANNEL` keys."""
+        scanner = Scanner(Requests.of(self._topic, None), f"{escaped(group)}/*")
+        keys: list[str] = []
         while not scanner.is_done:
             keys += scanner.take(await self._memberships.internals.run(scanner.request()))
         return {key.partition("/")[2] for key in keys}
 
 
+def _is_plain(channel: str) -> bool:
+    """Return whether any process may read a channel. A name from `new_channel` has a `!`."""
+    return "!" not in channel
+
+
 def _check_settings(
-    members: object, prefix: object, capacity: object, others: object, options: Mapping[str, Any]
+    members: object,
+    prefix: object,
+    capacity: object,
+    channel_capacity: object,
+    options: Mapping[str, Any],
 ) -> None:
+    """Raise `ConfigError` if the layer's `CONFIG` is not valid, or is still meant for Redis."""
     if "hosts" in options or is_redis_location(members):
         raise ConfigError("CONFIG still names the hosts of Redis. Remove them, or list `members`")
     refuse_unknown_options(options, _OPTIONS)
     if not (isinstance(prefix, str) and re.fullmatch(r"[^/]{1,100}", prefix)):
         raise ConfigError(f"prefix is {prefix!r}; it must have 1 to 100 characters, and no slash")
-    if not isinstance(others, Mapping):
-        raise ConfigError(f"channel_capacity is {others!r}; it must be a dict")
-    for value in (capacity, *others.values()):
+    if not isinstance(channel_capacity, Mapping):
+        raise ConfigError(f"channel_capacity is {channel_capacity!r}; it must be a dict")
+    for value in (capacity, *channel_capacity.values()):
         if type(value) is not int or value < 1:
             raise ConfigError(f"a capacity is {value!r}; it must be a whole number from 1")
 
 
-def _lifetime(value: Duration, name: str) -> float:
-    if not 0 < (seconds := seconds_of(value, name)) < math.inf:
+def _parse_lifetime(value: Duration, name: str) -> float:
+    """Return the option `name` in seconds. Raise `ConfigError` unless it is above 0 and finite."""
+    seconds = seconds_of(value, name)
+    if not 0 < seconds < math.inf:
         raise ConfigError(f"{name} is {value!r}; it must be above 0, and finite")
     return seconds
-
-
-def _encode_dict(message: object) -> bytes:
-    """Encode a message for consumers, each of which would end at anything but a `dict`."""
-    if not isinstance(message, dict):
-        raise TypeError(f"a message must be a dict, not {type(message).__name__}")
-    return _encode(message)
-
-
-def _encode(message: object) -> bytes:
-    try:
-        body: bytes = msgpack.packb(message)
-        if len(body) > MESSAGE_BYTES_MAX:
-            raise exceptions.MessageTooLarge(f"{len(body)} bytes; the limit is {MESSAGE_BYTES_MAX}")
-        _decode(body)  # a tuple as a key would fail only in the receivers
-    except (TypeError, ValueError, OverflowError) as error:
-        raise TypeError(f"the message cannot be sent as MessagePack: {error}") from error
-    return body
-
-
-def _decode(body: bytes) -> dict[str, Any]:
-    message: dict[str, Any] = msgpack.unpackb(body, strict_map_key=False)
-    return message

@@ -1,4 +1,4 @@
-"""`Readers`: receives from channels with plain names, which are queues, at most once.
+"""`ReaderPool`: receives from channels with plain names, which are queues, at most once.
 
 A removal takes two log entries, and a `send` only one. So a reader that keeps coming back at once,
 as `runworker` does, removes several waiting messages together. If it stops, it puts the rest back.
@@ -15,7 +15,8 @@ from typing import Final
 
 from rafthttp.client.client import AsyncClient
 from rafthttp.client.features.queues import ClientConsumer
-from rafthttp.contrib.channels.inboxes import log, wake_from_thread
+from rafthttp.contrib.channels.inboxes import wake_from_thread
+from rafthttp.contrib.channels.logs import log
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.consumer import Delivery
 from rafthttp.raft.errors import RaftError, TimedOutError
@@ -23,212 +24,263 @@ from rafthttp.raft.support.green_threads import thread_lock
 from rafthttp.raft.support.waiters import Waiters
 
 BATCH_MAX: Final = 16
-"""Messages in one removal. A reader first takes as many singly, so it does not put back what
-another reader has put back, which would change the order."""
+"""A reader prefetches at most this many messages. It first takes as many singly, so that it does
+not put back what another reader has put back, which would change the order."""
 _PROMPT_SECONDS: Final = 0.05
-"""A reader that stays away longer between two messages takes them singly again."""
+"""A caller is prompt if it calls `receive` again within this time. Otherwise prefetching stops."""
 _KEEP_SECONDS: Final = 1.0
-"""Then the rest of a batch is put back. A prompt reader has read it by then."""
+"""The unread rest of a batch is put back after this time. A prompt caller has read it by then."""
 _PUT_BACK_SECONDS: Final = 10.0
-"""How long a `receive` waits for that. The event loop of a `close` may have stopped."""
+"""A call waits at most this long while messages are put back. The limit is needed because the event
+loop of a `close` that puts them back may have stopped."""
+_PUT_BACK_PRIORITY: Final = 1
+"""`send` uses the priority 0, so messages that are put back come first."""
 
 
-class _Reader:
-    """A consumer for one `receive` at a time. Between two, it wants no message.
+class _ChannelReader:
+    """A consumer that serves one `receive` at a time. Between two calls, it requests no message.
 
     Attributes:
-        queue: that of its latest `receive`.
-        taken: the messages that it has removed from that queue, and not yet returned.
-        taken_at: when it did so.
-        reads_ahead: whether they are a batch, whose rest must be put back.
-        timer: puts that rest back.
-        streak: how many messages it has returned to a caller that came back promptly.
+        queue: The latest `receive` has read from this queue.
+        unread: The reader has acked these messages, but `receive` has not returned them yet.
+        fetched_at: The unread messages were fetched at this time, by `time.monotonic`.
+        is_prefetching: If true, the unread messages are a batch whose rest must be put back.
+        put_back_timer: This timer puts the rest of a batch back into the queue.
+        prompt_reads: A prompt caller has received this many messages in a row.
     """
 
     def __init__(self, client: AsyncClient) -> None:
-        self.client, self.consumer = client, ClientConsumer(client, self._offer)
+        self.client = client
+        self.consumer = ClientConsumer(client, self._collect_delivery)
         self.queue = ""
-        self.taken: deque[Delivery] = deque()
-        self.taken_at = 0.0
-        self.reads_ahead = False
-        self.timer: Timer | None = None
-        self.streak = 0
-        self._is_confirmed = False
+        self.unread: deque[Delivery] = deque()
+        self.fetched_at = 0.0
+        self.is_prefetching = False
+        self.put_back_timer: Timer | None = None
+        self.prompt_reads = 0
+        self._are_acks_committed = False
         self._has_cancelled_batch = False
-        self._left_at = 0.0
+        self._receive_ended_at = 0.0
         self._loop: asyncio.AbstractEventLoop | None = None
         self._mutex = thread_lock()
-        self._waiting: dict[str, asyncio.Future[None]] = {}
-        self._offered: list[Delivery] = []
+        self._waiter_by_queue: dict[str, asyncio.Future[None]] = {}
+        self._arrived: list[Delivery] = []
 
     async def receive(self, queue: str) -> bytes:
-        """Return a message once the log has its removal, so that no other reader can get it."""
+        """Return a message once its ack is committed, so that no other reader can get it.
+
+        After `BATCH_MAX` prompt calls in a row, the reader fetches batches, which share their acks'
+        log entries. Other callers get single messages, so that none waits here for a slow caller.
+        """
         loop = asyncio.get_running_loop()
-        is_prompt = monotonic() < self._left_at + _PROMPT_SECONDS
+        is_prompt = monotonic() < self._receive_ended_at + _PROMPT_SECONDS
         if not (is_prompt and queue == self.queue and loop is self._loop):
-            self.streak = 0
+            self.prompt_reads = 0
         self.queue = queue
         self._loop = loop
         try:
-            while not (self.taken and self._is_confirmed):
-                if not self.taken:
-                    self.reads_ahead = self.streak >= BATCH_MAX
-                    await self._take(BATCH_MAX if self.reads_ahead else 1)
+            while not (self.unread and self._are_acks_committed):
+                if not self.unread:
+                    self.is_prefetching = self.prompt_reads >= BATCH_MAX
+                    await self._fetch_and_ack(BATCH_MAX if self.is_prefetching else 1)
                 with suppress(TimedOutError):  # the consumer logs an outage, and keeps trying
-                    await self._confirm_removal()
+                    await self._commit_acks()
         finally:
-            self._left_at = monotonic()
-        self.streak += 1
-        return self.taken.popleft().body
+            self._receive_ended_at = monotonic()
+        self.prompt_reads += 1
+        return self.unread.popleft().body
 
     def cancel_timer(self) -> None:
-        """End the wait of `timer`, if there is one."""
-        if self.timer is not None:
-            self.timer.cancel()
-            self.timer = None
+        """Cancel the timer that would put the unread messages back, if there is one."""
+        if self.put_back_timer is not None:
+            self.put_back_timer.cancel()
+            self.put_back_timer = None
 
-    async def put_back(self, expiry: float) -> None:
-        """Put the taken messages in front of their queue."""
-        self.streak = 0
-        self.reads_ahead = False
+    async def put_back_unread(self, expiry: float) -> None:
+        """Put the unread messages at the front of their queue, for other readers.
+
+        They are acked already, so they are enqueued as new messages, which expire `expiry` seconds
+        after they were fetched.
+        """
+        self.prompt_reads = 0
+        self.is_prefetching = False
         try:
-            await self._confirm_removal()
-            while self.taken:
-                body = self.taken.popleft().body
-                left = self.taken_at + expiry - monotonic()
-                put = calls.put(self.queue, body, priority=1, expires=left, is_sequel=True)
+            await self._commit_acks()
+            while self.unread:
+                body = self.unread.popleft().body
+                seconds_left = self.fetched_at + expiry - monotonic()
+                put = calls.put(
+                    self.queue,
+                    body,
+                    priority=_PUT_BACK_PRIORITY,
+                    expires=seconds_left,
+                    is_sequel=True,
+                )
                 await self.client.internals.ask(put)
         except RaftError as error:
             log.warning("Messages of %r that were read ahead may be lost: %s", self.queue, error)
 
-    async def _confirm_removal(self) -> None:
-        if self._is_confirmed:
+    async def _commit_acks(self) -> None:
+        """Wait until the acks of the unread messages are committed.
+
+        A message whose lease was lost meanwhile is dropped, because another reader may have it.
+        """
+        if self._are_acks_committed:
             return
         await self.consumer.aflush()
-        self._is_confirmed = True
-        removed = deque(delivery for delivery in self.taken if not delivery.is_lost)
-        if lost := len(self.taken) - len(removed):
+        self._are_acks_committed = True
+        acked = deque(delivery for delivery in self.unread if not delivery.is_lost)
+        lost_count = len(self.unread) - len(acked)
+        if lost_count:
             text = "This process was cut off while it read %r. Up to %d messages may be lost"
-            log.warning(text, self.queue, lost)
-        self.taken = removed
+            log.warning(text, self.queue, lost_count)
+        self.unread = acked
 
-    async def _take(self, count: int) -> None:
-        while self._has_cancelled_batch:  # its rest must not overtake what was returned
+    async def _fetch_and_ack(self, count: int) -> None:
+        """Wait for up to `count` messages, ack them, and keep them in `unread`.
+
+        The acks are not committed yet. If the wait is cancelled, the messages are requeued.
+        """
+        # The rest of a cancelled batch may still arrive, and must not overtake the requeued part.
+        while self._has_cancelled_batch:
             with suppress(TimedOutError):
                 await self.consumer.aflush()
                 self._has_cancelled_batch = False
-        self._waiting[self.queue] = woken = asyncio.get_running_loop().create_future()
+        waiter = asyncio.get_running_loop().create_future()
+        self._waiter_by_queue[self.queue] = waiter
         self.consumer.set_prefetch([self.queue], count)
         try:
-            await woken
+            await waiter
         except BaseException:
             self._has_cancelled_batch = count > 1
-            self.streak = 0
-            for delivery in self._end_offers():
+            self.prompt_reads = 0
+            for delivery in self._stop_fetching():
                 self.consumer.requeue(delivery.number)
             raise
-        self.taken = deque(self._end_offers())
-        self.taken_at = monotonic()
-        self._is_confirmed = False
-        for delivery in self.taken:
+        self.unread = deque(self._stop_fetching())
+        self.fetched_at = monotonic()
+        self._are_acks_committed = False
+        for delivery in self.unread:
             self.consumer.ack(delivery.number)
 
-    def _end_offers(self) -> list[Delivery]:
+    def _stop_fetching(self) -> list[Delivery]:
+        """Request no more messages, and return the deliveries that have arrived for this fetch."""
         self.consumer.set_prefetch((), 0)
         with self._mutex:
-            self._waiting.clear()
-            offered = self._offered
-            self._offered = []
-        return offered
+            self._waiter_by_queue.clear()
+            deliveries = self._arrived
+            self._arrived = []
+        return deliveries
 
-    def _offer(self, delivery: Delivery) -> None:
+    def _collect_delivery(self, delivery: Delivery) -> None:
+        """Keep a delivery for the waiting `receive`, or requeue it if no call waits for its queue.
+
+        The consumer calls this on the client's thread.
+        """
         with self._mutex:
-            if (woken := self._waiting.get(delivery.queue)) is None:
+            waiter = self._waiter_by_queue.get(delivery.queue)
+            if waiter is None:
                 self.consumer.requeue(delivery.number)
                 return
-            if not self._offered:  # the caller wakes once the rest of this answer is offered
-                asyncio.get_running_loop().call_soon(wake_from_thread, [woken])
-            self._offered.append(delivery)
+            if not self._arrived:  # `call_soon` lets the rest of the batch arrive first
+                asyncio.get_running_loop().call_soon(wake_from_thread, [waiter])
+            self._arrived.append(delivery)
 
 
-class Readers:
-    """Has as many consumers as calls of `receive` have waited at once, for any number of names."""
+class ReaderPool:
+    """Lends a reader to each `receive`, so it grows with concurrent calls and not with channels."""
 
     def __init__(self, expiry: float) -> None:
         self._expiry = expiry
         self._mutex = thread_lock()
-        self._idle: list[_Reader] = []
-        self._returning: list[str] = []
-        """The queues to which messages are being put back."""
-        self._returned = Waiters()
+        self._idle: list[_ChannelReader] = []
+        self._put_back_queues: list[str] = []
+        """ReaderPool are putting messages back into these queues right now."""
+        self._put_back_waiters = Waiters()
 
     async def receive(self, client: AsyncClient, queue: str) -> bytes:
-        """Wait for a message. If this is cancelled behind its removal, the next call gets it."""
-        reader = self._borrow(client, queue) or _Reader(client)
+        """Wait for a message. If this is cancelled after the ack, the next call gets it."""
+        reader = self._borrow_reader(client, queue)
+        if reader is None:
+            reader = _ChannelReader(client)
         try:
-            if queue in self._returning:
-                await self._wait_for_returns()
+            if queue in self._put_back_queues:
+                await self._wait_for_put_backs()
             return await reader.receive(queue)
         finally:
-            self._release(reader)
+            self._release_reader(reader)
 
-    def _borrow(self, client: AsyncClient, queue: str) -> _Reader | None:
+    def _borrow_reader(self, client: AsyncClient, queue: str) -> _ChannelReader | None:
+        """Take the best idle reader for a queue out of the pool, or return None if none is usable.
+
+        The best reader holds unread messages of the queue. Next comes a reader without messages
+        that has read this queue last, and may go on prefetching. Any other without messages comes
+        last. Expired messages are dropped on the way.
+        """
         with self._mutex:
             best = None
             for reader in self._idle:
-                if reader.taken and reader.taken_at + self._expiry <= monotonic():
+                if reader.unread and reader.fetched_at + self._expiry <= monotonic():
                     text = "%d messages of %r have expired before the next `receive`"
-                    log.warning(text, len(reader.taken), reader.queue)
-                    reader.taken.clear()
-                if reader.taken and reader.queue == queue:
+                    log.warning(text, len(reader.unread), reader.queue)
+                    reader.unread.clear()
+                if reader.unread and reader.queue == queue:
                     best = reader
                     break
-                is_free = not reader.taken and reader.client is client
-                if is_free and (best is None or best.queue != queue or reader.queue == queue):
+                is_free = not reader.unread and reader.client is client
+                is_as_good = best is None or best.queue != queue or reader.queue == queue
+                if is_free and is_as_good:
                     best = reader
             if best is not None:
                 self._idle.remove(best)
             return best
 
-    def _release(self, reader: _Reader) -> None:
+    def _release_reader(self, reader: _ChannelReader) -> None:
+        """Return a reader to the pool. If it has prefetched messages, schedule their put-back."""
         with self._mutex:
             self._idle.append(reader)
-            if not reader.taken:
+            if not reader.unread:
                 reader.cancel_timer()
-            if not (reader.taken and reader.reads_ahead and reader.timer is None):
+            has_prefetched = bool(reader.unread) and reader.is_prefetching
+            if not has_prefetched or reader.put_back_timer is not None:
                 return
-            timer = Timer(_KEEP_SECONDS, lambda: asyncio.run(self._put_back(reader)))
-            reader.timer = timer
+            timer = Timer(_KEEP_SECONDS, lambda: asyncio.run(self._put_back_if_idle(reader)))
+            reader.put_back_timer = timer
         # The caller's event loop may never run again. A process waits for this thread before it
         # exits, even a child of `multiprocessing`, which may skip `atexit`.
         timer.daemon = False
         timer.name = "rafthttp-unread"
         timer.start()
 
-    async def _put_back(self, reader: _Reader) -> None:
+    async def _put_back_if_idle(self, reader: _ChannelReader) -> None:
+        """Put a reader's unread messages back into their queue, unless the reader is in use."""
         with self._mutex:
             reader.cancel_timer()
             if reader not in self._idle:
                 return
             self._idle.remove(reader)
             queue = reader.queue
-            self._returning.append(queue)
+            self._put_back_queues.append(queue)
         try:
-            await reader.put_back(self._expiry)
+            await reader.put_back_unread(self._expiry)
         finally:
-            self._release(reader)
-            self._returning.remove(queue)
-            self._returned.wake()
+            self._release_reader(reader)
+            self._put_back_queues.remove(queue)
+            self._put_back_waiters.wake()
 
-    async def _wait_for_returns(self) -> None:
+    async def _wait_for_put_backs(self) -> None:
+        """Wait until no reader is putting messages back, or `_PUT_BACK_SECONDS` have passed."""
         with suppress(TimeoutError):
             async with asyncio.timeout(_PUT_BACK_SECONDS):
-                await self._returned.until(lambda: not self._returning)
+                await self._put_back_waiters.until(lambda: not self._put_back_queues)
 
     async def close(self) -> None:
-        """End the consumers for which no `receive` waits, and put back what they have taken."""
-        await asyncio.gather(*(self._put_back(reader) for reader in self._idle[:] if reader.taken))
-        await self._wait_for_returns()
+        """End the consumers for which no `receive` waits, and put back their unread messages."""
+        await asyncio.gather(
+            *(self._put_back_if_idle(reader) for reader in self._idle[:] if reader.unread)
+        )
+        await self._wait_for_put_backs()
         with self._mutex:
-            idle, self._idle = self._idle, []
-        await asyncio.gather(*(reader.consumer.aclose() for reader in idle))
+            idle_readers = self._idle
+            self._idle = []
+        await asyncio.gather(*(reader.consumer.aclose() for reader in idle_readers))

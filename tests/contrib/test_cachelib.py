@@ -3,7 +3,7 @@
 import pytest
 from cachelib.serializers import JSONSerializer
 
-from rafthttp import Client, ConfigError, Node
+from rafthttp import Client, ConfigError, EntryTooLargeError, Node
 from rafthttp.contrib import clients
 from rafthttp.contrib.cachelib import Cache
 
@@ -57,3 +57,39 @@ def test_a_serializer_replaces_pickle(raw):
     with pytest.raises(TypeError, match="nothing was stored"):
         cache.set("k", b"no JSON")
     assert (cache.get("k"), cache.inc("n"), cache.get("n")) == (["a", 1], 1, 1)
+
+
+def test_a_value_is_stored_as_in_release_0_6(raw):
+    Cache("secret").set_many({"k": "value"})
+    assert raw.get("k").hex() == (
+        "646a313a1c2276091022d14eff96085463a41b90b15c19ed709cb6daacae1036dc6524e9"
+        "80059509000000000000008c0576616c7565942e"
+    )
+
+
+def test_a_call_with_many_keys_is_one_request(raw, monkeypatch):
+    requests = []
+    send = clients.AdapterCluster._send
+
+    def record(cluster, request):
+        requests.append(request)
+        return send(cluster, request)
+
+    monkeypatch.setattr(clients.AdapterCluster, "_send", record)
+    cache = Cache("secret", key_prefix="p/", local_reads=False)
+    raw.set("p/unsigned", b"value")
+    assert cache.set_many({"a": [1], "b": 0}, 50) == ["a", "b"]
+    assert 0 < raw.ttl("p/a") <= 50
+    assert cache.get_many("b", "missing", "a", "unsigned", "b") == [0, None, [1], None, 0]
+    assert cache.delete_many("a", "missing", "a") == ["a", "missing", "a"]
+    assert cache.get_dict("a", "b") == {"a": None, "b": 0}
+    assert (cache.get_many(), cache.set_many({}), cache.delete_many()) == ([], [], [])
+    assert len(requests) == 4
+
+
+def test_set_many_stops_at_a_value_that_is_too_large(raw):
+    cache = Cache("secret")
+    cache.set("large", "old")
+    with pytest.raises(EntryTooLargeError):
+        cache.set_many({"before": 1, "large": bytes(5 << 20), "after": 2})
+    assert cache.get_many("before", "large", "after") == [1, "old", None]

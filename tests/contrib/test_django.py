@@ -273,7 +273,7 @@ async def test_only_plain_reads_of_pages_and_other_keys_are_stale(monkeypatch):
 
 async def test_calls_for_many_keys_go_beyond_the_limits_of_one_call(monkeypatch):
     monkeypatch.setattr("rafthttp.features.cache.arguments.KEYS_MAX", 8)
-    monkeypatch.setattr(plans, "KEYS_MAX", 8)
+    monkeypatch.setattr("rafthttp.contrib.plans.KEYS_MAX", 8)
     monkeypatch.setattr("rafthttp.features.cache.arguments.OPERATION_SIZE_BYTES_MAX", 5000)
     monkeypatch.setattr("rafthttp.features.cache.feature._ANSWER_SIZE_BYTES_MAX", 3000)
     data = {f"k{n}": bytes(1000) for n in range(20)}

@@ -39,7 +39,7 @@ def known(refusal):
 def test_the_page_has_exactly_the_options_of_django():
     with pytest.raises(ImproperlyConfigured) as refusal:
         Cache("", {"OPTIONS": {"NONSENSE": 1}})
-    assert sorted([*DJANGO, *map(str.upper, CONNECTION)]) == known(refusal)
+    assert sorted([*map(str.lower, DJANGO), *CONNECTION]) == known(refusal)
 
 
 def test_the_page_has_exactly_the_options_of_limits():
@@ -55,9 +55,12 @@ async def test_adapters_without_options_have_the_defaults_of_the_page(monkeypatc
     def note(*args, **kwargs):
         call = inspect.signature(create).bind(*args, **kwargs)
         call.apply_defaults()
-        clients[args[0]] = {name: call.arguments[name] for name in CONNECTION}
+        clients[args[0]] = {
+            name: call.arguments[name] for name in CONNECTION.keys() - {"call_timeout"}
+        }
         create(*args, **kwargs)
         clients[args[0]]["timeout"] = args[0].internals.settings.timeout  # the argument is None
+        clients[args[0]]["call_timeout"] = clients[args[0]]["timeout"]
 
     listener = loopback_listener()
     node = Node(address=address_of(listener))

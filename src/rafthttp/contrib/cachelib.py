@@ -10,9 +10,17 @@ from typing import Any, Final
 
 from rafthttp.contrib import signing
 from rafthttp.contrib.clients import cluster_for, never_definite
+from rafthttp.contrib.options import refuse_unknown_options
+from rafthttp.contrib.plans import (
+    delete_keys,
+    delete_matching_keys,
+    read_keys,
+    remove_untrusted,
+    run_plan,
+    store_keys,
+)
 from rafthttp.features.cache.arguments import Value
-from rafthttp.features.cache.requests import Requests
-from rafthttp.features.cache.scans import Scanner, escaped
+from rafthttp.features.cache.scans import escaped
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.bounded_log import BoundedLog
 
@@ -28,6 +36,17 @@ __all__ = ["Cache"]
 
 _log: Final = BoundedLog(logging.getLogger("rafthttp.contrib.cachelib"))
 
+_OPTIONS: Final = (
+    "secret_key",
+    "default_timeout",
+    "namespace",
+    "size_max",
+    "key_prefix",
+    "members",
+    "ignore_delete_many_errors",
+    "local_reads",
+)
+
 
 class Cache(BaseCache):
     """The keys of one namespace. A call raises `RaftError` if the cluster fails.
@@ -41,7 +60,7 @@ class Cache(BaseCache):
         members: their addresses. By default they are found as for Django's cache.
         ignore_delete_many_errors: that of `cachelib`.
         local_reads: whether a member's host reads shared memory; as for `node.cache.namespace`.
-        options: `key_file`, `tls`, `path`, `headers` and `timeout` of `Client`.
+        options: These are the options of the connection, which all adapters share.
 
     Attributes:
         serializer: one of `cachelib`, in place of `pickle`. Its bytes are signed, too.
@@ -67,73 +86,107 @@ class Cache(BaseCache):
     ) -> None:
         if not secret_key or not isinstance(secret_key, str | bytes):
             raise ConfigError("secret_key must be text or bytes, such as Flask's app.secret_key")
+        refuse_unknown_options(options, _OPTIONS)
         super().__init__(default_timeout, ignore_delete_many_errors)
-        self._secret = secret_key.encode() if isinstance(secret_key, str) else secret_key
+        secret = secret_key.encode() if isinstance(secret_key, str) else secret_key
+        self._signer = signing.Signer(lambda: secret)
         self._name = namespace
         self.key_prefix = key_prefix or ""
         self._keys = cluster_for(members, **options).blocking.namespace(
             namespace, size_max=size_max, local_reads=local_reads
         )
+        self._internals = self._keys.internals
+        self._space = self._internals.requests
 
-    def _key(self, key: str) -> str:
+    def _make_key(self, key: str) -> str:
         return signing.storable(self.key_prefix + key)
 
-    def _ttl(self, timeout: int | timedelta | None) -> int | timedelta | None:
+    def _choose_ttl(self, timeout: int | timedelta | None) -> int | timedelta | None:
+        """Return the cache's ttl for a timeout of cachelib, where 0 means for ever."""
         return (self.default_timeout if timeout is None else timeout) or None
 
-    def _encoded(self, key: str, value: object) -> Value:
-        dumps = None if self.serializer is None else partial(_serialized, self.serializer)
-        return signing.encode(self._secret, self._name, key, value, dumps)
+    def _encode_value(self, key: str, value: object) -> Value:
+        dumps = None if self.serializer is None else partial(_serialize_value, self.serializer)
+        return self._signer.encode(self._name, key, value, dumps)
 
-    def _trusted(self, key: str) -> int | memoryview | None:
-        if (stored := self._keys.get(key)) is None:
+    def _verify_value(self, key: str, stored: Value | None) -> int | memoryview | None:
+        """Return a stored value without its signature, or None if it is missing or untrusted."""
+        if stored is None:
             return None
         try:
-            return signing.verify([self._secret], self._name, key, stored)
+            return self._signer.verify(self._name, key, stored)
         except signing.UntrustedValueError:
             text = "A value in the namespace %r counts as missing: this secret_key did not sign it."
             _log.warning(text, self._name)
             return None
 
+    def _decode_value(self, key: str, stored: Value | None) -> Any:
+        """Return the application's value, or None if the stored one is missing or untrusted."""
+        verified = self._verify_value(key, stored)
+        if verified is None:
+            return None
+        if self.serializer is not None and isinstance(verified, memoryview):
+            return self.serializer.loads(bytes(verified))
+        return signing.decode(verified)
+
     def get(self, key: str) -> Any:
         """Return the value of a key, or None."""
-        found = self._trusted(self._key(key))
-        if isinstance(found, memoryview) and self.serializer is not None:
-            return self.serializer.loads(bytes(found))
-        return None if found is None else signing.decode(found)
+        key = self._make_key(key)
+        return self._decode_value(key, self._keys.get(key))
+
+    def get_many(self, *keys: str) -> list[Any]:
+        """Return the value of each key in order, with None for a missing key."""
+        stored_keys = [self._make_key(key) for key in keys]
+        stored = run_plan(self._internals, read_keys(self._space, stored_keys))
+        return [self._decode_value(key, stored.get(key)) for key in stored_keys]
 
     def has(self, key: str) -> bool:
         """Return whether `get` would find a value."""
-        return self._trusted(self._key(key)) is not None
+        key = self._make_key(key)
+        return self._verify_value(key, self._keys.get(key)) is not None
 
     @never_definite()
     def set(self, key: str, value: Any, timeout: int | timedelta | None = None) -> bool:
         """Store a value. One beyond 4 MiB raises `EntryTooLargeError`."""
-        key = self._key(key)
-        self._keys.set(key, self._encoded(key, value), self._ttl(timeout))
+        key = self._make_key(key)
+        self._keys.set(key, self._encode_value(key, value), self._choose_ttl(timeout))
         return True
+
+    @never_definite()
+    def set_many(
+        self, mapping: dict[str, Any], timeout: int | timedelta | None = None
+    ) -> list[Any]:
+        """Store values, and return their keys. One beyond 4 MiB raises `EntryTooLargeError`."""
+        values = {self._make_key(key): value for key, value in mapping.items()}
+        encoded = {key: self._encode_value(key, value) for key, value in values.items()}
+        run_plan(self._internals, store_keys(self._space, encoded, self._choose_ttl(timeout)))
+        return list(mapping)
 
     @never_definite()
     def add(self, key: str, value: Any, timeout: int | timedelta | None = None) -> bool:
         """Store a value if the key is missing, atomically, and return whether it was stored."""
-        key = self._key(key)
-        add = partial(self._keys.add, key, self._encoded(key, value), self._ttl(timeout))
+        key = self._make_key(key)
+        add = partial(
+            self._keys.add, key, self._encode_value(key, value), self._choose_ttl(timeout)
+        )
         if add():
             return True
         # A value with another signature counts as missing. Only one caller may remove it.
-        if self._trusted(key) is not None:
-            return False
-        claim = f"{signing.hashed(key)}/removal"
-        if not self._keys.add(claim, 1, signing.REMOVAL_SECONDS):
-            return False
-        if self._keys.get(key) is not None and self._trusted(key) is None:
-            self._keys.delete(key)
-        self._keys.delete(claim)
+        if (stored := self._keys.get(key)) is not None:
+            if self._verify_value(key, stored) is not None:
+                return False
+            if not run_plan(self._internals, remove_untrusted(self._space, key, stored)):
+                return False
         return add()
 
     def delete(self, key: str) -> bool:
         """Remove a key, and return whether it existed."""
-        return self._keys.delete(self._key(key))
+        return self._keys.delete(self._make_key(key))
+
+    def delete_many(self, *keys: str) -> list[Any]:
+        """Remove keys, and return all of them: for cachelib, a missing key counts as deleted."""
+        run_plan(self._internals, delete_keys(self._space, map(self._make_key, keys)))
+        return list(keys)
 
     @never_definite()
     def clear(self) -> bool:
@@ -141,22 +194,20 @@ class Cache(BaseCache):
         if not self.key_prefix:
             self._keys.clear()
             return True
-        scanner = Scanner(Requests(self._name), f"{escaped(self.key_prefix)}*")
-        while not scanner.is_done:
-            if found := scanner.take(self._keys.internals.run(scanner.request())):
-                self._keys.delete_many(found)
+        pattern = f"{escaped(self.key_prefix)}*"
+        run_plan(self._internals, delete_matching_keys([self._space], pattern))
         return True
 
     def inc(self, key: str, delta: int = 1) -> int:
         """Add to an integer atomically. A missing key begins at 0, with the default timeout."""
-        return self._keys.incr(self._key(key), delta, ttl=self._ttl(None))
+        return self._keys.incr(self._make_key(key), delta, ttl=self._choose_ttl(None))
 
     def dec(self, key: str, delta: int = 1) -> int:
         """Subtract from an integer, as `inc` adds."""
         return self.inc(key, -delta)
 
 
-def _serialized(serializer: BaseSerializer, value: object) -> bytes:
+def _serialize_value(serializer: BaseSerializer, value: object) -> bytes:
     if (data := serializer.dumps(value)) is None:  # it has logged the reason
         raise TypeError(
             f"{type(serializer).__name__} cannot serialize the value; nothing was stored"

@@ -63,7 +63,8 @@ def find_members(listed: Sequence[str], path: str | None) -> Members:
     Raises:
         ConfigError: there is no member, or a setting is malformed.
     """
-    is_test, nodes = is_test_process(), _candidates(path)
+    is_test = is_test_process()
+    nodes = _candidates(path)
     if given_role() is Role.TEST:
         return _for_test([node for node in nodes if not node.process.is_worker])
     if listed:

@@ -62,11 +62,13 @@ class Outage:
 
     def __init__(self, node: Node[Any] | None = None) -> None:
         self.node = node
-        """That of the clients, if they have one."""
+        """The clients were created with this node, or without one."""
         self.has_answered = False
         """Whether a leader has answered since this process or its host's member started."""
-        self._until = self._called_at = -math.inf
-        self._refuses_stale = self._is_of_host = False
+        self._until = -math.inf
+        self._called_at = -math.inf
+        self._refuses_stale = False
+        self._is_of_host = False
         self._cause = ""
         # Only the thread of a sender uses its entries.
         self._waiting: dict[Sender, dict[asyncio.Timeout, Call]] = {}
@@ -91,13 +93,15 @@ class Outage:
         self._is_of_host = host_outage(self.node) > 0
         if self._is_of_host:
             self._cause = "another worker of this host has logged the reason"
-            self._until, self.has_answered = time.monotonic() + _PAUSE_SECONDS, True
+            self._until = time.monotonic() + _PAUSE_SECONDS
+            self.has_answered = True
 
     async def guard(self, call: Call, sender: Sender, work: Callable[[], Awaitable[_T]]) -> _T:
         """Do the work of a call on the client's thread, and end it if an outage begins."""
         wait = call.began + _SUSPECT_SECONDS - time.monotonic()
         timer = asyncio.get_running_loop().call_later(wait, self._suspect, sender, call.began)
-        waiting, limit = self._waiting.setdefault(sender, {}), asyncio.timeout(None)
+        waiting = self._waiting.setdefault(sender, {})
+        limit = asyncio.timeout(None)
         try:
             async with limit:
                 waiting[limit] = call
@@ -134,7 +138,9 @@ class Outage:
                 if now < self._until:
                     _log.info("a leader answers again, so calls of the cache wait for it again")
                     host_outage(self.node, 0)
-                self._until, self._refuses_stale, since = -math.inf, False, now
+                self._until = -math.inf
+                self._refuses_stale = False
+                since = now
                 if all(now - call.began < _SUSPECT_SECONDS for call in waiting.values()):
                     return
                 await asyncio.sleep(_SUSPECT_SECONDS)
@@ -163,7 +169,8 @@ class Outage:
             host_outage(self.node, _HOLDS_SECONDS)
         for limit, call in list(waiting.items()):
             if not call.is_stale or now - call.began >= _SUSPECT_SECONDS:
-                self._refuses_stale |= call.is_stale
+                if call.is_stale:
+                    self._refuses_stale = True
                 del waiting[limit]
                 limit.reschedule(0)
 

@@ -18,13 +18,11 @@ from rafthttp.features.cache.records import INTEGER_MAX, INTEGER_MIN
 from rafthttp.raft.errors import ConfigError
 
 _HASHED: Final = "sha256:"
-REMOVAL_SECONDS: Final = 10.0
-"""How long a caller that dies while it removes an untrusted value keeps others from doing so."""
 
 _MARK: Final = b"dj1:"
-_PICKLE_AT: Final = len(_MARK) + 32
+_PICKLE_AT: Final = len(_MARK) + hashlib.sha256().digest_size
 _PROTOCOL: Final = 5
-"""Not the highest, because the hosts of one cluster may run different versions of Python."""
+"""This is not pickle's highest protocol, because hosts may run different versions of Python."""
 _PURPOSE: Final = b"rafthttp.contrib.django"
 
 
@@ -45,50 +43,71 @@ def storable(key: str) -> str:
         return hashed(key)
 
 
-def encode(
-    secret: bytes,
-    namespace: str,
-    key: str,
-    value: object,
-    dumps: Callable[[object], bytes] | None = None,
-) -> Value:
-    """Return what the cluster keeps for a value. `dumps` replaces the function of `pickle`."""
-    if type(value) is int and INTEGER_MIN <= value <= INTEGER_MAX:
-        return value
-    pickled = pickle.dumps(value, _PROTOCOL) if dumps is None else dumps(value)
-    return b"".join((_MARK, _signature(secret, namespace, key, pickled), pickled))
+class Signer:
+    """Signs values with an application's secret, so that only its own values are unpickled.
 
+    Args:
+        get_secret: It returns the secret. Each use calls it, because settings may change.
+        get_fallbacks: It returns earlier secrets, whose signatures are still accepted.
+    """
 
-def verify(secrets: Iterable[bytes], namespace: str, key: str, stored: Value) -> int | memoryview:
-    """Return the integer or the pickle in a stored value, or raise `UntrustedValueError`."""
-    if isinstance(stored, int):
-        return stored
-    if isinstance(stored, str) or not stored.startswith(_MARK):
-        raise UntrustedValueError(
-            "it has no signature, so another program wrote it. Give that program another namespace"
-        )
-    signature, pickled = stored[len(_MARK) : _PICKLE_AT], memoryview(stored)[_PICKLE_AT:]
-    for secret in secrets:
-        if hmac.compare_digest(signature, _signature(secret, namespace, key, pickled)):
+    def __init__(
+        self,
+        get_secret: Callable[[], bytes],
+        get_fallbacks: Callable[[], Iterable[bytes]] = lambda: (),
+    ) -> None:
+        self._get_secret = get_secret
+        self._get_fallbacks = get_fallbacks
+
+    def encode(
+        self,
+        namespace: str,
+        key: str,
+        value: object,
+        dumps: Callable[[object], bytes] | None = None,
+    ) -> Value:
+        """Return what the cluster keeps for a value. `dumps` replaces the function of `pickle`."""
+        if type(value) is int and INTEGER_MIN <= value <= INTEGER_MAX:
+            return value
+        pickled = pickle.dumps(value, _PROTOCOL) if dumps is None else dumps(value)
+        return b"".join((_MARK, _sign(self._get_secret(), namespace, key, pickled), pickled))
+
+    def verify(self, namespace: str, key: str, stored: Value) -> int | memoryview:
+        """Return the integer or the pickle in a stored value, or raise `UntrustedValueError`."""
+        if isinstance(stored, int):
+            return stored
+        if isinstance(stored, str) or not stored.startswith(_MARK):
+            raise UntrustedValueError(
+                "it has no signature, so another program wrote it. Give that program another"
+                " namespace"
+            )
+        signature = stored[len(_MARK) : _PICKLE_AT]
+        pickled = memoryview(stored)[_PICKLE_AT:]
+        if hmac.compare_digest(signature, _sign(self._get_secret(), namespace, key, pickled)):
             return pickled
-    raise UntrustedValueError(
-        "it was signed with another SECRET_KEY, or was altered. Give all hosts the same SECRET_KEY,"
-        " keep an earlier one in SECRET_KEY_FALLBACKS, and give each project its own KEY_PREFIX"
-    )
+        for fallback in self._get_fallbacks():
+            if hmac.compare_digest(signature, _sign(fallback, namespace, key, pickled)):
+                return pickled
+        raise UntrustedValueError(
+            "it was signed with another SECRET_KEY, or was altered. Give all hosts the same"
+            " SECRET_KEY, keep an earlier one in SECRET_KEY_FALLBACKS, and give each project its"
+            " own KEY_PREFIX"
+        )
 
 
 def decode(verified: int | memoryview) -> object:
-    """Return the value for a result of `verify`."""
+    """Return the value for a result of `Signer.verify`."""
     return verified if isinstance(verified, int) else pickle.loads(verified)  # noqa: S301
 
 
-def _signature(secret: bytes, namespace: str, key: str, pickled: bytes | memoryview) -> bytes:
-    signer = _signer(secret).copy()
+def _sign(secret: bytes, namespace: str, key: str, pickled: bytes | memoryview) -> bytes:
+    signer = _prepare_hmac(secret).copy()
     signer.update(f"{len(namespace)}:{namespace}{len(key)}:{key}".encode())
     signer.update(pickled)
     return signer.digest()
 
 
 @lru_cache(maxsize=32)
-def _signer(secret: bytes) -> hmac.HMAC:
+def _prepare_hmac(secret: bytes) -> hmac.HMAC:
+    """Return an HMAC for callers to copy. Its key is derived, as the secret has other uses."""
     return hmac.new(hmac.digest(secret, _PURPOSE, "sha256"), digestmod="sha256")

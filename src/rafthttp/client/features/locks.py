@@ -54,11 +54,11 @@ def block(begin: Callable[[], Background], client: object, *args: Any) -> Genera
             yield Lock._of(hold)
             _check(hold)
         finally:
-            _leave(background, keeper, hold)
+            release_hold(background, keeper, hold)
             has_left = True
     finally:
         if not has_left:  # after a signal's exception, the lock would be renewed for ever
-            _leave(background, keeper, hold)
+            release_hold(background, keeper, hold)
 
 
 @asynccontextmanager
@@ -105,7 +105,7 @@ def _check(hold: Hold) -> None:
         raise hold.lost_error() from None
 
 
-def _leave(background: Background, keeper: LockKeeper, hold: Hold) -> None:
+def release_hold(background: Background, keeper: LockKeeper, hold: Hold) -> None:
     """End a block of `Client.lock`. Idempotent."""
     if hold.leave():
         with suppress(ShutdownError):

@@ -17,10 +17,13 @@ from rafthttp.contrib.django import plans
 from rafthttp.contrib.django.calls import Calls
 from rafthttp.contrib.django.layout import Layout
 from rafthttp.contrib.django.locks import CacheLock
-from rafthttp.contrib.django.plans import Plan
 from rafthttp.contrib.options import (
     is_redis_location,
     split_options,
+)
+from rafthttp.contrib.plans import (
+    Plan,
+    run_plan,
 )
 from rafthttp.contrib.signing import storable
 from rafthttp.raft.errors import ConfigError
@@ -83,6 +86,8 @@ class Cache(BaseCache):
             self._cluster = self._open(location, connection)
         except (ConfigError, TypeError, OverflowError) as error:
             raise ImproperlyConfigured(f"CACHES: {error}") from error
+        self._blocking = self._cluster.blocking.internals
+        self._on_loop = self._cluster.on_loop.internals
         reverse_key = params.get("REVERSE_KEY_FUNCTION")
         if isinstance(reverse_key, str):
             reverse_key = import_string(reverse_key)
@@ -93,10 +98,10 @@ class Cache(BaseCache):
         return cluster_for(location, **options)
 
     def _run(self, plan: Plan[_T]) -> _T:
-        return plans.run(self._cluster.blocking, plan)
+        return run_plan(self._blocking, plan)
 
     async def _run_on_loop(self, plan: Plan[_T]) -> _T:
-        return await plans.run_on_loop(self._cluster.on_loop, plan)
+        return await plans.run_plan_on_loop(self._on_loop, plan)
 
     def get(self, key: Any, default: Any = None, version: int | None = None) -> Any:
         """Return the value of a key, or `default`."""
@@ -339,7 +344,9 @@ def _warn_of_shared_keys() -> None:
     first: dict[str, str] = {}
     for alias, params in settings.CACHES.items():
         if str(params.get("BACKEND")).startswith("rafthttp.contrib.django."):
-            options = {str(name).upper(): one for name, one in params.get("OPTIONS", {}).items()}
+            options = {
+                str(name).upper(): value for name, value in params.get("OPTIONS", {}).items()
+            }
             space = options.get("NAMESPACE") or params.get("KEY_PREFIX") or ""
             other = first.setdefault(repr((params.get("LOCATION") or "", space)), alias)
             if other != alias:

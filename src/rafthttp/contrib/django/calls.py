@@ -13,8 +13,11 @@ from rafthttp.contrib.clients import AdapterCluster
 from rafthttp.contrib.django import extras, plans
 from rafthttp.contrib.django.ignoring import ignoring
 from rafthttp.contrib.django.layout import Layout, Place, may_match_only_copy
-from rafthttp.contrib.django.plans import Plan
 from rafthttp.contrib.django.sessions import SessionReads, UnusedCopies
+from rafthttp.contrib.plans import (
+    Plan,
+    delete_matching_keys,
+)
 from rafthttp.contrib.signing import decode
 from rafthttp.features.cache.arguments import decode_value
 from rafthttp.features.cache.scans import escaped
@@ -45,10 +48,13 @@ class Calls:
         ignores: bool,
         reverse_key: Callable[[str], str] | None,
     ) -> None:
-        self._backend, self._layout, self._cluster = backend, layout, cluster
+        self._backend = backend
+        self._layout = layout
+        self._cluster = cluster
         self._ignores = ignores
         self._reverse_key = reverse_key
-        self._sessions, self._copies = SessionReads(), UnusedCopies()
+        self._sessions = SessionReads()
+        self._copies = UnusedCopies()
 
     def place(self, key: Any, version: int | None) -> Place:
         """Return where a key is kept."""
@@ -61,14 +67,17 @@ class Calls:
             return self._backend.default_timeout
         return timeout if timeout is None or isinstance(timeout, timedelta) else float(timeout)
 
-    def _or(self, result: object, plan: Plan[_T], *places: Place) -> Plan[_T]:
-        """Give a plan the result that it has if the cluster fails, and that may be ignored."""
+    def _add_fallback(self, result: object, plan: Plan[_T], *places: Place) -> Plan[_T]:
+        """With `IGNORE_EXCEPTIONS`, let a plan return `result` if the cluster fails.
+
+        The plan still raises the error if one of its places is a session that no database has.
+        """
         if not self._ignores or any(place.is_only_copy for place in places):
             return plan
         return ignoring(plan, lambda: result, self._cluster)
 
-    def _scan_or(self, result: object, plan: Plan[_T], pattern: str) -> Plan[_T]:
-        return plan if may_match_only_copy(pattern) else self._or(result, plan)
+    def _add_scan_fallback(self, result: object, plan: Plan[_T], pattern: str) -> Plan[_T]:
+        return plan if may_match_only_copy(pattern) else self._add_fallback(result, plan)
 
     def _is_unused_copy(self, place: Place) -> bool:
         return self._ignores and place.is_session and not place.is_only_copy
@@ -96,24 +105,25 @@ class Calls:
             return self._sessions.get(place, default)
         if self._is_unused_copy(place):
             return self._copies.get(place, default)
-        return self._or(default, plans.get(place, default))
+        return self._add_fallback(default, plans.get(place, default))
 
     def set(self, key: Any, value: object, timeout: Any, version: int | None) -> Plan[None]:
         """Store a value."""
         place = self.place(key, version)
         if self._is_unused_copy(place):
-            return self._or(None, self._copies.store(place))
+            return self._add_fallback(None, self._copies.store(place))
         self._sessions.check_write(place)
-        return self._or(None, plans.store(place, value, self._seconds(timeout)), place)
+        return self._add_fallback(None, plans.store(place, value, self._seconds(timeout)), place)
 
     def add(self, key: Any, value: object, timeout: Any, version: int | None) -> Plan[bool]:
         """Store a value if the key is missing. django-ratelimit takes None for a failure."""
         place = self.place(key, version)
-        return self._or(None, plans.add(place, value, self._seconds(timeout)), place)
+        return self._add_fallback(None, plans.add(place, value, self._seconds(timeout)), place)
 
     def get_or_set(self, key: Any, default: Any, timeout: Any, version: int | None) -> Plan[Any]:
         """Read a value, or add one. A function computes it at most once."""
-        place, ttl = self.place(key, version), self._seconds(timeout)
+        place = self.place(key, version)
+        ttl = self._seconds(timeout)
         if not self._ignores or place.is_only_copy:
             return plans.get_or_set(place, default, ttl)
         once = cache(lambda: default() if callable(default) else default)
@@ -124,22 +134,22 @@ class Calls:
         place = self.place(key, version)
         if self._is_unused_copy(place):
             return plans.just(False)
-        return self._or(False, plans.has_key(place), place)
+        return self._add_fallback(False, plans.has_key(place), place)
 
     def touch(self, key: Any, timeout: Any, version: int | None) -> Plan[bool]:
         """Give a key a new timeout."""
         place = self.place(key, version)
-        return self._or(False, plans.touch(place, self._seconds(timeout)), place)
+        return self._add_fallback(False, plans.touch(place, self._seconds(timeout)), place)
 
     def delete(self, key: Any, version: int | None) -> Plan[bool]:
         """Remove a key."""
         place = self.place(key, version)
-        return self._or(False, plans.delete(place), place)
+        return self._add_fallback(False, plans.delete(place), place)
 
     def incr(self, key: Any, delta: int, version: int | None) -> Plan[int]:
         """Add to an integer."""
         place = self.place(key, version)
-        return self._or(None, plans.incr(place, delta), place)
+        return self._add_fallback(None, plans.incr(place, delta), place)
 
     def incr_version(self, key: Any, delta: int, version: int | None) -> Plan[int]:
         """Move a value to another version."""
@@ -150,51 +160,58 @@ class Calls:
             yield from plans.move(*places, self._backend.default_timeout)
             return old + delta
 
-        return self._or(None, move(), *places)
+        return self._add_fallback(None, move(), *places)
 
     def get_many(self, keys: Iterable[Any], version: int | None) -> Plan[dict[Any, Any]]:
         """Read several values."""
         places = {self.place(key, version): key for key in keys}
-        return self._or({}, plans.get_many(places), *places)
+        return self._add_fallback({}, plans.get_many(places), *places)
 
     def set_many(
         self, data: Mapping[Any, Any], timeout: Any, version: int | None
     ) -> Plan[list[Any]]:
-        """Store several values."""
-        items = {self.place(key, version): (key, value) for key, value in data.items()}
-        return self._or(list(data), plans.store_many(items, self._seconds(timeout)), *items)
+        """Store several values. The result lists the keys whose values were not stored."""
+        keys = {self.place(key, version): key for key in data}
+        values = {place: data[key] for place, key in keys.items()}
+        ttl = self._seconds(timeout)
+
+        def store_values() -> Plan[list[Any]]:
+            refused = yield from plans.store_many(values, ttl)
+            return [keys[place] for place in refused]
+
+        return self._add_fallback(list(data), store_values(), *keys)
 
     def delete_many(self, keys: Iterable[Any], version: int | None) -> Plan[None]:
         """Remove several keys."""
         places = [self.place(key, version) for key in keys]
-        return self._or(None, plans.delete_many(places), *places)
+        return self._add_fallback(None, plans.delete_many(places), *places)
 
     def clear(self) -> Plan[None]:
         """Remove all keys."""
-        return self._scan_or(None, plans.clear(self._layout.spaces), "*")
+        return self._add_scan_fallback(None, plans.clear(self._layout.spaces), "*")
 
     def ttl(self, key: Any, version: int | None) -> Plan[int | None]:
         """Read the seconds that a key has left."""
         place = self.place(key, version)
-        return self._or(0, extras.ttl(place), place)
+        return self._add_fallback(0, extras.ttl(place), place)
 
     def persist(self, key: Any, version: int | None) -> Plan[bool]:
         """Remove the timeout of a key."""
         place = self.place(key, version)
-        return self._or(False, extras.persist(place), place)
+        return self._add_fallback(False, extras.persist(place), place)
 
     def keys(self, search: str, version: int | None) -> Plan[list[str]]:
         """List keys as the application wrote them."""
         start, _, end = str(self._backend.make_key("\0", version)).partition("\0")
         reverse = self._reverse_key or (lambda key: key.removeprefix(start).removesuffix(end))
         plan = extras.keys(self._layout.spaces, self._pattern(search, version, None), reverse)
-        return self._scan_or([], plan, search)
+        return self._add_scan_fallback([], plan, search)
 
     def delete_pattern(self, pattern: str, version: int | None, prefix: str | None) -> Plan[int]:
         """Remove the keys that match a pattern."""
         layout = self._layout if prefix is None else self._layout.of_prefix(prefix)
-        plan = extras.delete_pattern(layout.spaces, self._pattern(pattern, version, prefix))
-        return self._scan_or(0, plan, pattern)
+        plan = delete_matching_keys(layout.spaces, self._pattern(pattern, version, prefix))
+        return self._add_scan_fallback(0, plan, pattern)
 
     def _pattern(self, pattern: str, version: int | None, prefix: str | None) -> str:
         backend = self._backend

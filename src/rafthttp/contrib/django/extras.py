@@ -7,7 +7,9 @@ from collections.abc import Callable, Iterable
 
 from rafthttp.contrib.django import plans
 from rafthttp.contrib.django.layout import Place
-from rafthttp.contrib.django.plans import Plan
+from rafthttp.contrib.plans import (
+    Plan,
+)
 from rafthttp.features.cache.requests import Requests
 from rafthttp.features.cache.scans import Scanner
 
@@ -31,20 +33,9 @@ def keys(
     spaces: Iterable[Requests], pattern: str, reverse: Callable[[str], str]
 ) -> Plan[list[str]]:
     """Return what `reverse` makes of each stored name that matches a pattern."""
-    found: dict[str, None] = {}
+    matches: dict[str, None] = {}
     for space in spaces:
         scanner = Scanner(space, pattern)
         while not scanner.is_done:
-            found |= dict.fromkeys(scanner.take((yield scanner.request())))
-    return list(map(reverse, found))
-
-
-def delete_pattern(spaces: Iterable[Requests], pattern: str) -> Plan[int]:
-    """Remove the keys that match a pattern, in several steps, and return their number."""
-    count = 0
-    for space in spaces:
-        scanner = Scanner(space, pattern)
-        while not scanner.is_done:
-            if found := scanner.take((yield scanner.request())):
-                count += len((yield space.delete(found)))
-    return count
+            matches |= dict.fromkeys(scanner.take((yield scanner.request())))
+    return list(map(reverse, matches))

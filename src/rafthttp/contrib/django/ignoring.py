@@ -12,7 +12,9 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from rafthttp.contrib.clients import AdapterCluster
-from rafthttp.contrib.django.plans import Plan
+from rafthttp.contrib.plans import (
+    Plan,
+)
 from rafthttp.features.cache.requests import Request
 from rafthttp.raft.errors import EntryTooLargeError, RaftError, VersionError
 from rafthttp.raft.support.bounded_log import BoundedLog
@@ -57,7 +59,8 @@ def ignoring(plan: Plan[Any], fallback: Callable[[], object], cluster: AdapterCl
                 result = yield step
             except Exception as error:  # noqa: BLE001 - the plan handles or raises it
                 if isinstance(step, Request):
-                    failed, name = error, step.operation.namespace
+                    failed = error
+                    name = step.operation.namespace
                 step = plan.throw(error)
             else:
                 step = plan.send(result)

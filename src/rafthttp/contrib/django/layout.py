@@ -104,7 +104,8 @@ def may_match_only_copy(pattern: str) -> bool:
     if settings.SESSION_ENGINE.startswith("django.contrib.sessions."):
         if settings.SESSION_ENGINE != _CACHE_ENGINE:
             return False
-        prefix, has_table = "django.contrib.sessions.", False
+        prefix = "django.contrib.sessions."
+        has_table = False
     else:
         prefix, has_table = _own_sessions()
     start = re.split(r"[*?[\\]", pattern)[0]

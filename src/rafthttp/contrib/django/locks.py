@@ -18,7 +18,7 @@ from types import SimpleNamespace
 from typing import Any, Final, Self, TypeVar, cast
 
 from rafthttp.client.background import Background
-from rafthttp.client.features.locks import LocksOfClient, _leave
+from rafthttp.client.features.locks import LocksOfClient, release_hold
 from rafthttp.client.sender import Sender
 from rafthttp.contrib.clients import AdapterCluster, never_definite
 from rafthttp.features.locks.claims import TTL_SECONDS_MIN
@@ -142,12 +142,13 @@ class CacheLock:
             wait = 0
         wait = None if wait is None else max(wait, 0)
         hold = Hold(self.name, max(self.timeout or _TTL_SECONDS, TTL_SECONDS_MIN), wait)
-        hold.client = client = self._cluster.client
+        client = self._cluster.client
+        hold.client = client
         held = _Held(client.internals.get_background(), hold)
         try:
             is_taken = self._run(held.background, lambda _: held.take(self.timeout))
         except BaseException:  # after a signal's exception, it could be renewed for ever
-            _leave(held.background, held.keeper, hold)
+            release_hold(held.background, held.keeper, hold)
             raise
         if is_taken:
             self._local.held = held
@@ -161,9 +162,10 @@ class CacheLock:
             LockNotOwnedError: it has reached its timeout, or was lost.
         """
         held = self._held()
-        self._local.held, was_owned = None, held.is_owned
+        self._local.held = None
+        was_owned = held.is_owned
         if not self._cluster.outage.is_known:
-            _leave(held.background, held.keeper, held.hold)
+            release_hold(held.background, held.keeper, held.hold)
         with suppress(ShutdownError):
             held.background.run(lambda _: held.end())
         if not was_owned:

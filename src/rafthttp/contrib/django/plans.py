@@ -1,26 +1,28 @@
-"""The requests that each call of Django's cache makes.
-
-A *plan* is a generator that yields requests, gets their results or exceptions, and returns the
-result of the call. It waits for nothing, so blocking and async callers share it. In place of a
-request it may yield a function that must not run on an event loop.
-"""
+"""The plan for each call of Django's cache. `contrib/plans.py` explains what a plan is."""
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Generator, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any, Final, TypeAlias, TypeVar
 
 from asgiref.sync import sync_to_async
+from django.conf import settings
 from django.core.exceptions import SynchronousOnlyOperation
+from django.utils.encoding import force_bytes
 
-from rafthttp.contrib.django import signing
 from rafthttp.contrib.django.layout import Place
-from rafthttp.contrib.signing import REMOVAL_SECONDS, UntrustedValueError, decode, hashed
+from rafthttp.contrib.plans import (
+    Plan,
+    delete_keys,
+    read_keys,
+    remove_untrusted,
+    store_keys,
+)
+from rafthttp.contrib.signing import Signer, UntrustedValueError, decode
 from rafthttp.features.cache.arguments import Value, checked_integer
-from rafthttp.features.cache.handles import AsyncCache, Cache
-from rafthttp.features.cache.records import KEYS_MAX
+from rafthttp.features.cache.internals import AsyncCacheInternals
 from rafthttp.features.cache.requests import Request, Requests
 from rafthttp.raft.errors import EntryTooLargeError, RaftError
 from rafthttp.raft.support.bounded_log import BoundedLog
@@ -28,7 +30,6 @@ from rafthttp.raft.support.durations import Duration
 from rafthttp.raft.support.effects import note_effect
 
 _T = TypeVar("_T")
-Plan: TypeAlias = Generator[Request[Any] | Callable[[], Any], Any, _T]
 _Ttl: TypeAlias = Duration | None
 
 _MISSING: Final = object()
@@ -36,35 +37,20 @@ _MISSING: Final = object()
 _log: Final = BoundedLog(logging.getLogger("rafthttp.contrib.django"))
 
 
-def run(cache: Cache, plan: Plan[_T]) -> _T:
-    """Carry out a plan, and return its result."""
-    try:
-        step = next(plan)
-        while True:
-            try:
-                result = cache.internals.run(step) if isinstance(step, Request) else step()
-            except Exception as error:  # noqa: BLE001 - the plan handles or raises it
-                step = plan.throw(error)
-            else:
-                step = plan.send(result)
-    except StopIteration as end:
-        value: _T = end.value
-        return value
-    except RaftError:
-        note_effect()  # also for an error that no request has raised, such as a size limit
-        raise
+_signer: Final = Signer(
+    get_secret=lambda: force_bytes(settings.SECRET_KEY),
+    get_fallbacks=lambda: map(force_bytes, settings.SECRET_KEY_FALLBACKS),
+)
 
 
-async def run_on_loop(cache: AsyncCache, plan: Plan[_T]) -> _T:
-    """Do the same as `run` in a coroutine."""
+async def run_plan_on_loop(cache: AsyncCacheInternals, plan: Plan[_T]) -> _T:
+    """Carry out a plan, and return its result. Functions that it yields run on Django's thread."""
     try:
         step = next(plan)
         while True:
             try:
                 result = await (
-                    cache.internals.run(step)
-                    if isinstance(step, Request)
-                    else sync_to_async(step)()
+                    cache.run(step) if isinstance(step, Request) else sync_to_async(step)()
                 )
             except Exception as error:  # noqa: BLE001 - the plan handles or raises it
                 step = plan.throw(error)
@@ -86,8 +72,8 @@ def just(result: _T) -> Plan[_T]:
 
 def get(place: Place, default: object) -> Plan[Any]:
     """Return a value, or `default`."""
-    found = trusted(place, (yield place.space.get(place.key, None, place.is_stale)))
-    return default if found is None else (yield from _converting(decode, found))
+    verified = trusted(place, (yield place.space.get(place.key, None, place.is_stale)))
+    return default if verified is None else (yield from _convert_value(decode, verified))
 
 
 def has_key(place: Place) -> Plan[bool]:
@@ -97,7 +83,7 @@ def has_key(place: Place) -> Plan[bool]:
 
 def store(place: Place, value: object, ttl: _Ttl) -> Plan[None]:
     """Store a value, or remove the old one if the new one is too large."""
-    encoded = yield from _encoded(place, value)
+    encoded = yield from _encode_value(place, value)
     try:
         yield place.space.store(place.key, encoded, ttl, True)
     except EntryTooLargeError as error:
@@ -107,32 +93,17 @@ def store(place: Place, value: object, ttl: _Ttl) -> Plan[None]:
 
 def add(place: Place, value: object, ttl: _Ttl) -> Plan[bool]:
     """Store a value unless the key has a trusted one, and return whether it was stored."""
-    encoded = yield from _encoded(place, value)
+    encoded = yield from _encode_value(place, value)
     stored = yield place.space.get(place.key, None, False)
     if trusted(place, stored) is not None:
         return False
-    if stored is not None and not (yield from _remove_untrusted(place, stored)):
+    if stored is not None and not (yield from remove_untrusted(place.space, place.key, stored)):
         return False
     try:
         return bool((yield place.space.store(place.key, encoded, ttl, False)))
     except EntryTooLargeError as error:
         _report_too_large(place, error)
         return False
-
-
-def _remove_untrusted(place: Place, stored: Value) -> Plan[bool]:
-    """Remove a value, unless another caller is doing so.
-
-    Without the claim, a second caller could remove what the first has just added, and `add` would
-    return True to both.
-    """
-    space, claim = place.space, f"{hashed(place.key)}/removal"
-    if not (yield space.store(claim, 1, REMOVAL_SECONDS, False)):
-        return False
-    if (yield space.get(place.key, None, False)) == stored:
-        yield space.delete([place.key])
-    yield space.delete([claim])
-    return True
 
 
 def get_or_set(place: Place, default: object, ttl: _Ttl) -> Plan[Any]:
@@ -143,12 +114,12 @@ def get_or_set(place: Place, default: object, ttl: _Ttl) -> Plan[Any]:
     value = default() if callable(default) else default
     if (yield from add(place, value, ttl)):
         return value
-    return (yield from get(_current(place), value))
+    return (yield from get(_forbid_stale(place), value))
 
 
 def touch(place: Place, ttl: _Ttl) -> Plan[bool]:
     """Give a trusted value a new ttl, and return whether there is one."""
-    if not (yield from has_key(_current(place))):
+    if not (yield from has_key(_forbid_stale(place))):
         return False
     return bool((yield place.space.touch([place.key], ttl)))
 
@@ -166,7 +137,7 @@ def incr(place: Place, delta: int) -> Plan[int]:
     except KeyError:
         pass
     except TypeError:
-        if (yield from has_key(_current(place))):
+        if (yield from has_key(_forbid_stale(place))):
             raise TypeError(
                 f"the value of {place} is no int of 64 bits, so the cluster cannot add to it;"
                 " nothing was changed"
@@ -176,7 +147,7 @@ def incr(place: Place, delta: int) -> Plan[int]:
 
 def move(old: Place, new: Place, ttl: _Ttl) -> Plan[None]:
     """Give a value another key. The signature covers the key, so the value is signed again."""
-    value = yield from get(_current(old), _MISSING)
+    value = yield from get(_forbid_stale(old), _MISSING)
     if value is _MISSING:
         raise _not_found(old)
     if new != old:
@@ -186,46 +157,38 @@ def move(old: Place, new: Place, ttl: _Ttl) -> Plan[None]:
 
 def get_many(keys: Mapping[Place, _T]) -> Plan[dict[_T, Any]]:
     """Return the values that exist, each under the caller's name for its place."""
-    found: dict[Place, object] = {}
-
-    def read(space: Requests, part: list[Place]) -> Plan[None]:
-        values = yield space.get_many([place.key for place in part], part[0].is_stale)
-        for place in part:
-            if (one := trusted(place, values.get(place.key))) is not None:
-                found[place] = yield from _converting(decode, one)
-
-    yield from _in_parts(keys, read)
-    return {key: found[place] for place, key in keys.items() if place in found}
+    values: dict[Place, object] = {}
+    for space, places in _group_by_namespace(keys).items():
+        is_stale = next(iter(places.values())).is_stale  # it is the same in a whole namespace
+        stored = yield from read_keys(space, places, is_stale=is_stale)
+        for key, place in places.items():
+            if (verified := trusted(place, stored.get(key))) is not None:
+                values[place] = yield from _convert_value(decode, verified)
+    return {name: values[place] for place, name in keys.items() if place in values}
 
 
-def store_many(items: Mapping[Place, tuple[_T, object]], ttl: _Ttl) -> Plan[list[_T]]:
-    """Store the values in pairs of a name and a value. Return the names of those too large."""
+def store_many(values: Mapping[Place, object], ttl: _Ttl) -> Plan[list[Place]]:
+    """Store values. Remove the old value where the new one is too large, and return such places."""
     encoded: dict[Place, Value] = {}
-    for place, (_, value) in items.items():
-        encoded[place] = yield from _encoded(place, value)
+    for place, value in values.items():
+        encoded[place] = yield from _encode_value(place, value)
     refused: list[Place] = []
 
-    def write(space: Requests, part: list[Place]) -> Plan[None]:
-        try:
-            yield space.store_many({place.key: encoded[place] for place in part}, ttl, True)
-        except EntryTooLargeError as error:
-            if len(part) > 1:
-                raise
-            _report_too_large(part[0], error)
-            refused.append(part[0])
-            yield from delete(part[0])
+    def refuse_value(places: dict[str, Place], key: str, error: EntryTooLargeError) -> Plan[None]:
+        _report_too_large(places[key], error)
+        refused.append(places[key])
+        yield from delete(places[key])
 
-    yield from _in_parts(items, write)
-    return [items[place][0] for place in refused]
+    for space, places in _group_by_namespace(values).items():
+        by_key = {key: encoded[place] for key, place in places.items()}
+        yield from store_keys(space, by_key, ttl, on_too_large=partial(refuse_value, places))
+    return refused
 
 
 def delete_many(places: Iterable[Place]) -> Plan[None]:
     """Remove keys."""
-
-    def remove(space: Requests, part: list[Place]) -> Plan[None]:
-        yield space.delete([place.key for place in part])
-
-    return _in_parts(places, remove)
+    for space, keys in _group_by_namespace(places).items():
+        yield from delete_keys(space, keys)
 
 
 def clear(spaces: Iterable[Requests]) -> Plan[None]:
@@ -234,34 +197,23 @@ def clear(spaces: Iterable[Requests]) -> Plan[None]:
         yield space.clear()
 
 
-def _in_parts(
-    places: Iterable[Place], call: Callable[[Requests, list[Place]], Plan[None]]
-) -> Plan[None]:
-    """Make one call for each namespace, and more where the cluster's limits demand it."""
-    groups: dict[Requests, list[Place]] = {}
+def _group_by_namespace(places: Iterable[Place]) -> dict[Requests, dict[str, Place]]:
+    """Return the places of each namespace by their keys. A request concerns only one namespace."""
+    groups: dict[Requests, dict[str, Place]] = {}
     for place in places:
-        groups.setdefault(place.space, []).append(place)
-    for space, group in groups.items():
-        parts = [group[at : at + KEYS_MAX] for at in range(0, len(group), KEYS_MAX)][::-1]
-        while parts:
-            part = parts.pop()
-            try:
-                yield from call(space, part)
-            except EntryTooLargeError:
-                if len(part) == 1:
-                    raise
-                parts += part[len(part) // 2 :], part[: len(part) // 2]
+        groups.setdefault(place.space, {})[place.key] = place
+    return groups
 
 
-def _current(place: Place) -> Place:
+def _forbid_stale(place: Place) -> Place:
     return place._replace(is_stale=False)
 
 
-def _encoded(place: Place, value: object) -> Plan[Value]:
-    return _converting(signing.encode, place.space.name, place.key, value)
+def _encode_value(place: Place, value: object) -> Plan[Value]:
+    return _convert_value(_signer.encode, place.space.name, place.key, value)
 
 
-def _converting(convert: Callable[..., _T], *args: object) -> Plan[_T]:
+def _convert_value(convert: Callable[..., _T], *args: object) -> Plan[_T]:
     """Pickle or unpickle. That may use the database, as a `QuerySet` does, and so need a thread."""
     try:
         return convert(*args)
@@ -273,7 +225,7 @@ def _converting(convert: Callable[..., _T], *args: object) -> Plan[_T]:
 def trusted(place: Place, stored: Value | None) -> int | memoryview | None:
     """Return what `decode` takes, or None for a value that is missing or has another signature."""
     try:
-        return None if stored is None else signing.verify(place.space.name, place.key, stored)
+        return None if stored is None else _signer.verify(place.space.name, place.key, stored)
     except UntrustedValueError as error:
         _log.warning("The value of %s counts as missing: %s.", str(place), str(error))
         return None

@@ -7,6 +7,9 @@ from typing import Any, NoReturn
 
 from rafthttp.contrib.django import plans
 from rafthttp.contrib.django.layout import Place
+from rafthttp.contrib.plans import (
+    Plan,
+)
 from rafthttp.raft.errors import RaftHttpError
 
 
@@ -32,12 +35,13 @@ class SessionReads:
     def __init__(self) -> None:
         self.failed: _Unread | None = None
 
-    def get(self, place: Place, default: object) -> plans.Plan[Any]:
+    def get(self, place: Place, default: object) -> Plan[Any]:
         """Return a session, `default`, or an object that raises the error of the read."""
         try:
             session = yield from plans.get(place, default)
         except (RaftHttpError, RuntimeError) as error:  # the second: it would block its own node
-            session = self.failed = _Unread(place, error)
+            self.failed = _Unread(place, error)
+            session = self.failed
         else:
             self.failed = None
         return session
@@ -65,16 +69,17 @@ class UnusedCopies:
     def __init__(self) -> None:
         self._missed: Place | None = None
 
-    def get(self, place: Place, default: object) -> plans.Plan[Any]:
+    def get(self, place: Place, default: object) -> Plan[Any]:
         """Return `default`."""
         self._missed = place
         return plans.just(default)
 
-    def store(self, place: Place) -> plans.Plan[None]:
+    def store(self, place: Place) -> Plan[None]:
         """Remove the copy of a changed session, because a host without the option may read it.
 
         The first write after a miss is no change: Django stores what it has read in the database.
         """
-        missed, self._missed = self._missed, None
+        missed = self._missed
+        self._missed = None
         if place != missed:
             yield from plans.delete(place)

@@ -189,10 +189,10 @@ async def test_without_members_calls_fail_as_limits_expects(scheme: str) -> None
         ("", {}, "", {}, 1),
         ("a:1,b:2/", {"timeout": timedelta(seconds=3)}, "a:1,b:2", {"timeout": timedelta(0, 3)}, 1),
         (
-            "?timeout=0.5&path=/a%20b&tls=no",
+            "?timeout=0.5&path=/a%2Db&tls=no",
             {},
             "",
-            {"timeout": 0.5, "path": "/a b", "tls": None},
+            {"timeout": 0.5, "path": "/a-b", "tls": None},
             0.5,
         ),
         (

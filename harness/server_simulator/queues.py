@@ -162,12 +162,13 @@ class Tasks(Work):
             )
         is_retry = delivery.attempts > before.attempts
         self.hosts.seen["retry" if is_retry else "repetition"] += 1
-        is_stopping = consumer._is_stopping or not consumer._wish[1]
+        _, prefetch_limit = consumer._prefetch
+        is_stopping = consumer._is_stopping or not prefetch_limit
         has_counted = is_retry or delivery.losses > before.losses
         has_begun = before.number in self._begun_deliveries
         if has_begun and not (has_counted or process.is_stop_requested):
             self._fail(f"counted: {process.name} had begun {before}, and nothing has counted")
-        has_left = consumer._leaves or before.lease.stalled_seconds >= _TTL_SECONDS
+        has_left = consumer._is_leaving or before.lease.stalled_seconds >= _TTL_SECONDS
         is_interrupted = is_stopping or process.has_task_fault
         has_returned = is_interrupted and before.number not in before.lease.held
         if is_retry or has_left or has_returned:

@@ -82,13 +82,13 @@ def read_for_each_socket(patch):
 
 
 def take_live_listeners_back(patch):
-    begin = Listeners._begin
+    begin = Listeners._start_listeners
 
     def begin_as_ready(own, listeners, now):
         begin(own, listeners, now)
         own._make_ready(listeners)
 
-    patch.setattr(Listeners, "_begin", begin_as_ready)
+    patch.setattr(Listeners, "_start_listeners", begin_as_ready)
 
 
 def drop_the_oldest_of_all(patch):

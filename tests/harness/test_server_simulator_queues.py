@@ -11,7 +11,7 @@ from rafthttp.features.queues import consumer, suspects
 from rafthttp.features.queues.dispatch import Dispatch
 from rafthttp.features.queues.endings import Endings
 from rafthttp.features.queues.state import QueueState
-from rafthttp.features.queues.subscription import _Inbox
+from rafthttp.features.queues.subscription import _SubscriberInbox
 
 pytestmark = pytest.mark.slow
 
@@ -68,8 +68,8 @@ def blame_suspects_that_share_a_consumer(patch):
 
 
 def pass_broadcasts_on_twice(patch):
-    put = _Inbox.put
-    patch.setattr(_Inbox, "put", lambda *given: (put(*given), put(*given)))
+    put = _SubscriberInbox.put
+    patch.setattr(_SubscriberInbox, "put", lambda *given: (put(*given), put(*given)))
 
 
 def renew_too_often(patch):
@@ -77,8 +77,10 @@ def renew_too_often(patch):
 
 
 def hide_gaps(patch):
-    put = _Inbox.put
-    patch.setattr(_Inbox, "put", lambda inbox, index, body: body and put(inbox, index, body))
+    put = _SubscriberInbox.put
+    patch.setattr(
+        _SubscriberInbox, "put", lambda inbox, index, body: body and put(inbox, index, body)
+    )
 
 
 @pytest.mark.parametrize(

@@ -30,7 +30,7 @@ from rafthttp.features.queues.subscription import (
     ListenerLoop,
     build_publish_call,
 )
-from rafthttp.features.queues.tasks import Tasks
+from rafthttp.features.queues.tasks import TaskRegistry
 from rafthttp.features.requests import Decoding, FeatureCall, result_of
 from rafthttp.host.host import Host
 from rafthttp.host.passing import Passer
@@ -221,7 +221,7 @@ class Node(Generic[M]):
         cluster = None if self._typed is None else self._typed.cluster
         self.job: Final = Jobs(cluster, self._lock_job)
         """Declares a function that runs on one process of the cluster at a time."""
-        self.task: Final = Tasks(cluster, self.job, self._ask)
+        self.task: Final = TaskRegistry(cluster, self.job, self._ask)
         """Declares a function that runs on some process of the cluster after each `enqueue`."""
         self.cache: Final = AsyncCache(self._use, reader=self._reader)
         """Keys that expire, which all members share. It needs a node without an `FSM`."""

@@ -6,7 +6,7 @@ import os
 from typing import Protocol
 
 from rafthttp.features.jobs.jobs import Jobs
-from rafthttp.features.queues.tasks import Tasks
+from rafthttp.features.queues.tasks import TaskRegistry
 from rafthttp.host.host import Host
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.messages import Request, Response
@@ -33,7 +33,7 @@ class ServedNode(Protocol):
         ...
 
     @property
-    def task(self) -> Tasks:
+    def task(self) -> TaskRegistry:
         """See `Node.task`."""
         ...
 

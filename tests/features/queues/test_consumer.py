@@ -99,10 +99,10 @@ async def test_a_consumer_that_can_write_but_not_read_gives_its_messages_back(mo
     async with Node() as node, AsyncClient(node, timeout=0.2) as client:
         consumer = ClientConsumer(client, got.append, lambda: losses.append(1), ttl=2)
         with monkeypatch.context() as patch:
-            patch.setattr(QueueFeature, "_receive", fail)
+            patch.setattr(QueueFeature, "_poll_deliveries", fail)
             consumer.set_prefetch(["q"], 1)
             await consumer.aflush(10)
-            patch.setattr(QueueFeature, "_listen", fail)
+            patch.setattr(QueueFeature, "_poll_broadcasts", fail)
             await node._ask(calls.put("q", b"1"))
             await until(lambda: losses, "the consumer leaves")
             now = await figures(node)

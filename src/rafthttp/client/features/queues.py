@@ -32,14 +32,14 @@ class _Client(Protocol):
 
 
 class QueuesOfClient:
-    """Implements `Part`. Only the client's thread may use its attributes."""
+    """The `Part` of a client for queues and broadcasts. Only the client's thread may use it."""
 
     def __init__(self, sender: Sender) -> None:
         self._sender = sender
         self.listeners = Listeners(self.ask, sender.tasks)
 
     async def ask(self, call: calls.QueueCall[Any]) -> Any:
-        """Carry out a call for which no worker of a web server waits."""
+        """Carry out a call as background work, for which no worker of a web server waits."""
         return call.result(await self._sender.send_in_background(SendableUse(call)))
 
     def start(self) -> None:
@@ -53,45 +53,50 @@ class QueuesOfClient:
         self.listeners.end()
 
 
-def _part(background: Background) -> QueuesOfClient:
+def _get_queues(background: Background) -> QueuesOfClient:
     return cast("QueuesOfClient", background.parts[QueuesOfClient])
 
 
 def get_listener_loop(client: _Client, *, blocks: bool) -> ListenerLoop:
-    """Return where the listeners of a client run."""
+    """Return access to the loop of a client's listeners. With `blocks`, its `run` blocks."""
     background = client.internals.get_background()
     run: Any = background.run if blocks else background.run_on_loop
-    listeners, timeout = _part(background).listeners, background.sender.timeout
-    # The subscription keeps the client, whose collection would end the thread.
-    return ListenerLoop(
-        listeners,
-        background.post,
-        lambda work, _=client: run(lambda _: work()),  # type: ignore[misc]
-        timeout,
-    )
+
+    # The default argument keeps the client alive. Its collection would end the thread.
+    def run_on_thread(work: Callable[[], object], _client: _Client = client) -> Any:
+        return run(lambda _sender: work())
+
+    listeners = _get_queues(background).listeners
+    return ListenerLoop(listeners, background.post, run_on_thread, background.sender.timeout)
 
 
 class ClientListener:
-    """Calls `take` on a client's thread with each broadcast of a topic, and with None at a gap."""
+    """Listens to one topic on a client's thread.
 
-    def __init__(self, client: _Client, topic: str, take: Callable[[bytes | None], object]) -> None:
+    It calls `on_broadcast` with the body of each broadcast, and with None if some were missed.
+    """
+
+    def __init__(
+        self, client: _Client, topic: str, on_broadcast: Callable[[bytes | None], object]
+    ) -> None:
         topic = calls.check_name(topic, "the topic")
-        self._listener = TopicListener(topic, lambda _, body: take(body))
-        self._client, self._background = client, client.internals.get_background()
-        self._listeners = _part(self._background).listeners
+        self._listener = TopicListener(topic, lambda _, body: on_broadcast(body))
+        self._client = client
+        self._background = client.internals.get_background()
+        self._listeners = _get_queues(self._background).listeners
         self._background.post(partial(self._listeners.add, self._listener), starts=True)
 
     def wait(self, timeout: float | None = None) -> None:
-        """Wait until it gets all that is published from then on, or raise `TimedOutError`."""
+        """Block until the listener will get each later broadcast, or raise `TimedOutError`."""
         if not self._listener.has_begun:
-            self._background.run(partial(self._begin, timeout))
+            self._background.run(partial(self._begin_listening, timeout))
 
     async def await_start(self, timeout: float | None = None) -> None:
-        """Do the same as `wait`, and let the running event loop wait."""
+        """Wait until the listener will get each later broadcast, or raise `TimedOutError`."""
         if not self._listener.has_begun:
-            await self._background.run_on_loop(partial(self._begin, timeout))
+            await self._background.run_on_loop(partial(self._begin_listening, timeout))
 
-    async def _begin(self, timeout: float | None, sender: Sender) -> None:
+    async def _begin_listening(self, timeout: float | None, sender: Sender) -> None:
         await self._listeners.begin(self._listener, sender.timeout if timeout is None else timeout)
 
     def close(self) -> None:
@@ -105,46 +110,59 @@ class ClientConsumer(QueueConsumer):
     def __init__(
         self,
         client: _Client,
-        take: Callable[[Delivery], object],
+        on_delivery: Callable[[Delivery], object],
         on_lost: Callable[[], object] | None = None,
         ttl: Duration = 10.0,
         *,
         takes_reports: bool = False,
     ) -> None:
-        super().__init__(take, on_lost, ttl, takes_reports=takes_reports)
-        self._client, self._background = client, client.internals.get_background()
+        super().__init__(on_delivery, on_lost, ttl, takes_reports=takes_reports)
+        self._client = client
+        self._background = client.internals.get_background()
         self._ended = asyncio.Event()
-        self._background.post(self._start, starts=True)
+        self._background.post(self._start_consuming, starts=True)
 
-    def _start(self) -> None:
-        tasks, ask = self._background.sender.tasks, _part(self._background).ask
+    def _start_consuming(self) -> None:
+        tasks = self._background.sender.tasks
+        ask = _get_queues(self._background).ask
 
         async def run() -> None:
             await self.run(ask, tasks.owner)
             self._ended.set()
-            await asyncio.Event().wait()
+            await asyncio.Event().wait()  # the supervisor would restart a task that returns
 
         self._task = tasks.keep("consumes queues", run)
 
     def flush(self, timeout: float | None = None) -> None:
-        """Do what `QueueConsumer.drain` says, or raise `TimedOutError`."""
-        self._background.run(partial(self._flush, timeout))
+        """Block until earlier changes are committed, and deliveries assigned by then have come.
+
+        Raises:
+            TimedOutError: No leader has answered in time. The consumer keeps trying.
+        """
+        self._background.run(partial(self._drain_within, timeout))
 
     async def aflush(self, timeout: float | None = None) -> None:
-        """Do the same as `flush`, and let the running event loop wait."""
-        await self._background.run_on_loop(partial(self._flush, timeout))
+        """Wait until earlier changes are committed, and deliveries assigned by then have come.
+
+        Raises:
+            TimedOutError: No leader has answered in time. The consumer keeps trying.
+        """
+        await self._background.run_on_loop(partial(self._drain_within, timeout))
 
     def close(self) -> None:
-        """Send what is left, and return the other messages. It does nothing in a forked child."""
+        """Send the remaining settlements, requeue the unsettled messages, and stop consuming.
+
+        In a forked child, this does nothing.
+        """
         with suppress(ShutdownError):
-            self._background.run(self._close, cancels=False)
+            self._background.run(self._leave_cluster, cancels=False)
 
     async def aclose(self) -> None:
-        """Do the same as `close`, and let the running event loop wait."""
+        """Send the remaining settlements, requeue the unsettled messages, and stop consuming."""
         with suppress(ShutdownError):
-            await self._background.run_on_loop(self._close, cancels=False)
+            await self._background.run_on_loop(self._leave_cluster, cancels=False)
 
-    async def _flush(self, timeout: float | None, sender: Sender) -> None:
+    async def _drain_within(self, timeout: float | None, sender: Sender) -> None:
         seconds = sender.timeout if timeout is None else timeout
         try:
             async with asyncio.timeout(seconds):
@@ -153,7 +171,8 @@ class ClientConsumer(QueueConsumer):
             text = f"no leader has answered a consumer within {seconds:g} s, and it keeps trying"
             raise TimedOutError(text, outcome=Outcome.UNKNOWN) from None
 
-    async def _close(self, sender: Sender) -> None:
+    async def _leave_cluster(self, sender: Sender) -> None:
+        """Let the consumer leave within the client's timeout, and cancel its task in any case."""
         if self._task.done():
             return
         self.leave()

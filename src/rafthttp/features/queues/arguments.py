@@ -44,15 +44,22 @@ from rafthttp.state.values.writer import Writer
 _log: Final = logging.getLogger("rafthttp.node")
 
 QUEUE_PREFIX: Final = "task/"
-DECLARED: Final = "_raft_task"
-"""Attribute of a function that is a task: its `TaskSignature`."""
+SIGNATURE_ATTRIBUTE: Final = "_raft_task"
+"""A function that is declared as a task has its `TaskSignature` in this attribute."""
 
-_UNCHECKED, _COMMAND, _CHECKED = range(3)
-"""The source of a body: a caller without the task's annotations, a command, or one with them."""
-_COMMAND_HEAD: Final = bytes([0x94, _COMMAND])
-"""Begins the body of a command: an array of four, and its source."""
+_SOURCE_UNCHECKED: Final = 0
+"""A body with this source comes from a caller that does not have the task's annotations."""
+_SOURCE_COMMAND: Final = 1
+"""A body with this source comes from a command of the state machine."""
+_SOURCE_CHECKED: Final = 2
+"""A body with this source comes from a caller that has checked it against the annotations."""
+
+_MSGPACK_ARRAY_OF_FOUR: Final = 0x94
+_COMMAND_HEAD: Final = bytes([_MSGPACK_ARRAY_OF_FOUR, _SOURCE_COMMAND])
+"""Each body that a command has written begins with these bytes."""
 
 OPTIONS: Final = ("delay", "key", "priority", "expires")
+"""`enqueue` takes these keywords itself, so it cannot pass them to a task."""
 
 
 class TaskSignature:
@@ -64,7 +71,11 @@ class TaskSignature:
 
     @cached_property
     def method(self) -> Method:
-        """Checks the arguments. It raises `TypeError` for a parameter that cannot be kept."""
+        """The `Method` that checks arguments against the task's annotations.
+
+        Raises:
+            TypeError: A parameter cannot be stored, or is named like an option of `enqueue`.
+        """
         types = Types()
         signature = MethodSignature("", self._function, types, is_method=False)
         for name in OPTIONS:
@@ -79,32 +90,32 @@ class TaskSignature:
     def write(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> bytes:
         """Check arguments, and return their body. The runner adds the defaults."""
         method = self.method
-        method.bound(args, kwargs)
-        given = method.given(args, kwargs)
-        method.write(given, method.table)
-        return _written(method.table, (), given, _CHECKED)
+        method.bound(args, kwargs)  # raises if an argument is missing or unknown
+        arguments = method.given(args, kwargs)
+        method.write(arguments, method.table)  # raises if a value does not fit its annotation
+        return _encode_body(method.table, (), arguments, _SOURCE_CHECKED)
 
-    def read(self, body: bytes, stored: Table, *, is_strict: bool = True) -> tuple[Any, ...]:
+    def read(self, body: bytes, state_table: Table, *, is_strict: bool = True) -> tuple[Any, ...]:
         """Return all arguments in a body by position, or raise `TypeError` if they do not fit.
 
         Args:
-            body: of a message.
-            stored: the table of the state machine.
-            is_strict: whether to refuse what another release has written, if a value would change.
+            body: This body of a message has the encoded arguments.
+            state_table: The state machine's table of classes decodes a body from a command.
+            is_strict: If true, a body of another release is refused if a value would change.
         """
         method = self.method
         try:
             source, trees, kwargs, parts = unpack(body)
-            reader = Reader(stored if source == _COMMAND else method.table)
-            args = [reader.value(one) for one in trees]
+            reader = Reader(state_table if source == _SOURCE_COMMAND else method.table)
+            args = [reader.value(tree) for tree in trees]
             reader.values(kwargs)
             check_parts(parts if is_strict else {}, method.table)
         except (UnreadableError, ValueError, TypeError, AttributeError, LookupError) as error:
             raise TypeError(f"the message cannot be read: {error}") from error
-        method.bound(args, kwargs)
-        given = method.given(args, kwargs)
-        method.write(given, method.table, has_limits=source != _CHECKED)
-        return astuple(method.bind(**given))
+        method.bound(args, kwargs)  # raises if an argument is missing or unknown
+        arguments = method.given(args, kwargs)
+        method.write(arguments, method.table, has_limits=source != _SOURCE_CHECKED)
+        return astuple(method.bind(**arguments))
 
 
 def build_enqueue_call(
@@ -117,7 +128,7 @@ def build_enqueue_call(
     expires: Duration | None,
 ) -> calls.QueueCall[int]:
     """Return the call for `enqueue` of a node or a client."""
-    queue, signature = _find(task)
+    queue, signature = _resolve_task(task)
     body = write_body(args, kwargs) if signature is None else signature.write(args, kwargs)
     return calls.put(
         queue, body, priority=priority, delay=delay, expires=expires, key=key, **claim_room(queue)
@@ -136,24 +147,29 @@ def build_command_put(
     *,
     is_tolerant: bool = False,
 ) -> Put:
-    """Return the operation for `StateMachine.enqueue`, whose table has the stored names.
+    """Return the operation for `StateMachine.enqueue`, or raise `TypeError` for a bad argument.
 
-    With `is_tolerant`, it writes the `stand_in` of a value, which a restored copy has in its place.
+    `table` has the names under which the state machine stores classes. With `is_tolerant`, a value
+    is written as its `stand_in`, which a restored copy has in place of the value.
     """
     if not isinstance(task, str):
         raise TypeError("self.enqueue takes the name of a task, which every release reads alike")
     try:
-        body = _written(table, args, kwargs, _COMMAND, is_tolerant)
+        body = _encode_body(table, args, kwargs, _SOURCE_COMMAND, is_tolerant)
     except RefusedError as error:
         raise TypeError(f"an argument of self.enqueue cannot be kept: {error}") from None
-    put = calls.build_put(_find(task)[0], body, priority, delay, expires, key)
-    if table.new_parts and (values := [*args, *kwargs.values()]):
-        _warn_of_new_attributes(table, task, values)
+    queue, _ = _resolve_task(task)
+    put = calls.build_put(queue, body, priority, delay, expires, key)
+    if table.new_parts and (args or kwargs):
+        _warn_of_new_attributes(table, task, [*args, *kwargs.values()])
     return put
 
 
 def measure_arguments(table: Table, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Measure:
-    """Return the measure of arguments that `build_command_put` has accepted."""
+    """Return the `Measure` of arguments that `build_command_put` has accepted.
+
+    Unlike the encoded body, the measure is the same in each copy of the state.
+    """
     names = sorted(kwargs)
     return measure(table, [len(args), *args, *names, *map(kwargs.get, names)])
 
@@ -164,7 +180,10 @@ def is_written_by_command(queue: str, body: bytes) -> bool:
 
 
 def _warn_of_new_attributes(table: Table, task: str, values: list[Any]) -> None:
-    """Name the filled attributes that a command's message leaves out, as they are not active."""
+    """Warn of each attribute that a command has set, but that the task will not receive.
+
+    A message leaves out the attributes of a new release until that release is active.
+    """
     *_, filled = filled_attributes(table, resettable(table, table.new_parts), values)
     for kind, name in filled:
         _warn_once(task, f"{kind.__name__}.{name}")
@@ -181,11 +200,15 @@ def _warn_once(task: str, attribute: str) -> None:
 
 
 def write_body(args: Sequence[Any], kwargs: Mapping[str, Any]) -> bytes:
-    """Return the body for values without annotations, or raise `TypeError`."""
+    """Return the body for values without annotations, or raise `TypeError`.
+
+    The classes of the values are not known beforehand. So whenever the encoder meets an unknown
+    class, it starts again with that class added.
+    """
     classes: tuple[type, ...] = ()
     while True:
         try:
-            return _written(_table_for(classes), args, kwargs, _UNCHECKED)
+            return _encode_body(_build_class_table(classes), args, kwargs, _SOURCE_UNCHECKED)
         except UnnamedClassError as error:
             if error.kind in classes or form_of(error.kind) is None:
                 raise TypeError(str(error)) from None
@@ -196,8 +219,9 @@ def write_body(args: Sequence[Any], kwargs: Mapping[str, Any]) -> bytes:
 
 @lru_cache(maxsize=256)
 def build_value_reader(kind: Any) -> Callable[[bytes], Any]:
-    """Return what reads the body of a broadcast, and raises `TypeError` unless it is a `kind`."""
+    """Return a function that decodes a broadcast's body as a `kind`, or raises `TypeError`."""
 
+    # A broadcast is read like the only argument of a task. Errors name this function.
     def subscribe(value: Any) -> None: ...
 
     subscribe.__annotations__ = {"value": kind}
@@ -207,7 +231,7 @@ def build_value_reader(kind: Any) -> Callable[[bytes], Any]:
 
 
 @lru_cache(maxsize=256)
-def _table_for(annotations: tuple[Any, ...]) -> Table:
+def _build_class_table(annotations: tuple[Any, ...]) -> Table:
     """Return the table of the classes that some annotations name."""
     types = Types()
     for annotation in annotations:
@@ -215,31 +239,44 @@ def _table_for(annotations: tuple[Any, ...]) -> Table:
     return types.table()
 
 
-def _find(task: Callable[..., Any] | TaskSignature | str) -> tuple[str, TaskSignature | None]:
-    """Return the queue of a task, and its signature unless it is only named."""
+def _resolve_task(
+    task: Callable[..., Any] | TaskSignature | str,
+) -> tuple[str, TaskSignature | None]:
+    """Return the queue and the signature of a task. A task given by name has no signature."""
     if isinstance(task, str):
         check_name(task, "task")
         return QUEUE_PREFIX + str.__str__(task), None
-    signature = task if isinstance(task, TaskSignature) else getattr(task, DECLARED, None)
+    signature = (
+        task if isinstance(task, TaskSignature) else getattr(task, SIGNATURE_ATTRIBUTE, None)
+    )
     if signature is None:
         raise TypeError(f"{task!r:.100} is no task: give it @node.task, or pass the name of a task")
     return QUEUE_PREFIX + signature.name, signature
 
 
-def _written(
+def _encode_body(
     table: Table,
     args: Sequence[Any],
     kwargs: Mapping[str, Any],
     source: int,
     is_tolerant: bool = False,
 ) -> bytes:
+    """Encode arguments as the body of a message, with the class names in `table`.
+
+    The body also describes the parts of the classes in it, so that another release can detect that
+    it would read different values.
+    """
     writer = Writer(table, ARGUMENT_DEPTH_MAX)
     writer.is_strict = True
     writer.is_tolerant = is_tolerant
-    trees = [writer.tree(one) for one in args]
-    named = {name: writer.tree(one) for name, one in kwargs.items()}
-    is_safe = writer.is_plain or source == _COMMAND  # the state's classes are checked at each start
-    parts = {} if is_safe else parts_in([trees, named], table)
+    arg_trees = [writer.tree(value) for value in args]
+    kwarg_trees = {name: writer.tree(value) for name, value in kwargs.items()}
+    if (
+        writer.is_plain or source == _SOURCE_COMMAND
+    ):  # the state's classes are checked at each start
+        parts = {}
+    else:
+        parts = parts_in([arg_trees, kwarg_trees], table)
     if parts and writer.referred:
         drop_shared_defaults(parts, [*args, *kwargs.values()], table)
-    return pack([source, trees, named, parts])
+    return pack([source, arg_trees, kwarg_trees, parts])

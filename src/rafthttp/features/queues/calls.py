@@ -1,7 +1,7 @@
 """Checks the arguments of each call of a queue or a broadcast, and turns it into an operation.
 
-It waits for nothing, so nodes, blocking clients and async clients share it. Each has a method
-`_ask`, which takes a `QueueCall` and returns its result.
+This module does no I/O, so nodes, blocking clients and async clients share it. Each of them has a
+method that takes a `QueueCall` and returns its result.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable
 from functools import cache
 from hashlib import sha256
-from typing import Any, ClassVar, Generic, TypeAlias, TypeVar
+from typing import Any, ClassVar, Final, Generic, TypeAlias, TypeVar
 from uuid import UUID
 
 from msgspec import msgpack
@@ -20,20 +20,23 @@ from rafthttp.raft.errors import ConfigError, EntryTooLargeError, QueueFullError
 from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.state.expiring import TTL_SECONDS_MAX
 
+_INT64_MAX: Final = (1 << 63) - 1
+_NS_PER_SECOND: Final = 1e9
+
 _T = TypeVar("_T")
 
 
 class QueueCall(Generic[_T]):
-    """One call, which implements `FeatureCall`. `gives` is the type of its result."""
+    """An encoded operation with the decoder of its result. It implements `FeatureCall`."""
 
     kind: ClassVar[type[Use]] = operations.UseQueues
 
-    def __init__(self, operation: operations.Operation, gives: Any) -> None:
+    def __init__(self, operation: operations.Operation, result_type: Any) -> None:
         self.operation = operation
         self.data = operations.encode(operation)
         self.is_stale = False
         self.after: int | None = None
-        self._decode = _decoder(gives)
+        self._decode = _build_decoder(result_type)
 
     def result(self, answer: bytes) -> _T:
         """Return the result in an answer, or raise `QueueFullError`."""
@@ -45,12 +48,13 @@ class QueueCall(Generic[_T]):
 
 
 Ask: TypeAlias = Callable[[QueueCall[Any]], Awaitable[Any]]
-"""Carries out a call, and returns its result."""
+"""An `Ask` function carries out a call, and returns its result."""
 
 
 @cache
-def _decoder(gives: Any) -> Callable[[bytes], Any]:
-    return msgpack.Decoder(tuple[gives | None, str]).decode
+def _build_decoder(result_type: Any) -> Callable[[bytes], Any]:
+    """Return the decoder of an answer: a result, and the reason if a full queue refused it."""
+    return msgpack.Decoder(tuple[result_type | None, str]).decode
 
 
 def put(
@@ -64,21 +68,24 @@ def put(
     length_max: int = 0,
     is_sequel: bool = False,
 ) -> QueueCall[int]:
-    """Return the call that adds a message, and returns its number.
+    """Return the call that adds a message. The result of the call is the message's number.
 
     Args:
-        queue: its name.
-        body: of the message.
-        priority: the highest is handed out first.
-        delay: until it may be handed out.
-        expires: the time after which it is dropped, unless a consumer holds it.
-        key: if a message with this key was not yet handed out, the call only returns its number.
-        length_max: refuse it if so many messages wait; 0 for no such limit.
-        is_sequel: whether a running task sends it. Then the limits in bytes count twice.
-            If `length_max` is also `records.UNLIMITED`, no limit counts.
+        queue: The message goes to the queue of this name.
+        body: The consumer receives these bytes.
+        priority: The message with the highest priority is delivered first.
+        delay: The message is not delivered until this time has passed.
+        expires: The message is dropped after this time, unless a consumer holds it.
+        key: The key avoids duplicates. If a message with this key has not yet been delivered, the
+            call only returns the number of that message.
+        length_max: The call is refused if this many messages wait. 0 sets no such limit.
+        is_sequel: A running task sends the message, so the limits in bytes are doubled. If
+            `length_max` is also `records.UNLIMITED`, no limit applies.
     """
-    made = build_put(queue, check_body(body), priority, delay, expires, key, length_max, is_sequel)
-    return QueueCall(made, int)
+    operation = build_put(
+        queue, check_body(body), priority, delay, expires, key, length_max, is_sequel
+    )
+    return QueueCall(operation, int)
 
 
 def build_put(
@@ -91,14 +98,14 @@ def build_put(
     length_max: int = 0,
     is_sequel: bool = False,
 ) -> operations.Put:
-    """Check the arguments of `put`, except the size of the body."""
+    """Check the arguments of `put`, except the size of the body, and return the operation."""
     return operations.Put(
         check_name(queue),
         body,
         check_number(priority, "priority", -records.PRIORITY_MAX, records.PRIORITY_MAX),
         to_nanoseconds(delay, "delay"),
         None if expires is None else to_nanoseconds(expires, "expires"),
-        "" if key is None else _key(key),
+        "" if key is None else _normalize_key(key),
         check_number(length_max, "length_max"),
         bool(is_sequel),
     )
@@ -115,15 +122,18 @@ def purge(queue: str, *, dead: bool = False) -> QueueCall[int]:
 
 
 def revive(queue: str, numbers: Iterable[int] | None = None) -> QueueCall[int]:
-    """Return the call that lets dead letters wait again; by default all of the queue."""
+    """Return the call that requeues the dead letters with these numbers, or all of the queue."""
     if numbers is not None:
-        numbers = [check_number(one, "a message's number") for one in dict.fromkeys(numbers)]
+        numbers = [check_number(number, "a message's number") for number in dict.fromkeys(numbers)]
         check_number(len(numbers), "the count of numbers", most=records.DEAD_MAX)
     return QueueCall(operations.Revive(check_name(queue), numbers), int)
 
 
 def set_limit(queue: str | None, size_bytes: int) -> QueueCall[None]:
-    """Return the call that sets the limit of a queue, or of all together. 0 is the default."""
+    """Return the call that limits the size of a queue, or with None of all queues together.
+
+    A size of 0 restores the default.
+    """
     name = "" if queue is None else check_name(queue)
     return QueueCall(operations.Limit(name, check_number(size_bytes, "the limit")), int)
 
@@ -131,9 +141,16 @@ def set_limit(queue: str | None, size_bytes: int) -> QueueCall[None]:
 def read_stats(
     queue: str | None = None, *, prefix: str = "", after: str = ""
 ) -> QueueCall[list[records.Figures]]:
-    """Return the call that reads one queue, or up to 1,000 by their names, behind `after`."""
+    """Return the call that reads the statistics of one queue, or of a page of queues.
+
+    A page has the first 1,000 queues whose names begin with `prefix` and sort after `after`.
+    """
     name = None if queue is None else check_name(queue)
-    count = operations.Count(name, prefix and check_name(prefix), after and check_name(after))
+    if prefix:
+        prefix = check_name(prefix)
+    if after:
+        after = check_name(after)
+    count = operations.Count(name, prefix, after)
     return QueueCall(count, list[records.Figures])
 
 
@@ -155,7 +172,7 @@ def check_name(
     """Return a name as a plain `str`, or raise `TypeError` or `ConfigError`."""
     if not isinstance(name, str):
         raise TypeError(f"{what} must be a str, not {type(name).__name__}")
-    name = str.__str__(name)  # also the value of an enum
+    name = str.__str__(name)  # unlike str(), this gives the value of an enum member
     if not 0 < len(name) <= length_max:
         raise ConfigError(f"{what} has {len(name):,} characters; it must have 1 to {length_max:,}")
     try:
@@ -165,8 +182,8 @@ def check_name(
     return name
 
 
-def check_number(number: object, what: str, least: int = 0, most: int = (1 << 63) - 1) -> int:
-    """Return a plain `int`, or raise `TypeError` or `ConfigError`."""
+def check_number(number: object, what: str, least: int = 0, most: int = _INT64_MAX) -> int:
+    """Return a plain `int` from `least` to `most`, or raise `TypeError` or `ConfigError`."""
     if not isinstance(number, int):
         raise TypeError(f"{what} must be an int, not {type(number).__name__}")
     if not least <= number <= most:
@@ -179,11 +196,14 @@ def to_nanoseconds(duration: Duration, what: str) -> int:
     seconds = seconds_of(duration, what)
     if not seconds <= TTL_SECONDS_MAX:
         raise ConfigError(f"{what} is {duration}; it must be at most 100 years")
-    return round(max(seconds, 0) * 1e9)
+    return round(max(seconds, 0) * _NS_PER_SECOND)
 
 
-def _key(key: object) -> str:
-    """Return a key that can be stored. Any text is one, as it often comes from a visitor."""
+def _normalize_key(key: object) -> str:
+    """Return a message's key as text. An empty, long or unprintable key is hashed.
+
+    No text is refused, because a key often comes from a visitor of the application's site.
+    """
     if isinstance(key, int | UUID):
         key = str(key)
     if not isinstance(key, str):
@@ -191,7 +211,7 @@ def _key(key: object) -> str:
     text = str.__str__(key)
     if 0 < len(text) <= records.KEY_LENGTH_MAX and text.isprintable():
         return text
-    return _hashed(text)
+    return _hash_key(text)
 
 
 def stored_key(key: str) -> str:
@@ -200,10 +220,11 @@ def stored_key(key: str) -> str:
     Which characters beyond ASCII are printable depends on the version of Python. So one process
     may have hashed a key that another has kept.
     """
-    return key if key.isascii() else _hashed(key)
+    return key if key.isascii() else _hash_key(key)
 
 
-def _hashed(text: str) -> str:
+def _hash_key(text: str) -> str:
+    """Return the digest of a key, after a NUL so that it equals no printable key."""
     return "\0" + sha256(text.encode(errors="surrogatepass")).hexdigest()
 
 

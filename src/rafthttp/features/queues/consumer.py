@@ -1,9 +1,12 @@
-"""`QueueConsumer`: holds messages for one process, for as long as that lives.
+"""`QueueConsumer`: receives messages for one process, and holds them under a lease.
 
-It sends one `Update` at a time, with all that has gathered meanwhile, and repeats it until a leader
-answers. Unlike a lock, it never gives up by itself: only the cluster ends it, so an outage repeats
-no task. While its lease has run out, it passes on no message. If it can write but not
-read, it leaves, or it would hold messages for ever that it cannot get.
+The consumer sends one `Update` at a time, and retries it until a leader answers. Each update renews
+the lease, and carries the acks and other changes that have gathered since the previous update.
+
+Unlike the holder of a lock, a consumer does not give up when its lease expires. It only delivers no
+message until the next renewal. The cluster alone removes it, so an outage repeats no task. There is
+one exception: a consumer that can write but not read leaves, or it would hold messages for ever
+that it cannot receive.
 """
 
 from __future__ import annotations
@@ -48,46 +51,54 @@ _log: Final = logging.getLogger("rafthttp.queues")
 _bounded_log: Final = BoundedLog(_log)
 
 _BATCH_MAX: Final = 1000
-"""Ends of deliveries in one entry: a few milliseconds of work."""
+"""An update has at most this many settlements, and fetches. They on_delivery a few ms to apply."""
 
 _REFUSAL_PAUSES: Final = (1.0, 60.0)
-"""A refused message is tried again after these seconds, doubled from the first to the second."""
+"""These are the first and the longest pause of a refused message, in seconds. Pauses double."""
 _REFUSED_SECONDS_MAX: Final = 3600.0
-"""How long a refused message waits for another release, before it is a dead letter."""
+"""A refused message waits this long for another release, and then becomes a dead letter."""
 
 _UPGRADE_CHECK_SECONDS: Final = 10.0
-"""How often a consumer tries an `Update` while some members only know `Work`."""
+"""While some members only know `Work`, a consumer tries an `Update` at this interval."""
 
-_NO_WISH: Final[Prefetch] = ({}, 0)
-_ENDINGS: Final = get_args(records.Disposition)
+_NAME_RANDOM_BYTES: Final = 12
+"""A consumer's name has this many random bytes, so that no two consumers share a name."""
+
+_NO_PREFETCH: Final[Prefetch] = ({}, 0)
+_DISPOSITIONS: Final = get_args(records.Disposition)
 
 
-class _LostError(Exception):
+class _LeaseLostError(Exception):
     """The cluster has removed the consumer."""
 
 
 @dataclass(slots=True)
 class ConsumerLease:
-    """A consumer in the state, from its `Join` until it leaves or is lost.
+    """One registration of a consumer in the cluster, from its `Join` until it leaves or is lost.
 
     Attributes:
-        valid_until: until when no other consumer has its messages, by `read_clock`.
-        handed: the number of the latest delivery that an `Update` has reported.
-        taken: that of the latest one that was passed on.
-        stalled_seconds: for how long it has been renewed without getting a delivery that it holds.
-        held: the message of each delivery that was passed on, until its end is in `settled`.
-        timeouts: how each of those deliveries ends that has timed out.
+        name: The cluster knows the consumer by this random name.
+        fence: The `Join` has returned this fencing token, which each later call carries.
+        valid_until: No other consumer gets the held messages before this time of `read_clock`.
+        last_assigned: The cluster has assigned deliveries up to this number, by the last update.
+        last_received: This process has received deliveries up to this number.
+        stalled_seconds: Renewals have succeeded this long while an assigned delivery did not
+            arrive.
+        is_lost: The lease has ended, so other consumers may have its messages.
+        held: This maps the number of each unsettled delivery to the number of its message.
+        unsent: These settlements wait for the next update.
+        timeouts: This maps the number of each timed-out delivery to its final settlement.
     """
 
     name: str
     fence: int = 0
     valid_until: float = -math.inf
-    handed: int = 0
-    taken: int = 0
+    last_assigned: int = 0
+    last_received: int = 0
     stalled_seconds: float = 0.0
     is_lost: bool = False
     held: dict[int, int] = field(default_factory=dict)
-    settled: deque[Settlement] = field(default_factory=deque)
+    unsent: deque[Settlement] = field(default_factory=deque)
     timeouts: dict[int, Settlement] = field(default_factory=dict)
 
 
@@ -96,11 +107,13 @@ class Delivery:
     """A message that a consumer holds. `records.Message` explains its counts.
 
     Attributes:
-        number: for `QueueConsumer.settle`.
-        message: the number of the message.
-        is_report: whether it is no task to run, but tells of a dead letter with this body.
-        error: with a report, why its message is a dead letter.
-        refused_seconds: the time since a consumer first refused it, if all others refuse it.
+        number: This number identifies the delivery, as in `QueueConsumer.ack`.
+        message: This number identifies the message, and is the same in each of its deliveries.
+        is_report: The delivery is no task to run, but reports a dead letter with this body.
+        error: In a report, this text says why the message is a dead letter.
+        refused_seconds: The message was first refused this long ago. The time counts only if all
+            other consumers refuse the message.
+        lease: The consumer holds the message under this lease.
     """
 
     number: int
@@ -122,80 +135,99 @@ class Delivery:
 
 
 class QueueConsumer:
-    """Any thread may call the methods that are no coroutines. They never wait.
+    """Receives messages from queues, and reports to the cluster how each delivery has ended.
+
+    Any thread may call the methods that are not coroutines. Those methods never wait.
 
     Args:
-        take: gets each delivery, on the event loop of `run`.
-        on_lost: called there if the cluster has removed the consumer, which then joins again.
-        ttl: seconds without a renewal after which the cluster does so.
-        takes_reports: whether `take` also gets a report of each new dead letter of its queues.
-            "done" ends a report, and "dead" gives it up.
+        on_delivery: The consumer calls this with each delivery, on the event loop of `run`.
+        on_lost: The consumer calls this on that loop if the cluster has removed it. It then joins
+            again.
+        ttl: The cluster removes a consumer that has not renewed its lease for this time.
+        takes_reports: If true, `on_delivery` also gets a report of each new dead letter of the
+            queues. `ack` ends a report, and `dead_letter` gives it up.
     """
 
     def __init__(
         self,
-        take: Callable[[Delivery], object],
+        on_delivery: Callable[[Delivery], object],
         on_lost: Callable[[], object] | None = None,
         ttl: Duration = 10.0,
         *,
         takes_reports: bool = False,
     ) -> None:
-        self._take, self._on_lost, self._ttl = take, on_lost, check_ttl(ttl)
+        self._on_delivery = on_delivery
+        self._on_lost = on_lost
+        self._ttl = check_ttl(ttl)
         if self._ttl > records.LEASE_SECONDS_MAX:
             raise ConfigError(f"ttl is {ttl}; it must be at most {records.LEASE_SECONDS_MAX} s")
-        self._wish = _NO_WISH
+        self._prefetch = _NO_PREFETCH
         self._concurrency = 0
         self._takes_reports = takes_reports
         self._is_stopping = False
-        self._tries_update_at = -math.inf
+        self._retry_update_at = -math.inf
         self._fetches: deque[str] = deque()
-        self._leaves = False
+        self._is_leaving = False
         self._lease = ConsumerLease("")
-        self._requests = Waiters()
+        self._changed = Waiters()
+        """Each change that the cluster must learn of wakes these waiters."""
         self._progress = Waiters()
-        self._sent = -1
-        """The `changes` of `_requests` up to which all is in the log."""
+        """A committed update, a delivery, and the end of a lease wake these waiters."""
+        self._committed_changes = -1
+        """The log has every change that was made until `_changed.changes` had this value."""
 
     def set_prefetch(
         self, queues: Iterable[str] | Mapping[str, int], limit: int, concurrency: int | None = None
     ) -> None:
-        """Say which messages to get. After `begin_stop`, this has no effect.
+        """Choose the queues to consume, and how many unsettled messages to hold.
+
+        After `begin_stop`, this has no effect.
 
         Args:
-            queues: their names, perhaps each with its `held_max`.
-            limit: how many messages to hold.
-            concurrency: how many of those run at a time, if the others are only prefetched.
+            queues: The consumer takes messages from these queues. A mapping also says how many
+                messages of each queue all consumers together may hold, with 0 for no limit.
+            limit: This consumer holds at most this many messages.
+            concurrency: This many held messages run at a time, if the others are only prefetched.
         """
-        wanted = queues if isinstance(queues, Mapping) else dict.fromkeys(queues, 0)
-        calls.check_number(len(wanted), "the number of queues", most=records.QUEUES_MAX)
-        wish = (
-            {calls.check_name(k): calls.check_number(v, "a limit") for k, v in wanted.items()},
-            calls.check_number(limit, "the limit of a consumer", most=records.HELD_MAX),
-        )
+        if not isinstance(queues, Mapping):
+            queues = dict.fromkeys(queues, 0)
+        calls.check_number(len(queues), "the number of queues", most=records.QUEUES_MAX)
+        held_max_by_queue = {
+            calls.check_name(queue): calls.check_number(held_max, "a limit")
+            for queue, held_max in queues.items()
+        }
+        limit = calls.check_number(limit, "the limit of a consumer", most=records.HELD_MAX)
+        prefetch = (held_max_by_queue, limit)
         concurrency = min(calls.check_number(concurrency or 0, "concurrency"), limit)
-        if wish != self._wish or concurrency != self._concurrency:
+        if prefetch != self._prefetch or concurrency != self._concurrency:
             self._concurrency = concurrency
-            self._wish = wish
-            self._requests.wake()
+            self._prefetch = prefetch
+            self._changed.wake()
 
     def set_concurrency(self, concurrency: int, *, is_urgent: bool) -> None:
-        """Change that part of the wish. Unless it is urgent, it goes with the next write."""
-        _, limit = self._wish
+        """Change how many of the held messages run at a time.
+
+        An urgent change is sent at once. Any other change goes with the next update.
+        """
+        _, limit = self._prefetch
         concurrency = min(concurrency, limit)
         if concurrency != self._concurrency:
             self._concurrency = concurrency
             if is_urgent:
-                self._requests.wake()
+                self._changed.wake()
 
     def begin_stop(self) -> None:
-        """Take no more messages, because a stop was requested. A later kill counts for none."""
+        """Take no more messages, because a stop was requested.
+
+        If the process is killed afterwards, the cluster counts no loss against its messages.
+        """
         self._is_stopping = True
-        self._requests.wake()
+        self._changed.wake()
 
     def fetch(self, queue: str) -> None:
-        """Ask for one message of a queue, if one waits, whatever the consumer wants."""
+        """Request one message of a queue, if any waits, regardless of `set_prefetch`."""
         self._fetches.append(calls.check_name(queue))
-        self._requests.wake()
+        self._changed.wake()
 
     def ack(self, number: int) -> None:
         """Acknowledge a delivery, which removes its message from the queue."""
@@ -214,20 +246,27 @@ class QueueConsumer:
         self.settle(number, "dead", error=error)
 
     def settle(
-        self, number: int, ending: records.Disposition, pause: Duration = 0, error: str = ""
+        self, number: int, disposition: records.Disposition, pause: Duration = 0, error: str = ""
     ) -> None:
-        """End a delivery. After "retry" and "return", its message is delayed by `pause`."""
-        if ending not in _ENDINGS:
-            raise ValueError(f"a delivery cannot end with {ending!r}")
-        self._end_delivery(number, ending, pause, error)
+        """End a delivery with any disposition. A delivery that is no longer held is ignored.
+
+        After "retry" and "return", the message is delayed by `pause`.
+        """
+        if disposition not in _DISPOSITIONS:
+            raise ValueError(f"a delivery cannot end with {disposition!r}")
+        self._add_settlement(number, disposition, pause, error)
 
     def time_out(
-        self, number: int, ending: Literal["retry", "dead"], pause: Duration = 0, error: str = ""
+        self,
+        number: int,
+        disposition: Literal["retry", "dead"],
+        pause: Duration = 0,
+        error: str = "",
     ) -> None:
         """Count a failed attempt that still runs, and keep its message from other consumers.
 
-        This ending takes effect when the delivery is settled in any way, or the consumer ends.
-        Call it on the thread that settles the delivery.
+        `disposition` takes effect when the delivery is settled in any way, or the consumer ends.
+        Call this on the thread that settles the delivery.
         """
         lease = self._lease
         message = lease.held.get(number)
@@ -235,73 +274,86 @@ class QueueConsumer:
             return
         error = shortened(error, records.ERROR_LENGTH_MAX)
         settlement = Settlement(
-            number, message, ending, calls.to_nanoseconds(pause, "pause"), error
+            number, message, disposition, calls.to_nanoseconds(pause, "pause"), error
         )
         lease.timeouts[number] = settlement
-        event = "timeout" if ending == "retry" else "last timeout"
-        lease.settled.append(replace(settlement, event=event))
-        self._requests.wake()
+        event = "timeout" if disposition == "retry" else "last timeout"
+        lease.unsent.append(replace(settlement, event=event))
+        self._changed.wake()
 
     def refuse(self, delivery: Delivery, error: str, prefix: bytes = b"") -> bool:
-        """Leave a message to another release, because this one cannot run it.
+        """Leave a message to another release of the application, as this release cannot run it.
 
         Args:
-            delivery: the one to end.
-            error: the reason.
-            prefix: the beginning of the body that names the task. All messages that begin so are
-                set aside, too.
+            delivery: The refusal ends this delivery.
+            error: This text says why the message cannot run.
+            prefix: This beginning of the body names the task. The cluster also sets aside all other
+                messages that begin with it.
 
         Returns:
-            Whether it has waited too long, and is now a dead letter.
+            Whether the message has waited too long, and is now a dead letter.
         """
         label = prefix
         if not 0 < len(prefix) <= records.LABEL_SIZE_BYTES_MAX:
             label = sha256(error.encode(errors="replace")).digest()
         is_dead = delivery.refused_seconds >= _REFUSED_SECONDS_MAX
         pause = backoff(*_REFUSAL_PAUSES, delivery.times - 1)
-        self._end_delivery(delivery.number, "dead" if is_dead else "refused", pause, error, label)
+        self._add_settlement(delivery.number, "dead" if is_dead else "refused", pause, error, label)
         return is_dead
 
-    def _end_delivery(
+    def _add_settlement(
         self, number: int, event: Event, pause: Duration = 0, error: str = "", label: bytes = b""
     ) -> None:
+        """Stop holding a delivery, and add its settlement to the next update.
+
+        If the delivery has timed out, the settlement from `time_out` replaces the given one.
+        """
         error = shortened(error, records.ERROR_LENGTH_MAX)
         pause_ns = calls.to_nanoseconds(pause, "pause")
         lease = self._lease
-        if (message := lease.held.pop(number, None)) is not None:
+        message = lease.held.pop(number, None)
+        if message is not None:
             settlement = Settlement(number, message, event, pause_ns, error, label)
-            lease.settled.append(lease.timeouts.pop(number, settlement))
-            self._requests.wake()
+            lease.unsent.append(lease.timeouts.pop(number, settlement))
+            self._changed.wake()
 
     def leave(self) -> None:
-        """Let `run` send what is left, return the other messages without counting, and end."""
+        """Make `run` send the remaining settlements and return.
+
+        The cluster requeues the unsettled messages. Only a timeout counts as an attempt.
+        """
         for number in list(self._lease.timeouts):
-            self._end_delivery(number, "return")
-        self._leaves = True
-        self._requests.wake()
+            self._add_settlement(number, "return")
+        self._is_leaving = True
+        self._changed.wake()
 
     async def drain(self) -> None:
-        """Wait until all so far is in the log, and what was handed out by then was passed on."""
-        asked = self._requests.changes
-        await self._progress.until(lambda: self._sent >= asked)
-        lease, handed = self._lease, self._lease.handed
-        await self._progress.until(lambda: lease.taken >= handed or lease.is_lost)
+        """Wait until earlier changes are committed, and deliveries assigned by then have come."""
+        changes = self._changed.changes
+        await self._progress.until(lambda: self._committed_changes >= changes)
+        lease = self._lease
+        last_assigned = lease.last_assigned
+        await self._progress.until(lambda: lease.last_received >= last_assigned or lease.is_lost)
 
     async def run(self, ask: calls.Ask, owner: str) -> None:
-        """Work until `leave`. `owner` is the name under which operators see this process."""
+        """Consume until `leave` is called, and join again whenever the lease is lost.
+
+        Operators see this process under the name `owner`.
+        """
         ask = partial(self._ask_any_release, ask)
-        insist = Retrier(ask, f"{owner}: a consumer of queues cannot reach the cluster")
-        while not self._leaves:
-            self._lease = lease = ConsumerLease(records.CLAIM_PREFIX + os.urandom(12).hex())
-            joining = start_task(self._join(insist, lease.name, owner))
-            leaving = start_task(self._requests.until(lambda: self._leaves))
+        retrier = Retrier(ask, f"{owner}: a consumer of queues cannot reach the cluster")
+        while not self._is_leaving:
+            lease = ConsumerLease(records.CLAIM_PREFIX + os.urandom(_NAME_RANDOM_BYTES).hex())
+            self._lease = lease
+            joining = start_task(self._acquire_lease(retrier, lease.name, owner))
+            leaving = start_task(self._changed.until(lambda: self._is_leaving))
             try:
                 await asyncio.wait([joining, leaving], return_when=asyncio.FIRST_COMPLETED)
                 if joining.done():
                     lease.fence = joining.result()
-                    await self._live(insist, lease)
+                    await self._hold_lease(retrier, lease)
                 return
-            except _LostError:
+            except _LeaseLostError:
                 _log.warning(
                     "%s: the cluster has removed a consumer of queues, because it was silent or"
                     " got no messages for %g s, or a state was restored or repaired. Its tasks"
@@ -321,101 +373,134 @@ class QueueConsumer:
         """Make a call. While some member does not know `Update`, send `Work` in its place."""
         if not isinstance(call.operation, Update):
             return await ask(call)
-        if read_clock() >= self._tries_update_at:
+        if read_clock() >= self._retry_update_at:
             try:
                 return await ask(call)
             except VersionError:
-                self._tries_update_at = read_clock() + _UPGRADE_CHECK_SECONDS
+                self._retry_update_at = read_clock() + _UPGRADE_CHECK_SECONDS
         return await ask(calls.QueueCall[int | None](call.operation.as_work(), int))
 
-    async def _join(self, insist: Retrier, name: str, owner: str) -> int:
-        # A process that can write but not read would only keep messages from the others.
-        await insist(calls.QueueCall[Any](Listen(None, None), Any))
-        return await insist(calls.QueueCall[int](Join(name, owner, self._ttl), int))
+    async def _acquire_lease(self, retrier: Retrier, name: str, owner: str) -> int:
+        """Join the cluster as a consumer, and return the fencing token of the new lease."""
+        # Try a read first: a process that can only write would keep messages from the others.
+        await retrier.ask(calls.QueueCall[Any](Listen(None, None), Any))
+        return await retrier.ask(calls.QueueCall[int](Join(name, owner, self._ttl), int))
 
-    async def _live(self, insist: Retrier, lease: ConsumerLease) -> None:
+    async def _hold_lease(self, retrier: Retrier, lease: ConsumerLease) -> None:
+        """Send and receive until the consumer has left, or raise `_LeaseLostError`."""
         try:
             async with asyncio.TaskGroup() as group:
-                receiving = group.create_task(self._receive(insist, lease))
-                await group.create_task(self._send(insist, lease))
+                receiving = group.create_task(self._receive_deliveries(retrier, lease))
+                await group.create_task(self._send_updates(retrier, lease))
                 receiving.cancel()
-        except* _LostError:
+        except* _LeaseLostError:
             lease.is_lost = True
         if lease.is_lost:
-            raise _LostError
+            raise _LeaseLostError
 
-    async def _send(self, insist: Retrier, lease: ConsumerLease) -> None:
-        turn, known, before = 0, None, read_clock()
+    async def _send_updates(self, retrier: Retrier, lease: ConsumerLease) -> None:
+        """Send an update after each change and for each renewal, until the consumer has left.
+
+        Raises:
+            _LeaseLostError: The cluster has removed the consumer, or its deliveries have stalled.
+        """
+        renewal_seconds = self._ttl / RENEWALS
+        turn = 0
+        committed_prefetch = None
+        previous_sent_at = read_clock()
         while True:
             turn += 1
-            asked = self._requests.changes
-            leaves = self._leaves
-            wish = _NO_WISH if self._is_stopping else self._wish
-            if is_deaf := lease.stalled_seconds >= self._ttl:
-                self._give_up(lease)
-            settled, fetches = _first_of(lease.settled), _first_of(self._fetches)
-            is_all = max(len(settled), len(fetches)) < _BATCH_MAX
-            new, leaves = None if wish is known else wish, leaves and is_all
+            # Other threads settle meanwhile. Read these first, so the batch has all before them.
+            changes = self._changed.changes
+            is_leaving = self._is_leaving
+            prefetch = _NO_PREFETCH if self._is_stopping else self._prefetch
+            is_stalled = lease.stalled_seconds >= self._ttl
+            if is_stalled:
+                self._abandon_lease(lease)
+            settlements = _pop_batch(lease.unsent)
+            fetches = _pop_batch(self._fetches)
+            has_backlog = max(len(settlements), len(fetches)) >= _BATCH_MAX
+            is_last_update = is_leaving and not has_backlog
             update = Update(
-                lease.name,
-                lease.fence,
-                turn,
-                new,
-                settled,
-                fetches,
-                leaves or is_deaf,
-                self._concurrency,
-                self._takes_reports,
-                self._is_stopping,
+                consumer=lease.name,
+                fence=lease.fence,
+                turn=turn,
+                wish=None if prefetch is committed_prefetch else prefetch,
+                settled=settlements,
+                fetches=fetches,
+                leaves=is_last_update or is_stalled,
+                concurrency=self._concurrency,
+                takes_reports=self._takes_reports,
+                is_stopping=self._is_stopping,
             )
-            sent = read_clock()
-            handed = await insist(calls.QueueCall[int | None](update, int))
-            if leaves:
+            sent_at = read_clock()
+            last_assigned = await retrier.ask(calls.QueueCall[int | None](update, int))
+            if is_last_update:
                 return
-            if handed is None or is_deaf:
-                self._fetches.extend(fetches)
-                raise _LostError
-            if lease.taken < lease.handed:
-                lease.stalled_seconds += min(sent - before, self._ttl / RENEWALS)
-            known, before = wish, sent
-            lease.valid_until, lease.handed = sent + RELIED_ON * self._ttl, handed
-            self._sent = asked if is_all else self._sent
+            if last_assigned is None or is_stalled:
+                self._fetches.extend(fetches)  # the next lease repeats them
+                raise _LeaseLostError
+
+            if lease.last_received < lease.last_assigned:
+                # An outage also stops the updates, and must not count as one long stall.
+                lease.stalled_seconds += min(sent_at - previous_sent_at, renewal_seconds)
+            committed_prefetch = prefetch
+            previous_sent_at = sent_at
+            lease.valid_until = sent_at + RELIED_ON * self._ttl
+            lease.last_assigned = last_assigned
+            if has_backlog:
+                wait_seconds = 0.0
+            else:
+                self._committed_changes = changes
+                wait_seconds = sent_at + renewal_seconds - read_clock()
             self._progress.wake()
             with suppress(TimeoutError):
-                async with asyncio.timeout(is_all * (sent + self._ttl / RENEWALS - read_clock())):
-                    await self._requests.wait(asked)
+                async with asyncio.timeout(wait_seconds):
+                    await self._changed.wait(changes)
 
-    def _give_up(self, lease: ConsumerLease) -> None:
-        """End the lease early. This is no requested stop, so it counts for what was passed on."""
+    def _abandon_lease(self, lease: ConsumerLease) -> None:
+        """End a lease whose deliveries have stalled.
+
+        Nobody has requested this stop, so it counts as a loss for each unsettled message.
+        """
         lease.valid_until = -math.inf
         lease.is_lost = True
         for number in list(lease.held):
-            self._end_delivery(number, "lost", error="its consumer could not read from the cluster")
-
-    async def _receive(self, insist: Retrier, lease: ConsumerLease) -> None:
-        while True:
-            receive = Receive(lease.name, lease.fence, lease.taken)
-            found = await insist.wait(
-                calls.QueueCall[Any](receive, list[Received]), lambda one: one != []
+            self._add_settlement(
+                number, "lost", error="its consumer could not read from the cluster"
             )
-            if found is None:
-                if self._leaves:
+
+    async def _receive_deliveries(self, retrier: Retrier, lease: ConsumerLease) -> None:
+        """Poll for the deliveries of a lease, and deliver each only while the lease is valid.
+
+        Raises:
+            _LeaseLostError: The cluster has removed the consumer, which was not leaving.
+        """
+        while True:
+            receive = Receive(lease.name, lease.fence, lease.last_received)
+            call = calls.QueueCall[Any](receive, list[Received])
+            batch = await retrier.poll(call, has_news=lambda result: result != [])
+            if batch is None:
+                if self._is_leaving:
                     return
-                raise _LostError
-            for one in found:
+                raise _LeaseLostError
+            for received in batch:
                 await self._progress.until(lambda: read_clock() < lease.valid_until)
-                lease.taken, lease.stalled_seconds = one.number, 0.0
-                if not self._leaves:
-                    self._pass_on(Delivery(*astuple(one), lease))  # type: ignore[call-arg]  # the same fields
+                lease.last_received = received.number
+                lease.stalled_seconds = 0.0
+                if not self._is_leaving:
+                    self._deliver(Delivery(*astuple(received), lease))  # type: ignore[call-arg]  # the same fields
             self._progress.wake()
 
-    def _pass_on(self, one: Delivery) -> None:
-        if one.losses > 1:
+    def _deliver(self, delivery: Delivery) -> None:
+        """Record a delivery as unsettled, and pass it to the consumer's callback."""
+        if delivery.losses > 1:
             text = "message %d of %r has lost %d consumers. Five or six make it a dead letter"
-            _bounded_log.warning(text, one.message, one.queue, one.losses)
-        one.lease.held[one.number] = one.message
-        self._take(one)
+            _bounded_log.warning(text, delivery.message, delivery.queue, delivery.losses)
+        delivery.lease.held[delivery.number] = delivery.message
+        self._on_delivery(delivery)
 
 
-def _first_of(items: deque[Any]) -> list[Any]:
+def _pop_batch(items: deque[Any]) -> list[Any]:
+    """Remove and return the oldest items, as many as fit in one update."""
     return [items.popleft() for _ in range(min(len(items), _BATCH_MAX))]

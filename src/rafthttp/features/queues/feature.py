@@ -31,19 +31,28 @@ from rafthttp.state.sessions.attempts import urgently
 from rafthttp.state.sessions.envelope import SessionRequest
 
 _WAIT_SECONDS_MAX: Final = 1.0
-"""Then a member confirms that it has a quorum. If it has none, its client asks another one."""
+"""A long poll waits at most this long for news.
+
+The member then confirms that it has a quorum. If it has none, its client asks another member.
+"""
+_WAIT_SHARE: Final = 0.6
+"""A long poll waits for at most this share of its timeout. The rest is to confirm the quorum."""
 
 _PEEKED_BYTES: Final = 200
+"""A list of messages shows this many bytes of each body."""
+
+_MS_PER_SECOND: Final = 1000
+_NS_PER_SECOND: Final = 1e9
 
 _Received: TypeAlias = tuple[object, ...]
-"""The first fields of an `operations.Received`, or all."""
+"""This tuple is sent as an `operations.Received`, and may leave out the fields with defaults."""
 
 
 class QueueFeature(Feature):
     """Reads this process's copy, and sends changes to the leader.
 
     Attributes:
-        listeners: those of `Node.subscribe`.
+        listeners: These listeners serve the subscriptions of `Node.subscribe`.
     """
 
     requests = (operations.UseQueues,)
@@ -60,7 +69,7 @@ class QueueFeature(Feature):
         self._loop = asyncio.get_running_loop()
 
     def get_listener_loop(self, timeout: float) -> ListenerLoop:
-        """Return where the subscriptions of the node run."""
+        """Return access to the event loop on which the subscriptions of the node run."""
         return ListenerLoop(self.listeners, partial(post, self._loop), call, timeout)
 
     def abandon(self) -> None:
@@ -84,97 +93,131 @@ class QueueFeature(Feature):
             await cluster.wait_for_version(records.SINCE, operations.UseQueues.subject, seconds)
         match operation:
             case Receive():
-                return operations.answer_with(await self._receive(operation, seconds))
+                return operations.answer_with(await self._poll_deliveries(operation, seconds))
             case Listen():
-                heard = await self._listen(operation, seconds)
-                heard.now_ns = await self._read_log_time(heard, seconds - _wait_within(seconds))
+                heard = await self._poll_broadcasts(operation, seconds)
+                heard.now_ns = await self._read_log_time(heard, seconds - _limit_wait(seconds))
                 return operations.answer_with(heard)
             case Count():
                 await cluster.read_index(timeout=seconds)
-                return operations.answer_with(self._count(operation))
+                return operations.answer_with(self._read_stats(operation))
             case operations.Find():
                 await cluster.read_index(timeout=seconds)
                 return operations.answer_with(self._find_message(operation))
             case Peek():
                 await cluster.read_index(timeout=seconds)
-                return operations.answer_with(self._peek(operation))
+                return operations.answer_with(self._peek_messages(operation))
             case Join() | Work() | Update():
                 if isinstance(operation, Update):
                     await self._check_knows_update(seconds)
                 with urgently():
-                    return await self._change(QueueState.consume, operation, seconds, number)
-        return await self._change(QueueState.change_queues, operation, seconds, number)
+                    return await self._replicate_change(
+                        QueueState.consume, operation, seconds, number
+                    )
+        return await self._replicate_change(QueueState.change_queues, operation, seconds, number)
 
     async def _check_knows_update(self, seconds: float) -> None:
-        """Unlike `wait_for_version`, this activates no release: the consumer has another way."""
+        """Raise `VersionError` unless all members know the operation `Update`.
+
+        Unlike `wait_for_version`, this activates no release, since the consumer can send `Work`.
+        """
         if not self._cluster.has_version(records.ENDINGS_SINCE):
             await self._cluster.read_index(timeout=seconds)
             if not self._cluster.has_version(records.ENDINGS_SINCE):
                 raise VersionError("not all members know this call of a consumer. Nothing was done")
 
-    async def _change(
+    async def _replicate_change(
         self,
         command: Callable[..., bytes],
         operation: operations.Operation,
         seconds: float,
-        number: SessionRequest | None,
+        session_request: SessionRequest | None,
     ) -> bytes:
+        """Commit an operation as a command, with the present time, and return its answer."""
         fsm = self._cluster.fsm
         least_ns, seconds = await self._features[CacheFeature].clock.for_change(seconds)
         method, entry = fsm.encode(command, (least_ns, operations.encode(operation)), {})
-        applied = await self._cluster.calls.replicate(entry, seconds, number, None)
+        applied = await self._cluster.calls.replicate(entry, seconds, session_request, None)
         return bytes(fsm.result(method, applied))
 
-    async def _receive(self, receive: Receive, seconds: float) -> list[_Received] | None:
-        found = self._deliveries(receive)
-        if not found and (found is not None or self._cluster.applied_index < receive.fence):
-            await self._state.turns.changed([receive.consumer], _wait_within(seconds))
-            found = self._deliveries(receive)
-        if not found or self._is_withheld():
-            await self._cluster.read_index(timeout=seconds - _wait_within(seconds))
-            found = self._deliveries(receive)
-        return found
+    async def _poll_deliveries(self, receive: Receive, seconds: float) -> list[_Received] | None:
+        """Wait briefly for a consumer's new deliveries. Return None if the consumer is gone.
 
-    def _deliveries(self, receive: Receive) -> list[_Received] | None:
+        This copy may be stale, so an answer without deliveries needs a linearizable read.
+        """
+        deliveries = self._list_deliveries(receive)
+        if deliveries is None:
+            # This copy may not have applied the consumer's `Join` yet.
+            should_wait = self._cluster.applied_index < receive.fence
+        else:
+            should_wait = not deliveries
+        if should_wait:
+            await self._state.turns.changed([receive.consumer], _limit_wait(seconds))
+            deliveries = self._list_deliveries(receive)
+        if not deliveries or self._is_withheld():
+            await self._cluster.read_index(timeout=seconds - _limit_wait(seconds))
+            deliveries = self._list_deliveries(receive)
+        return deliveries
+
+    def _list_deliveries(self, receive: Receive) -> list[_Received] | None:
+        """Return a consumer's deliveries after `receive.after`, as many as fit in an answer.
+
+        The oldest comes first. The result is None if this copy does not know the consumer.
+        """
         consumer = self._state.consumer_of(receive.consumer, receive.fence)
         if consumer is None:
             return None
-        new = list(takewhile(lambda one: one[0] > receive.after, reversed(consumer.held.items())))
-        found: list[_Received] = []
+        newest_first = list(
+            takewhile(lambda number: number > receive.after, reversed(consumer.held))
+        )
+        deliveries: list[_Received] = []
         size_bytes = 0
-        while new and size_bytes <= ANSWER_BYTES:
-            at, one = new.pop()
-            fields: _Received = (at, one.number, one.queue, one.body)
-            fields += (one.attempts, one.losses, one.times)
-            if one.label and consumer.sends_updates:
-                queue = self._state.message_queues[one.queue]
-                refused_ns = time_refused_ns(queue, one, receive.consumer, self._state.clock_ns)
-                fields += (one.is_report, one.error, refused_ns / 1e9)
-            found.append(fields)
-            size_bytes += len(one.body) + len(one.queue)
-        return found
+        while newest_first and size_bytes <= ANSWER_BYTES:
+            delivery_number = newest_first.pop()
+            message = consumer.held[delivery_number]
+            fields: _Received = (delivery_number, message.number, message.queue, message.body)
+            fields += (message.attempts, message.losses, message.times)
+            if message.label and consumer.sends_updates:
+                queue = self._state.message_queues[message.queue]
+                refused_ns = time_refused_ns(queue, message, receive.consumer, self._state.clock_ns)
+                fields += (message.is_report, message.error, refused_ns / _NS_PER_SECOND)
+            deliveries.append(fields)
+            size_bytes += len(message.body) + len(message.queue)
+        return deliveries
 
-    async def _listen(self, listen: Listen, seconds: float) -> Heard:
-        cluster, state, after = self._cluster, self._state, listen.after
+    async def _poll_broadcasts(self, listen: Listen, seconds: float) -> Heard:
+        """Wait briefly for broadcasts after `listen.after`. If that is None, return the index.
+
+        This copy may be stale, so an answer without news needs a linearizable read.
+        """
+        cluster = self._cluster
+        state = self._state
+        after = listen.after
         if after is not None:
             topics = None if listen.topics is None else set(listen.topics)
             heard = state.ring.after(after, topics)
-            if not _has_news(heard, after) and AT_ONCE not in (topics or ()):
-                keys = [ANY_TOPIC] if topics is None else [(*ANY_TOPIC, one) for one in topics]
-                await state.turns.changed(keys, _wait_within(seconds))
+            may_wait = topics is None or AT_ONCE not in topics
+            if may_wait and not _has_news(heard, after):
+                keys = [ANY_TOPIC] if topics is None else [(*ANY_TOPIC, topic) for topic in topics]
+                await state.turns.changed(keys, _limit_wait(seconds))
                 heard = state.ring.after(heard.until, topics)
             if _has_news(heard, after) and not self._is_withheld():
                 return heard
-        await cluster.read_index(timeout=seconds - _wait_within(seconds))
+        await cluster.read_index(timeout=seconds - _limit_wait(seconds))
         # The caller is ahead of the log if a member in memory has lost its state.
         if after is None or after > cluster.applied_index:
-            return Heard(state.last_broadcast, 0, {}, [])
+            return Heard(until=state.last_broadcast, floor=0, dropped={}, broadcasts=[])
         return state.ring.after(after, topics)
 
     async def _read_log_time(self, heard: Heard, seconds: float) -> int:
-        """Return the time by the log. One host's time of day never lets a message expire."""
+        """Return the present time of the log's clock, in nanoseconds.
+
+        A channel layer expires its messages by this time, and one host's time of day must never
+        cause that. So a clock in doubt first polls the other hosts if `heard` has such messages.
+        """
         clock = self._features[CacheFeature].clock
-        if not clock.is_in_doubt(least_ns := clock.least_ns()):
+        least_ns = clock.least_ns()
+        if not clock.is_in_doubt(least_ns):
             return least_ns
         if any(topic.startswith(LAYER_PREFIX) for _, topic, _ in heard.broadcasts):
             await clock.poll(seconds)
@@ -182,34 +225,45 @@ class QueueFeature(Feature):
         return clock.estimate_ns()
 
     def _is_withheld(self) -> bool:
+        """Return whether this process's copy must not be used, as when it differs from others."""
         return self._features.node.process.typed.withheld() is not None
 
-    def _count(self, count: Count) -> list[Figures]:
-        queues, now = self._state.message_queues, time.time()
+    def _read_stats(self, count: Count) -> list[Figures]:
+        """Return the statistics of the named queue, or of the next page of queues by name."""
+        queues = self._state.message_queues
+        now = time.time()
         if count.queue is not None:
             return [self._state.figures_of(count.queue, now)] if count.queue in queues else []
-        names = (one for one in queues if one.startswith(count.prefix) and one > count.after)
-        first = heapq.nsmallest(operations.LISTED_MAX, names)
-        return [self._state.figures_of(name, now) for name in first]
+        names = (name for name in queues if name.startswith(count.prefix) and name > count.after)
+        page = heapq.nsmallest(operations.LISTED_MAX, names)
+        return [self._state.figures_of(name, now) for name in page]
 
-    def _peek(self, peek: Peek) -> list[Peeked]:
-        queue = self._state.message_queues.get(peek.queue) or records.Queue()
+    def _peek_messages(self, peek: Peek) -> list[Peeked]:
+        """List a queue's first dead letters, or its waiting, then held, then delayed messages."""
+        queue = self._state.message_queues.get(peek.queue, records.Queue())
         if peek.is_dead:
             dead = self._state.dead_letters_of(peek.queue)[: peek.count]
-            return [_peeked(one, "dead") for one in dead]
-        held = (one for owner in self._state.consumers.values() for one in owner.held.values())
-        first = heapq.nsmallest(peek.count, queue.waiting.values(), key=lambda one: one.rank)
-        found = chain(
-            (_peeked(one, "waiting") for one in first),
-            (_peeked(one, "held") for one in held if one.queue == peek.queue),
-            (_peeked(one, "delayed") for one in queue.delayed.values()),
+            return [_describe_message(message, "dead") for message in dead]
+        held = (
+            message
+            for consumer in self._state.consumers.values()
+            for message in consumer.held.values()
         )
-        return list(islice(found, peek.count))
+        first_waiting = heapq.nsmallest(
+            peek.count, queue.waiting.values(), key=lambda message: message.rank
+        )
+        messages = chain(
+            (_describe_message(message, "waiting") for message in first_waiting),
+            (_describe_message(message, "held") for message in held if message.queue == peek.queue),
+            (_describe_message(message, "delayed") for message in queue.delayed.values()),
+        )
+        return list(islice(messages, peek.count))
 
     def _find_message(self, find: operations.Find) -> Peeked | None:
+        """Return a message or dead letter with its whole body, or None if the queue lacks it."""
         state = self._state
-        queue = state.message_queues.get(find.queue) or records.Queue()
-        held = chain.from_iterable(owner.held.values() for owner in state.consumers.values())
+        queue = state.message_queues.get(find.queue, records.Queue())
+        held = chain.from_iterable(consumer.held.values() for consumer in state.consumers.values())
         places: dict[records.Place, Message | None] = {
             "waiting": queue.waiting.get(find.number),
             "delayed": queue.delayed.get(find.number),
@@ -218,7 +272,7 @@ class QueueFeature(Feature):
         }
         for place, message in places.items():
             if message is not None and message.queue == find.queue:
-                return _peeked(message, place, len(message.body))
+                return _describe_message(message, place, len(message.body))
         return None
 
     def summarize(self, unix_now: float, others: list[Counts]) -> tuple[object, str | None]:
@@ -231,27 +285,33 @@ class QueueFeature(Feature):
         return report.queue_metrics(self._state, time.time())
 
 
-def _wait_within(seconds: float) -> float:
-    return min(seconds * 0.6, _WAIT_SECONDS_MAX)
+def _limit_wait(seconds: float) -> float:
+    """Return how long a poll with a timeout of `seconds` may wait for news."""
+    return min(seconds * _WAIT_SHARE, _WAIT_SECONDS_MAX)
 
 
 def _has_news(heard: Heard, after: int) -> bool:
+    """Return whether an answer has broadcasts, or reports a gap after the log index `after`."""
     return bool(heard.broadcasts or heard.dropped) or heard.floor > after
 
 
-def _peeked(one: Message, state: records.Place, size_bytes_max: int = _PEEKED_BYTES) -> Peeked:
-    age, body = max(time.time() - one.since_ms / 1000, 0.0), one.body[:size_bytes_max]
+def _describe_message(
+    message: Message, state: records.Place, size_bytes_max: int = _PEEKED_BYTES
+) -> Peeked:
+    """Return what operators see of a message, with its body cut to `size_bytes_max`."""
+    age = max(time.time() - message.since_ms / _MS_PER_SECOND, 0.0)
+    body = message.body[:size_bytes_max]
     return Peeked(
-        one.number,
+        message.number,
         state,
-        one.priority,
-        one.attempts,
-        one.losses,
+        message.priority,
+        message.attempts,
+        message.losses,
         age,
-        one.error,
-        len(one.body),
+        message.error,
+        len(message.body),
         body,
-        one.is_report,
+        message.is_report,
     )
 
 

@@ -28,47 +28,64 @@ from rafthttp.raft.support.tasks import start_task
 
 __all__ = ["Listeners", "TopicListener"]
 
-_GRACE_SECONDS: Final = 0.01
-"""For a request that lacks a new listener. To cancel one costs a client a connection."""
+_GRACE_SECONDS_MIN: Final = 0.01
+"""A poll that lacks a new listener gets at least this long to end by itself.
+
+To cancel a poll costs a client a connection.
+"""
+_GRACE_SECONDS_MAX: Final = 1.0
+_GRACE_ROUND_TRIPS: Final = 2
+"""Within its bounds, the grace period lasts as long as this many reads from the cluster."""
 _DELIVERIES_MAX: Final = 200
-"""After so many deliveries to resuming listeners, the live ones get a turn."""
+"""After this many deliveries to resuming listeners, the event loop can serve live listeners."""
+_NS_PER_SECOND: Final = 1e9
 
 
 class Listeners:
-    """All methods run on the event loop of `tasks`."""
+    """Polls for broadcasts on behalf of all listeners of one node or client.
+
+    All methods must be called on the event loop of `tasks`.
+    """
 
     def __init__(self, ask: Ask, tasks: Supervisor) -> None:
         self._ask = ask
-        self._insist = Retrier(self._ask_timed, f"{tasks.owner}: no broadcast can be received")
+        self._retrier = Retrier(
+            self._ask_and_sync_clock, f"{tasks.owner}: no broadcast can be received"
+        )
         self._tasks = tasks
         self._listeners: dict[TopicListener, None] = {}
         self._new: dict[TopicListener, None] = {}
-        self._marked: dict[TopicListener, Marks] = {}
+        """These listeners wait for a read of the present index."""
+        self._marks_by_listener: dict[TopicListener, Marks] = {}
         self._needs_index = asyncio.Event()
         self._behind = Audience()
+        """These listeners start at an earlier index, and have not begun to catch up."""
         self._has_behind = asyncio.Event()
         self._resuming: list[Audience] = []
+        """These audiences are catching up, each with requests of its own."""
         self._ready = Audience()
-        """Those that have caught up, and that no request serves yet."""
+        """These listeners have caught up, and no poll serves them yet."""
         self._has_ready = asyncio.Event()
         self._newcomers = Audience()
+        """A second poll serves these listeners until the poll of the live listeners returns."""
         self._live = Audience()
-        self._latest = 0
-        """The index of the latest broadcast that this process knows of."""
+        """These listeners share the main poll, which is never cancelled for a new listener."""
+        self._latest_index = 0
+        """This process knows of no broadcast after this log index."""
         self._clock_offset = -math.inf
-        """How many seconds the log's clock is ahead of `read_clock`."""
-        self._grace = _GRACE_SECONDS
+        """The log's clock is this many seconds ahead of `read_clock`."""
+        self._grace_seconds = _GRACE_SECONDS_MIN
         self._task: asyncio.Task[None] | None = None
         self._has_ended = False
 
     def add(self, listener: TopicListener) -> None:
-        """Let a listener begin soon."""
+        """Register a listener, which begins in the background. After a final `end`, it ends."""
         if self._has_ended:
             listener.on_end()
             listener.is_placed.set()
             return
         if self._task is None:
-            self._task = self._tasks.keep("listens to broadcasts", self._run)
+            self._task = self._tasks.keep("listens to broadcasts", self._serve_listeners)
         if not listener.has_begun:
             self._listeners[listener] = None
             self._new[listener] = None
@@ -81,155 +98,212 @@ class Listeners:
             async with asyncio.timeout(seconds):
                 await listener.is_placed.wait()
         except TimeoutError:
-            raise self._insist.too_late("the subscription has not begun", seconds) from None
+            problem = "the subscription has not begun"
+            raise self._retrier.build_timeout_error(problem, seconds) from None
 
     def add_mark(self, listener: TopicListener, mark: Mark) -> None:
-        """Let a mark act among the broadcasts of a listener. Concurrent marks share one read."""
+        """Schedule a mark's action after the listener's broadcasts that are committed by now.
+
+        Concurrent marks share one read. If the listener is not registered, the action runs at once.
+        """
         if listener.marks is None:
             listener.marks = Marks()
         listener.marks.add(mark)
         if listener in self._listeners:
-            self._marked[listener] = listener.marks
+            self._marks_by_listener[listener] = listener.marks
             self._needs_index.set()
         else:
             listener.marks.run_due(math.inf)
 
     def remove(self, listener: TopicListener) -> None:
-        """Undo `add`. Idempotent."""
+        """Stop delivering to a listener, and run its pending marks. This is idempotent."""
         self._listeners.pop(listener, None)
         self._new.pop(listener, None)
         listener.leave_audience()
         listener.is_placed.set()
-        if (marks := self._marked.pop(listener, None)) is not None:
+        marks = self._marks_by_listener.pop(listener, None)
+        if marks is not None:
             marks.run_due(math.inf)
 
     def end(self, *, for_good: bool = True) -> None:
-        """Remove all listeners, and perhaps later ones, too."""
-        self._has_ended |= for_good
+        """Remove and notify all listeners. With `for_good`, later listeners also end at once."""
+        if for_good:
+            self._has_ended = True
         for listener in list(self._listeners):
             self.remove(listener)
             listener.on_end()
 
-    async def _run(self) -> None:
-        steps = (self._place_new, self._serve_resuming, self._serve_live)
+    async def _serve_listeners(self) -> None:
+        steps = (self._assign_indexes, self._serve_resuming, self._serve_live)
         await _wait_for_first(*(start_task(step()) for step in steps))
 
-    async def _place_new(self) -> None:
-        """Give the new listeners and marks their index."""
+    async def _assign_indexes(self) -> None:
+        """Read the present log index whenever new listeners or marks need it as their position.
+
+        A read serves only the listeners and marks that were added before it began.
+        """
         while True:
             self._needs_index.clear()
-            new = list(self._new)
-            unread = {marks: list(marks.unread) for marks in self._marked.values() if marks.unread}
-            if not (new or unread):
+            new_listeners = list(self._new)
+            unread_marks = {
+                marks: list(marks.unread)
+                for marks in self._marks_by_listener.values()
+                if marks.unread
+            }
+            if not (new_listeners or unread_marks):
                 await self._needs_index.wait()
                 continue
-            began = read_clock()
-            self._latest = (await self._insist(QueueCall[Heard](Listen(None, None), Heard))).until
-            self._grace = min(max(_GRACE_SECONDS, 2 * (read_clock() - began)), 1.0)
-            self._begin([listener for listener in new if listener in self._new], self._latest)
-            for marks, asked in unread.items():
-                marks.place(asked, self._latest)
-            self._run_marks()
+            started_at = read_clock()
+            read_present_index = QueueCall[Heard](Listen(topics=None, after=None), Heard)
+            heard = await self._retrier.ask(read_present_index)
+            self._latest_index = heard.until
+            grace_seconds = _GRACE_ROUND_TRIPS * (read_clock() - started_at)
+            self._grace_seconds = min(max(_GRACE_SECONDS_MIN, grace_seconds), _GRACE_SECONDS_MAX)
+            self._start_listeners(
+                [listener for listener in new_listeners if listener in self._new],
+                self._latest_index,
+            )
+            for marks, marks_before_read in unread_marks.items():
+                marks.place(marks_before_read, self._latest_index)
+            self._run_due_marks()
 
-    def _begin(self, listeners: list[TopicListener], now: int) -> None:
+    def _start_listeners(self, listeners: list[TopicListener], present_index: int) -> None:
+        """Set the index at which each new listener starts, and sort it as ready or behind."""
         for listener in listeners:
             del self._new[listener]
-            listener.start = now if listener.start is None else min(listener.start, now)
+            listener.start = (
+                present_index if listener.start is None else min(listener.start, present_index)
+            )
             listener.after = listener.start
             listener.has_begun = True
             listener.is_placed.set()
-        self._make_ready([listener for listener in listeners if listener.after == now])
-        if behind := [listener for listener in listeners if listener.after < now]:
+        self._make_ready([listener for listener in listeners if listener.after == present_index])
+        behind = [listener for listener in listeners if listener.after < present_index]
+        if behind:
             self._behind.admit(behind)
             self._has_behind.set()
 
     def _make_ready(self, listeners: list[TopicListener]) -> None:
+        """Let listeners that have caught up join the next poll."""
         if listeners:
             self._ready.admit(listeners)
             self._has_ready.set()
 
     def _admit_ready(self, audience: Audience) -> None:
+        """Move all listeners that have caught up and wait for a poll into an audience."""
         self._has_ready.clear()
         audience.admit(self._ready.list_listeners())
 
     async def _serve_resuming(self) -> None:
-        """Give each audience one answer in turn, so that none waits until another has caught up."""
+        """Let the listeners that start at an earlier index catch up.
+
+        The audiences get one answer each in turn, so none waits until another has caught up.
+        """
         while True:
             self._has_behind.clear()
-            while some := list(self._behind.by_topic.values())[: TOPICS_MAX - 1]:
-                self._resuming.append(Audience())
-                self._resuming[-1].admit([listener for same in some for listener in same])
+            self._group_behind_listeners()
             self._resuming = [audience for audience in self._resuming if audience.by_topic]
             if not self._resuming:
                 await self._has_behind.wait()
             for audience in self._resuming:
-                goal = self._latest
-                listen = Listen([*audience.by_topic, AT_ONCE], audience.position)
-                heard = await self._insist(QueueCall[Heard](listen, Heard))
-                crowd = max(map(len, audience.by_topic.values()), default=1)
-                for part in _split_answer(heard, max(_DELIVERIES_MAX // crowd, 1)):
-                    self._pass_on(audience, part)
-                    await asyncio.sleep(0)
-                if heard.until >= goal or not heard.broadcasts:
-                    self._make_ready(audience.list_listeners())
+                await self._advance_audience(audience)
+
+    def _group_behind_listeners(self) -> None:
+        """Move the listeners that must catch up into audiences whose topics fit in one request."""
+        topics_max = TOPICS_MAX - 1  # `AT_ONCE` takes the place of one topic
+        while self._behind.by_topic:
+            topic_groups = list(self._behind.by_topic.values())[:topics_max]
+            audience = Audience()
+            self._resuming.append(audience)
+            audience.admit([listener for group in topic_groups for listener in group])
+
+    async def _advance_audience(self, audience: Audience) -> None:
+        """Deliver one batch of past broadcasts. Listeners that have caught up become ready."""
+        target_index = self._latest_index
+        listen = Listen([*audience.by_topic, AT_ONCE], audience.position)
+        heard = await self._retrier.ask(QueueCall[Heard](listen, Heard))
+        listeners_per_topic = max(map(len, audience.by_topic.values()), default=1)
+        broadcasts_per_part = max(_DELIVERIES_MAX // listeners_per_topic, 1)
+        for part in _split_answer(heard, broadcasts_per_part):
+            self._deliver_broadcasts(audience, part)
+            await asyncio.sleep(0)
+        if heard.until >= target_index or not heard.broadcasts:
+            self._make_ready(audience.list_listeners())
 
     async def _serve_live(self) -> None:
+        """Repeat the main poll. Listeners that have caught up join it between two requests."""
         while True:
             self._admit_ready(self._live)
             self._live.admit(self._newcomers.list_listeners())
             if self._live.by_topic:
-                request = start_task(self._listen(self._live))
+                request = start_task(self._poll_broadcasts(self._live))
                 await _wait_for_first(request, start_task(self._serve_newcomers()))
             else:
                 await self._has_ready.wait()
 
     async def _serve_newcomers(self) -> None:
+        """Run a second poll for the listeners that become ready while the main poll waits.
+
+        The second poll is cancelled and started again when further listeners are ready.
+        """
         while True:
             if self._newcomers.by_topic:
-                request = start_task(self._listen(self._newcomers))
+                request = start_task(self._poll_broadcasts(self._newcomers))
                 await _wait_for_first(request, start_task(self._wait_for_ready()))
             else:
                 await self._wait_for_ready()
             self._admit_ready(self._newcomers)
 
     async def _wait_for_ready(self) -> None:
+        """Wait until a listener is ready, and then give the running poll time to return."""
         await self._has_ready.wait()
-        await asyncio.sleep(self._grace)
+        await asyncio.sleep(self._grace_seconds)
 
-    async def _listen(self, audience: Audience) -> None:
+    async def _poll_broadcasts(self, audience: Audience) -> None:
+        """Poll once for an audience. If it has too many topics to name, request all topics."""
         topics = list(audience.by_topic) if len(audience.by_topic) <= TOPICS_MAX else None
         call = QueueCall[Heard](Listen(topics, audience.position), Heard)
-        self._pass_on(audience, await self._insist.wait(call, lambda heard: heard.broadcasts))
+        self._deliver_broadcasts(
+            audience, await self._retrier.poll(call, lambda heard: heard.broadcasts)
+        )
 
-    async def _ask_timed(self, call: QueueCall[Heard]) -> Heard:
-        """Ask, and correct the offset of the clocks only as far as the answer proves it wrong.
+    async def _ask_and_sync_clock(self, call: QueueCall[Heard]) -> Heard:
+        """Make a call, and correct the offset between the log's clock and the local clock.
 
-        So an answer that has waited for a paused process does not pass for a fresh one.
+        The offset moves only as far as the answer proves it wrong. So an answer that has waited for
+        a paused process does not pass for a fresh answer.
         """
         asked_at = read_clock()
         heard: Heard = await self._ask(call)
         if heard.now_ns is not None:
-            least = heard.now_ns / 1e9 - read_clock()
-            most = heard.now_ns / 1e9 - asked_at
-            self._clock_offset = min(max(self._clock_offset, least), most)
+            offset_min = heard.now_ns / _NS_PER_SECOND - read_clock()
+            offset_max = heard.now_ns / _NS_PER_SECOND - asked_at
+            self._clock_offset = min(max(self._clock_offset, offset_min), offset_max)
         return heard
 
-    def _pass_on(self, audience: Audience, heard: Heard) -> None:
-        if heard.now_ns is None:
-            times = [read_clock()] * len(heard.broadcasts)
-        else:
-            times = [time_ns / 1e9 - self._clock_offset for time_ns in heard.times_ns]
-        self._latest = max(self._latest, heard.until)
-        audience.pass_on(heard, times)
-        self._run_marks()
+    def _deliver_broadcasts(self, audience: Audience, heard: Heard) -> None:
+        """Give an answer to an audience, with the local time at which each broadcast was sent.
 
-    def _run_marks(self) -> None:
-        for listener, marks in self._marked.items():
+        A member of release 0.6 reports no times, so its broadcasts count as sent now.
+        """
+        if heard.now_ns is None:
+            sent_times = [read_clock()] * len(heard.broadcasts)
+        else:
+            sent_times = [
+                time_ns / _NS_PER_SECOND - self._clock_offset for time_ns in heard.times_ns
+            ]
+        self._latest_index = max(self._latest_index, heard.until)
+        audience.pass_on(heard, sent_times)
+        self._run_due_marks()
+
+    def _run_due_marks(self) -> None:
+        """Run the action of each mark whose log index its listener has reached."""
+        for listener, marks in self._marks_by_listener.items():
             marks.run_due(listener.position)
 
 
 def _split_answer(heard: Heard, count: int) -> Iterator[Heard]:
-    """Yield answers with about so many broadcasts each. Those of one entry stay together."""
+    """Split an answer into parts of about `count` broadcasts, never within one log entry."""
     broadcasts = heard.broadcasts
     indexes = [index for index, _, _ in broadcasts]
     start = 0

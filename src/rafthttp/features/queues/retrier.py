@@ -22,51 +22,68 @@ from rafthttp.raft.support.backoff import backoff
 
 _log: Final = logging.getLogger("rafthttp.queues")
 
-_PAUSES: Final = (0.02, 0.5)
-"""Seconds after a failure, doubled from the first to the second. A new leader waits for 2 s."""
+_FIRST_PAUSE_SECONDS: Final = 0.02
+_PAUSE_SECONDS_MAX: Final = 0.5
+"""The pause after a failure doubles up to this limit. A new leader waits 2 s for a renewal."""
 _QUIET_SECONDS: Final = 3.0
-"""A shorter failure, such as an election, is not logged."""
+"""An outage that is shorter than this, such as an election, is not logged."""
 _REMINDER_SECONDS: Final = 60.0
+"""The warning about an outage is repeated at this interval."""
 _POLL_SECONDS: Final = 0.25
+"""A poll without news takes at least this long."""
 
 _T = TypeVar("_T")
 
 
 class Retrier:
-    """Makes calls that are safe to repeat. `trouble` begins the warning if they keep failing."""
+    """Retries calls until they succeed. Each call must be safe to repeat.
 
-    def __init__(self, ask: Ask, trouble: str) -> None:
-        self._ask, self._trouble = ask, trouble
+    Args:
+        ask: This function makes one attempt at a call.
+        warning_prefix: This text begins the warning that is logged if calls keep failing.
+    """
+
+    def __init__(self, ask: Ask, warning_prefix: str) -> None:
+        self._ask_once = ask
+        self._warning_prefix = warning_prefix
         self._remind_at = -math.inf
-        self._error: Exception | None = None
+        self._last_error: Exception | None = None
 
-    def too_late(self, what: str, seconds: float) -> RaftError:
-        """Return the error for a caller who has waited in vain, with the reason if it is known."""
-        kind = VersionError if isinstance(self._error, VersionError) else TimedOutError
-        text = f"{what} within {seconds:g} s: {self._error or 'no member has answered'}"
-        return kind(text, outcome=Outcome.DEFINITE)
+    def build_timeout_error(self, problem: str, seconds: float) -> RaftError:
+        """Return the error for a caller whose wait has timed out, with the last failure in it."""
+        error_class = VersionError if isinstance(self._last_error, VersionError) else TimedOutError
+        text = f"{problem} within {seconds:g} s: {self._last_error or 'no member has answered'}"
+        return error_class(text, outcome=Outcome.DEFINITE)
 
-    async def wait(self, call: QueueCall[_T], has_news: Callable[[_T], object]) -> _T:
-        """Make a call that waits at a member. If that had no place for it, pause here."""
-        began = read_clock()
-        result = await self(call)
+    async def poll(self, call: QueueCall[_T], has_news: Callable[[_T], object]) -> _T:
+        """Make a long poll, which a member answers when it has news, and return the result.
+
+        A member with too many waiting calls answers at once. So a quick answer without news is
+        followed by a pause, or the caller's loop would spin.
+        """
+        started_at = read_clock()
+        result = await self.ask(call)
         if not has_news(result):
-            await asyncio.sleep(began + _POLL_SECONDS - read_clock())
+            await asyncio.sleep(started_at + _POLL_SECONDS - read_clock())
         return result
 
-    async def __call__(self, call: QueueCall[_T]) -> _T:
-        """Return the result, however long that takes."""
-        began, failures = read_clock(), 0
+    async def ask(self, call: QueueCall[_T]) -> _T:
+        """Retry a call with growing pauses until it succeeds, and return its result."""
+        started_at = read_clock()
+        failures = 0
         while True:
             try:
-                result: _T = await self._ask(call)
+                result: _T = await self._ask_once(call)
             except (RaftError, CommandError) as error:
-                self._error = error
-                if (now := read_clock()) >= max(began + _QUIET_SECONDS, self._remind_at):
+                self._last_error = error
+                now = read_clock()
+                if now >= max(started_at + _QUIET_SECONDS, self._remind_at):
                     self._remind_at = now + _REMINDER_SECONDS
-                    _log.warning("%s, and keeps trying: %s", self._trouble, one_line(str(error)))
-                await asyncio.sleep(backoff(*_PAUSES, failures))
+                    _log.warning(
+                        "%s, and keeps trying: %s", self._warning_prefix, one_line(str(error))
+                    )
+                await asyncio.sleep(backoff(_FIRST_PAUSE_SECONDS, _PAUSE_SECONDS_MAX, failures))
                 failures += 1
             else:
-                self._error = None
+                self._last_error = None
                 return result

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
 from threading import Event
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 from rafthttp.features.jobs.call import JobCall
 from rafthttp.features.jobs.job import Job, is_async
@@ -34,10 +34,10 @@ from rafthttp.state.builtin_client import ClusterClient
 _log: Final = logging.getLogger("rafthttp.queues")
 
 _LEAVE_SECONDS: Final = 0.6
-"""How long a stop waits for the cluster. A member process has 0.8 s more than its tasks."""
+"""A stop waits this much longer for the cluster. A member process outlasts its tasks by 0.8 s."""
 
 _REMINDER_SECONDS: Final = 60.0
-"""Between two log lines about messages whose arguments do not fit one task."""
+"""Messages whose arguments do not fit are logged at this interval, for each task."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,31 +55,32 @@ class TaskRunner:
     """Runs the tasks of this process, from one start to the next stop.
 
     Args:
-        declared: the tasks, by their queues.
-        cluster: has the table of the application's state machine.
-        tasks: owns the runs.
-        jobs: starts and stops this runner, and has its settings.
+        tasks_by_queue: The runner consumes these queues, and calls the task of each.
+        cluster: Its state machine knows the classes in the arguments that commands have enqueued.
+        tasks: This supervisor owns the asyncio task of each run.
+        jobs: The node's jobs start and stop this runner, and have its settings.
     """
 
     def __init__(
         self,
-        declared: Mapping[str, Task],
+        tasks_by_queue: Mapping[str, Task],
         cluster: ClusterClient[QueueState],
         tasks: Supervisor,
         jobs: Jobs,
     ) -> None:
-        self._declared = declared
+        self._tasks_by_queue = tasks_by_queue
         self._fsm = cluster.fsm
         self._tasks = tasks
         self._jobs = jobs
         self._stop_seconds = jobs.task_settings.stop_seconds
         ttl = jobs.task_settings.ttl
-        self._consumer = (
-            QueueConsumer(self._take) if ttl is None else QueueConsumer(self._take, ttl=ttl)
-        )
+        if ttl is None:
+            self._consumer = QueueConsumer(self._start_run)
+        else:
+            self._consumer = QueueConsumer(self._start_run, ttl=ttl)
         self._runs: set[asyncio.Task[None]] = set()
         self._timed_out_at: dict[int, float] = {}
-        """By their deliveries, the runs that go on after their timeout."""
+        """For each run that outlasts its timeout, this maps its delivery to the timeout's time."""
         self._is_stopping = False
         self._is_stop_requested = False
         self._has_cancelled_runs = False
@@ -87,21 +88,22 @@ class TaskRunner:
         self._remind_at: dict[str, float] = {}
 
     async def run(self, ask: calls.Ask) -> None:
-        """Work until cancelled. Then end the runs, and return their messages."""
-        limits = {queue: task.concurrency for queue, task in self._declared.items()}
+        """Run tasks until cancelled. Then end the runs, and requeue the unfinished messages."""
+        limits = {queue: task.concurrency for queue, task in self._tasks_by_queue.items()}
         self._consumer.set_prefetch(limits, min(sum(limits.values()), records.HELD_MAX))
         consuming = start_task(self._consumer.run(ask, self._tasks.owner))
         try:
             await asyncio.shield(consuming)
         finally:
             try:
-                await self._stop(consuming)
+                await self._stop_consuming(consuming)
             finally:
                 consuming.cancel()
 
     def is_stuck(self, seconds: float) -> bool:
-        """Return whether a run has ignored its timeout for so long."""
-        return min(self._timed_out_at.values(), default=math.inf) + seconds <= time.monotonic()
+        """Return whether a run still goes on `seconds` after its timeout."""
+        earliest_timeout = min(self._timed_out_at.values(), default=math.inf)
+        return earliest_timeout + seconds <= time.monotonic()
 
     @property
     def has_healthy_runs(self) -> bool:
@@ -113,65 +115,76 @@ class TaskRunner:
         self._is_stopping = True
         self._consumer.set_prefetch((), 0)
 
-    async def _stop(self, consuming: asyncio.Task[None]) -> None:
+    async def _stop_consuming(self, consuming: asyncio.Task[None]) -> None:
+        """End the runs, and wait a limited time for the consumer to report them and leave."""
         self._is_stopping = True
         self._is_stop_requested = self._jobs.is_stop_requested
-        if consuming.done():  # its lease runs out, which counts as a loss
+        if consuming.done():  # the consumer's lease will expire, which counts as a loss
             self._cancel_runs()
             return
         # Without a quorum, an idle process should not sit out a long stop timeout.
         deadline = time.monotonic() + (self._stop_seconds if self._runs else STOP_SECONDS)
         if self._runs:
             await self._end_runs()
-        if not self._has_abandoned_thread:  # else its message stays held as long as the lease lasts
+        # The message of a thread that still runs must stay held for as long as the lease lasts.
+        if not self._has_abandoned_thread:
             self._consumer.leave()
-            left = max(deadline - time.monotonic(), 0)
-            await asyncio.wait([consuming], timeout=left + _LEAVE_SECONDS)
+            remaining_seconds = max(deadline - time.monotonic(), 0)
+            await asyncio.wait([consuming], timeout=remaining_seconds + _LEAVE_SECONDS)
 
     async def _end_runs(self) -> None:
+        """Take no more messages, wait up to the stop timeout for the runs, and cancel the rest."""
         if self._is_stop_requested:
             self._consumer.begin_stop()
         else:
             self._consumer.set_prefetch((), 0)
         seconds = self._stop_seconds if self.has_healthy_runs else 0
-        _, left = await asyncio.wait(self._runs, timeout=seconds)
-        if left:
+        _, unfinished_runs = await asyncio.wait(self._runs, timeout=seconds)
+        if unfinished_runs:
             self._cancel_runs()
-            await asyncio.wait(left)
+            await asyncio.wait(unfinished_runs)
 
     def _cancel_runs(self) -> None:
         self._has_cancelled_runs = True
         for run in self._runs:
             run.cancel()
 
-    def _take(self, delivery: Delivery) -> None:
+    def _start_run(self, delivery: Delivery) -> None:
+        """Run the task of a delivery in the background. During a stop, requeue the message."""
         if self._is_stopping:
             self._consumer.requeue(delivery.number)
             return
-        task = self._declared[delivery.queue]
+        task = self._tasks_by_queue[delivery.queue]
         run = self._tasks.start(
-            f"runs the task {task.signature.name}", self._attempt(task, delivery)
+            f"runs the task {task.signature.name}", self._run_attempt(task, delivery)
         )
         self._runs.add(run)
         run.add_done_callback(self._runs.discard)
         run.add_done_callback(lambda _: self._timed_out_at.pop(delivery.number, None))
 
-    async def _attempt(self, task: Task, delivery: Delivery) -> None:
-        rules, returned = self._fsm.rules.of[self._fsm.application._prefix], Event()
+    async def _run_attempt(self, task: Task, delivery: Delivery) -> None:
+        """Call a task once with the arguments in a message, and settle the delivery.
+
+        A message whose arguments do not fit is refused. If the wait for a thread of the task is
+        cancelled, the delivery stays unsettled.
+        """
+        rules = self._fsm.rules.of[self._fsm.application._prefix]
+        thread_succeeded = Event()
         try:
-            values = task.signature.read(delivery.body, rules.table)
+            arguments = task.signature.read(delivery.body, rules.table)
         except Exception as error:  # noqa: BLE001 - also of the application's annotations
-            self._put_off(task, delivery, error)
+            self._refuse_message(task, delivery, error)
             return
-        job, hold = self._jobs.wrapped(_job_of(task, values, returned)), _endless_hold(delivery)
+        job = self._jobs.wrapped(_build_job(task, arguments, thread_succeeded))
+        hold = _build_thread_hold(delivery)
         call = JobCall(job, Lock._of(hold), None)
 
-        def gives_up() -> bool:
+        def is_attempt_over() -> bool:
             return call.ending is not None or self._has_cancelled_runs
 
         try:
             retried_queue = delivery.queue if delivery.attempts else None
-            with running_task(gives_up, retried_queue=retried_queue):
+            with running_task(is_attempt_over, retried_queue=retried_queue):
                 await call.run(self._tasks, partial(self._count_failure, task, delivery, job, call))
         except asyncio.CancelledError:
             text = "the stop interrupts the task %s (message %d). Unless it ends, it runs again"
@@ -179,36 +192,47 @@ class TaskRunner:
             raise
         finally:
             # Nothing can cancel a thread. Until it returns, the message must go to nobody else.
-            ended, loop = asyncio.Event(), asyncio.get_running_loop()
-            hold.give_back = partial(post, loop, ended.set)
+            threads_ended = asyncio.Event()
+            loop = asyncio.get_running_loop()
+            hold.give_back = partial(post, loop, threads_ended.set)
             try:
-                if not hold.leave():
-                    await ended.wait()
+                is_released = hold.leave()
+                if not is_released:
+                    await threads_ended.wait()
             finally:
-                if call.ending is None and returned.is_set():  # its thread outlasted a stop
+                if call.ending is None and thread_succeeded.is_set():
+                    # A stop has cancelled the call, but its thread has succeeded all the same.
                     call.ending = "done"
                 if hold.threads:
                     self._has_abandoned_thread = True
                 else:
-                    self._settle(task, delivery, job, call)
+                    self._settle_delivery(task, delivery, job, call)
 
-    def _settle(self, task: Task, delivery: Delivery, job: Job, call: JobCall) -> None:
+    def _settle_delivery(self, task: Task, delivery: Delivery, job: Job, call: JobCall) -> None:
+        """Report to the cluster how a call has ended. An interrupted call has no `ending`."""
         if call.ending == "done":
             self._consumer.ack(delivery.number)
         elif call.ending == "failed":
             self._count_failure(task, delivery, job, call)
-        elif call.ending == "timed out" or self._is_stop_requested:  # a timeout has counted before
+        elif call.ending == "timed out" or self._is_stop_requested:
+            # A timeout was counted when it happened, and a requested stop is no failure.
             self._consumer.requeue(delivery.number)
         else:
             self._consumer.settle(delivery.number, "lost", error="an error has ended its worker")
 
     def _count_failure(self, task: Task, delivery: Delivery, job: Job, call: JobCall) -> None:
-        attempt, error = delivery.attempts + 1, short_error(job, call) or ""
-        is_last, pause = attempt >= task.attempts, pause_after(attempt)
-        fate = _dead(delivery) if is_last else f"It is tried again in {pause:g} s"
+        """Log a failure or timeout. Retry the message, or dead-letter it after the last attempt."""
+        attempt = delivery.attempts + 1
+        error = short_error(job, call) or ""
+        is_last_attempt = attempt >= task.attempts
+        pause = pause_after(attempt)
+        if is_last_attempt:
+            next_step = _describe_dead_letter(delivery)
+        else:
+            next_step = f"It is tried again in {pause:g} s"
         if call.ending == "timed out":
             self._timed_out_at[delivery.number] = time.monotonic()
-            fate = f"Once this run or its process has ended: {fate}"
+            next_step = f"Once this run or its process has ended: {next_step}"
         _log.error(
             "the task %s %s in attempt %d of %d (message %d). %s",
             job.name,
@@ -216,55 +240,71 @@ class TaskRunner:
             attempt,
             task.attempts,
             delivery.message,
-            fate,
+            next_step,
             exc_info=call.error,
         )
         if call.stack is not None:
             text = "the task %s timed out, and keeps message %d until its thread returns:\n%s"
             _log.error(text, job.name, delivery.message, call.stack)
-        count = self._consumer.time_out if call.ending == "timed out" else self._consumer.settle
-        count(delivery.number, "dead" if is_last else "retry", pause, error)
+        disposition: Literal["dead", "retry"] = "dead" if is_last_attempt else "retry"
+        if call.ending == "timed out":
+            self._consumer.time_out(delivery.number, disposition, pause, error)
+        else:
+            self._consumer.settle(delivery.number, disposition, pause, error)
 
-    def _put_off(self, task: Task, delivery: Delivery, error: Exception) -> None:
-        is_last = self._consumer.refuse(delivery, str(error))
-        if is_last or time.monotonic() >= self._remind_at.get(delivery.queue, -math.inf):
-            self._remind_at[delivery.queue] = time.monotonic() + _REMINDER_SECONDS
-            _log.error(
-                "the arguments of message %d do not fit the task %s of this release: %s. %s",
-                delivery.message,
-                task.signature.name,
-                one_line(str(error)),
-                _dead(delivery)
-                if is_last
-                else "It waits for about an hour for a release that fits",
-            )
+    def _refuse_message(self, task: Task, delivery: Delivery, error: Exception) -> None:
+        """Leave a message whose arguments do not fit to another release of the application.
+
+        A refusal is logged at intervals, and always if it makes the message a dead letter.
+        """
+        is_dead_letter = self._consumer.refuse(delivery, str(error))
+        if is_dead_letter:
+            next_step = _describe_dead_letter(delivery)
+        elif time.monotonic() >= self._remind_at.get(delivery.queue, -math.inf):
+            next_step = "It waits for about an hour for a release that fits"
+        else:
+            return
+        self._remind_at[delivery.queue] = time.monotonic() + _REMINDER_SECONDS
+        _log.error(
+            "the arguments of message %d do not fit the task %s of this release: %s. %s",
+            delivery.message,
+            task.signature.name,
+            one_line(str(error)),
+            next_step,
+        )
 
 
-def _dead(delivery: Delivery) -> str:
+def _describe_dead_letter(delivery: Delivery) -> str:
     return f"It is a dead letter, and `rafthttp queue revive {delivery.queue}` lets it run again"
 
 
-def _job_of(task: Task, values: tuple[Any, ...], returned: Event) -> Job:
-    """Return a job that calls a task with these arguments. A thread that succeeds sets an event."""
-    keywords = task.signature.method.signature.keywords
-    args = values[: len(values) - len(keywords)]
-    kwargs = dict(zip(keywords, values[len(args) :], strict=True))
+def _build_job(task: Task, arguments: tuple[Any, ...], thread_succeeded: Event) -> Job:
+    """Return a job that calls a task with `arguments`, of which the keyword-only come last.
 
-    def on_thread(_: Lock) -> object:
+    If the task is a plain function, its thread sets `thread_succeeded` when it returns a result.
+    """
+    keywords = task.signature.method.signature.keywords
+    args = arguments[: len(arguments) - len(keywords)]
+    kwargs = dict(zip(keywords, arguments[len(args) :], strict=True))
+
+    def call_on_thread(_: Lock) -> object:
         result = task.function(*args, **kwargs)
         if not inspect.isawaitable(result):
-            returned.set()
+            thread_succeeded.set()
         return result
 
-    async def on_loop(_: Lock) -> object:
+    async def call_on_loop(_: Lock) -> object:
         return await task.function(*args, **kwargs)
 
-    function = on_loop if is_async(task.function) else on_thread
+    function = call_on_loop if is_async(task.function) else call_on_thread
     return Job(task.signature.name, function, None, math.inf, retry=True, timeout=task.timeout)
 
 
-def _endless_hold(delivery: Delivery) -> Hold:
-    """Return a hold that counts the threads of one run. A task goes on if its consumer is lost."""
+def _build_thread_hold(delivery: Delivery) -> Hold:
+    """Return the hold of a local stand-in for a lock, which counts the threads of one run.
+
+    The hold never expires, because a task goes on even if its consumer is lost.
+    """
     hold = Hold(f"task/{delivery.number}", math.inf, None)
     hold.lease = Lease(hold.name, "", delivery.number, math.inf, math.inf, math.inf, is_first=True)
     hold.enter()

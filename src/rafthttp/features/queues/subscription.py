@@ -8,6 +8,8 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any, Final, Generic, NamedTuple, Self, TypeVar
 
+from msgspec import Struct
+
 from rafthttp.features.queues import calls, ring
 from rafthttp.features.queues.arguments import build_value_reader, write_body
 from rafthttp.features.queues.listeners import Listeners, TopicListener
@@ -16,28 +18,31 @@ from rafthttp.raft.support import green_threads
 from rafthttp.raft.support.waiters import Waiters
 
 _TOPIC_PREFIX: Final = "app/"
-"""Keeps the topics of an application apart from those of adapters."""
+"""This prefix keeps the topics of an application apart from the topics of adapters."""
+_TOPIC_LENGTH_MAX: Final = 400
+"""A topic of this length, with its prefix, stays within the limit for names."""
 
 _T = TypeVar("_T")
 
 
 def build_publish_call(topic: str, value: object) -> calls.QueueCall[int]:
     """Return the call for `publish` of a node or a client."""
-    return calls.publish(_full(topic), write_body([value], {}))
+    return calls.publish(_qualify_topic(topic), write_body([value], {}))
 
 
-def _full(topic: str) -> str:
-    return _TOPIC_PREFIX + calls.check_name(topic, "the topic", 400)
+def _qualify_topic(topic: str) -> str:
+    return _TOPIC_PREFIX + calls.check_name(topic, "the topic", _TOPIC_LENGTH_MAX)
 
 
 class ListenerLoop(NamedTuple):
-    """Where the listeners of a node or client run.
+    """Access to the event loop on which the listeners of a node or client run.
 
     Attributes:
-        listeners: may be used only there.
-        post: calls a function there soon, from any thread, unless that has ended.
-        run: runs what a function returns there. It blocks, or returns what to await.
-        timeout: seconds for the beginning of a subscription.
+        listeners: Only code on that loop may use the listeners.
+        post: This schedules a function on the loop from any thread, unless the loop has ended.
+        run: This runs a coroutine function on the loop. For a blocking client it returns the
+            result, and otherwise an awaitable.
+        timeout: A subscription may take this many seconds to begin.
     """
 
     listeners: Listeners
@@ -46,45 +51,57 @@ class ListenerLoop(NamedTuple):
     timeout: float
 
 
-class _Inbox:
-    """What has arrived for one subscriber. If that is too slow, the oldest become a gap."""
+class _Arrival(Struct, gc=False):
+    """A broadcast at a log index. Without a body, it is a gap that ends at the index."""
+
+    index: int
+    body: bytes | None
+
+
+class _SubscriberInbox:
+    """A bounded, thread-safe buffer of the broadcasts that one subscriber has not yet read."""
 
     def __init__(self) -> None:
         self.changed = Waiters()
         self.has_ended = False
-        self._items: deque[tuple[int, bytes | None]] = deque()
+        self._arrivals: deque[_Arrival] = deque()
         self._size_bytes = 0
         self._mutex = green_threads.thread_lock()
 
     def put(self, index: int, body: bytes | None) -> None:
+        """Add a broadcast, or a gap if `body` is None. On overflow, the oldest become one gap."""
         with self._mutex:
-            items, missed = self._items, None
-            items.append((index, body))
+            arrivals = self._arrivals
+            arrivals.append(_Arrival(index, body))
             self._size_bytes += len(body or b"")
-            while len(items) > ring.BROADCASTS_MAX or self._size_bytes > ring.SIZE_BYTES_MAX:
-                missed, body = items.popleft()
-                self._size_bytes -= len(body or b"")
-            if missed is not None:
-                items.appendleft((missed, None))
+            dropped = None
+            while len(arrivals) > ring.BROADCASTS_MAX or self._size_bytes > ring.SIZE_BYTES_MAX:
+                dropped = arrivals.popleft()
+                self._size_bytes -= len(dropped.body or b"")
+            if dropped is not None:
+                arrivals.appendleft(_Arrival(dropped.index, body=None))
         self.changed.wake()
 
-    def take(self) -> tuple[int, bytes | None] | None:
+    def take(self) -> _Arrival | None:
+        """Remove and return the oldest broadcast or gap, or None if the inbox is empty."""
         with self._mutex:
-            if not self._items:
+            if not self._arrivals:
                 return None
-            item = self._items.popleft()
-            self._size_bytes -= len(item[1] or b"")
-            return item
+            arrival = self._arrivals.popleft()
+            self._size_bytes -= len(arrival.body or b"")
+            return arrival
 
     def end(self) -> None:
         self.has_ended = True
         self.changed.wake()
 
     async def wait(self) -> None:
-        await self.changed.until(lambda: bool(self._items) or self.has_ended)
+        await self.changed.until(lambda: bool(self._arrivals) or self.has_ended)
 
 
-class _Base(Generic[_T]):
+class _BaseSubscription(Generic[_T]):
+    """The state and the decoding that blocking and async subscriptions share."""
+
     def __init__(
         self,
         find_listener_loop: Callable[[], ListenerLoop],
@@ -92,12 +109,15 @@ class _Base(Generic[_T]):
         kind: Any,
         after: int | None,
     ) -> None:
-        self._find_listener_loop, self._topic = find_listener_loop, topic
-        self._read = build_value_reader(kind)
-        self._inbox = _Inbox()
+        self._find_listener_loop = find_listener_loop
+        self._topic = topic
+        self._read_value = build_value_reader(kind)
+        self._inbox = _SubscriberInbox()
         self._index: int | None = None
         start = None if after is None else calls.check_number(after, "after")
-        self._listener = TopicListener(_full(topic), self._inbox.put, start, self._inbox.end)
+        self._listener = TopicListener(
+            _qualify_topic(topic), self._inbox.put, start, self._inbox.end
+        )
         self._listener_loop: ListenerLoop | None = None
 
     @property
@@ -112,22 +132,34 @@ class _Base(Generic[_T]):
         """End the subscription. One that nothing refers to ends by itself."""
         self._inbox.end()
         if self._listener_loop is not None:
-            self._remove()
+            self._remove_listener()
 
-    def _open(self) -> ListenerLoop:
+    def _attach_to_loop(self) -> ListenerLoop:
+        """Return the listeners' loop.
+
+        The first call arranges that the listener is removed if the subscription is garbage
+        collected.
+        """
         if self._listener_loop is None:
-            self._listener_loop = listener_loop = self._find_listener_loop()
+            listener_loop = self._find_listener_loop()
+            self._listener_loop = listener_loop
             remove = partial(listener_loop.listeners.remove, self._listener)
-            self._remove = weakref.finalize(self, listener_loop.post, remove)
-            self._remove.atexit = False
+            self._remove_listener = weakref.finalize(self, listener_loop.post, remove)
+            self._remove_listener.atexit = False
         return self._listener_loop
 
-    async def _begin(self) -> None:
+    async def _begin_listening(self) -> None:
         if not (self._listener.has_begun or self._inbox.has_ended):
-            listener_loop = self._open()
+            listener_loop = self._attach_to_loop()
             await listener_loop.listeners.begin(self._listener, listener_loop.timeout)
 
-    def _value(self, index: int, body: bytes | None) -> _T:
+    def _consume_broadcast(self, index: int, body: bytes | None) -> _T:
+        """Move the subscription on to `index`, and return the decoded value of the broadcast.
+
+        Raises:
+            MissedBroadcastsError: `body` is None, which stands for a gap.
+            TypeError: The value does not have the type that the subscriber expects.
+        """
         self._index = index
         if body is None:
             raise MissedBroadcastsError(
@@ -136,7 +168,7 @@ class _Base(Generic[_T]):
                 " present state, and iterate on"
             )
         try:
-            value: _T = self._read(body)
+            value: _T = self._read_value(body)
         except TypeError as error:
             raise TypeError(
                 f"a broadcast of {one_line(self._topic)} was skipped: {error}. Pass its type to"
@@ -145,12 +177,12 @@ class _Base(Generic[_T]):
         return value
 
 
-class AsyncSubscription(_Base[_T]):
+class AsyncSubscription(_BaseSubscription[_T]):
     """The broadcasts of one topic; see `Node.subscribe`."""
 
     async def __aenter__(self) -> Self:
         try:
-            await self._open().run(self._begin)
+            await self._attach_to_loop().run(self._begin_listening)
         except BaseException:
             self.close()
             raise
@@ -164,20 +196,21 @@ class AsyncSubscription(_Base[_T]):
 
     async def __anext__(self) -> _T:
         if not self._listener.has_begun:
-            await self._open().run(self._begin)
+            await self._attach_to_loop().run(self._begin_listening)
         while not self._inbox.has_ended:
-            if (item := self._inbox.take()) is not None:
-                return self._value(*item)
+            arrival = self._inbox.take()
+            if arrival is not None:
+                return self._consume_broadcast(arrival.index, arrival.body)
             await self._inbox.wait()
         raise StopAsyncIteration
 
 
-class Subscription(_Base[_T]):
+class Subscription(_BaseSubscription[_T]):
     """The broadcasts of one topic, for code that blocks; see `Node.subscribe`."""
 
     def __enter__(self) -> Self:
         try:
-            self._open().run(self._begin)
+            self._attach_to_loop().run(self._begin_listening)
         except BaseException:
             self.close()
             raise
@@ -191,12 +224,13 @@ class Subscription(_Base[_T]):
 
     def __next__(self) -> _T:
         if not self._listener.has_begun:
-            self._open().run(self._begin)
+            self._attach_to_loop().run(self._begin_listening)
         while not self._inbox.has_ended:
-            if (item := self._inbox.take()) is not None:
-                return self._value(*item)
+            arrival = self._inbox.take()
+            if arrival is not None:
+                return self._consume_broadcast(arrival.index, arrival.body)
             try:
-                self._open().run(self._inbox.wait)
+                self._attach_to_loop().run(self._inbox.wait)
             except ShutdownError:
                 break
         raise StopIteration

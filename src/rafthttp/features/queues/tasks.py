@@ -1,4 +1,4 @@
-"""`Tasks`: functions that run once for each message of their queue (`Node.task`)."""
+"""`TaskRegistry`: functions that run once for each message of their queue (`Node.task`)."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from rafthttp.features.jobs.job import check_name, check_not_generator, name_of,
 from rafthttp.features.jobs.jobs import Jobs
 from rafthttp.features.jobs.task_settings import RUN_TASKS
 from rafthttp.features.queues import calls, records
-from rafthttp.features.queues.arguments import DECLARED, QUEUE_PREFIX, TaskSignature
+from rafthttp.features.queues.arguments import QUEUE_PREFIX, SIGNATURE_ATTRIBUTE, TaskSignature
 from rafthttp.features.queues.runner import Task, TaskRunner
 from rafthttp.features.queues.state import QueueState
 from rafthttp.raft.errors import ConfigError
@@ -25,24 +25,25 @@ _log: Final = logging.getLogger("rafthttp.queues")
 _F = TypeVar("_F", bound=Callable[..., Any])
 
 
-class Tasks:
-    """The tasks of an application. `Node.task` is one of these, and is used as a decorator.
+class TaskRegistry:
+    """The tasks of an application. `Node.task` is an instance, and is used as a decorator.
 
     Args:
-        cluster: the state that has all queues; None for a node with an `FSM`.
-        jobs: decides in which processes they run, and from when to when.
-        ask: that of the node.
+        cluster: This client reaches the state that has all queues. A node with an `FSM` has None.
+        jobs: The node's jobs decide in which processes the tasks run, and from when to when.
+        ask: This function carries out a call through the node.
 
     Attributes:
-        runner: the latest one of this process, or None.
+        runner: This process has started this runner last. It is None before the first start.
     """
 
     def __init__(
         self, cluster: ClusterClient[QueueState] | None, jobs: Jobs, ask: calls.Ask
     ) -> None:
-        self._cluster, self._jobs, self._ask = cluster, jobs, ask
-        self._tasks: dict[str, Task] = {}
-        """By their queues."""
+        self._cluster = cluster
+        self._jobs = jobs
+        self._ask = ask
+        self._tasks_by_queue: dict[str, Task] = {}
         self.runner: TaskRunner | None = None
 
     @overload
@@ -100,27 +101,30 @@ class Tasks:
         seconds = timeout_of(timeout)
 
         def declare(function: Any) -> Any:
-            own_name = name_of(function, "task") if name is None else name
-            check_name(own_name, "task")
-            check_not_generator(function, f"the task {own_name}")
-            if QUEUE_PREFIX + own_name in self._tasks:
-                raise ConfigError(f"there are two tasks {own_name}. Give each its own with name=")
-            signature = TaskSignature(own_name, function)
+            task_name = name_of(function, "task") if name is None else name
+            check_name(task_name, "task")
+            check_not_generator(function, f"the task {task_name}")
+            if QUEUE_PREFIX + task_name in self._tasks_by_queue:
+                raise ConfigError(f"there are two tasks {task_name}. Give each its own with name=")
+            signature = TaskSignature(task_name, function)
             with suppress(NameError):  # an annotation may name a class that is defined later
-                _ = signature.method
-            self._jobs.add_task(own_name, function, self._run)
+                _ = signature.method  # raises now for a parameter that cannot be stored
+            self._jobs.add_task(task_name, function, self._run_tasks)
             task = Task(function, signature, attempts, seconds, concurrency)
-            self._tasks[QUEUE_PREFIX + own_name] = task
+            self._tasks_by_queue[QUEUE_PREFIX + task_name] = task
             with suppress(AttributeError):  # a bound method is enqueued by its name
-                setattr(function, DECLARED, signature)
+                setattr(function, SIGNATURE_ATTRIBUTE, signature)
             return function
 
         return declare if function is None else declare(function)
 
     def find(self, task: Callable[..., Any] | str) -> Callable[..., Any] | TaskSignature | str:
         """Return the signature for the name of a declared task, and anything else as it is."""
-        found = self._tasks.get(QUEUE_PREFIX + task) if isinstance(task, str) else None
-        return task if found is None else found.signature
+        if isinstance(task, str):
+            declared_task = self._tasks_by_queue.get(QUEUE_PREFIX + task)
+            if declared_task is not None:
+                return declared_task.signature
+        return task
 
     def find_unserved(self) -> list[str]:
         """Return the undeclared tasks whose messages wait, and that no other process takes."""
@@ -129,20 +133,22 @@ class Tasks:
         return [
             name.removeprefix(QUEUE_PREFIX)
             for name, queue in self._cluster.state.message_queues.items()
-            if name.startswith(QUEUE_PREFIX) and name not in self._tasks
+            if name.startswith(QUEUE_PREFIX) and name not in self._tasks_by_queue
             if queue.waiting and not queue.consumers
         ]
 
-    async def _run(self, tasks: Supervisor) -> None:
+    async def _run_tasks(self, supervisor: Supervisor) -> None:
+        """Run the tasks until cancelled, after a pause if a task may have caused a crash."""
         assert self._cluster is not None, "only then can a task be declared"
-        if (pause := self._jobs.tasks_paused_until - asyncio.get_running_loop().time()) > 0:
+        pause_seconds = self._jobs.tasks_paused_until - asyncio.get_running_loop().time()
+        if pause_seconds > 0:
             _log.warning(
                 "%s takes no tasks for %.0f s, because one may have ended its last member process."
                 " To keep tasks out of the member, set %s=0 and run `rafthttp worker`",
-                tasks.owner,
-                pause,
+                supervisor.owner,
+                pause_seconds,
                 RUN_TASKS,
             )
-            await asyncio.sleep(pause)
-        self.runner = TaskRunner(self._tasks, self._cluster, tasks, self._jobs)
+            await asyncio.sleep(pause_seconds)
+        self.runner = TaskRunner(self._tasks_by_queue, self._cluster, supervisor, self._jobs)
         await self.runner.run(self._ask)

@@ -11,7 +11,7 @@ from rafthttp.features.jobs import task_settings
 from rafthttp.features.jobs.jobs import Jobs
 from rafthttp.features.queues import endings, records, refusals, suspects
 from rafthttp.features.queues.consumer import QueueConsumer
-from rafthttp.features.queues.endings import Endings
+from rafthttp.features.queues.endings import Settler
 from rafthttp.features.queues.operations import Change, Put, Update
 from rafthttp.features.queues.state import QueueState
 from rafthttp.member.forwarding.once import OnceClient
@@ -48,24 +48,28 @@ def timeouts_do_not_count(patch: Patch) -> None:
 
 def dead_letters_are_not_reported(patch: Patch) -> None:
     """No worker learns of a dead letter, so its result never fails."""
-    patch.set(Endings, "_add_report", lambda *_: None)
+    patch.set(Settler, "_add_report", lambda *_: None)
 
 
 def requeued_messages_are_dropped(patch: Patch) -> None:
     """A message that should wait again is removed."""
-    patch.set(Endings, "_requeue", lambda state, queue, message, _: state._drop(queue, message))
+    patch.set(
+        Settler,
+        "_requeue_message",
+        lambda state, queue, message, _: state._discard_message(queue, message),
+    )
 
 
 def full_queues_break_chains(patch: Patch) -> None:
     """The limits of a queue also hold for the next step of a chain."""
-    apply = QueueState._change
+    apply = QueueState._apply_queue_change
 
     def apply_with_limits(state: QueueState, change: Change) -> int | None:
         if isinstance(change, Put):
             change.length_max = 0
         return apply(state, change)
 
-    patch.set(QueueState, "_change", apply_with_limits)
+    patch.set(QueueState, "_apply_queue_change", apply_with_limits)
 
 
 def suspects_are_prefetched(patch: Patch) -> None:
@@ -84,7 +88,7 @@ def suspects_idle_the_pool(patch: Patch) -> None:
 
 def no_worker_is_drained(patch: Patch) -> None:
     """A message that must run alone waits until a worker happens to be idle."""
-    patch.set(suspects, "drain_for", lambda *_: None)
+    patch.set(suspects, "reserve_consumer", lambda *_: None)
 
 
 def suspects_share_the_blame(patch: Patch) -> None:

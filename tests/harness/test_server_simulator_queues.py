@@ -8,8 +8,8 @@ from harness.invariants import InvariantError
 from harness.server_simulator.cache import CLOCKS
 from harness.server_simulator.queues import simulate_queues
 from rafthttp.features.queues import consumer, suspects
-from rafthttp.features.queues.dispatch import Dispatch
-from rafthttp.features.queues.endings import Endings
+from rafthttp.features.queues.dispatch import Dispatcher
+from rafthttp.features.queues.endings import Settler
 from rafthttp.features.queues.state import QueueState
 from rafthttp.features.queues.subscription import _SubscriberInbox
 
@@ -29,17 +29,17 @@ def test_no_seed_breaks_a_promise_of_tasks_or_broadcasts(clock, seed):
 
 
 def drop_what_a_lost_consumer_held(patch):
-    lose = Endings._lose
+    lose = Settler._recover_deliveries
 
     def lose_and_drop(state, one, is_stopping):
         for number, message in list(one.held.items()):
             if b"task" in message.body:
                 queue = state.message_queues[message.queue]
-                state._take_back(queue, one, number)
-                state._drop(queue, message)
+                state._remove_delivery(queue, one, number)
+                state._discard_message(queue, message)
         return lose(state, one, is_stopping)
 
-    patch.setattr(Endings, "_lose", lose_and_drop)
+    patch.setattr(Settler, "_recover_deliveries", lose_and_drop)
 
 
 def rely_on_a_lease_for_too_long(patch):
@@ -57,9 +57,11 @@ def refuse_some_tasks_of_commands(patch):
 
 
 def ignore_delays(patch):
-    admit = Dispatch._admit
+    admit = Dispatcher._add_message
     patch.setattr(
-        Dispatch, "_admit", lambda state, one, now: admit(state, replace(one, due_ns=0), now)
+        Dispatcher,
+        "_add_message",
+        lambda state, one, now: admit(state, replace(one, due_ns=0), now),
     )
 
 

@@ -86,7 +86,7 @@ class Pools(Work):
 
     def observe(self) -> AbstractContextManager[object]:
         """Check a worker's slots after each of its writes (`Work.observe`)."""
-        apply = QueueState._work
+        apply = QueueState._update_consumer
 
         def apply_and_check(state: QueueState, update: operations.Update) -> int | None:
             consumer = state.consumer_of(update.consumer, update.fence)
@@ -96,7 +96,7 @@ class Pools(Work):
                 self._check_busy(state, consumer)
             return answer
 
-        return mock.patch.object(QueueState, "_work", apply_and_check)
+        return mock.patch.object(QueueState, "_update_consumer", apply_and_check)
 
     def _check_busy(self, state: QueueState, consumer: records.Consumer) -> None:
         if len(consumer.held) >= SLOTS:

@@ -1,29 +1,33 @@
-"""`Endings`: what becomes of a message when its delivery ends, and the dead letters."""
+"""`Settler`: what becomes of a message when its delivery ends, and the dead letters."""
 
 from __future__ import annotations
 
 from typing import Final
 
 from rafthttp.features.queues import records, refusals, suspects
-from rafthttp.features.queues.dispatch import Dispatch
+from rafthttp.features.queues.dispatch import Dispatcher
 from rafthttp.features.queues.operations import Settlement
 from rafthttp.features.queues.records import LANE_BY_LOSSES, USUAL, Consumer, Message, Queue
 
 _FAILED_ATTEMPTS: Final = frozenset({"retry", "dead", "reported", "timeout", "last timeout"})
 
 
-class Endings(Dispatch):
-    """Takes messages back from consumers. The caller offers their queues afterwards."""
+class Settler(Dispatcher):
+    """Acks, requeues or dead-letters held messages. The caller then dispatches their queues."""
 
-    def _settle(self, owner: str, settlement: Settlement) -> str:
-        """Apply what a consumer says about one of its deliveries, and return the queue's name."""
+    def _settle_delivery(self, owner: str, settlement: Settlement) -> str:
+        """Apply a consumer's ack, failure or timeout of a delivery, and return the queue's name.
+
+        A task that has timed out may still run, so its message stays held. The next settlement of
+        that delivery, of whatever kind, applies the outcome that the timeout has stored.
+        """
         consumer = self.consumers[owner]
         delivery = settlement.delivery
         message = consumer.held[delivery]
         queue = self.message_queues[message.queue]
         consumer.suspects.pop(delivery, None)
         if delivery in consumer.timeouts:
-            self._take_back(queue, consumer, delivery)
+            self._remove_delivery(queue, consumer, delivery)
             self._end_timeout(queue, message, consumer.timeouts.pop(delivery))
             return message.queue
         _count_failure(queue, message, settlement)
@@ -34,66 +38,71 @@ class Endings(Dispatch):
         elif settlement.event == "last timeout":
             consumer.timeouts[delivery] = None
         else:
-            self._take_back(queue, consumer, delivery)
-            self._end_delivery(owner, queue, message, settlement)
+            self._remove_delivery(queue, consumer, delivery)
+            self._apply_disposition(owner, queue, message, settlement)
         return message.queue
 
-    def _take_back(self, queue: Queue, consumer: Consumer, delivery: int) -> None:
+    def _remove_delivery(self, queue: Queue, consumer: Consumer, delivery: int) -> None:
+        """Take a message from its consumer. If it was a suspect, the consumer may get another."""
         message = consumer.held.pop(delivery)
         queue.held -= 1
         if consumer.lane != USUAL and LANE_BY_LOSSES[message.losses] != USUAL:
             consumer.lane = USUAL
 
-    def _end_delivery(
+    def _apply_disposition(
         self, owner: str, queue: Queue, message: Message, settlement: Settlement
     ) -> None:
+        """Ack, dead-letter or requeue a message that the consumer `owner` no longer holds."""
         match settlement.event:
             case "done":
                 if not message.is_report:
                     queue.done += 1
-                self._drop(queue, message)
+                self._discard_message(queue, message)
             case "dead" | "reported":
                 if settlement.label and message.refused_ns:
                     # Thousands may reach their end together, so others get a turn in between.
                     self._refuse_label(owner, queue, message, 0)
-                self._bury(queue, message, is_reported=settlement.event == "reported")
+                self._add_dead_letter(queue, message, is_reported=settlement.event == "reported")
             case "lost":
                 self._count_loss(self.consumers[owner], queue, message)
             case "refused" if settlement.label and not message.is_report:
                 refusals.label_refused(queue, message, settlement.label, self.clock_ns)
                 self._refuse_label(owner, queue, message, settlement.pause_ns)
                 since_ms = message.since_ms
-                self._requeue(queue, message, 0)
+                self._requeue_message(queue, message, 0)
                 message.since_ms = since_ms  # operators must see for how long it has waited
             case _:
-                self._requeue(queue, message, settlement.pause_ns)
+                self._requeue_message(queue, message, settlement.pause_ns)
 
     def _end_timeout(self, queue: Queue, message: Message, pause_ns: int | None) -> None:
+        """Requeue a message that has timed out, or dead-letter it if `pause_ns` is None."""
         if pause_ns is None:
-            self._bury(queue, message)
+            self._add_dead_letter(queue, message)
         else:
-            self._requeue(queue, message, pause_ns)
+            self._requeue_message(queue, message, pause_ns)
 
     def _refuse_label(self, owner: str, queue: Queue, message: Message, pause_ns: int) -> None:
+        """Give the consumer `owner` no message with this message's label during a pause."""
         if message.queue in self.consumers[owner].queues:
             refusals.add_refusal(queue, message.label, owner, self.clock_ns, pause_ns)
 
-    def _requeue(self, queue: Queue, message: Message, pause_ns: int) -> None:
+    def _requeue_message(self, queue: Queue, message: Message, pause_ns: int) -> None:
         message.due_ns = self.clock_ns + pause_ns if pause_ns else 0
-        self._place(queue, message)
+        self._schedule_message(queue, message)
 
     def _count_loss(self, consumer: Consumer, queue: Queue, message: Message) -> None:
+        """Count that a message's consumer died. Requeue it, or dead-letter it after too many."""
         message.losses += 1
         if self._has_side_lanes:
             is_dead = suspects.is_guilty(consumer, message.losses)
         else:
             is_dead = message.losses >= len(LANE_BY_LOSSES)
         if is_dead:
-            self._bury(queue, message)
+            self._add_dead_letter(queue, message)
         else:
-            self._place(queue, message)
+            self._schedule_message(queue, message)
 
-    def _lose(self, consumer: Consumer, is_stopping: bool) -> list[str]:
+    def _recover_deliveries(self, consumer: Consumer, is_stopping: bool) -> list[str]:
         """Take back the messages of a consumer that was lost, and return their queues.
 
         If it was stopping, they have not killed it, and count no loss.
@@ -109,13 +118,16 @@ class Endings(Dispatch):
             loss = Settlement(delivery, message.number, "lost", error="its consumer was lost")
             _count_failure(queue, message, loss)
             if is_stopping:
-                self._place(queue, message)
+                self._schedule_message(queue, message)
             else:
                 self._count_loss(consumer, queue, message)
         return [message.queue for message in held.values()]
 
-    def _bury(self, queue: Queue, message: Message, *, is_reported: bool = False) -> None:
-        self._drop(queue, message)
+    def _add_dead_letter(
+        self, queue: Queue, message: Message, *, is_reported: bool = False
+    ) -> None:
+        """Make a message a dead letter. With `is_reported`, its failure is stored already."""
+        self._discard_message(queue, message)
         if message.is_report:  # its dead letter exists already
             return
         if queue.has_reports and not is_reported:
@@ -125,21 +137,32 @@ class Endings(Dispatch):
         self.dead_bytes += message.cost
         queue.dead += 1
         queue.dead_bytes += message.cost
+        self._evict_dead_letters(message.queue)
+
+    def _evict_dead_letters(self, grown_name: str) -> None:
+        """While dead letters exceed their limits, drop the oldest of the queue with the most.
+
+        The queue `grown_name` has just got one. If it takes half of the room, no search is needed.
+        """
+        queues = self.message_queues
+        grown_queue = queues[grown_name]
         while len(self.dead_letters) > 1 and (
             len(self.dead_letters) > records.DEAD_MAX or self.dead_bytes > records.DEAD_BYTES_MAX
         ):
-            queues, name = self.message_queues, message.queue
-            if queue.dead_share < 1 / 2:
-                name = max(queues, key=lambda one: queues[one].dead_share)
-            self._unbury(next(at for at, one in self.dead_letters.items() if one.queue == name))
+            name = grown_name
+            if grown_queue.dead_share < 1 / 2:
+                name = max(queues, key=lambda candidate: queues[candidate].dead_share)
+            oldest = next(letter for letter in self.dead_letters.values() if letter.queue == name)
+            self._pop_dead_letter(oldest.number)
             queues[name].expired += 1
-            self._forget_unused(name)
+            self._delete_queue_if_unused(name)
 
-    def _unbury(self, number: int) -> Message:
+    def _pop_dead_letter(self, number: int) -> Message:
         message = self.dead_letters.pop(number)
         self.dead_bytes -= message.cost
         queue = self.message_queues[message.queue]
-        queue.dead, queue.dead_bytes = queue.dead - 1, queue.dead_bytes - message.cost
+        queue.dead -= 1
+        queue.dead_bytes -= message.cost
         return message
 
     def _add_report(self, dead_letter: Message) -> None:
@@ -157,7 +180,7 @@ class Endings(Dispatch):
             label=records.REPORT_LABEL,
             dead_letter=dead_letter.number,
         )
-        self._admit(report, self.clock_ns)
+        self._add_message(report, self.clock_ns)
 
     def _withdraw_reports(self, queue: Queue, revived: set[int]) -> None:
         """Drop the reports that no worker has yet, so that no error callback meets the new run."""
@@ -165,7 +188,7 @@ class Endings(Dispatch):
             reports = [message for message in messages.values() if message.dead_letter in revived]
             for report in reports:
                 del messages[report.number]
-                self._drop(queue, report)
+                self._discard_message(queue, report)
 
 
 def _count_failure(queue: Queue, message: Message, settlement: Settlement) -> None:

@@ -71,7 +71,7 @@ def choose(
         if message.losses == suspects.ALONE_LOSSES and consumer.held:
             if is_fetch:
                 continue
-            drained_ns = suspects.drain_for(queue, message.number, owner, now_ns)
+            drained_ns = suspects.reserve_consumer(queue, message.number, owner, now_ns)
             if drained_ns is None:
                 if suspects.needs_last_place(queue, now_ns):
                     return None

@@ -19,7 +19,7 @@ from rafthttp.features.queues.arguments import (
     measure_arguments,
 )
 from rafthttp.features.queues.calls import stored_key
-from rafthttp.features.queues.endings import Endings
+from rafthttp.features.queues.endings import Settler
 from rafthttp.features.queues.operations import (
     Limit,
     Publish,
@@ -41,13 +41,16 @@ from rafthttp.state.values.table import Table
 ANY_TOPIC = ("topic",)
 """With a topic added, the key in `Turns` for the broadcasts of that topic."""
 
-_BY_BODIES: Final = frozenset(
+_SEQUEL_LIMIT_FACTOR: Final = 2
+"""Running tasks may fill a queue to this multiple of its limit, so that they can finish."""
+
+_BODY_DEPENDENT_FIELDS: Final = frozenset(
     {"message_queues", "consumers", "timers", "dead_letters", "dead_bytes", "queued_bytes"}
 )
 """The fields that hold the bodies of messages, or depend on their sizes."""
 
 
-class QueueState(Endings):
+class QueueState(Settler):
     """The queues, their consumers, and the position of the broadcasts."""
 
     __slots__ = ("_ring",)
@@ -55,16 +58,16 @@ class QueueState(Endings):
     quiet_commands: ClassVar[Any] = ("change_queues",)
 
     last_broadcast: int
-    """Its log index."""
+    """This is the log index of the latest broadcast."""
 
     @command
     def change_queues(self, least_ns: int, operation: bytes) -> bytes:
         """Apply one of `operations.Change`, and return its answer."""
         change = operations.decode_change(operation)
         self.advance_clock(least_ns)
-        self._pass_time()
+        self._fire_due_timers()
         try:
-            return operations.answer_with(self._change(change))
+            return operations.answer_with(self._apply_queue_change(change))
         except QueueFullError as error:
             return operations.answer_with(None, str(error))
 
@@ -73,9 +76,9 @@ class QueueState(Endings):
         """Apply a `Join`, `Work` or `Update`, and return its answer. No overload holds it up."""
         change = operations.decode_work(operation)
         self.advance_clock(least_ns)
-        self._pass_time()
+        self._fire_due_timers()
         if isinstance(change, (Work, Update)):
-            return operations.answer_with(self._work(change))
+            return operations.answer_with(self._update_consumer(change))
         if change.consumer not in self.consumers:
             if len(self.claims) >= CLAIMS_MAX:
                 return operations.answer_with(None, str(too_many_claims()))
@@ -87,14 +90,14 @@ class QueueState(Endings):
     def trim_cache(self, least_ns: int) -> None:
         """Do what the cache does, and let messages become due or expire."""
         super().trim_cache(least_ns)
-        self._pass_time()
+        self._fire_due_timers()
 
     @command
     def report_clock(self, host: str, time_ns: int, least_ns: int, is_enough: bool) -> None:
         """Do what the cache does. Once the clocks agree, the messages of commands get a time."""
         super().report_clock(host, time_ns, least_ns, is_enough)
         if self.undated and not self.clock_poll:
-            self._date()
+            self._schedule_undated()
 
     def has_removal(self, now_ns: int) -> bool:
         """Return whether `trim_cache` has work (`Expiring.has_removal`)."""
@@ -104,7 +107,7 @@ class QueueState(Endings):
     def attach(self, application: StateMachine, table: Callable[[], Table]) -> None:
         """Take the messages of `StateMachine.enqueue` (`FeatureState.attach`)."""
         super().attach(application, table)
-        application._put = partial(self._put_for, application, table)
+        application._put = partial(self._enqueue_from_command, application, table)
 
     def upgrade(self, earlier_version: int) -> None:
         """Give earlier messages the form of the active version (`FeatureState.upgrade`)."""
@@ -115,33 +118,39 @@ class QueueState(Endings):
             self._upgrade_lanes()
 
     def _upgrade_measures(self) -> None:
+        """Stop counting the bodies that commands wrote, whose bytes may differ between copies."""
         places = [consumer.held for consumer in self.consumers.values()]
         for queue in self.message_queues.values():
             places += (queue.waiting, queue.delayed)
             self._upgrade_keys(queue)
         for messages in places:
             for message in messages.values():
-                self._resize(self.message_queues[message.queue], _add_measure(message))
+                self._add_queued_bytes(self.message_queues[message.queue], _add_measure(message))
         for message in self.dead_letters.values():
             growth = _add_measure(message)
             self.message_queues[message.queue].dead_bytes += growth
             self.dead_bytes += growth
         # The earlier sizes have decided when a copy dropped the timers that no longer count.
-        self.timers = sorted(set(filter(self._timed, self.timers)))
+        self.timers = sorted(set(filter(self._find_timer_message, self.timers)))
 
     def _upgrade_keys(self, queue: Queue) -> None:
+        """Convert a queue's deduplication keys. If two become equal, the first message keeps it."""
         earlier_keys = queue.keys
         queue.keys = {}
         for earlier_key, number in earlier_keys.items():
             message = queue.waiting.get(number) or queue.delayed[number]
             key = stored_key(earlier_key)
             message.key = key if queue.keys.setdefault(key, number) == number else ""
-            self._resize(queue, len(message.key) - len(earlier_key))
+            self._add_queued_bytes(queue, len(message.key) - len(earlier_key))
 
     def uncompared_fields(self) -> frozenset[str]:
         """Name what depends on bodies, until `CHECKED_TASKS` (`FeatureState.uncompared_fields`)."""
         inherited = super().uncompared_fields()
-        return inherited if self._active_version >= CHECKED_TASKS else inherited | _BY_BODIES
+        return (
+            inherited
+            if self._active_version >= CHECKED_TASKS
+            else inherited | _BODY_DEPENDENT_FIELDS
+        )
 
     # -- reads
 
@@ -150,7 +159,8 @@ class QueueState(Endings):
         """The last broadcasts of this copy. It begins anew after a snapshot that has others."""
         ring: Ring | None = getattr(self, "_ring", None)
         if ring is None or ring.last != self.last_broadcast:
-            self._ring = ring = Ring(self.last_broadcast)
+            ring = Ring(self.last_broadcast)
+            self._ring = ring
         return ring
 
     @property
@@ -183,12 +193,12 @@ class QueueState(Endings):
         )
 
     def dead_letters_of(self, name: str) -> list[Message]:
-        """Return those of one queue, the oldest first."""
+        """Return the dead letters of one queue, the oldest first."""
         return [message for message in self.dead_letters.values() if message.queue == name]
 
     # -- changes
 
-    def _change(self, change: operations.Change) -> int | None:
+    def _apply_queue_change(self, change: operations.Change) -> int | None:
         match change:
             case Put():
                 if self._active_version >= CHECKED_TASKS:
@@ -200,14 +210,14 @@ class QueueState(Endings):
                 self._broadcast(topic, body)
                 return self.entry.index
             case Purge(name, is_dead):
-                return self._purge(name, is_dead)
+                return self._purge_queue(name, is_dead)
             case Revive(name, numbers):
-                return self._revive(name, numbers)
+                return self._revive_dead_letters(name, numbers)
             case Limit("", size_bytes):
                 self.queued_bytes_max = size_bytes
             case Limit(name, size_bytes):
-                self._queue(name).size_bytes_max = size_bytes
-                self._forget_unused(name)
+                self._ensure_queue(name).size_bytes_max = size_bytes
+                self._delete_queue_if_unused(name)
         return None
 
     def _broadcast(self, topic: str, body: bytes) -> None:
@@ -216,7 +226,7 @@ class QueueState(Endings):
         self.turns.wake(ANY_TOPIC)
         self.turns.hand_over((*ANY_TOPIC, topic))
 
-    def _put_for(
+    def _enqueue_from_command(
         self,
         application: StateMachine,
         table: Callable[[], Table],
@@ -225,7 +235,11 @@ class QueueState(Endings):
         kwargs: Mapping[str, Any],
         *options: Any,
     ) -> int:
-        """Add a message in the entry that the application's command has."""
+        """Add the task that an application's command enqueues, and return the message's number.
+
+        The message is part of the command's own log entry, and no limit refuses it. Its description
+        goes to `application._enqueued`, by which copies and replays are compared.
+        """
         log = application._log
         assert log is not None, "`StateMachine.enqueue` has checked"
         if self._active_version < records.SINCE:
@@ -254,28 +268,39 @@ class QueueState(Endings):
     def _put_message(
         self, put: Put, now_ns: int | None, *, may_refuse: bool, measure: Measure | None = None
     ) -> int:
+        """Add a message and return its number, or that of a queued message with the same key.
+
+        `now_ns` is None if the time is unknown. With `may_refuse`, a full queue raises
+        `QueueFullError`. A sequel, which a running task enqueues, may exceed the usual limits.
+        """
         queue = self.message_queues.get(put.queue)
-        expires_ns = 0 if put.expires_ns is None else put.expires_ns or 1
-        if queue and (number := queue.keys.get(put.key)):
-            self._prolong(queue, number, expires_ns, now_ns)
-            self._offer([put.queue])
+        expires_ns = 0 if put.expires_ns is None else put.expires_ns or 1  # 0 means never
+        if queue is not None and put.key in queue.keys:
+            number = queue.keys[put.key]
+            self._extend_expiry(queue, number, expires_ns, now_ns)
+            self._dispatch_queues([put.queue])
             return number
         message = Message(self.last_message + 1, put.queue, put.body, put.priority, put.key)
-        message.due_ns, message.expires_ns = put.delay_ns, expires_ns
+        message.due_ns = put.delay_ns
+        message.expires_ns = expires_ns
         message.set_measure(measure)
         if may_refuse:
-            self._check_room(put.queue, message.cost, put.length_max, 1 + put.is_sequel)
+            factor = _SEQUEL_LIMIT_FACTOR if put.is_sequel else 1
+            self._check_room(put.queue, message.cost, put.length_max, factor)
         self.last_message = message.number
         if message.size_bytes > records.BODY_SIZE_BYTES_MAX:  # only a command gets this far
-            message.key, message.error = "", "it is larger than a message may be"
-            self._resize(queue := self._queue(put.queue), message.cost)
-            self._bury(queue, message)
+            message.key = ""
+            message.error = "it is larger than a message may be"
+            queue = self._ensure_queue(put.queue)
+            self._add_queued_bytes(queue, message.cost)
+            self._add_dead_letter(queue, message)
         else:
-            self._admit(message, now_ns)
-        self._offer([put.queue])
+            self._add_message(message, now_ns)
+        self._dispatch_queues([put.queue])
         return message.number
 
     def _check_room(self, name: str, size_bytes: int, length_max: int = 0, factor: int = 1) -> None:
+        """Raise `QueueFullError` unless more bytes fit. `factor` multiplies the byte limits."""
         queue = self.message_queues.get(name) or Queue()
         limit = queue.size_bytes_max or records.SIZE_BYTES_DEFAULT
         remedy = "Start consumers, or raise the limit with `rafthttp queue limit`"
@@ -284,47 +309,66 @@ class QueueState(Endings):
         elif self.queued_bytes + size_bytes > factor * self.queued_bytes_limit:
             cause = f"all queues would exceed their limit of {self.queued_bytes_limit:,} bytes"
         elif 0 < length_max <= len(queue.waiting) + len(queue.delayed):
-            cause, remedy = f"it has {length_max:,} messages", "Start consumers"
+            cause = f"it has {length_max:,} messages"
+            remedy = "Start consumers"
         elif name not in self.message_queues and len(self.message_queues) >= records.QUEUES_MAX:
-            cause, remedy = f"there are {records.QUEUES_MAX:,} others", "Purge unused queues"
+            cause = f"there are {records.QUEUES_MAX:,} others"
+            remedy = "Purge unused queues"
         else:
             return
         raise QueueFullError(f"nothing was added to the queue {one_line(name)}: {cause}. {remedy}")
 
-    def _purge(self, name: str, is_dead: bool) -> int:
-        queue = self._queue(name)
+    def _purge_queue(self, name: str, is_dead: bool) -> int:
+        """Remove a queue's dead letters, or its waiting and delayed messages. Return how many."""
+        queue = self._ensure_queue(name)
         if is_dead:
-            messages = [self._unbury(one.number) for one in self.dead_letters_of(name)]
+            messages = [
+                self._pop_dead_letter(letter.number) for letter in self.dead_letters_of(name)
+            ]
         else:
             messages = [*queue.waiting.values(), *queue.delayed.values()]
-            queue.waiting, queue.delayed, queue.lanes = {}, {}, Queue().lanes
+            queue.waiting = {}
+            queue.delayed = {}
+            queue.lanes = Queue().lanes
             queue.side_lanes = {}
-            if queue.dead:  # their results must still fail
+            if queue.dead:  # keep the reports, which fail the results of the dead letters
                 for message in messages:
                     if message.is_report:
-                        self._place(queue, message)
+                        self._schedule_message(queue, message)
                 messages = [message for message in messages if not message.is_report]
             for message in messages:
-                self._drop(queue, message)
-        self._forget_unused(name)
+                self._discard_message(queue, message)
+        self._delete_queue_if_unused(name)
         return len(messages)
 
-    def _revive(self, name: str, numbers: list[int] | None) -> int:
+    def _revive_dead_letters(self, name: str, numbers: list[int] | None) -> int:
+        """Requeue some dead letters, or all with None, with fresh counts. Return how many."""
         chosen = None if numbers is None else set(numbers)
-        dead = [one for one in self.dead_letters_of(name) if chosen is None or one.number in chosen]
+        dead = [
+            letter
+            for letter in self.dead_letters_of(name)
+            if chosen is None or letter.number in chosen
+        ]
         if dead:
-            self._check_room(name, sum(one.cost for one in dead))
+            self._check_room(name, sum(letter.cost for letter in dead))
             self._withdraw_reports(self.message_queues[name], {letter.number for letter in dead})
-        for one in dead:
-            self._unbury(one.number)
-            self._admit(
-                Message(one.number, name, one.body, one.priority, measure=one.measure), None
+        for letter in dead:
+            self._pop_dead_letter(letter.number)
+            self._add_message(
+                Message(letter.number, name, letter.body, letter.priority, measure=letter.measure),
+                None,
             )
-        self._offer([name])
+        self._dispatch_queues([name])
         return len(dead)
 
-    def _work(self, work: Work | Update) -> int | None:
-        owner, consumer = work.consumer, self.consumer_of(work.consumer, work.fence)
+    def _update_consumer(self, work: Work | Update) -> int | None:
+        """Renew a consumer's lease, apply its settlements and prefetch, and deliver to it.
+
+        Return the number of its latest delivery, or None if the consumer is gone. `turn` is the
+        sequence number of its updates, so a repeated update only renews the lease.
+        """
+        owner = work.consumer
+        consumer = self.consumer_of(work.consumer, work.fence)
         if consumer is None:
             return None
         is_too_new = isinstance(work, Update) and not self._has_side_lanes
@@ -335,7 +379,8 @@ class QueueState(Endings):
         consumer.renewed_ns = self.clock_ns
         if work.turn <= consumer.turn:
             return consumer.last
-        consumer.turn, names = work.turn, []
+        consumer.turn = work.turn
+        changed_queues: list[str] = []
         if isinstance(work, Update):
             self._store_declarations(consumer, work)
             settlements = work.settled
@@ -344,22 +389,25 @@ class QueueState(Endings):
         for settlement in settlements:
             message = consumer.held.get(settlement.delivery)
             if message is not None and message.number == settlement.message:
-                names.append(self._settle(owner, settlement))
+                changed_queues.append(self._settle_delivery(owner, settlement))
             else:  # it has read a copy that differs, and may have missed true deliveries
                 self._remove(work.fence)
-                self._offer(dict.fromkeys(names))
+                self._dispatch_queues(dict.fromkeys(changed_queues))
                 return None
         if work.leaves:
             for delivery, message in list(consumer.held.items()):
-                names.append(self._settle(owner, Settlement(delivery, message.number, "return")))
+                changed_queues.append(
+                    self._settle_delivery(owner, Settlement(delivery, message.number, "return"))
+                )
             self._remove(work.fence)
         else:
-            names += [] if work.wish is None else self._want(owner, *work.wish)
+            if work.wish is not None:
+                changed_queues += self._set_prefetch(owner, *work.wish)
             for name in work.fetches:
                 if name in self.message_queues and len(consumer.held) < records.HELD_MAX:
-                    self._give_next(owner, self.message_queues[name], is_fetch=True)
-            self._fill(owner)
-        self._offer(dict.fromkeys(names))
+                    self._deliver_next(owner, self.message_queues[name], is_fetch=True)
+            self._fill_prefetch(owner)
+        self._dispatch_queues(dict.fromkeys(changed_queues))
         return consumer.last
 
     def _store_declarations(self, consumer: Consumer, update: Update) -> None:
@@ -373,16 +421,18 @@ class QueueState(Endings):
 
     def _remove(self, fence: int) -> None:
         """Remove a claim, and take back the messages of its consumer."""
-        owner, ttl = self.claims[fence].name, self.claims[fence].ttl
+        owner = self.claims[fence].name
+        ttl = self.claims[fence].ttl
         super()._remove(fence)
         if consumer := self.consumer_of(owner, fence):
             # A worker of release 0.6 shows its stop only by wanting nothing.
             is_stopping = consumer.is_stopping if consumer.sends_updates else not consumer.queues
-            names = self._want(owner, {}, 0)
-            lost = dict.fromkeys(self._lose(consumer, is_stopping))
-            self._pass_over(lost, consumer.renewed_ns + round(ttl * 10**9 / 2))
+            names = self._set_prefetch(owner, {}, 0)
+            recovered_queues = dict.fromkeys(self._recover_deliveries(consumer, is_stopping))
+            half_lease_ns = round(ttl * 10**9 / 2)
+            self._skip_silent_consumers(recovered_queues, consumer.renewed_ns + half_lease_ns)
             del self.consumers[owner]
-            self._offer(dict.fromkeys(names) | lost)
+            self._dispatch_queues(dict.fromkeys(names) | recovered_queues)
             self.turns.hand_over(owner)
 
 

@@ -56,7 +56,7 @@ def lacks_slot(consumer: Consumer, losses: int) -> bool:
     return needs_slot and len(consumer.held) >= consumer.slots
 
 
-def drain_for(queue: Queue, number: int, owner: str, now_ns: int) -> int | None:
+def reserve_consumer(queue: Queue, number: int, owner: str, now_ns: int) -> int | None:
     """Reserve a busy consumer for a message that must run alone, unless another one is reserved.
 
     Returns:

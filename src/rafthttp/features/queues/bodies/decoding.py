@@ -31,20 +31,20 @@ _JSON_SEPARATORS: Final = re.compile(r"[\s,:]*")
 
 def decode_msgpack(data: bytes) -> Any:
     """Return the first value in some msgpack."""
-    return _MsgpackDecoder(data).build_value_reader(0)
+    return _MsgpackDecoder(data).read_value(0)
 
 
 def decode_json(data: bytes) -> Any:
     """Return the first value in some JSON."""
-    return _JsonDecoder(data).build_value_reader(0)
+    return _JsonDecoder(data).read_value(0)
 
 
-class _Decoder(ABC):
+class _PartialDecoder(ABC):
     def __init__(self) -> None:
         self._values_left = _VALUES_MAX
         self._is_cut = False
 
-    def build_value_reader(self, depth: int) -> Any:
+    def read_value(self, depth: int) -> Any:
         self._values_left -= 1
         if self._is_cut or self._values_left < 0 or depth > _DEPTH_MAX:
             self._is_cut = True
@@ -62,7 +62,7 @@ class _Decoder(ABC):
     def _read_list(self, places: Iterable[object], depth: int) -> list[Any]:
         items = []
         for _ in places:
-            items.append(self.build_value_reader(depth))
+            items.append(self.read_value(depth))
             if self._is_cut:
                 break
         return items
@@ -70,14 +70,14 @@ class _Decoder(ABC):
     def _read_dict(self, places: Iterable[object], depth: int) -> dict[Any, Any]:
         items = {}
         for _ in places:
-            key = self.build_value_reader(depth)
-            items[key] = self.build_value_reader(depth)
+            key = self.read_value(depth)
+            items[key] = self.read_value(depth)
             if self._is_cut:
                 break
         return items
 
 
-class _MsgpackDecoder(_Decoder):
+class _MsgpackDecoder(_PartialDecoder):
     def __init__(self, data: bytes) -> None:
         super().__init__()
         self._data = data
@@ -96,7 +96,7 @@ class _MsgpackDecoder(_Decoder):
         return self._unpacker.unpack()
 
 
-class _JsonDecoder(_Decoder):
+class _JsonDecoder(_PartialDecoder):
     def __init__(self, data: bytes) -> None:
         super().__init__()
         self._text = data.decode(errors="replace")
@@ -105,15 +105,15 @@ class _JsonDecoder(_Decoder):
 
     def _read_next(self, depth: int) -> Any:
         if self._skip_bracket("["):
-            return self._read_list(self._find_places("]"), depth)
+            return self._read_list(self._iterate_items("]"), depth)
         if self._skip_bracket("{"):
-            return self._read_dict(self._find_places("}"), depth)
+            return self._read_dict(self._iterate_items("}"), depth)
         value, self._position = self._decode_scalar(self._text, self._position)
         if depth > 1 and self._position == len(self._text):
             raise ValueError("a number may lack digits")
         return value
 
-    def _find_places(self, closing: str) -> Iterator[int]:
+    def _iterate_items(self, closing: str) -> Iterator[int]:
         while not self._skip_bracket(closing):
             yield self._position
 

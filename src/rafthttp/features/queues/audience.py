@@ -16,14 +16,15 @@ class TopicListener:
     """Gets the broadcasts of a topic behind a log index.
 
     Attributes:
-        take: gets the index and the body of each; or None, for a gap that ends at the index.
-        start: that index; None for the one at which it begins.
-        on_end: called if the node or client stops.
-        has_begun: whether it gets all that is published from now on.
-        after: an index up to which it has all.
-        is_placed: set once it has begun or was removed.
-        sent_at: when the broadcast that `take` gets was sent, by `read_clock`.
-        gap: the end of the last gap that it was told of.
+        take: This is called with each broadcast's index and body. A body of None reports a gap
+            that ends at the index.
+        start: The listener gets the broadcasts after this index. None means from when it begins.
+        on_end: This is called if the node or client stops.
+        has_begun: The listener gets all that is published from now on.
+        after: The listener has had all broadcasts up to this index.
+        is_placed: This is set once the listener has begun or was removed.
+        sent_at: The broadcast that `take` gets was sent at this time, by `read_clock`.
+        gap: The last reported gap ended at this index.
     """
 
     topic: str
@@ -40,7 +41,7 @@ class TopicListener:
 
     @property
     def position(self) -> int:
-        """The highest index up to which it has all."""
+        """The highest log index up to which the listener has had all broadcasts."""
         return self.after if self.audience is None else max(self.after, self.audience.position)
 
     def leave_audience(self) -> None:
@@ -55,7 +56,10 @@ class TopicListener:
 
 
 class Audience:
-    """Its listeners are at `position`, or ahead of it. Their own `after` may be lower."""
+    """A group of listeners that one request for broadcasts serves.
+
+    Each listener has had all broadcasts up to `position`, even if its own `after` is lower.
+    """
 
     def __init__(self) -> None:
         self.by_topic: dict[str, dict[TopicListener, None]] = {}
@@ -63,10 +67,13 @@ class Audience:
 
     def list_listeners(self) -> list[TopicListener]:
         """Return a copy, so that listeners may leave while the caller iterates."""
-        return [listener for same in self.by_topic.values() for listener in same]
+        return [listener for listeners in self.by_topic.values() for listener in listeners]
 
     def admit(self, listeners: list[TopicListener]) -> None:
-        """Take listeners over, and go back to the earliest. No request may be under way."""
+        """Move listeners into this audience, and rewind it to the one that is furthest behind.
+
+        No request of this audience may be under way.
+        """
         if not listeners:
             return
         earliest = min(listener.position for listener in listeners)
@@ -96,6 +103,7 @@ class Audience:
         self.position = heard.until
 
     def _report_lost_state(self, index: int) -> None:
+        """Report a gap to all listeners and rewind them, because the log went back to `index`."""
         for listener in self.list_listeners():
             if listener.marks is not None:
                 listener.marks.run_due(math.inf)
@@ -104,6 +112,7 @@ class Audience:
             listener.take(index, None)
 
     def _report_gaps(self, heard: Heard) -> None:
+        """Report a gap once to each listener whose broadcasts were evicted before it read them."""
         for listener in self.list_listeners():
             gap = heard.find_gap(listener.topic)
             if gap > max(listener.position, listener.gap):

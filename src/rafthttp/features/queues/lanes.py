@@ -25,10 +25,10 @@ class Choice(Struct, order=True):
     """The most urgent message of a queue that a consumer may have.
 
     Attributes:
-        rank: the `Message.rank`.
-        lane: the heap that has it first.
-        must_wait: whether the consumer is too busy for it. It then gets no less urgent message
-            either, or it would always stay so.
+        rank: This is the message's `Message.rank`.
+        lane: The message is at the top of this heap.
+        must_wait: The consumer is too busy for the message. It then gets no less urgent message
+            either, or it would always stay too busy.
     """
 
     rank: int
@@ -46,7 +46,10 @@ def add_to_lane(queue: Queue, message: Message) -> None:
 
 
 def first_rank(queue: Queue, lane: list[int], now_ns: int) -> int | None:
-    """Return the rank of the message that a lane may hand out now."""
+    """Return the rank of a lane's next message, or None if the lane may deliver nothing now.
+
+    Ranks of messages that no longer wait are removed from the top of the heap.
+    """
     while lane and number_in(lane[0]) not in queue.waiting:
         heappop(lane)
     if not lane or 0 < queue.held_max <= queue.held:
@@ -59,30 +62,36 @@ def first_rank(queue: Queue, lane: list[int], now_ns: int) -> int | None:
 def choose(
     queue: Queue, owner: str, consumer: Consumer, now_ns: int, *, is_fetch: bool = False
 ) -> Choice | None:
-    """Return what a consumer gets next. One that fetches a message has a slot for it."""
+    """Return the most urgent message that the consumer `owner` may have, or None.
+
+    A message that has lost many consumers must run alone. One busy consumer is reserved for it, and
+    waits for its other tasks to end, for at most `DRAIN_NS`. With `is_fetch`, the consumer requests
+    one message, so it has a free slot and is never reserved.
+    """
     if queue.refusals:
         _set_refused_aside(queue, now_ns)
     if not queue.side_lanes and not consumer.suspects:
         rank = first_rank(queue, queue.lanes[USUAL], now_ns)
         return None if rank is None else Choice(rank, queue.lanes[USUAL])
-    for choice in sorted(_open_choices(queue, owner, consumer, now_ns)):
+    for choice in sorted(_list_open_choices(queue, owner, consumer, now_ns)):
         message = queue.waiting[number_in(choice.rank)]
         must_wait = not is_fetch and suspects.lacks_slot(consumer, message.losses)
         if message.losses == suspects.ALONE_LOSSES and consumer.held:
             if is_fetch:
                 continue
-            drained_ns = suspects.reserve_consumer(queue, message.number, owner, now_ns)
-            if drained_ns is None:
+            reserved_for_ns = suspects.reserve_consumer(queue, message.number, owner, now_ns)
+            if reserved_for_ns is None:
                 if suspects.needs_last_place(queue, now_ns):
                     return None
                 continue
-            must_wait = must_wait or drained_ns < suspects.DRAIN_NS
+            if reserved_for_ns < suspects.DRAIN_NS:
+                must_wait = True
         return Choice(choice.rank, choice.lane, must_wait)
     return None
 
 
 def choose_by_earlier_rules(queue: Queue, consumer: Consumer, now_ns: int) -> Choice | None:
-    """Do what `choose` does, for the entries before `records.ENDINGS_SINCE`."""
+    """Return the most urgent message in a consumer's open lanes, before `ENDINGS_SINCE`."""
     choices = []
     for position in consumer.open_lanes:
         rank = first_rank(queue, queue.lanes[position], now_ns)
@@ -110,7 +119,7 @@ def _set_refused_aside(queue: Queue, now_ns: int) -> None:
         add_to_lane(queue, message)
 
 
-def _open_choices(queue: Queue, owner: str, consumer: Consumer, now_ns: int) -> list[Choice]:
+def _list_open_choices(queue: Queue, owner: str, consumer: Consumer, now_ns: int) -> list[Choice]:
     """Return the first message of each lane that is open to a consumer. Drop empty side lanes."""
     choices = []
     all_lanes = {(b"", 0): queue.lanes[USUAL], **queue.side_lanes}

@@ -17,11 +17,12 @@ from typing import Final
 from rafthttp.features.locks.claims import read_clock
 
 WAIT_SECONDS: Final = 2.0
-"""For the read. It is enough for an election, and less than Daphne gives a handshake."""
+"""A mark waits this long for its read. That is enough for an election,
+and less than Daphne gives a handshake."""
 _WAIT_SECONDS_MIN: Final = 0.2
-"""For the read, if an earlier mark has waited in vain."""
+"""A mark waits only this long for its read if an earlier mark has waited in vain."""
 _MARKS_MAX: Final = 100_000
-"""Beyond so many, which take about 100 MB, the oldest mark acts early."""
+"""Beyond this many marks, which take about 100 MB, the oldest mark acts early."""
 
 
 @dataclass(eq=False, slots=True)
@@ -29,9 +30,9 @@ class Mark:
     """An action that waits for its place.
 
     Attributes:
-        index: it acts before any broadcast behind this log index.
-        time: it also acts before any broadcast that was sent later, by `read_clock`.
-        deadline: until when it waits for `index`.
+        index: The mark acts before any broadcast behind this log index.
+        time: The mark also acts before any broadcast that was sent later, by `read_clock`.
+        deadline: The mark waits until this time for a read to give it an `index`.
     """
 
     act: Callable[[], object]
@@ -42,7 +43,10 @@ class Mark:
     is_placed: asyncio.Event = field(default_factory=asyncio.Event)
 
     def place_by_time(self) -> None:
-        """Take the middle of the wait, which leaves room for an error of the clocks either way."""
+        """Order the mark among the broadcasts by time, if no read has given it a log index.
+
+        The middle of its wait leaves room for an error of the clocks either way.
+        """
         if not self.is_placed.is_set():
             self.time = (self.made_at + self.deadline) / 2
             self.is_placed.set()
@@ -52,8 +56,8 @@ class Marks:
     """The marks of one listener. They act in the order in which they were added.
 
     Attributes:
-        waiting: those that have not acted.
-        unread: those of them that have no index.
+        waiting: These marks have not acted.
+        unread: These waiting marks have not yet got an index from a read.
     """
 
     def __init__(self) -> None:
@@ -68,7 +72,7 @@ class Marks:
         mark.deadline = max(self.unread[0].made_at + WAIT_SECONDS, now + _WAIT_SECONDS_MIN)
         asyncio.get_running_loop().call_later(mark.deadline - now, mark.place_by_time)
         if len(self.waiting) > _MARKS_MAX:
-            self._run_first()
+            self._run_oldest_mark()
 
     def place(self, marks: list[Mark], index: int) -> None:
         """Give the result of a read to the marks that were `unread` when it began."""
@@ -81,9 +85,9 @@ class Marks:
     def run_due(self, index: float, time: float = -math.inf) -> None:
         """Let the marks act that lie at or before a log index, or a time."""
         while self.waiting and (self.waiting[0].index <= index or self.waiting[0].time <= time):
-            self._run_first()
+            self._run_oldest_mark()
 
-    def _run_first(self) -> None:
+    def _run_oldest_mark(self) -> None:
         mark = self.waiting.popleft()
         if self.unread and self.unread[0] is mark:
             self.unread.popleft()

@@ -18,7 +18,7 @@ from rafthttp.features.requests import Use
 from rafthttp.state.expiring import TTL_SECONDS_MAX
 
 LISTED_MAX: Final = 1000
-"""Queues or messages in an answer for operators."""
+"""An answer for operators lists at most this many queues or messages."""
 TOPICS_MAX: Final = 64
 
 _Name: TypeAlias = Annotated[str, Meta(min_length=1, max_length=records.NAME_LENGTH_MAX)]
@@ -31,7 +31,7 @@ _Consumer: TypeAlias = Annotated[str, Meta(pattern=f"^{records.CLAIM_PREFIX}", m
 
 EarlierDisposition: TypeAlias = Literal["done", "retry", "return", "dead"]
 Settled: TypeAlias = tuple[_Count, _Count, EarlierDisposition, _Ns, _Error]
-"""The numbers of a delivery and its message, its ending, the pause before the next, its error."""
+"""`Work` sends the first five fields of a `Settlement` as this plain tuple."""
 Prefetch: TypeAlias = tuple[
     Annotated[dict[_Name, _Count], Meta(max_length=records.QUEUES_MAX)],
     Annotated[int, Meta(ge=0, le=records.HELD_MAX)],
@@ -47,10 +47,10 @@ class Settlement(Struct, array_like=True, frozen=True, forbid_unknown_fields=Tru
     """What a consumer says about one delivery.
 
     Attributes:
-        delivery: its number.
-        message: the number of its message.
-        pause_ns: the time until the next attempt, or for which the label is refused.
-        label: with "refused", what messages like this one have in common (`refusals`).
+        delivery: This is the number of the delivery.
+        message: This is the number of the delivered message.
+        pause_ns: The next attempt waits this long, or the label is refused for this long.
+        label: With "refused", this names what similar messages have in common (`refusals`).
     """
 
     delivery: _Count
@@ -61,15 +61,15 @@ class Settlement(Struct, array_like=True, frozen=True, forbid_unknown_fields=Tru
     label: Annotated[bytes, Meta(max_length=records.LABEL_SIZE_BYTES_MAX)] = b""
 
 
-class _Operation(Struct, array_like=True, tag=str.lower, forbid_unknown_fields=True):
+class _QueueOperation(Struct, array_like=True, tag=str.lower, forbid_unknown_fields=True):
     is_query: ClassVar[bool] = False
 
 
-class _Query(_Operation):
+class _Query(_QueueOperation):
     is_query: ClassVar[bool] = True
 
 
-class Put(_Operation):
+class Put(_QueueOperation):
     """Add a message; see `calls.put`. The result is its number."""
 
     queue: _Name
@@ -82,35 +82,35 @@ class Put(_Operation):
     is_sequel: bool
 
 
-class Publish(_Operation):
+class Publish(_QueueOperation):
     """Broadcast a body. The result is the log index."""
 
     topic: _Name
     body: _Body
 
 
-class Purge(_Operation):
+class Purge(_QueueOperation):
     """Remove the messages that nobody holds, or the dead letters. The result is their number."""
 
     queue: _Name
     is_dead: bool
 
 
-class Revive(_Operation):
+class Revive(_QueueOperation):
     """Let some dead letters of a queue, or all, wait again. The result is their number."""
 
     queue: _Name
     numbers: Annotated[list[_Count], Meta(max_length=records.DEAD_MAX)] | None
 
 
-class Limit(_Operation):
+class Limit(_QueueOperation):
     """Set the limit of a queue, or without a name that of all. With 0 it is the default."""
 
     queue: _Text
     size_bytes: _Count
 
 
-class Join(_Operation):
+class Join(_QueueOperation):
     """Add a consumer that wants nothing yet, with a claim of its name. The result is the fence."""
 
     consumer: _Consumer
@@ -118,15 +118,16 @@ class Join(_Operation):
     ttl: Annotated[float, Meta(ge=TTL_SECONDS_MIN, le=records.LEASE_SECONDS_MAX)]
 
 
-class Work(_Operation):
+class Work(_QueueOperation):
     """Renew a consumer's claim, and make its changes.
 
     The result is the number of its latest delivery, or nil if the consumer is gone.
 
     Attributes:
-        turn: counts these operations. A repetition, or one that was overtaken, changes nothing.
-        fetches: the queues of which to hand out one message each, whatever the consumer wants.
-        leaves: whether the consumer returns the rest of its messages, and ends.
+        turn: This is a sequence number. A repeated or overtaken operation changes nothing.
+        wish: This sets the consumer's queues and prefetch limit. None keeps them.
+        fetches: Each of these queues delivers one message, whatever the prefetch limit is.
+        leaves: The consumer requeues the rest of its messages, and ends.
     """
 
     consumer: _Consumer
@@ -138,7 +139,7 @@ class Work(_Operation):
     leaves: bool
 
 
-class Update(_Operation):
+class Update(_QueueOperation):
     """Do the same as `Work`, with all events, from `records.ENDINGS_SINCE` on.
 
     The `records.Consumer` stores its `concurrency`, `takes_reports` and `is_stopping`.
@@ -158,16 +159,22 @@ class Update(_Operation):
     def as_work(self) -> Work:
         """Return the nearest operation that earlier members know."""
         settled = [
-            (said.delivery, said.message, _EARLIER_ENDINGS[said.event], said.pause_ns, said.error)
-            for said in self.settled
-            if said.event in _EARLIER_ENDINGS
+            (
+                settlement.delivery,
+                settlement.message,
+                _EARLIER_DISPOSITIONS[settlement.event],
+                settlement.pause_ns,
+                settlement.error,
+            )
+            for settlement in self.settled
+            if settlement.event in _EARLIER_DISPOSITIONS
         ]
         return Work(
             self.consumer, self.fence, self.turn, self.wish, settled, self.fetches, self.leaves
         )
 
 
-_EARLIER_ENDINGS: Final[dict[Event, EarlierDisposition]] = {
+_EARLIER_DISPOSITIONS: Final[dict[Event, EarlierDisposition]] = {
     "done": "done",
     "retry": "retry",
     "return": "return",
@@ -193,8 +200,8 @@ class Listen(_Query):
     """Wait a short time for broadcasts behind a log index. The result is a `Heard`.
 
     Attributes:
-        topics: None for all.
-        after: None to wait for nothing, and to learn the present index.
+        topics: Only these topics are returned. None means all topics.
+        after: Only later broadcasts are returned. With None, the present index returns at once.
     """
 
     topics: Annotated[list[_Name], Meta(max_length=TOPICS_MAX)] | None

@@ -17,8 +17,8 @@ from rafthttp.state.values.reader import load
 from rafthttp.state.values.table import Table, enum_key
 
 Parts: TypeAlias = dict[str, dict[str, str]]
-"""By the names of classes: each field that differs from its default, with ""; each member of an
-enum, with its value; or each item of a named tuple, with its position."""
+"""This maps each class's name to its used parts. A field that differs from its default maps to "",
+a member of an enum to its value, and an item of a named tuple to its position."""
 
 
 def parts_in(trees: list[Any], table: Table) -> Parts:
@@ -28,16 +28,22 @@ def parts_in(trees: list[Any], table: Table) -> Parts:
     while waiting:
         tree = waiting.pop()
         items = tree.values() if type(tree) is dict else tree
-        waiting += [one for one in items if type(one) in (dict, list)]
-        if type(tree) is dict and (name := tree.get("")) in table.classes:
+        waiting += [child for child in items if type(child) in (dict, list)]
+        if type(tree) is dict and tree.get("") in table.classes:
+            name = tree[""]  # the empty key has the name of the object's class
             known = parts.setdefault(name, {})
-            known.update(list(_used(table, table.classes[name], tree, known)))
+            known.update(list(_find_used_parts(table, table.classes[name], tree, known)))
     return parts
 
 
-def _used(
+def _find_used_parts(
     table: Table, kind: Any, tree: dict[str, Any], known: dict[str, str]
 ) -> Iterator[tuple[str, str]]:
+    """Yield the parts that one encoded object of the class `kind` relies on, as name and meaning.
+
+    A record yields each field that differs from its default and is not yet `known`. An enum yields
+    its members with their values, and a named tuple its items with their positions.
+    """
     if record := table.records.get(kind):
         defaults = table.defaults[kind]
         for name in record.order:
@@ -49,7 +55,9 @@ def _used(
         for member in value if isinstance(value, Flag) else [value]:
             yield str(member.name), enum_key(member)
     else:
-        yield from ((name, str(at)) for at, name in enumerate(getattr(kind, "_fields", ())))
+        yield from (
+            (name, str(position)) for position, name in enumerate(getattr(kind, "_fields", ()))
+        )
 
 
 def drop_shared_defaults(parts: Parts, values: list[Any], table: Table) -> None:

@@ -22,7 +22,7 @@ ERROR_LENGTH_MAX: Final = 500
 BODY_SIZE_BYTES_MAX: Final = 8 << 20
 PRIORITY_MAX: Final = 32767
 HELD_MAX: Final = 10_000
-"""Messages with one consumer."""
+"""One consumer may hold at most this many messages."""
 LEASE_SECONDS_MAX: Final = 3600
 QUEUES_MAX: Final = 10_000
 LABEL_SIZE_BYTES_MAX: Final = 1024
@@ -37,9 +37,11 @@ MESSAGE_COST_BYTES: Final = 400
 
 DEAD_MAX: Final = 10_000
 DEAD_BYTES_MAX: Final = 32 << 20
-"""Of the dead letters of all queues. Beyond either, the queue with the most drops its oldest."""
+"""These limit all dead letters together. Beyond either, the queue with the most drops its
+oldest."""
 
-USUAL, SUSPECT, ALONE = LANES = range(3)
+LANES: Final = range(3)
+USUAL, SUSPECT, ALONE = LANES
 """Before `ENDINGS_SINCE`, a consumer holds only one message that is `SUSPECT`, and none beside one
 that must be `ALONE`. From then on, side lanes take the place of these two."""
 LANE_BY_LOSSES: Final = (USUAL, USUAL, SUSPECT, SUSPECT, ALONE)
@@ -50,6 +52,7 @@ REPORT_LABEL: Final = b"\0report"
 CLAIM_PREFIX: Final = "consumer/"
 
 _NUMBER_BITS: Final = 47
+"""A rank has the message's number in this many low bits, and its negated priority above them."""
 
 Place: TypeAlias = Literal["held", "waiting", "delayed", "dead"]
 Disposition: TypeAlias = Literal["done", "retry", "return", "dead", "reported", "lost"]
@@ -69,20 +72,20 @@ class Message(PartlyCompared):
     """A message that waits, is delayed, is held, or is dead.
 
     Attributes:
-        number: higher for each later message.
-        key: merges later messages into it; empty once it was handed out.
-        since_ms: when it began to wait or died, by the leader's clock.
-        due_ns: when its delay ends, by the log's clock.
-        expires_ns: when it is dropped unless it is held; 0 for never.
-        times: how often it was handed out.
-        attempts: how many of those have ended with "retry" or "dead".
-        losses: how many have ended with the loss of its consumer.
-        measure: counts in place of a body that a command has written, from `CHECKED_TASKS` on.
+        number: Each later message gets a higher number.
+        key: A later message with this key is dropped as a duplicate. Delivery clears the key.
+        since_ms: The message began to wait or died at this time, by the leader's clock.
+        due_ns: The delay ends at this time, by the log's clock.
+        expires_ns: The message is dropped at this time unless it is held. 0 means never.
+        times: The message was delivered this many times.
+        attempts: This many deliveries have ended with "retry" or "dead".
+        losses: This many deliveries have ended with the loss of its consumer.
+        measure: This counts in place of a body that a command wrote, from `CHECKED_TASKS` on.
             It is a `Measure` as a plain tuple. With a new class here, release 0.6 would report
             a damaged snapshot, and not that it needs an upgrade.
-        label: `REPORT_LABEL`, or the one under which it was refused (`refusals`), or empty.
-        refused_ns: when it was first refused, by the log's clock; 0 if it was not.
-        dead_letter: the number of the message that it reports, or 0.
+        label: This is `REPORT_LABEL`, the label of the message's refusal (`refusals`), or empty.
+        refused_ns: The first refusal was at this time, by the log's clock. 0 means never.
+        dead_letter: A report has the number of its dead letter here. Other messages have 0.
     """
 
     number: int
@@ -104,7 +107,7 @@ class Message(PartlyCompared):
 
     @property
     def is_report(self) -> bool:
-        """Whether it tells a worker of a dead letter, whose body and error it has."""
+        """Whether this message is a copy of a dead letter, which lets a worker fail its result."""
         return self.label == REPORT_LABEL
 
     def set_measure(self, measure: Measure | None) -> None:
@@ -122,12 +125,12 @@ class Message(PartlyCompared):
 
     @property
     def cost(self) -> int:
-        """How much it counts towards the limits."""
+        """The bytes that the whole message counts towards the limits."""
         return MESSAGE_COST_BYTES + self.size_bytes + len(self.key)
 
     @property
     def rank(self) -> int:
-        """Lower for a message that is handed out earlier; see `number_in`."""
+        """The message's sort key: higher priorities come first, and then lower numbers."""
         return (-self.priority << _NUMBER_BITS) + self.number
 
 
@@ -141,20 +144,20 @@ class Queue:
     """One queue. It exists while it has a message, a dead letter, a consumer or its own limit.
 
     Attributes:
-        waiting: by their numbers, the one that has waited longest first.
-        delayed: by their numbers.
-        lanes: for each of `LANES`, a heap of ranks. It may have those of expired messages.
-        keys: the number of the message with each key.
-        idle: the consumers that may have room, the next one first.
-        held_max: how many messages all consumers together may hold; 0 for any number.
-        size_bytes: of the messages that wait, are delayed or are held.
-        size_bytes_max: 0 for the default.
-        done: like `failures` and `expired`, a count since the queue exists.
-        side_lanes: further heaps of ranks, by the label and the losses of their messages.
-        refusals: for each label, the consumers that have refused it, and from when to when.
-        drain: the number of a message that must run alone, the consumer that gets nothing else
-            for its sake, and since when.
-        has_reports: whether a consumer that takes reports has wanted it.
+        waiting: The due messages are stored by number, in the order in which they began to wait.
+        delayed: The messages that are not due are stored by number.
+        lanes: Each of `LANES` has a heap of ranks, which may include those of expired messages.
+        keys: This maps each deduplication key to the number of its message.
+        idle: These consumers may have room. The first is served next.
+        held_max: All consumers together may hold this many messages. 0 means any number.
+        size_bytes: The waiting, delayed and held messages cost this much together.
+        size_bytes_max: This limits `size_bytes`. With 0, the default limit applies.
+        done: This counts acks since the queue was created. `failures` and `expired` count alike.
+        side_lanes: Messages with a label or losses have a heap of ranks per `(label, losses)`.
+        refusals: This maps a label and a consumer to the `(since_ns, until_ns)` of a refusal.
+        drain: This is `(message number, consumer, since_ns)` while a consumer gets nothing else,
+            so that the message can run there alone.
+        has_reports: A consumer that takes reports of dead letters has consumed this queue.
     """
 
     waiting: dict[int, Message] = field(default_factory=dict)
@@ -179,7 +182,7 @@ class Queue:
 
     @property
     def dead_share(self) -> float:
-        """How much of the room for all dead letters it takes."""
+        """The share that this queue takes of the room for all dead letters."""
         return max(self.dead / DEAD_MAX, self.dead_bytes / DEAD_BYTES_MAX)
 
 
@@ -188,23 +191,23 @@ class Consumer:
     """A consumer. It exists as long as the claim that has its name.
 
     Attributes:
-        fence: of that claim.
-        turn: of its latest `Work`.
-        queues: those that it wants.
-        limit: how many messages it may hold.
-        held: by the numbers of their deliveries, which rise.
-        last: the number of its latest delivery.
-        lane: the highest of the messages that it holds, before `ENDINGS_SINCE`.
-        renewed_ns: the time of its latest `Work`, by the log's clock.
-        sends_updates: whether it has declared the next three fields; see `operations.Update`.
-        concurrency: how many messages it runs at a time; 0 for all that it holds.
-        takes_reports: whether it gets the reports of dead letters.
-        is_stopping: whether somebody has asked it to stop.
-        is_shared: whether it has held several messages at once, since it last held none.
-        suspects: the losses of its deliveries that have `suspects.GROUP_LOSSES` or more.
-        suspected_ns: when it got the last of those.
-        timeouts: the deliveries that have timed out, each with the pause before the next attempt,
-            or with None if that was the last.
+        fence: This is the fencing token of the claim.
+        turn: This is the sequence number of the consumer's latest `Work` or `Update`.
+        queues: The consumer takes messages from these queues.
+        limit: The consumer may hold this many messages (its prefetch limit).
+        held: The unacknowledged messages are stored by delivery number. Those numbers rise.
+        last: This is the number of the latest delivery.
+        lane: This is the highest lane among the held messages, before `ENDINGS_SINCE`.
+        renewed_ns: The lease was last renewed at this time, by the log's clock.
+        sends_updates: The consumer has declared the next three fields in an `operations.Update`.
+        concurrency: The consumer runs this many messages at a time. 0 means all that it holds.
+        takes_reports: The consumer gets the reports of dead letters.
+        is_stopping: The consumer was asked to stop.
+        is_shared: The consumer has held several messages at once, since it last held none.
+        suspects: This maps deliveries to their losses, if those reach `suspects.GROUP_LOSSES`.
+        suspected_ns: The latest of `suspects` was delivered at this time.
+        timeouts: This maps each delivery that has timed out to the pause before the next attempt,
+            or to None if it was the last attempt.
     """
 
     fence: int
@@ -231,7 +234,7 @@ class Consumer:
 
     @property
     def has_room(self) -> bool:
-        """Whether it may get another message."""
+        """Whether the consumer may get another message."""
         return len(self.held) < self.limit and self.lane != ALONE
 
     @property
@@ -239,16 +242,20 @@ class Consumer:
         """The lanes from which it may get its next message, before `ENDINGS_SINCE`."""
         if not self.held:
             return LANES
-        return range((ALONE, SUSPECT, USUAL)[self.lane])
+        if self.lane == USUAL:
+            return range(USUAL, SUSPECT + 1)
+        if self.lane == SUSPECT:
+            return range(USUAL, USUAL + 1)
+        return range(0)
 
 
 class Figures(Struct, frozen=True):
     """One queue, for operators.
 
     Attributes:
-        waiting: messages that are due, and that no consumer holds.
-        oldest_age: seconds for which the oldest of them has waited.
-        failures: deliveries that have failed, or whose consumer was lost.
+        waiting: This many messages are due, and held by no consumer.
+        oldest_age: The oldest waiting message has waited for this many seconds.
+        failures: This many deliveries have failed, or have lost their consumer.
     """
 
     name: str

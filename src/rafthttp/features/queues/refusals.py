@@ -17,6 +17,7 @@ _LABELS_MAX: Final = 100
 """Each hand-out looks at all labels of its queue. Further messages share `_OTHER_LABEL`."""
 _OTHER_LABEL: Final = b"\0other"
 _DEAD_SHARE_MAX: Final = 0.5
+"""Refused messages keep waiting once their queue takes this share of the room for dead letters."""
 
 
 def label_refused(queue: Queue, message: Message, label: bytes, now_ns: int) -> None:
@@ -25,7 +26,8 @@ def label_refused(queue: Queue, message: Message, label: bytes, now_ns: int) -> 
     If others refuse it for another reason, it gets both labels, and stays refused by all. So two
     releases do not pass it to and fro, and it blocks no message that only one of them refuses.
     """
-    message.refused_ns = message.refused_ns or now_ns
+    if not message.refused_ns:
+        message.refused_ns = now_ns
     earlier_refusals = queue.refusals.get(message.label, {})
     if earlier_refusals:
         if label in message.label or message.label == _OTHER_LABEL:
@@ -73,7 +75,8 @@ def is_refused(queue: Queue, label: bytes, owner: str, now_ns: int) -> bool:
 def time_refused_ns(queue: Queue, message: Message, owner: str, now_ns: int) -> int:
     """Return how long a message has been refused, or 0 if it should go on waiting.
 
-    Another consumer may yet run it, or its dead letter might displace another.
+    The worker dead-letters a message that was refused for too long. So the result is 0 while
+    another consumer may yet run the message, or while its dead letter might displace another.
     """
     if queue.dead_share >= _DEAD_SHARE_MAX:
         return 0

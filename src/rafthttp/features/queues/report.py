@@ -17,7 +17,8 @@ from rafthttp.features.queues.records import Figures
 from rafthttp.features.queues.state import QueueState
 
 LISTED_MAX: Final = 50
-"""These take less than 80 kB of JSON, which fits beside the jobs and the cache."""
+"""A summary lists this many queues. They take less than 80 kB of JSON,
+which fits beside the jobs and the cache."""
 
 MEASURED_MAX: Final = 200
 """How many queues have metrics of their own. Each name makes 11 series for Prometheus."""
@@ -30,14 +31,14 @@ class QueueSummary(Struct, frozen=True):
     """The queues of a cluster.
 
     Attributes:
-        total: how many there are.
-        waiting: the messages that wait for a consumer, in all queues.
-        dead: the dead letters of all queues.
-        unserved: how many queues have waiting messages and no consumer.
-        size_bytes: of the messages of all queues.
-        size_bytes_max: the limit for all queues together.
-        listed: the first 50: the nearly full ones, the unserved ones, those with dead letters, and
-            the rest; each the one with the oldest message first.
+        total: The cluster has this many queues.
+        waiting: This many messages wait for a consumer, in all queues.
+        dead: All queues together have this many dead letters.
+        unserved: This many queues have waiting messages and no consumer.
+        size_bytes: The messages of all queues cost this much.
+        size_bytes_max: This limits all queues together.
+        listed: The first 50 queues are listed: the nearly full ones, the unserved ones, those with
+            dead letters, and the rest. Within each group, the oldest message decides.
     """
 
     total: int
@@ -54,25 +55,26 @@ def summarize_queues(
 ) -> QueueSummary:
     """Return a summary of a bounded size. Call it on the node's event loop."""
     queues = [state.figures_of(name, unix_now) for name in state.message_queues]
-    first = heapq.nsmallest(listed_max, queues, key=_rank)
+    first = heapq.nsmallest(listed_max, queues, key=_rank_by_urgency)
     return QueueSummary(
         len(queues),
-        sum(one.waiting for one in queues),
-        sum(one.dead for one in queues),
+        sum(queue.waiting for queue in queues),
+        sum(queue.dead for queue in queues),
         sum(map(_is_unserved, queues)),
         state.queued_bytes,
         state.queued_bytes_limit,
-        [replace(one, name=shortened(one.name)) for one in first],
+        [replace(queue, name=shortened(queue.name)) for queue in first],
     )
 
 
-def _is_unserved(one: Figures) -> bool:
-    return one.waiting > 0 and not one.consumers
+def _is_unserved(queue: Figures) -> bool:
+    return queue.waiting > 0 and not queue.consumers
 
 
-def _rank(one: Figures) -> tuple[bool, bool, bool, float, str]:
-    has_room = one.size_bytes < NEARLY_FULL * one.size_bytes_max
-    return has_room, not _is_unserved(one), not one.dead, -(one.oldest_age or 0), one.name
+def _rank_by_urgency(queue: Figures) -> tuple[bool, bool, bool, float, str]:
+    """Sort nearly full queues first, then unserved ones, those with dead letters, and by age."""
+    has_room = queue.size_bytes < NEARLY_FULL * queue.size_bytes_max
+    return has_room, not _is_unserved(queue), not queue.dead, -(queue.oldest_age or 0), queue.name
 
 
 def queue_metrics(state: QueueState, unix_now: float) -> Iterator[Family]:
@@ -97,5 +99,5 @@ def queue_metrics(state: QueueState, unix_now: float) -> Iterator[Family]:
         ("failures", "Attempts that failed.", "failures", True),
         ("expired", "Messages that expired before a consumer got them.", "expired", True),
     ):
-        samples = [(one.name, getattr(one, field) or 0) for one in summary.listed]
+        samples = [(queue.name, getattr(queue, field) or 0) for queue in summary.listed]
         yield Family(f"queue_{name}", text, samples, ["name"], is_counter)

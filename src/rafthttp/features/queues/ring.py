@@ -18,28 +18,30 @@ from msgspec import DecodeError, Struct, msgpack
 
 BROADCASTS_MAX = 10_000
 SIZE_BYTES_MAX = 16 << 20
-"""For the recent broadcasts, the reserve, and each flow. Not `Final`, so tests can lower them."""
+"""Both limits apply to the recent broadcasts, to the reserve, and to each flow. They are not
+`Final`, so tests can lower them."""
 
 ANSWER_BYTES: Final = 2 << 20
 """An answer ends with the message or broadcast that exceeds this."""
 
 LAYER_PREFIX: Final = "channels/"
-"""Begins the topic of a Channels layer, which has all its groups."""
+"""This begins the topic of a Channels layer, which has all its groups."""
 _CACHE_PREFIX: Final = "cache/"
-"""Begins the topic of a key. Each result of Celery has its own."""
+"""This begins the topic of a cache key. Each result of Celery has its own."""
 AT_ONCE: Final = "at once"
 """Among the topics of a `Listen`, this asks for an answer without a wait. Members of release 0.6
 take it for a silent topic, whereas they would refuse a new field."""
 
 _BUSY_SHARE: Final = 0.01
-"""A flow with more of a limit is busy. It is 100 broadcasts, the default capacity of a channel."""
+"""A flow is busy above this share of a limit. That is 100 broadcasts,
+the default capacity of a channel."""
 _STALE_NS: Final = 300 * 10**9
 _VERY_BUSY_SHARE: Final = 0.1
-"""Only such a flow yields to stale broadcasts. Otherwise topics that ended long ago would keep the
-reserve for ever."""
+"""If the oldest broadcast is older than `_STALE_NS`, only a flow above this share is evicted before
+it. Otherwise topics that ended long ago would keep the reserve for ever."""
 
 Broadcast: TypeAlias = tuple[int, str, bytes]
-"""Its log index, its topic and its body."""
+"""A broadcast is sent as its log index, its topic and its body."""
 _FlowName: TypeAlias = str | tuple[str, str, str]
 
 
@@ -47,12 +49,12 @@ class Heard(Struct, array_like=True):
     """The broadcasts behind a log index. Release 0.6 knows only the first four fields.
 
     Attributes:
-        until: the index up to which this is complete, apart from what is missing.
-        floor: broadcasts of any topic may be missing up to this index.
-        dropped: by topic, the index of a missing broadcast behind `floor`.
-        lower_floor: if given, it replaces `floor` for all topics but those of the cache.
-        times_ns: when each broadcast was sent, by the log's clock.
-        now_ns: the time of this answer by that clock.
+        until: The answer covers the log up to this index, apart from the gaps below.
+        floor: Broadcasts of any topic may be missing up to this index.
+        dropped: This maps a topic to the index of a missing broadcast after `floor`.
+        lower_floor: If given, this replaces `floor` for all topics but those of the cache.
+        times_ns: The broadcasts were sent at these times, by the log's clock.
+        now_ns: The answer was made at this time, by the log's clock.
     """
 
     until: int
@@ -83,6 +85,7 @@ _decode_address: Final = msgpack.Decoder(_Address).decode
 
 
 def _name_flow(topic: str, body: bytes) -> _FlowName:
+    """Return the name of a broadcast's flow, the unit by which broadcasts are evicted fairly."""
     if topic.startswith(_CACHE_PREFIX):
         return _CACHE_PREFIX
     if not topic.startswith(LAYER_PREFIX):
@@ -95,7 +98,7 @@ def _name_flow(topic: str, body: bytes) -> _FlowName:
 
 
 @dataclass(eq=False, slots=True)
-class _Kept:
+class _KeptBroadcast:
     index: int
     topic: str
     body: bytes
@@ -104,17 +107,17 @@ class _Kept:
 
 
 @dataclass(eq=False, slots=True)
-class _Span:
+class _BroadcastBuffer:
     """Some broadcasts, the oldest first."""
 
-    items: deque[_Kept] = field(default_factory=deque)
+    items: deque[_KeptBroadcast] = field(default_factory=deque)
     size_bytes: int = 0
 
-    def append(self, kept: _Kept) -> None:
+    def append(self, kept: _KeptBroadcast) -> None:
         self.items.append(kept)
         self.size_bytes += len(kept.body)
 
-    def pop_oldest(self) -> _Kept:
+    def pop_oldest(self) -> _KeptBroadcast:
         kept = self.items.popleft()
         self.size_bytes -= len(kept.body)
         return kept
@@ -126,6 +129,7 @@ class _Span:
         return self.size_bytes / SIZE_BYTES_MAX
 
     def exceeds(self, share: float) -> bool:
+        """Return whether the buffer takes more than a share of the count or the size limit."""
         return len(self.items) > share * BROADCASTS_MAX or self.size_bytes > share * SIZE_BYTES_MAX
 
 
@@ -133,28 +137,28 @@ class Ring:
     """Keeps the broadcasts behind the log index `floor`.
 
     Attributes:
-        last: the index of the latest one.
+        last: This is the log index of the latest broadcast.
     """
 
     def __init__(self, floor: int) -> None:
         self.last = floor
-        self._recent = _Span()
-        self._reserve: OrderedDict[_Kept, None] = OrderedDict()
+        self._recent = _BroadcastBuffer()
+        self._reserve: OrderedDict[_KeptBroadcast, None] = OrderedDict()
         self._reserve_bytes = 0
-        self._flows: dict[_FlowName, _Span] = {}
-        self._busy: dict[_Span, None] = {}
+        self._flows: dict[_FlowName, _BroadcastBuffer] = {}
+        self._busy: dict[_BroadcastBuffer, None] = {}
         self._floor = floor
         self._cache_floor = floor
         self._dropped: OrderedDict[str, int] = OrderedDict()
-        """So a busy topic causes no gap in the others."""
+        """Each topic has its own last evicted index, so a busy one causes no gap in others."""
         self._last_dropped = floor
 
     def add(self, index: int, topic: str, body: bytes, time_ns: int) -> None:
         """Keep a broadcast, and drop others beyond the limits."""
         self.last = index
-        kept = _Kept(index, topic, body, time_ns, _name_flow(topic, body))
+        kept = _KeptBroadcast(index, topic, body, time_ns, _name_flow(topic, body))
         if kept.flow_name not in self._flows:
-            self._flows[kept.flow_name] = _Span()
+            self._flows[kept.flow_name] = _BroadcastBuffer()
         flow = self._flows[kept.flow_name]
         flow.append(kept)
         if flow.exceeds(_BUSY_SHARE):
@@ -165,14 +169,16 @@ class Ring:
             self._reserve[older] = None
             self._reserve_bytes += len(older.body)
         while flow.exceeds(1):
-            self._drop_oldest(flow)
+            self._evict_oldest(flow)
         while len(self._reserve) > BROADCASTS_MAX or self._reserve_bytes > SIZE_BYTES_MAX:
-            self._drop_oldest(self._choose_flow(time_ns))
+            self._evict_oldest(self._choose_flow(time_ns))
 
-    def _choose_flow(self, now_ns: int) -> _Span:
+    def _choose_flow(self, now_ns: int) -> _BroadcastBuffer:
         """Return the flow that must make room in the reserve."""
         has_too_many = len(self._reserve) > BROADCASTS_MAX
-        share_of = _Span.share_of_count if has_too_many else _Span.share_of_bytes
+        share_of = (
+            _BroadcastBuffer.share_of_count if has_too_many else _BroadcastBuffer.share_of_bytes
+        )
         in_reserve = (flow for flow in self._busy if flow.items[0] in self._reserve)
         busiest = max(in_reserve, key=share_of, default=None)
         oldest = next(iter(self._reserve))
@@ -181,7 +187,8 @@ class Ring:
             return busiest
         return self._flows[oldest.flow_name]
 
-    def _drop_oldest(self, flow: _Span) -> None:
+    def _evict_oldest(self, flow: _BroadcastBuffer) -> None:
+        """Evict a flow's oldest broadcast, and record its index so that listeners see the gap."""
         kept = flow.pop_oldest()
         del self._reserve[kept]
         self._reserve_bytes -= len(kept.body)
@@ -199,17 +206,20 @@ class Ring:
             self._floor = max(self._floor, forgotten)
 
     def after(self, index: int, topics: Collection[str] | None) -> Heard:
-        """Return what is behind an index, of some topics or of all."""
+        """Return the broadcasts and the gaps after a log index, of some topics or with None all.
+
+        A large answer ends early, but never between two broadcasts of one log entry.
+        """
         heard = Heard(max(index, self.last), self._floor, {}, [])
         if self._last_dropped > index:
             for topic in self._dropped if topics is None else topics:
                 if self._dropped.get(topic, 0) > index:
                     heard.dropped[topic] = self._dropped[topic]
-        if self._cache_floor > max(index, self._floor) and _may_have(topics, _CACHE_PREFIX):
+        if self._cache_floor > max(index, self._floor) and _includes_prefix(topics, _CACHE_PREFIX):
             heard.floor = self._cache_floor
             heard.lower_floor = self._floor
         size_bytes = 0
-        for kept in self._find(index, topics):
+        for kept in self._find_broadcasts(index, topics):
             if size_bytes > ANSWER_BYTES and kept.index > heard.broadcasts[-1][0]:
                 heard.until = heard.broadcasts[-1][0]
                 break
@@ -218,19 +228,25 @@ class Ring:
             size_bytes += len(kept.topic) + len(kept.body)
         return heard
 
-    def _find(self, index: int, topics: Collection[str] | None) -> Iterable[_Kept]:
-        """Return them in order. If each topic is a flow, the other topics cost no time."""
+    def _find_broadcasts(
+        self, index: int, topics: Collection[str] | None
+    ) -> Iterable[_KeptBroadcast]:
+        """Return the broadcasts of some topics after a log index, the oldest first.
 
-        def take_new(newest_first: Iterable[_Kept]) -> list[_Kept]:
+        If each topic is a flow of its own, the other topics cost no time.
+        """
+
+        def take_new(newest_first: Iterable[_KeptBroadcast]) -> list[_KeptBroadcast]:
             return list(takewhile(lambda kept: kept.index > index, newest_first))
 
-        if topics is None or _may_have(topics, _CACHE_PREFIX, LAYER_PREFIX):
+        if topics is None or _includes_prefix(topics, _CACHE_PREFIX, LAYER_PREFIX):
             new = take_new(chain(reversed(self._recent.items), reversed(self._reserve)))
             return (kept for kept in reversed(new) if topics is None or kept.topic in topics)
         flows = (self._flows[topic] for topic in topics if topic in self._flows)
-        found = chain.from_iterable(take_new(reversed(flow.items)) for flow in flows)
-        return sorted(found, key=attrgetter("index"))
+        broadcasts = chain.from_iterable(take_new(reversed(flow.items)) for flow in flows)
+        return sorted(broadcasts, key=attrgetter("index"))
 
 
-def _may_have(topics: Collection[str] | None, *prefixes: str) -> bool:
+def _includes_prefix(topics: Collection[str] | None, *prefixes: str) -> bool:
+    """Return whether any topic begins with one of the prefixes. None stands for all topics."""
     return topics is None or any(topic.startswith(prefixes) for topic in topics)

@@ -25,12 +25,12 @@ class Room(TypedDict, total=False):
 
 
 @dataclass(slots=True)
-class _Run:
+class _TaskRun:
     retried_queue: str | None
     has_free_place: bool = True
 
 
-_RUN: Final = ContextVar[_Run | None]("rafthttp_task_run", default=None)
+_RUN: Final = ContextVar[_TaskRun | None]("rafthttp_task_run", default=None)
 
 
 @contextmanager
@@ -40,12 +40,12 @@ def running_task(
     """Let the calls of a task wait out an outage, and have more room in full queues.
 
     Args:
-        gives_up: see `patiently`.
-        retried_queue: the task's own queue, if an earlier attempt has failed. It gets no free place
-            there, or a task that enqueues itself and then fails would multiply without a limit.
+        gives_up: This returns whether to stop waiting; see `patiently`.
+        retried_queue: This is the task's own queue, if an earlier attempt has failed. No message
+            is exempt from its limit, or a task that enqueues itself and then fails would multiply.
     """
     outer = _RUN.get()
-    _RUN.set(_Run(retried_queue))
+    _RUN.set(_TaskRun(retried_queue))
     try:
         with patiently(gives_up):
             yield
@@ -54,7 +54,11 @@ def running_task(
 
 
 def claim_room(queue: str) -> Room:
-    """Return the room for the next message that the caller enqueues."""
+    """Return the arguments of `calls.put` that set the limits for the caller's next message.
+
+    Outside a task, the usual limits apply. A task's first message is exempt from them, unless a
+    retried task sends it to its own queue. Its other messages may fill twice the limit.
+    """
     run = _RUN.get()
     if run is None:
         return Room()

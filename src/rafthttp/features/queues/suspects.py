@@ -37,7 +37,11 @@ ISOLATION_NS: Final = 3600 * 10**9
 
 
 def admits(consumer: Consumer, losses: int, now_ns: int) -> bool:
-    """Return whether a consumer's suspects allow it another message with so many losses."""
+    """Return whether a consumer may get a message that has lost `losses` consumers.
+
+    The suspects that it holds decide, which are messages with `GROUP_LOSSES` or more. The more
+    losses they have, the fewer may run together, so that the next crash shows which is at fault.
+    """
     held_losses = consumer.suspects.values()
     running_ns = now_ns - consumer.suspected_ns
     if running_ns >= ISOLATION_NS:
@@ -45,13 +49,17 @@ def admits(consumer: Consumer, losses: int, now_ns: int) -> bool:
     if ALONE_LOSSES in held_losses:
         return running_ns >= DRAIN_NS and losses < GROUP_LOSSES
     if losses == GROUP_LOSSES:
-        group_size = isqrt(max(consumer.slots - 1, 0)) + 1
+        group_size = isqrt(max(consumer.slots - 1, 0)) + 1  # the square root, rounded up
         return countOf(held_losses, losses) < group_size
     return losses not in held_losses
 
 
 def lacks_slot(consumer: Consumer, losses: int) -> bool:
-    """Return whether a message may not be prefetched, and the consumer could not begin it."""
+    """Return whether a message must wait because all slots of a consumer are busy.
+
+    Nothing is prefetched if the message has lost a consumer before, or if this consumer holds
+    suspects. A crash would otherwise count against a message that never began.
+    """
     needs_slot = losses > 0 or bool(consumer.suspects)
     return needs_slot and len(consumer.held) >= consumer.slots
 
@@ -104,5 +112,8 @@ def note_delivery(queue: Queue, consumer: Consumer, delivery: int, now_ns: int) 
 
 
 def is_guilty(consumer: Consumer, losses: int) -> bool:
-    """Return whether a message is a dead letter. `losses` includes the loss of this consumer."""
+    """Return whether a message has lost so many consumers that it becomes a dead letter.
+
+    `losses` includes this consumer. If that held other messages too, one more loss is allowed.
+    """
     return losses > ALONE_LOSSES or (losses == ALONE_LOSSES and not consumer.is_shared)

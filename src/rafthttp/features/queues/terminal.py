@@ -19,28 +19,34 @@ def describe(queues: dict[str, Any]) -> Iterator[str]:
             f" {queues['unserved']:,} without a consumer."
         )
     if _is_nearly_full(queues):
-        yield f"All queues together are nearly full: {_size(queues)}."
+        yield f"All queues together are nearly full: {_format_size(queues)}."
 
 
 def queue_table(queues: Iterable[dict[str, Any]]) -> Iterator[str]:
     """Yield the lines for some `Figures`, as JSON has them."""
-    return table(("queue", *_COUNTS, "oldest", "size", "trouble"), [_row(one) for one in queues])
-
-
-def _row(one: dict[str, Any]) -> list[object]:
-    trouble: tuple[Any, ...] = (
-        _is_nearly_full(one) and "nearly full",
-        one["waiting"] and not one["consumers"] and "no consumer",
-        one["dead"] and "dead letters",
+    return table(
+        ("queue", *_COUNTS, "oldest", "size", "trouble"),
+        [_format_row(figures) for figures in queues],
     )
-    age = None if one["oldest_age"] is None else duration_text(one["oldest_age"])
-    counts = [f"{one[key]:,}" for key in _COUNTS]
-    return [one["name"], *counts, age, _size(one), "; ".join(filter(None, trouble)) or None]
 
 
-def _is_nearly_full(one: dict[str, Any]) -> bool:
-    return bool(one["size_bytes"] >= NEARLY_FULL * one["size_bytes_max"])
+def _format_row(figures: dict[str, Any]) -> list[object]:
+    troubles = []
+    if _is_nearly_full(figures):
+        troubles.append("nearly full")
+    if figures["waiting"] and not figures["consumers"]:
+        troubles.append("no consumer")
+    if figures["dead"]:
+        troubles.append("dead letters")
+    trouble_text = "; ".join(troubles) if troubles else None
+    age = None if figures["oldest_age"] is None else duration_text(figures["oldest_age"])
+    counts = [f"{figures[key]:,}" for key in _COUNTS]
+    return [figures["name"], *counts, age, _format_size(figures), trouble_text]
 
 
-def _size(one: dict[str, Any]) -> str:
-    return f"{size_text(one['size_bytes'])} of {size_text(one['size_bytes_max'])}"
+def _is_nearly_full(figures: dict[str, Any]) -> bool:
+    return bool(figures["size_bytes"] >= NEARLY_FULL * figures["size_bytes_max"])
+
+
+def _format_size(figures: dict[str, Any]) -> str:
+    return f"{size_text(figures['size_bytes'])} of {size_text(figures['size_bytes_max'])}"

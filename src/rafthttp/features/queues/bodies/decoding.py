@@ -24,7 +24,7 @@ _ARRAY_HEADS: Final = frozenset({*range(0x90, 0xA0), 0xDC, 0xDD})
 _DEPTH_MAX: Final = 2 * ARGUMENT_DEPTH_MAX + 10
 """A level of a task's argument takes up to two in msgpack."""
 _VALUES_MAX: Final = 50_000
-"""Far more than are shown, because the error may repeat a secret among the others."""
+"""Far more values are read than shown, because the error may repeat a secret from any of them."""
 
 _JSON_SEPARATORS: Final = re.compile(r"[\s,:]*")
 
@@ -45,6 +45,7 @@ class _PartialDecoder(ABC):
         self._is_cut = False
 
     def read_value(self, depth: int) -> Any:
+        """Return the next value, or `CUT` once the data is damaged, too deep or too long."""
         self._values_left -= 1
         if self._is_cut or self._values_left < 0 or depth > _DEPTH_MAX:
             self._is_cut = True
@@ -60,6 +61,7 @@ class _PartialDecoder(ABC):
         """Return the next value, whose items have this depth."""
 
     def _read_list(self, places: Iterable[object], depth: int) -> list[Any]:
+        """Read one item for each step of `places`, and stop where the data is cut off."""
         items = []
         for _ in places:
             items.append(self.read_value(depth))
@@ -68,6 +70,7 @@ class _PartialDecoder(ABC):
         return items
 
     def _read_dict(self, places: Iterable[object], depth: int) -> dict[Any, Any]:
+        """Read a key and a value for each step of `places`, and stop where the data is cut off."""
         items = {}
         for _ in places:
             key = self.read_value(depth)
@@ -114,6 +117,7 @@ class _JsonDecoder(_PartialDecoder):
         return value
 
     def _iterate_items(self, closing: str) -> Iterator[int]:
+        """Yield before each item of a JSON container, until its closing bracket is consumed."""
         while not self._skip_bracket(closing):
             yield self._position
 

@@ -27,19 +27,19 @@ from rafthttp.features.queues.bodies.values import (
 from rafthttp.features.queues.records import BODY_SIZE_BYTES_MAX, Peeked
 
 _TASK_HEAD: Final = b"\x94"
-"""An array of four in msgpack."""
+"""The body of a `@node.task` is a msgpack array of four items, which begins with this byte."""
 _KOMBU_HEAD: Final = b'{"headers":'
 _JSON_HEAD: Final = re.compile(rb'\s*(\{\s*"|\[\s*["\[{])')
 _PICKLE_HEAD: Final = re.compile(rb"\x80[\x02-\x05]")
 _DECODERS: Final = {"application/json": decode_json, "application/x-msgpack": decode_msgpack}
 
 
-class Description(NamedTuple):
+class MessageDescription(NamedTuple):
     """A message without its secrets.
 
     Attributes:
-        task: its name, the `type` of a message of Channels, or None.
-        arguments: those of the task, or else the whole content.
+        task: This is the task's name, the `type` of a message of Channels, or None.
+        arguments: This shows the task's arguments, or else the whole content.
     """
 
     task: str | None
@@ -47,7 +47,7 @@ class Description(NamedTuple):
     error: str
 
 
-def describe_message(queue: str, message: Peeked) -> Description:
+def describe_message(queue: str, message: Peeked) -> MessageDescription:
     """Describe a message whose body may be cut off, damaged, or of any format."""
     reader = _BodyReader(message.body, is_whole=len(message.body) == message.size_bytes)
     if queue.startswith(QUEUE_PREFIX):
@@ -55,7 +55,7 @@ def describe_message(queue: str, message: Peeked) -> Description:
     arguments = reader.read_arguments()
     task = reader.task[:TEXT_LENGTH_MAX] if isinstance(reader.task, str) else None
     error = reader.secrets.mask_error(message.error, f"{task} {arguments}")
-    return Description(task, arguments, error)
+    return MessageDescription(task, arguments, error)
 
 
 class _BodyReader:
@@ -68,6 +68,7 @@ class _BodyReader:
         self._is_whole = is_whole
 
     def read_arguments(self) -> str:
+        """Recognize the body's format by its first bytes, and return its masked arguments."""
         data = self._data
         if data.startswith(_TASK_HEAD):
             fields: list[Any] = [*decode_msgpack(data), CUT, CUT, CUT]
@@ -92,6 +93,7 @@ class _BodyReader:
         return self.secrets.mask_text(text[:TEXT_LENGTH_MAX], TEXT_LENGTH_MAX)
 
     def _read_content(self, content: Any) -> str:
+        """Return decoded JSON or msgpack as masked text, and note the task that it names."""
         match content:
             case {"task": str(task), **rest} if "args" in rest or not self._is_whole:
                 self.task = task  # of Django, or in Celery's protocol 1
@@ -103,6 +105,7 @@ class _BodyReader:
         return self._format_value(value if isinstance(value, Compound) else Compound(items=[value]))
 
     def _read_kombu(self) -> str:
+        """Return the masked text of a kombu message: a line of JSON headers, then the payload."""
         line, _, self._data = self._data.partition(b"\n")
         head = decode_json(line)
         if not isinstance(head, dict) or not isinstance(head["headers"], dict):
@@ -125,14 +128,19 @@ class _BodyReader:
         return self._leave_unread(content_type) if content is CUT else self._read_content(content)
 
     def _read_celery_task(self, headers: dict[Any, Any], content: Any) -> str:
-        """Prefer `argsrepr` and `kwargsrepr`, with which a sender hides arguments."""
-        args, kwargs, *_ = (*content, CUT, CUT) if isinstance(content, list) else (CUT, CUT)
+        """Return the masked arguments of a Celery task.
+
+        A sender hides arguments with the headers `argsrepr` and `kwargsrepr`. So these are shown if
+        they exist, and each value that they leave out counts as a secret.
+        """
+        fields = content if isinstance(content, list) else []
+        args, kwargs, *_ = (*fields, CUT, CUT)
         call = _convert_call(args, kwargs)
-        given = [headers.get("argsrepr"), headers.get("kwargsrepr")]
-        if given == [None, None]:
+        representations = [headers.get("argsrepr"), headers.get("kwargsrepr")]
+        if representations == [None, None]:
             return self._format_value(call)
         self._search_value(call)
-        texts = [text if isinstance(text, str) else "…" for text in given if text != "{}"]
+        texts = [text if isinstance(text, str) else "…" for text in representations if text != "{}"]
         for text in texts:
             self.secrets.search_text(text)
         shown = " ".join(self.secrets.mask_text(text, TOTAL_LENGTH_MAX) for text in texts)
@@ -154,6 +162,7 @@ class _BodyReader:
         return f"<{kind[:TEXT_LENGTH_MAX]}, not decoded>"
 
     def _mark_unread(self) -> None:
+        """Note that a part of the body was not searched for secrets, which an error may repeat."""
         if self._is_whole:
             self.secrets.unread = self._data
         else:
@@ -163,6 +172,7 @@ class _BodyReader:
 def _convert_call(
     args: Any, kwargs: Any, convert: Callable[[Any], Any] = convert_plain
 ) -> Compound:
+    """Join positional and keyword arguments in a `Compound`, with `CUT` for unreadable ones."""
     call = Compound(items=list(map(convert, args)) if isinstance(args, list) else [CUT])
     if isinstance(kwargs, dict):
         for name, value in kwargs.items():

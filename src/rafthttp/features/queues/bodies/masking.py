@@ -1,4 +1,4 @@
-"""`Secrets`: those of one message, which are masked wherever a text repeats them."""
+"""`Secrets`: finds the secrets of one message, and masks them wherever a text repeats them."""
 
 from __future__ import annotations
 
@@ -47,15 +47,15 @@ _UNQUOTED: Final = re.compile(
 )
 _CREDENTIALS: Final = (
     re.compile(r"://[^\s:/]*+:(?!\d++/)((?:(?!://)\S)+)@"),  # the password in a URL
-    re.compile(r"://[^\s:/\[]*+:(?!\d++(?:\W|$))([^\s/@]++)$"),  # the same, cut off
+    re.compile(r"://[^\s:/\[]*+:(?!\d++(?:\W|$))([^\s/@]++)$"),  # a cut-off URL's password
     re.compile(r"://([^\s:/@]{16,}+):?@"),  # a token in place of the user
     re.compile(r"Bearer ([\w.~+/=-]{8,})"),
     re.compile(r"PRIVATE KEY-----([^-]+)"),
 )
 _PART_OF_HEADER: Final = re.compile(r"(?:^\w+ |\w=)([^\s;]{8,}+)(?:;|$)")
-"""The credentials behind their scheme, or the value of a cookie."""
+"""This matches the credentials behind their scheme, or the value of a cookie."""
 _OMISSION: Final = re.compile(r"\.\.\.|…|(?<=.{100})\Z", re.DOTALL)
-"""Where a text may have been shortened. A long error just ends."""
+"""This matches where a text may have been shortened. A long error just ends."""
 _ERROR_CLASS: Final = re.compile(r"[\w.]+(: |$)")
 
 
@@ -85,8 +85,8 @@ class Secrets:
     """Collects the secrets of one message, and then masks them.
 
     Attributes:
-        unread: the part of the body that was not searched, or that its sender has hidden.
-        is_incomplete: whether there are arguments that are neither searched nor in `unread`.
+        unread: This part of the body was not searched, or its sender has hidden it.
+        is_incomplete: Some arguments are neither searched nor in `unread`.
     """
 
     def __init__(self) -> None:
@@ -108,12 +108,13 @@ class Secrets:
 
     def search_text(self, text: str) -> None:
         """Add the secrets in a text, such as the password of a URL."""
-        for found in {text[start:end] for start, end in _find_credentials(text)}:
-            self._add_spellings(found)
-            for quoted in _QUOTED.finditer(found):
+        for credential in {text[start:end] for start, end in _find_credentials(text)}:
+            self._add_spellings(credential)
+            for quoted in _QUOTED.finditer(credential):
                 self._add_spellings(quoted[2])
 
     def _add_spellings(self, secret: str) -> None:
+        """Remember a secret's long words, and its plain, escaped and URL-encoded forms."""
         for text in {secret[:_SECRET_LENGTH_MAX], secret[-_SECRET_LENGTH_MAX:]}:
             self._words.update(_WORD_OF_SECRET.findall(f"{text} {unquote(text)}".lower()))
             data = text.encode(errors="backslashreplace")
@@ -128,16 +129,20 @@ class Secrets:
         """Return a text without secrets, and shortened to a length."""
         if len(text) > length_max:
             text = text[:length_max] + "…"
-        spans = [*_find_credentials(text), *self._find_whole(text), *self._find_pieces(text)]
+        spans = [
+            *_find_credentials(text),
+            *self._find_whole_secrets(text),
+            *self._find_cut_secrets(text),
+        ]
         return _mask_spans(text, spans)
 
     def mask_error(self, error: str, arguments: str) -> str:
         """Return an error without what may be secret. `arguments` are shown beside it."""
         match = _ERROR_CLASS.match(error)
-        kind = match[0] if match else ""
-        text = error.removeprefix(kind)
-        if kind and text and self.is_incomplete:
-            return kind + MASK
+        class_prefix = match[0] if match else ""
+        text = error.removeprefix(class_prefix)
+        if class_prefix and text and self.is_incomplete:
+            return class_prefix + MASK
         text = self.mask_text(text, len(text))
         spans = [
             chunk.span()
@@ -147,7 +152,9 @@ class Secrets:
         spans += [
             word.span() for word in _WORD_OF_SECRET.finditer(text) if word[0].lower() in self._words
         ]
-        return _mask_spans(kind, self._find_whole(kind)) + _mask_spans(text, spans)
+        return _mask_spans(class_prefix, self._find_whole_secrets(class_prefix)) + _mask_spans(
+            text, spans
+        )
 
     def _is_unread(self, chunk: str, arguments: str) -> bool:
         """Return whether some text has a word that only the unread part of the body may have."""
@@ -159,7 +166,7 @@ class Secrets:
             if word not in arguments
         )
 
-    def _find_whole(self, text: str) -> Iterator[_Span]:
+    def _find_whole_secrets(self, text: str) -> Iterator[_Span]:
         for secret in self._spellings:
             if secret in text:
                 pattern = re.escape(secret)
@@ -167,7 +174,7 @@ class Secrets:
                     pattern = rf"(?<!\w){pattern}(?!\w)"
                 yield from (match.span() for match in re.finditer(pattern, text))
 
-    def _find_pieces(self, text: str) -> Iterator[_Span]:
+    def _find_cut_secrets(self, text: str) -> Iterator[_Span]:
         """Yield the beginning of a secret before an omission, and the end of one behind it."""
         if not _OMISSION.search(text):
             return
@@ -231,6 +238,7 @@ def _find_value(text: str, start: int) -> _Span:
 
 
 def _mask_spans(text: str, spans: Iterable[_Span]) -> str:
+    """Replace each span of a text with `MASK`. Spans that touch or overlap share one mask."""
     pieces: list[str] = []
     position = 0
     for start, end in sorted(spans):

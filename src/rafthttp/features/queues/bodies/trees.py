@@ -18,7 +18,7 @@ class TreeConverter:
     """Converts the trees of one body in their order, and numbers objects as their writer did.
 
     Args:
-        parts: the `Parts` of the body, which name the items of named tuples.
+        parts: The `Parts` of the body name the items of named tuples.
     """
 
     def __init__(self, parts: Any) -> None:
@@ -26,7 +26,11 @@ class TreeConverter:
         self._objects: dict[int, Compound] = {}
 
     def convert_tree(self, tree: Any) -> Any:
-        """Return a scalar or a `Compound`."""
+        """Convert one encoded value to a scalar or a `Compound`.
+
+        In a dictionary, the empty key has the class's name, or the number of an earlier object that
+        the tree refers to. A name with a leading dot is a type that the library itself encodes.
+        """
         if isinstance(tree, list):
             compound = self._add_object("", "[]")
             compound.items = self._convert_all(tree)
@@ -59,12 +63,17 @@ class TreeConverter:
         return compound
 
     def _convert_library_value(self, name: str, tree: dict[Any, Any]) -> Compound:
+        """Convert a value of a type that the library itself encodes, such as a set or a UUID.
+
+        A mutable container has its keys under "k" and its items under "i". Other values have their
+        parts under "v".
+        """
         shown_name = "" if name in (".tuple", ".dict") else name[1:]
         if "k" in tree or "i" in tree:
-            box = self._add_object(shown_name, "{}" if "k" in tree else "[]")
-            box.keys = dict(enumerate(self._convert_all(tree.get("k", []))))
-            box.items = self._convert_all(tree.get("v" if name == ".bytearray" else "i"))
-            return box
+            container = self._add_object(shown_name, "{}" if "k" in tree else "[]")
+            container.keys = dict(enumerate(self._convert_all(tree.get("k", []))))
+            container.items = self._convert_all(tree.get("v" if name == ".bytearray" else "i"))
+            return container
         items = self._convert_all(tree.get("v"))
         match items:
             case [bytes(data), *_] if name == ".UUID" and len(data) == _UUID_SIZE_BYTES:
@@ -95,6 +104,7 @@ class TreeConverter:
         return parts if isinstance(parts, dict) else {}
 
     def _add_object(self, name: str, brackets: str) -> Compound:
+        """Create an empty `Compound` under the next number, by which later trees refer to it."""
         compound = Compound(name, brackets)
         self._objects[len(self._objects)] = compound
         return compound

@@ -11,7 +11,7 @@ from rafthttp.features.queues.bodies.masking import MASK, Secrets, is_secret_nam
 
 TEXT_LENGTH_MAX: Final = 200
 TOTAL_LENGTH_MAX: Final = 2000
-"""About a screen of a terminal."""
+"""A formatted value ends after about this many characters, which fill a terminal's screen."""
 _ITEMS_MAX: Final = 30
 _DEPTH_MAX: Final = 8
 
@@ -21,9 +21,9 @@ class Compound:
     """A container, an object, or the arguments of a call. Its keys and items may form cycles.
 
     Attributes:
-        name: of its class; empty for a list, a tuple or a dictionary.
-        brackets: the opening and the closing one. Within round ones, keys are written as names.
-        keys: by the positions of the items that have one.
+        name: This is the class's name. It is empty for a list, a tuple or a dictionary.
+        brackets: These two characters enclose the items. In round ones, keys are written as names.
+        keys: This maps the position of an item to its key, if it has one.
     """
 
     name: str = ""
@@ -73,11 +73,14 @@ def walk_scalars(root: Compound) -> Iterator[tuple[Any, bool]]:
         if not isinstance(value, Compound):
             yield value, is_secret
             continue
-        value.is_secret = value.is_secret or is_secret
+        if is_secret:
+            value.is_secret = True
         if (value, value.is_secret) not in seen:
             seen.add((value, value.is_secret))
             waiting += [(key, False) for key in value.keys.values()]
-            waiting += [(item, value.has_secret_at(at)) for at, item in enumerate(value.items)]
+            waiting += [
+                (item, value.has_secret_at(position)) for position, item in enumerate(value.items)
+            ]
 
 
 def collect_secrets(root: Compound, secrets: Secrets) -> bool:
@@ -144,5 +147,6 @@ class Formatter:
         return label + self.format_value(compound.items[position])
 
     def _count_text(self, text: str) -> str:
+        """Subtract a text's length from the room that is left for output, and return the text."""
         self._length_left -= len(text)
         return text

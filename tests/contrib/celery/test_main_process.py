@@ -95,7 +95,7 @@ def test_an_outage_repeats_a_store_and_another_error_holds_up_no_later_one(app, 
 
     settled = threading.Event()
     main_process.store_in_background(fail, "task")
-    main_process.after_stores(settled.set, "task")
+    main_process.settle_after_stores(settled.set, "task")
     assert settled.wait(TIMEOUT_SECONDS)
     assert "a bad callback" in caplog.text
 

@@ -22,10 +22,11 @@ connect_signals()
 
 
 @worker_init.connect
-def _adapt_worker(sender: Any, **_: Any) -> None:
+def _on_worker_init(sender: Any, **_: Any) -> None:
+    """Adapt a starting worker if its broker is `rafthttp://`."""
     with sender.app.connection_for_read() as connection:  # it does not connect
         if connection.transport.driver_type == "rafthttp":
-            from rafthttp.contrib.celery.worker import adapt
+            from rafthttp.contrib.celery.worker import adapt_worker
 
             become_main_process(sender.app)
-            adapt(sender)
+            adapt_worker(sender)

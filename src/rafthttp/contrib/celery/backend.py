@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Generator, Iterable, Iterator
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
 from contextvars import ContextVar
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from celery import exceptions, signature, states, uuid
 from celery.result import GroupResult
@@ -21,7 +21,7 @@ from rafthttp.contrib.celery.chords import Chords, read_all
 from rafthttp.contrib.celery.main_process import read_in_time, store_in_background
 from rafthttp.contrib.celery.shortening import LENGTHS_MAX, Shortener, shorten_key
 from rafthttp.contrib.celery.urls import cluster_of, prefix_of
-from rafthttp.contrib.celery.watch import Watch
+from rafthttp.contrib.celery.watch import ResultWatch
 from rafthttp.contrib.celery.workflows import (
     choose_errbacks,
     fail_parts,
@@ -48,8 +48,13 @@ _RETRY_POLICY: Final = {
     "interval_step": 1,
     "interval_max": 1,
 }
+_INTERVAL_SECONDS: Final = 0.5
+"""This is Celery's default for the time between two calls of `on_interval`."""
 _CHORD_SECONDS_MIN: Final = 7 * 86400
-"""A chord's keys are not renewed, so a short `result_expires` would end a long chord."""
+"""A chord's keys live at least this long.
+
+They are not renewed, so a short `result_expires` would end a long chord.
+"""
 _BODY_SIZE_BYTES_MAX: Final = 64 << 10
 """A larger callback is not kept beside its chord, where it would take the room of results."""
 
@@ -66,6 +71,15 @@ def sparing_successes() -> Generator[None]:
         _SPARES_SUCCESSES.reset(token)
 
 
+class _ChordPart(NamedTuple):
+    """The outcome of one task of a chord's header. It is stored as a plain list."""
+
+    group_index: int | None
+    task_id: str
+    state: str
+    result: Any
+
+
 class Backend(KeyValueStoreBackend):  # type: ignore[misc]
     """Keeps results in the cache, where they expire and can be evicted. Chords cannot be.
 
@@ -78,19 +92,22 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
     """
 
     key_t = str
-    supports_autoexpire = supports_native_join = supports_result_compression = True
+    supports_autoexpire = True
+    supports_native_join = True
+    supports_result_compression = True
 
     def __init__(self, app: Any, url: str | None = None, **settings: Any) -> None:
         super().__init__(app=app, url=url or "rafthttp://", **settings)
         options = app.conf.result_backend_transport_options or {}
         self.retry_policy = _RETRY_POLICY | options.get("retry_policy", {})
         self._has_own_policy = "retry_policy" in options
-        self._bodies: dict[str, str | bytes] = {}
+        self._chord_callbacks: dict[str, str | bytes] = {}
         """The callback of each chord, from `apply_chord` until `set_chord_size`."""
-        self._cluster, self._prefix = cluster_of(url, options), prefix_of(url)
-        self._name = f"{self._prefix}results"
+        self._cluster = cluster_of(url, options)
+        self._prefix = prefix_of(url)
+        self._namespace = f"{self._prefix}results"
         self._results = self._cluster.for_results.namespace(
-            self._name, size_max=options.get("size_max")
+            self._namespace, size_max=options.get("size_max")
         )
         ttl = self.prepare_expires(app.conf.get("result_chord_expires"))
         self._chords = Chords(
@@ -110,20 +127,24 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
         return str(self.url)
 
     def exception_safe_to_retry(self, exc: BaseException) -> bool:
-        """Return whether an error may end with an outage."""
+        """Return whether an outage may have caused an error, so that a retry can succeed."""
         return isinstance(exc, RaftError) and not isinstance(
             exc, EntryTooLargeError | NoAccessError
         )
 
-    def _patiently(self) -> AbstractContextManager[None]:
-        """Wait out an outage for as long as a task does, or else by `retry_policy`."""
+    def _wait_out_outage(self) -> AbstractContextManager[None]:
+        """Return a context in which calls to the cluster are repeated during an outage.
+
+        A running task keeps its own limit, unless the user has set `retry_policy`. Other callers
+        give up once both the retries and the time of that policy are used up.
+        """
         if PATIENCE.get() is not None and not self._has_own_policy:
             return nullcontext()
         if (retries := self.retry_policy["max_retries"]) is None:
             return patiently()
-        ends = time.monotonic() + retries * self.retry_policy["interval_max"]
+        deadline = time.monotonic() + retries * self.retry_policy["interval_max"]
         failures = itertools.count(1)
-        return patiently(lambda: next(failures) > retries and time.monotonic() >= ends)
+        return patiently(lambda: next(failures) > retries and time.monotonic() >= deadline)
 
     # -- results
 
@@ -152,12 +173,13 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
             raise EncodeError(f"the result cannot be stored: {error}") from error  # the task fails
 
     def _set_unless_succeeded(self, key: str, value: bytes) -> None:
+        """Store a task's record by compare-and-swap, unless the stored one is a success."""
         while True:
-            old = self.get(key)
-            if old and self.decode(old).get("status") == states.SUCCESS:
+            old_value = self.get(key)
+            if old_value and self.decode(old_value).get("status") == states.SUCCESS:
                 return
             with suppress(KeyError):  # another worker has written meanwhile
-                self._results.internals.exchange(key, old, value, self.expires or None)
+                self._results.internals.exchange(key, old_value, value, self.expires or None)
                 return
 
     def delete(self, key: str) -> None:
@@ -179,7 +201,7 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
             EncodeError: the value itself cannot be stored. A worker then stores this error.
         """
         store = partial(super().store_result, task_id, state=state, **options)
-        with self._patiently():
+        with self._wait_out_outage():
             try:
                 return store(result, traceback=traceback, request=request)
             except EncodeError as error:
@@ -253,7 +275,7 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
         self,
         task_ids: Iterable[str],
         timeout: float | None = None,
-        interval: float | None = 0.5,
+        interval: float | None = _INTERVAL_SECONDS,
         no_ack: bool = True,
         on_message: Callable[[Any], object] | None = None,
         on_interval: Callable[[], object] | None = None,
@@ -265,41 +287,50 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
         Raises:
             celery.exceptions.TimeoutError: some were not ready in time.
         """
-        ids = {self.get_key_for_task(one): one for one in task_ids}
-        interval, seen, rounds = interval or 0.5, dict[str, bytes](), 0
-        due = (now := time.monotonic()) + interval
-        ends = math.inf if timeout is None else now + timeout
-        with closing(Watch(self._cluster, self._name, ids)) as watch:
+        ids_by_key = {self.get_key_for_task(task_id): task_id for task_id in task_ids}
+        interval = interval or _INTERVAL_SECONDS
+        seen_values = dict[str, bytes]()
+        intervals_passed = 0
+        now = time.monotonic()
+        interval_end = now + interval
+        deadline = math.inf if timeout is None else now + timeout
+        with closing(ResultWatch(self._cluster, self._namespace, ids_by_key)) as watch:
             while watch.keys:
-                changes, failure = [], None
+                new_values = []
+                failure = None
                 try:
-                    if now >= due:
-                        due, rounds = now + interval, rounds + 1
+                    if now >= interval_end:
+                        interval_end = now + interval
+                        intervals_passed = intervals_passed + 1
                         if on_interval is not None:
                             with patiently(lambda: True):  # in a task, too, `timeout` holds
                                 on_interval()
-                    changes = watch.changes(min(due, ends) - now)
+                    new_values = watch.read_changes(min(interval_end, deadline) - now)
                 except RaftError as error:
-                    if not self.exception_safe_to_retry(failure := error):
+                    failure = error
+                    if not self.exception_safe_to_retry(error):
                         raise
-                    time.sleep(max(min(due, ends) - time.monotonic(), 0))
-                for key, value in changes:
-                    if key in watch.keys and seen.get(key) != value:
-                        seen[key], meta = value, self.decode_result(value)
+                    time.sleep(max(min(interval_end, deadline) - time.monotonic(), 0))
+                for key, value in new_values:
+                    if key in watch.keys and seen_values.get(key) != value:
+                        seen_values[key] = value
+                        meta = self.decode_result(value)
                         if on_message is not None:
                             on_message(meta)
                         if meta["status"] in READY_STATES:
                             watch.drop(key)
-                            yield ids[key], meta
-                if max_iterations and rounds + 1 >= max_iterations:
+                            yield ids_by_key[key], meta
+                if max_iterations and intervals_passed + 1 >= max_iterations:
                     return
-                if (now := time.monotonic()) >= ends and watch.keys:
+                now = time.monotonic()
+                if now >= deadline and watch.keys:
                     raise exceptions.TimeoutError("The operation timed out.") from failure
 
     def wait_for(self, task_id: str, *args: Any, **options: Any) -> Any:
         """Return the record of a task once it is ready."""
         [(_, meta)] = self.get_many([task_id], *args, **options)
-        if meta["status"] in states.PROPAGATE_STATES and (check := options.get("on_interval")):
+        check = options.get("on_interval")
+        if meta["status"] in states.PROPAGATE_STATES and check:
             check()  # as with Redis, `get` raises the error of a chord's part, not the `ChordError`
         return meta
 
@@ -316,24 +347,25 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
 
     def set_chord_size(self, group_id: str, chord_size: int) -> None:
         """Note how many parts a chord has."""
-        body = self._bodies.pop(group_id, None)
+        body = self._chord_callbacks.pop(group_id, None)
         self._chords.set_size(self.get_key_for_chord(group_id), chord_size, body)
 
     def apply_chord(self, header_result_args: tuple[str, Any], body: Any, **_: Any) -> None:
         """Note the callback, and the shape of nested groups. A lazy header is not consumed."""
         group_id, results = header_result_args
         with suppress(EncodeError):  # the parts carry it, too, with the serializer of tasks
-            if len(encoded := self.encode(body)) <= _BODY_SIZE_BYTES_MAX:
-                self._bodies[group_id] = encoded
-        if type(results) is list and any(isinstance(one, GroupResult) for one in results):
+            encoded = self.encode(body)
+            if len(encoded) <= _BODY_SIZE_BYTES_MAX:
+                self._chord_callbacks[group_id] = encoded
+        if type(results) is list and any(isinstance(result, GroupResult) for result in results):
             self._chords.set_shape(
                 self.get_key_for_chord(group_id), self.encode(_shape_of(results))
             )
 
     def add_to_chord(self, chord_id: str, result: Any) -> None:
         """Let a chord wait for one more task."""
-        with self._patiently():
-            self._chords.expect(self.get_key_for_chord(chord_id), result.id)
+        with self._wait_out_outage():
+            self._chords.expect_part(self.get_key_for_chord(chord_id), result.id)
 
     def on_chord_part_return(self, request: Any, state: str, result: Any, **_: Any) -> None:
         """Keep a part, and send the callback if it is the last.
@@ -345,39 +377,49 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
             return
         chord = self.get_key_for_chord(request.group)
 
-        def add(state: str, result: Any, must_fit: bool) -> None:
-            part = [request.group_index, request.id, state, self.encode_result(result, state)]
-            self._chords.add(chord, request.id, self.encode(part), must_fit=must_fit)
+        def add(state: str, result: Any, *, must_fit: bool) -> None:
+            part = _ChordPart(
+                request.group_index, request.id, state, self.encode_result(result, state)
+            )
+            self._chords.add_part(chord, request.id, self.encode(list(part)), must_fit=must_fit)
 
-        with self._patiently():
+        with self._wait_out_outage():
             try:
-                add(state, result, True)
+                add(state, result, must_fit=True)
             except EntryTooLargeError as error:
                 text = f"the chord has no room for this result (see chords_size_max): {error}"
-                add(states.FAILURE, exceptions.ChordError(text), False)
-            repeat_harmless(partial(self._finish, chord, request))
+                add(states.FAILURE, exceptions.ChordError(text), must_fit=False)
+            repeat_harmless(partial(self._finish_chord, chord, request))
 
-    def _finish(self, chord: str, request: Any) -> None:
-        """Only the last part goes on, as an outage can end the lock. That part may run twice."""
+    def _finish_chord(self, chord: str, request: Any) -> None:
+        """Send or fail the callback of a complete chord, and then remove the chord.
+
+        An outage can end the lock, so only the task whose part arrived last does this. The lock is
+        still needed, because that task may run twice.
+        """
         if not self._chords.is_complete(chord):
             return
         with self._cluster.client.lock(f"{self._prefix}{chord}"):
             if not self._chords.is_complete(chord):
                 return
-            parts, shape = self._chords.read(chord)
+            parts, shape = self._chords.read_parts(chord)
             if parts and None not in parts:
-                _, last_id, *_ = self.decode(parts[-1])
-                if str(last_id) != str(request.id):
+                last_part = _ChordPart(*self.decode(parts[-1]))
+                if str(last_part.task_id) != str(request.id):
                     return
-            if (body := request.chord or self.decode(self._chords.read_body(chord))) is None:
+            body = request.chord
+            if not body:
+                body = self.decode(self._chords.read_body(chord))
+            if body is None:
                 _log.error("the chord %r has failed, and its callback cannot be read", chord)
                 return
             callback = signature(body, app=self.app)
             try:
-                self._send_callback(callback, self._join(parts, shape))
+                self._send_callback(callback, self._join_results(parts, shape))
             except Exception as error:  # noqa: BLE001 - it is the result of the callback
                 _log.exception("the chord %r has failed, and its callback does not run", chord)
-                if not isinstance(failure := error, exceptions.ChordError):
+                failure = error
+                if not isinstance(error, exceptions.ChordError):
                     failure = exceptions.ChordError(f"Callback error: {error!r}")
                 self._fail_callback(callback, failure)
             self._chords.remove(chord)
@@ -394,7 +436,7 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
             fail_parts(self, [callback], failure)
 
     def _send_callback(self, callback: Any, values: list[Any]) -> None:
-        """Repeat the call by `retry_policy` while another broker is away, or a queue is full."""
+        """Send a chord's callback, and retry while another broker is away, or a queue is full."""
 
         def pause(error: Exception, pauses: Iterator[float], retries: int) -> float:
             cause = error.__cause__
@@ -406,11 +448,16 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
 
         retry_over_time(callback.delay, OperationalError, (values,), {}, pause, **self.retry_policy)  # type: ignore[arg-type]
 
-    def _join(self, encoded: list[Any], shape: Any) -> list[Any]:
-        """Return the argument of the callback, or raise `ChordError`."""
-        if None in encoded:
+    def _join_results(self, encoded_parts: list[Any], shape: Any) -> list[Any]:
+        """Return the results of a chord's parts, ordered and nested as its header is.
+
+        `shape` is the encoded nesting of the task ids, or None for a flat header. A part that has
+        failed or expired raises `ChordError`.
+        """
+        if None in encoded_parts:
             raise exceptions.ChordError("Some parts have expired; raise result_chord_expires")
-        parts = sorted(map(self.decode, encoded), key=lambda one: (one[0] is None, one[0]))
+        parts = [_ChordPart(*self.decode(part)) for part in encoded_parts]
+        parts.sort(key=lambda part: (part.group_index is None, part.group_index))
         values = {}
         for _, task_id, state, value in parts:
             values[task_id] = self.meta_from_decoded({"status": state, "result": value})["result"]
@@ -418,11 +465,16 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
                 cause = values[task_id]
                 raise exceptions.ChordError(f"Dependency {task_id} raised {cause!r}") from cause
 
-        def fill(shape: Any) -> Any:
-            return values[shape] if isinstance(shape, str) else [fill(one) for one in shape]
+        def fill_shape(shape: Any) -> Any:
+            return (
+                values[shape] if isinstance(shape, str) else [fill_shape(inner) for inner in shape]
+            )
 
-        return list(values.values()) if shape is None else list(fill(self.decode(shape)))
+        return list(values.values()) if shape is None else list(fill_shape(self.decode(shape)))
 
 
 def _shape_of(results: Iterable[Any]) -> list[Any]:
-    return [_shape_of(one) if isinstance(one, GroupResult) else one.id for one in results]
+    """Return the task ids of a chord's header, with a nested list for each group."""
+    return [
+        _shape_of(result) if isinstance(result, GroupResult) else result.id for result in results
+    ]

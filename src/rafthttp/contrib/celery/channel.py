@@ -11,8 +11,8 @@ from functools import partial
 from typing import Any, Final, NamedTuple, Protocol
 
 from rafthttp.client.features.queues import ClientConsumer
-from rafthttp.contrib.celery.main_process import after_stores, find_main_process
-from rafthttp.contrib.celery.messages import Message
+from rafthttp.contrib.celery.main_process import find_main_process, settle_after_stores
+from rafthttp.contrib.celery.messages import KombuMessage
 from rafthttp.contrib.celery.publishing import PublishingChannel
 from rafthttp.contrib.celery.sequels import read_task_id
 from rafthttp.features.locks.claims import TTL_SECONDS_MIN
@@ -25,16 +25,20 @@ from rafthttp.raft.support.durations import seconds_of
 
 _log: Final = BoundedLog(logging.getLogger("rafthttp.contrib.celery"))
 _PREFETCH_MAX: Final = 10_000
+"""A channel prefetches at most this many messages, even if kombu sets no limit."""
 _CANCEL_SECONDS: Final = 2.0
+"""`basic_cancel` waits this long for the cluster to confirm that it sends no more."""
 
 
-class _Reader(NamedTuple):
+class _QueueReader(NamedTuple):
+    """The arguments with which kombu has called `basic_consume` for one queue."""
+
     tag: str
     no_ack: bool
-    callback: Callable[[Message], object]
+    callback: Callable[[KombuMessage], object]
 
 
-class Worker(Protocol):
+class ChannelWorker(Protocol):
     """The Celery worker whose tasks a channel consumes."""
 
     @property
@@ -49,27 +53,28 @@ class Worker(Protocol):
     def is_stop_requested(self) -> bool:
         """Whether a signal or a command has asked the worker to stop."""
 
-    def take_report(self, message: Message) -> None:
+    def take_report(self, message: KombuMessage) -> None:
         """Store and settle the report of a dead letter, without blocking the caller."""
 
 
-class Channel(PublishingChannel):
-    """The base class declares and publishes; this one consumes.
+class ConsumingChannel(PublishingChannel):
+    """A channel of kombu. It adds consuming to `PublishingChannel`.
 
     Attributes:
         deliveries_max: a transport option; a message that is requeued so often is a dead letter.
         consumer_ttl: a transport option; the seconds after which a silent worker loses its tasks.
-        worker: None for any other consumer, such as a monitor. That gets no reports.
+        worker: the Celery worker that consumes. Other consumers, such as a monitor, have None, and
+            get no reports of dead letters.
     """
 
     from_transport_options = ("lowest_priority_first", "deliveries_max", "consumer_ttl")
     deliveries_max = 10
     consumer_ttl = 10.0
     do_restore = False
-    worker: Worker | None = None
+    worker: ChannelWorker | None = None
 
     @classmethod
-    def check(cls, options: Mapping[str, Any]) -> None:
+    def check_options(cls, options: Mapping[str, Any]) -> None:
         """Raise `ConfigError` or `TypeError` if one of these transport options is not valid."""
         if not isinstance(options.get("lowest_priority_first", False), bool):
             raise TypeError("lowest_priority_first must be True or False")
@@ -81,25 +86,27 @@ class Channel(PublishingChannel):
 
     def __init__(self, connection: Any, **options: Any) -> None:
         super().__init__(connection, **options)
-        self._readers: dict[str, _Reader] = {}
+        self._readers: dict[str, _QueueReader] = {}
         self._consumer: ClientConsumer | None = None
         self._arrived: deque[Delivery] = deque()
-        self._held: dict[str, Message] = {}
+        self._unacked: dict[str, KombuMessage] = {}
         self._tags = map(str, itertools.count(1))
 
     def basic_consume(
         self, queue: str, no_ack: bool, callback: Any, consumer_tag: Any, **_: Any
     ) -> str:
         """Pass the messages of a queue to a callback, from `drain_events` or the event loop."""
-        self._readers[queue] = _Reader(consumer_tag, no_ack, callback)
-        self._want()
+        self._readers[queue] = _QueueReader(consumer_tag, no_ack, callback)
+        self._update_prefetch()
         self.connection.bell.ring()
         return str(consumer_tag)
 
     def basic_cancel(self, consumer_tag: str) -> None:
         """Undo `basic_consume`, and return the messages that the callback has not got yet."""
-        self._readers = {k: one for k, one in self._readers.items() if one.tag != consumer_tag}
-        self._want()
+        self._readers = {
+            queue: reader for queue, reader in self._readers.items() if reader.tag != consumer_tag
+        }
+        self._update_prefetch()
         if self._consumer is not None:
             with suppress(RaftError):  # `close` and `deliver` return those that arrive later
                 self._consumer.flush(_CANCEL_SECONDS)
@@ -113,71 +120,90 @@ class Channel(PublishingChannel):
     ) -> None:
         """Set how many messages the channel may hold."""
         self.qos.prefetch_count = prefetch_count
-        self._want()
+        self._update_prefetch()
 
     def declare_worker(self) -> None:
         """Tell the cluster of a requested stop or a resized pool. Signal handlers may call this."""
         if self._consumer is not None:
-            self._want()
+            self._update_prefetch()
 
-    def _want(self) -> None:
+    def _update_prefetch(self) -> None:
+        """Tell the cluster which queues to deliver and how many messages, or announce a stop.
+
+        Private queues are left out, because their messages are broadcasts.
+        """
         worker = self.worker
         if worker is not None and worker.is_stop_requested:
             if self._consumer is not None:
                 self._consumer.begin_stop()
             return
-        queues = [self._prefix + one for one in self._readers if one not in self._private]
+        queues = [
+            self._prefix + queue for queue in self._readers if queue not in self._private_queues
+        ]
         if queues or self._consumer is not None:
-            limit = min(self.qos.prefetch_count or _PREFETCH_MAX, _PREFETCH_MAX)
+            prefetch = min(self.qos.prefetch_count or _PREFETCH_MAX, _PREFETCH_MAX)
             concurrency = self._count_slots(worker) if worker and queues else None
-            self._joined().set_prefetch(queues, limit, concurrency)
+            self._ensure_consumer().set_prefetch(queues, prefetch, concurrency)
 
-    def _count_slots(self, worker: Worker) -> int:
+    def _count_slots(self, worker: ChannelWorker) -> int:
         """Return the size of the pool, plus the messages that wait for a rate limit or an ETA."""
-        return worker.concurrency + max(len(self._held) - worker.tasks_in_pool, 0)
+        return worker.concurrency + max(len(self._unacked) - worker.tasks_in_pool, 0)
 
     def _declare_slots(self, *, is_urgent: bool) -> None:
+        """Tell the cluster how many tasks the worker can take on at a time."""
         consumer = self._consumer
         if consumer is not None and self.worker is not None:
             consumer.set_concurrency(self._count_slots(self.worker), is_urgent=is_urgent)
 
-    def _joined(self) -> ClientConsumer:
+    def _ensure_consumer(self) -> ClientConsumer:
+        """Return the channel's consumer of the cluster, and create it at the first call."""
         if self._consumer is None:
-            arrived, ring = self._arrived, self.connection.bell.ring
+            arrived = self._arrived
+            ring = self.connection.bell.ring
 
-            def take(delivery: Delivery) -> None:
+            def on_delivery(delivery: Delivery) -> None:
                 arrived.append(delivery)
                 ring()
 
-            client, on_lost = self._cluster.client, self.connection.on_lost
+            client = self._cluster.client
+            on_lost = self.connection.on_lost
             self._consumer = ClientConsumer(
-                client, take, on_lost, ttl=self.consumer_ttl, takes_reports=self.worker is not None
+                client,
+                on_delivery,
+                on_lost,
+                ttl=self.consumer_ttl,
+                takes_reports=self.worker is not None,
             )
         return self._consumer
 
     def _queue_of(self, delivery: Delivery) -> str:
+        """Return kombu's name of a delivery's queue, which lacks the application's prefix."""
         return delivery.queue.removeprefix(self._prefix)
 
     def deliver_broadcast(self) -> bool:
         """Pass one broadcast to its callback, and return whether there was one."""
         for queue, reader in self._readers.items():
-            if queue in self._private and (message := self._next_broadcast(queue)):
+            if queue not in self._private_queues:
+                continue
+            message = self._pop_broadcast(queue)
+            if message is not None:
                 reader.callback(message)
                 return True
         return False
 
-    def _next_broadcast(self, queue: str) -> Message | None:
-        private = self._private[queue]
-        while private.arrived:
+    def _pop_broadcast(self, queue: str) -> KombuMessage | None:
+        """Take the next broadcast that matches a private queue's bindings, and log any gap."""
+        private_queue = self._private_queues[queue]
+        while private_queue.arrived:
             try:
-                if (body := private.arrived.popleft()) is None:
+                if (body := private_queue.arrived.popleft()) is None:
                     raise ValueError("this process fell behind, or a member has restarted")
-                message = Message(body, self, next(self._tags), None)
+                message = KombuMessage(body, self, next(self._tags), None)
             except ValueError as error:
                 _log.warning("the queue %r has missed messages: %s", queue, error)
                 continue
             route = message.delivery_info
-            if private.accepts(route.get("exchange"), route.get("routing_key") or ""):
+            if private_queue.accepts(route.get("exchange"), route.get("routing_key") or ""):
                 return message
         return None
 
@@ -185,9 +211,10 @@ class Channel(PublishingChannel):
         """Pass one message of a queue to its callback, and return whether there was one."""
         while self._arrived:
             delivery = self._arrived.popleft()
-            if (reader := self._readers.get(self._queue_of(delivery))) is None:
-                self._joined().requeue(delivery.number)
-            elif message := self._open(delivery, no_ack=reader.no_ack):
+            reader = self._readers.get(self._queue_of(delivery))
+            if reader is None:
+                self._ensure_consumer().requeue(delivery.number)
+            elif message := self._decode_delivery(delivery, no_ack=reader.no_ack):
                 if self.worker is None:
                     reader.callback(message)
                 elif delivery.is_report:
@@ -198,95 +225,119 @@ class Channel(PublishingChannel):
                 return True
         return False
 
-    def _pass_to_worker(self, reader: _Reader, message: Message) -> None:
-        """Count an error against its message. Celery would end the worker, and each next one."""
+    def _pass_to_worker(self, reader: _QueueReader, message: KombuMessage) -> None:
+        """Pass a message to Celery, and requeue it if Celery raises an error.
+
+        The error would otherwise end this worker, and each worker that gets the message next.
+        """
         try:
             reader.callback(message)
         except self.connection.connection_errors:
             raise
         except Exception as error:
-            message.count_error(error)
+            message.requeue_after_error(error)
             if isinstance(error, MemoryError):
                 raise
             _log.warning("a worker could not handle a message, and requeues it: %.500r", error)
 
-    def _open(self, delivery: Delivery, *, no_ack: bool) -> Message | None:
+    def _decode_delivery(self, delivery: Delivery, *, no_ack: bool) -> KombuMessage | None:
+        """Return kombu's message for a delivery, and keep it until it is acknowledged.
+
+        Return None if the cluster has requeued the message meanwhile, or if the message cannot be
+        decoded, which makes it a dead letter.
+        """
         if delivery.is_lost:
             return None
+        tag = next(self._tags)
         try:
-            message = Message(delivery.body, self, tag := next(self._tags), delivery)
+            message = KombuMessage(delivery.body, self, tag, delivery)
         except ValueError as error:
             if not delivery.is_report:
                 _log.warning("a message of %r is now a dead letter: %s", delivery.queue, error)
-            self._joined().dead_letter(delivery.number, error=str(error))
+            self._ensure_consumer().dead_letter(delivery.number, error=str(error))
             return None
-        self._held[tag] = message
+        self._unacked[tag] = message
         if no_ack:
             self.basic_ack(tag)
         return message
 
-    def basic_get(self, queue: str, no_ack: bool = False, **_: Any) -> Message | None:
+    def basic_get(self, queue: str, no_ack: bool = False, **_: Any) -> KombuMessage | None:
         """Return the next message of a queue, if one waits."""
-        if queue in self._private:
-            return self._next_broadcast(queue)
-        if not any(self._queue_of(one) == queue for one in self._arrived.copy()):
-            self._joined().fetch(self._prefix + queue)
-            self._joined().flush()
+        if queue in self._private_queues:
+            return self._pop_broadcast(queue)
+        if not any(self._queue_of(delivery) == queue for delivery in self._arrived.copy()):
+            self._ensure_consumer().fetch(self._prefix + queue)
+            self._ensure_consumer().flush()
         for delivery in self._arrived.copy():
             if self._queue_of(delivery) == queue:
                 self._arrived.remove(delivery)
-                return self._open(delivery, no_ack=no_ack) or self.basic_get(queue, no_ack)
+                message = self._decode_delivery(delivery, no_ack=no_ack)
+                if message is None:  # it was requeued or damaged, so try the next message
+                    return self.basic_get(queue, no_ack)
+                return message
         return None
 
     def basic_ack(self, delivery_tag: str, multiple: bool = False) -> None:
         """Remove a message from its queue. This does not wait for the cluster."""
-        self._settle(delivery_tag, "done")
+        self.settle_message(delivery_tag, "done")
 
     def basic_reject(self, delivery_tag: str, requeue: bool = False) -> None:
         """Return a message to its place in the queue, or make it a dead letter."""
-        self._settle(delivery_tag, "retry" if requeue else "dead")
+        self.settle_message(delivery_tag, "retry" if requeue else "dead")
 
     def basic_recover(self, requeue: bool = False) -> None:
         """Return all unacknowledged messages to their queues."""
-        for tag in list(self._held):
-            self._settle(tag, "return")
+        for tag in list(self._unacked):
+            self.settle_message(tag, "return")
 
-    def _settle(self, tag: str, outcome: Disposition, error: str = "", pause: float = 0) -> None:
-        message = self._held.pop(tag, None)
+    def settle_message(
+        self, tag: str, disposition: Disposition, error: str = "", pause: float = 0
+    ) -> None:
+        """Ack, requeue or dead-letter a message, unless it is settled already.
+
+        A retry of the last attempt becomes a dead letter. A dead letter whose failure is stored
+        needs no report to a worker. A loss during a requested stop is not the task's fault, so the
+        message returns to its queue uncounted.
+        """
+        message = self._unacked.pop(tag, None)
         consumer = self._consumer
-        if message is None or (delivery := message.delivery) is None or consumer is None:
+        if message is None or message.delivery is None or consumer is None:
             return
-        is_last = delivery.attempts + 1 >= self.deliveries_max and not delivery.is_report
-        if outcome == "retry" and is_last:
-            outcome = "dead"
+        delivery = message.delivery
+        is_last_attempt = delivery.attempts + 1 >= self.deliveries_max and not delivery.is_report
+        if disposition == "retry" and is_last_attempt:
+            disposition = "dead"
             error = error or f"workers requeued it {delivery.attempts + 1} times"
-        elif outcome == "dead":
-            outcome = "reported" if message.is_failure_stored else "dead"
+        elif disposition == "dead":
+            disposition = "reported" if message.is_failure_stored else "dead"
             error = error or "a worker rejected it"
-        elif outcome == "lost" and self.worker is not None and self.worker.is_stop_requested:
-            outcome = "return"
+        elif disposition == "lost" and self.worker is not None and self.worker.is_stop_requested:
+            disposition = "return"
             error = ""
         self._declare_slots(is_urgent=False)
-        settle = partial(consumer.settle, delivery.number, outcome, pause, error)
-        if outcome in ("lost", "return"):  # these depend on no result
+        settle = partial(consumer.settle, delivery.number, disposition, pause, error)
+        if disposition in ("lost", "return"):  # these depend on no result
             settle()
         else:
-            after_stores(settle, read_task_id(message.headers, message.properties))
+            settle_after_stores(settle, read_task_id(message.headers, message.properties))
 
     def close(self) -> None:
         """Send the last acknowledgements, and return all other messages to their queues.
 
-        That counts as a loss for those that have begun, unless the worker was asked to stop.
+        That counts as a loss for tasks that have begun, unless the worker was asked to stop.
         """
-        if self._consumer is not None and (main := find_main_process()) is not None:
+        main = find_main_process()
+        if self._consumer is not None and main is not None:
             main.finish_stores()
             main.finish_events()
         super().close()
-        for message in list(self._held.values()):
+        for message in list(self._unacked.values()):
             if message.has_begun:
                 message.settle("lost", "an error has ended its worker, or restarted its consumer")
-        consumer, self._consumer, self._readers = self._consumer, None, {}
+        consumer = self._consumer
+        self._consumer = None
+        self._readers = {}
         self._arrived.clear()
-        self._held.clear()
+        self._unacked.clear()
         if consumer is not None:
             consumer.close()

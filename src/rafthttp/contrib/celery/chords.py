@@ -23,30 +23,32 @@ from rafthttp.features.cache.records import INTEGER_MAX, KEY_LENGTH_MAX, KEYS_MA
 from rafthttp.raft.errors import EntryTooLargeError
 
 _BATCH: Final = KEYS_MAX // 10
-"""So many keys of any length fit into one call."""
+"""This many keys of any length fit into one call."""
+_BATCH_DIVISOR: Final = 8
+"""A batch whose values exceed one answer is read again in about this many pieces."""
 
 
 def read_all(cache: Cache, keys: Sequence[str], batch: int = _BATCH) -> dict[str, Any]:
     """Return the values of those keys that exist, however many and however large they are."""
-    found: dict[str, Any] = {}
-    for at in range(0, len(keys), batch):
+    values: dict[str, Any] = {}
+    for start in range(0, len(keys), batch):
         try:
-            found |= cache.get_many(keys[at : at + batch])
+            values |= cache.get_many(keys[start : start + batch])
         except EntryTooLargeError:
             if batch == 1:
                 raise
-            found |= read_all(cache, keys[at : at + batch], max(batch // 8, 1))
-    return found
+            values |= read_all(cache, keys[start : start + batch], max(batch // _BATCH_DIVISOR, 1))
+    return values
 
 
 class Chords:
     """The chords of one application. A repeated call changes nothing.
 
     Args:
-        cluster: has the namespace.
-        name: of the namespace.
-        room_bytes: beyond it, parts are refused.
-        ttl: for the keys of a chord that never completes.
+        cluster: the cluster that stores the chords.
+        name: the name of their namespace in the cache.
+        room_bytes: the size of the namespace beyond which parts are refused.
+        ttl: the seconds after which the keys of an unfinished chord expire.
     """
 
     def __init__(
@@ -71,11 +73,13 @@ class Chords:
         """Note how the results of the parts are nested."""
         self._cache.set(f"{chord}/shape", shape, self._ttl)
 
-    def expect(self, chord: str, task_id: str) -> None:
+    def expect_part(self, chord: str, task_id: str) -> None:
         """Let a chord wait for one more part."""
         self._cache.internals.append(f"{chord}/added", task_id, b"", self._ttl, INTEGER_MAX)
 
-    def add(self, chord: str, task_id: str, part: str | bytes, *, must_fit: bool = True) -> None:
+    def add_part(
+        self, chord: str, task_id: str, part: str | bytes, *, must_fit: bool = True
+    ) -> None:
         """Keep a part, unless that task has returned before.
 
         Raises:
@@ -87,26 +91,36 @@ class Chords:
 
     def is_complete(self, chord: str) -> bool:
         """Return whether all parts have returned, and the callback is still to be sent."""
-        size, added, parts = keys = [f"{chord}/{one}" for one in ("size", "added", "parts")]
-        found = read_all(self._cache, keys)
-        return size in found and found.get(parts, 0) >= found[size] + found.get(added, 0)
+        size_key = f"{chord}/size"
+        added_key = f"{chord}/added"
+        parts_key = f"{chord}/parts"
+        counts = read_all(self._cache, [size_key, added_key, parts_key])
+        if size_key not in counts:
+            return False
+        expected: int = counts[size_key] + counts.get(added_key, 0)
+        returned: int = counts.get(parts_key, 0)
+        return returned >= expected
 
-    def read(self, chord: str) -> tuple[list[str | bytes | None], str | bytes | None]:
+    def read_parts(self, chord: str) -> tuple[list[str | bytes | None], str | bytes | None]:
         """Return the parts in their order of arrival, with None for expired ones, and the shape."""
-        places, members = self._keys_of(f"{chord}/parts")
-        found = read_all(self._cache, [*members, f"{chord}/shape"])
-        expired = [None] * (len(places) - len(members))
-        return [*map(found.get, members), *expired], found.get(f"{chord}/shape")
+        index_keys, item_keys = self._read_list_keys(f"{chord}/parts")
+        values = read_all(self._cache, [*item_keys, f"{chord}/shape"])
+        expired = [None] * (len(index_keys) - len(item_keys))
+        return [*map(values.get, item_keys), *expired], values.get(f"{chord}/shape")
 
     def remove(self, chord: str) -> None:
         """Remove all keys of a chord, its size first."""
         keys = [f"{chord}/size", f"{chord}/shape", f"{chord}/body"]
         for name in f"{chord}/parts", f"{chord}/added":
-            places, members = self._keys_of(name)
-            keys += [*members, *places, name]  # so a repetition finds those that are left
-        for at in range(0, len(keys), _BATCH):
-            self._cache.delete_many(keys[at : at + _BATCH])
+            index_keys, item_keys = self._read_list_keys(name)
+            keys += [*item_keys, *index_keys, name]  # a retry still finds the rest
+        for start in range(0, len(keys), _BATCH):
+            self._cache.delete_many(keys[start : start + _BATCH])
 
-    def _keys_of(self, name: str) -> tuple[list[str], list[str]]:
-        places = list_keys(name, int(self._cache.get(name, 0)))
-        return places, list(read_all(self._cache, places).values())
+    def _read_list_keys(self, name: str) -> tuple[list[str], list[str]]:
+        """Return the index keys of a stored list, and the item keys that they point to.
+
+        The key `name` holds the list's length. An expired index key gives no item key.
+        """
+        index_keys = list_keys(name, int(self._cache.get(name, 0)))
+        return index_keys, list(read_all(self._cache, index_keys).values())

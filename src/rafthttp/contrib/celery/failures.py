@@ -22,7 +22,10 @@ from rafthttp.raft.errors import RaftError
 _log: Final = logging.getLogger("rafthttp.contrib.celery")
 
 _ERRBACK_ATTEMPTS_MAX: Final = 3
-"""A report is repeated for an error callback that was not sent, but that repeats the others."""
+"""A report is tried this often if an error callback cannot be sent.
+
+The limit is low, because each attempt also repeats the other error callbacks.
+"""
 _LASTING_FAULTS: Final = (
     ValueError,
     TypeError,
@@ -89,7 +92,7 @@ def fail_task(app: Any, request: Any, error: BaseException, *, drops_unsent: boo
     """
     task = app.tasks.get(request.task)
     backend = app.backend if task is None else task.backend
-    is_ours = isinstance(backend, Backend)
+    is_our_backend = isinstance(backend, Backend)
     stores_error = _stores_errors(task, request)
     record = _read_record(backend, request.id)
     traceback = None
@@ -97,12 +100,12 @@ def fail_task(app: Any, request: Any, error: BaseException, *, drops_unsent: boo
         error = record["result"]  # the task's own error says more
         traceback = record.get("traceback")
     with sparing_successes():
-        if is_ours and stores_error:  # this write decides a race with a success
+        if is_our_backend and stores_error:  # this write decides a race with a success
             backend.store_result(request.id, error, states.FAILURE, traceback, request)
             record = _read_record(backend, request.id)
         if record["status"] == states.SUCCESS:
             # Its worker may have died before this step. A damaged callback must not be sent.
-            if is_ours and request.chord and not request.get("is_damaged"):
+            if is_our_backend and request.chord and not request.get("is_damaged"):
                 backend.on_chord_part_return(request, states.SUCCESS, record["result"])
             return
         steps = nested_steps(app, request)
@@ -117,10 +120,13 @@ def fail_task(app: Any, request: Any, error: BaseException, *, drops_unsent: boo
             )
         except _LASTING_FAULTS:
             _log.exception("Celery could not fail the workflow of the task %.200r", request.id)
-            steps = [*steps, request.chord] if request.chord else steps
-        if stores_error and not is_ours and _keeps_records(backend):
+            if request.chord:
+                steps.append(request.chord)
+        if stores_error and not is_our_backend and _keeps_records(backend):
             fail_results(backend, steps, error)
-        if is_ours and request.args is None:  # only the body tells whether its group is a chord
+        if (
+            is_our_backend and request.args is None
+        ):  # only the body tells whether its group is a chord
             backend.on_chord_part_return(request, states.FAILURE, error)
     send_errors = _call_errbacks(backend, request, error, traceback)
     if send_errors and not drops_unsent:
@@ -144,6 +150,7 @@ def fail_next_step(app: Any, request: Any, error: BaseException) -> None:
 
 
 def _stores_errors(task: Any, request: Any) -> bool:
+    """Return whether a task's settings let its failure be stored. An unknown task is None."""
     if task is None:
         return True
     is_ignored = vars(request).get("ignore_result")
@@ -153,10 +160,12 @@ def _stores_errors(task: Any, request: Any) -> bool:
 
 
 def _keeps_records(backend: Any) -> bool:
+    """Return whether a worker can read a task's state back from this result back end."""
     return not isinstance(backend, DisabledBackend | RPCBackend)
 
 
 def _read_record(backend: Any, task_id: str) -> Any:
+    """Return a task's current record. It counts as pending if the back end keeps none."""
     if not _keeps_records(backend):
         return {"status": states.PENDING}
     return backend.get_task_meta(task_id, cache=False)
@@ -165,7 +174,10 @@ def _read_record(backend: Any, task_id: str) -> Any:
 def _call_errbacks(
     backend: Any, request: Any, error: BaseException, traceback: str | None
 ) -> list[Exception]:
-    """Call each one apart, as Celery 5.5 stops at an error. Return why some were not sent."""
+    """Call a task's error callbacks, and return the errors of those that could not be sent.
+
+    Each callback gets a call of its own, because Celery 5.5 stops at the first error.
+    """
     send_errors: list[Exception] = []
     for errback in request.errbacks or ():
         context = Context(vars(request), errbacks=[errback], chord=None, chain=None)

@@ -27,12 +27,16 @@ _log: Final = BoundedLog(logging.getLogger("rafthttp.contrib.celery"))
 _EVENTS_AHEAD_MAX: Final = 100
 """While the cluster answers, a worker slows down rather than let more events wait."""
 _EVENTS_MAX: Final = 10_000
-"""So many events wait during an outage: a few megabytes."""
+"""At most this many events, a few megabytes, wait during an outage. Later ones are dropped."""
 _READ_SECONDS: Final = 2.5
-"""Enough for an election. Without the answer, Celery fails a lost task that may have succeeded."""
+"""The loop waits this long to read a result, which is enough for an election.
+
+Without the answer, Celery fails a lost task that may have succeeded.
+"""
 _LAST_EVENTS_SECONDS: Final = 2.0
+"""A closing channel stops waiting for its events once one of them has taken this long."""
 _LAST_RESULTS_SECONDS: Final = 5.0
-"""A stop gives up a store whose call to the cluster fails after so long. An election takes less."""
+"""A stopping worker gives up a result that still fails after this time. An election takes less."""
 
 
 class MainProcess:
@@ -40,12 +44,12 @@ class MainProcess:
 
     Attributes:
         event_exchange: the name of the exchange for events.
-        reached: the clusters that have answered. A further connection to one needs no check.
+        reached_clusters: the clusters that have answered. Further connections need no check.
     """
 
     def __init__(self, app: Any) -> None:
         self.event_exchange: str = app.conf.event_exchange
-        self.reached: set[AdapterCluster] = set()
+        self.reached_clusters: set[AdapterCluster] = set()
         self._app = app
         self._broadcasts = Outbox("an event or a reply")
         self._results = Outbox("the result of a task, or its callback")
@@ -139,12 +143,16 @@ class MainProcess:
 
 
 def _is_cold_shutdown() -> bool:
-    exit_code: object = state.should_terminate
-    return exit_code is not None and exit_code is not False
+    return is_exit_code(state.should_terminate)
+
+
+def is_exit_code(flag: object) -> bool:
+    """Return whether Celery's `should_stop` or `should_terminate` is set. The code 0 counts."""
+    return flag is not None and flag is not False
 
 
 _by_pid: Final[dict[int, MainProcess]] = {}
-"""A process of the pool inherits this, and finds no entry for itself."""
+"""The key is the process id, so that a forked process of the pool finds no entry for itself."""
 
 
 def become_main_process(app: Any) -> None:
@@ -172,7 +180,7 @@ def read_in_time(read: Callable[[], Any]) -> Any:
     return main.read_result(read)
 
 
-def after_stores(settle: Callable[[], object], task_id: str | None) -> None:
+def settle_after_stores(settle: Callable[[], object], task_id: str | None) -> None:
     """End a delivery once all that was passed to `store_in_background` for its task is stored."""
     if (main := find_main_process()) is None:
         settle()

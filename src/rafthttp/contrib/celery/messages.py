@@ -13,11 +13,11 @@ from rafthttp.features.queues.consumer import Delivery
 from rafthttp.features.queues.records import PRIORITY_MAX, Disposition
 
 
-class Message(virtual.Message):
+class KombuMessage(virtual.Message):
     """A received message.
 
     Attributes:
-        delivery: None for a broadcast.
+        delivery: the cluster's record of this delivery. A broadcast has None.
         has_begun: whether a worker has begun its task.
         is_failure_stored: whether its result has failed, so that a dead letter needs no report.
 
@@ -45,19 +45,31 @@ class Message(virtual.Message):
 
     @property
     def is_lost(self) -> bool:
-        """Whether it is back in its queue, so that another worker may have it."""
+        """Whether the message is back in its queue, so that another worker may have it."""
         return self.delivery is not None and (self.delivery.is_lost or self.channel.closed)
 
-    def settle(self, ending: Disposition, error: str = "", pause: float = 0) -> None:
-        """End its delivery, from any thread. A later `ack` or `reject` changes nothing."""
-        self.channel._settle(self.delivery_tag, ending, error, pause)
+    def settle(self, disposition: Disposition, error: str = "", pause: float = 0) -> None:
+        """Ack, requeue or dead-letter the message. A later `ack` or `reject` changes nothing.
 
-    def count_error(self, error: BaseException) -> None:
-        """End its delivery after an error that Celery has not handled."""
-        if isinstance(error, Exception) and not isinstance(error, MemoryError):
-            self.settle("retry", f"a worker could not handle it: {error!r}")
-        else:
+        Any thread may call this. A retry waits for `pause` seconds.
+        """
+        self.channel.settle_message(self.delivery_tag, disposition, error, pause)
+
+    def requeue_after_error(self, error: BaseException) -> None:
+        """Requeue the message after an error that Celery has not handled.
+
+        A fatal error counts as a lost worker, and any other as a failed attempt. Too many of either
+        make the message a dead letter.
+        """
+        if is_fatal(error):
             self.settle("lost", f"it has ended its worker: {error!r}")
+        else:
+            self.settle("retry", f"a worker could not handle it: {error!r}")
+
+
+def is_fatal(error: BaseException) -> bool:
+    """Return whether an error ends the worker, as `MemoryError` and `SystemExit` do."""
+    return isinstance(error, MemoryError) or not isinstance(error, Exception)
 
 
 def load_readable(data: bytes) -> Any:
@@ -81,7 +93,8 @@ def encode(message: dict[str, Any]) -> bytes:
 
 def put_options(message: dict[str, Any], *, lowest_first: bool) -> dict[str, Any]:
     """Return the priority, delay and expiry of a message, as arguments of `calls.put`."""
-    headers, properties = message["headers"], message["properties"]
+    headers = message["headers"]
+    properties = message["properties"]
     priority = max(-PRIORITY_MAX, min(int(properties["priority"] or 0), PRIORITY_MAX))
     options: dict[str, Any] = {"priority": -priority if lowest_first else priority}
     if "task" not in headers:
@@ -90,6 +103,7 @@ def put_options(message: dict[str, Any], *, lowest_first: bool) -> dict[str, Any
     # A worker discards an expired task. If the queue did, its result would be pending for ever.
     elif eta := headers.get("eta"):
         due = datetime.fromisoformat(eta) if isinstance(eta, str) else eta
-        due = due if due.tzinfo else due.replace(tzinfo=UTC)  # as a worker reads it
+        if due.tzinfo is None:
+            due = due.replace(tzinfo=UTC)  # as a worker reads it
         options["delay"] = max((due - datetime.now(UTC)).total_seconds(), 0)
     return options

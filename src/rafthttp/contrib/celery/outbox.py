@@ -19,13 +19,13 @@ _STALL_SECONDS: Final = 0.25
 """A call takes milliseconds while the cluster has a leader."""
 
 
-class _Call(NamedTuple):
+class _OutboxCall(NamedTuple):
     run: Callable[[], object]
     task_id: str | None
 
 
 class Outbox:
-    """Has a thread, or under gevent a greenlet, only while it has calls to make.
+    """Makes calls in order, on a thread or greenlet that exists only while calls wait.
 
     Args:
         subject: what one call sends, for the log.
@@ -34,11 +34,11 @@ class Outbox:
     def __init__(self, subject: str) -> None:
         self._subject = subject
         self._changed = threading.Condition()  # its lock is reentrant, as signal handlers need
-        self._calls: deque[_Call] = deque()
-        self._finished = 0
-        self._began = 0.0
+        self._calls: deque[_OutboxCall] = deque()
+        self._finished_count = 0
+        self._call_began_at = 0.0
         """When the first of `_calls` began."""
-        self._failed = -math.inf
+        self._failed_at = -math.inf
         """When a request to the cluster has last failed."""
         self._has_thread = False
         self._exit = threading.Event()
@@ -51,7 +51,7 @@ class Outbox:
     @property
     def is_stalled(self) -> bool:
         """Whether the present call seems to wait for the cluster."""
-        return bool(self._calls) and time.monotonic() > self._began + _STALL_SECONDS
+        return bool(self._calls) and time.monotonic() > self._call_began_at + _STALL_SECONDS
 
     def has_calls_for(self, task_id: str | None) -> bool:
         """Return whether a call for a task has not finished. None stands for any task."""
@@ -62,19 +62,21 @@ class Outbox:
     def add(self, call: Callable[[], object], task_id: str | None = None) -> None:
         """Make a call after all earlier ones."""
         with self._changed:
-            self._calls.append(_Call(call, task_id))
+            self._calls.append(_OutboxCall(call, task_id))
             if self._has_thread:
                 return
             self._has_thread = True
-            self._began = time.monotonic()
+            self._call_began_at = time.monotonic()
             try:
-                threading.Thread(target=self._work, name="rafthttp-outbox", daemon=True).start()
+                threading.Thread(
+                    target=self._run_calls, name="rafthttp-outbox", daemon=True
+                ).start()
             except RuntimeError:  # the process has too many threads, so the next call tries again
                 self._has_thread = False
                 raise
 
     def wait(self, backlog_max: int = 0, stall_seconds: float = _STALL_SECONDS) -> bool:
-        """Wait until at most so many of the present calls are left, or one has taken too long.
+        """Wait until at most `backlog_max` of the present calls are left, or one takes too long.
 
         The time counts from the start of that call, so an outage costs all callers only one wait.
 
@@ -82,12 +84,12 @@ class Outbox:
             False if a call has taken too long.
         """
         with self._changed:
-            goal = self._finished + len(self._calls) - backlog_max
-            while self._finished < goal:
-                left = self._began + stall_seconds - time.monotonic()
-                if left <= 0:
+            goal = self._finished_count + len(self._calls) - backlog_max
+            while self._finished_count < goal:
+                seconds_left = self._call_began_at + stall_seconds - time.monotonic()
+                if seconds_left <= 0:
                     return False
-                self._changed.wait(left)
+                self._changed.wait(seconds_left)
         return True
 
     def wait_unless_failing(self, stall_seconds: float, is_urgent: Callable[[], bool]) -> None:
@@ -96,11 +98,13 @@ class Outbox:
         Once a call has taken `stall_seconds`, the wait ends if the cluster fails it, or if the
         caller `is_urgent`. An earlier failure does not count, because that outage may be over.
         """
-        since = time.monotonic()
+        wait_began_at = time.monotonic()
         with self._changed:
             while self._calls:
-                overdue = max(since, self._began + stall_seconds)
-                if self._failed >= overdue or (time.monotonic() >= overdue and is_urgent()):
+                overdue_at = max(wait_began_at, self._call_began_at + stall_seconds)
+                if self._failed_at >= overdue_at:
+                    return
+                if time.monotonic() >= overdue_at and is_urgent():
                     return
                 self._changed.wait(_STALL_SECONDS)
 
@@ -115,10 +119,11 @@ class Outbox:
 
     def _note_failure(self) -> bool:
         """Note that the cluster has failed the present call, and return whether to give it up."""
-        self._failed = time.monotonic()
+        self._failed_at = time.monotonic()
         return self._exit.is_set()
 
-    def _work(self) -> None:
+    def _run_calls(self) -> None:
+        """Make the waiting calls in order, through any outage, and log those that fail."""
         while not self._exit.is_set():
             try:
                 with patiently(self._note_failure):
@@ -128,8 +133,8 @@ class Outbox:
                     _log.exception("the worker could not send %s", self._subject)
             with self._changed:
                 self._calls.popleft()
-                self._finished += 1
-                self._began = time.monotonic()
+                self._finished_count += 1
+                self._call_began_at = time.monotonic()
                 self._changed.notify_all()
                 if not self._calls:
                     self._has_thread = False

@@ -12,7 +12,12 @@ from kombu.transport import virtual
 
 from rafthttp.contrib.celery.main_process import find_main_process, store_in_background
 from rafthttp.contrib.celery.messages import encode, put_options
-from rafthttp.contrib.celery.routes import BROADCAST, Binding, PrivateQueue, is_of_celery
+from rafthttp.contrib.celery.routes import (
+    BROADCAST,
+    PrivateQueue,
+    QueueBinding,
+    is_control_or_event_exchange,
+)
 from rafthttp.contrib.celery.sequels import is_continuing, room_options
 from rafthttp.features.queues import calls
 from rafthttp.raft.errors import EntryTooLargeError, Outcome, QueueFullError, RaftError
@@ -20,14 +25,14 @@ from rafthttp.raft.support.bounded_log import BoundedLog
 
 _log: Final = BoundedLog(logging.getLogger("rafthttp.contrib.celery"))
 _TRANSIENT: Final = 1
-"""A `delivery_mode`."""
+"""This `delivery_mode` of AMQP marks a message that may be lost."""
 
 
 class PublishingChannel(virtual.Channel):
-    """The base class only keeps the declared exchanges; the cluster does the rest.
+    """Declares queues and publishes. kombu keeps the exchanges, and the cluster all the rest.
 
     Attributes:
-        lowest_priority_first: a transport option; the order of Redis.
+        lowest_priority_first: a transport option; if True, low numbers go first, as with Redis.
     """
 
     lowest_priority_first = False
@@ -35,14 +40,17 @@ class PublishingChannel(virtual.Channel):
 
     def __init__(self, connection: Any, **options: Any) -> None:
         super().__init__(connection, **options)
-        self._cluster, self._prefix = connection.cluster, connection.prefix
-        self._bindings, self._private = connection.bindings, connection.private_queues
+        self._cluster = connection.cluster
+        self._prefix = connection.prefix
+        self._bindings = connection.bindings
+        self._private_queues = connection.private_queues
         self._auto_delete: set[str] = set()
         self._has_sent_events = False
 
     def queue_declare(self, queue: Any = None, passive: bool = False, **options: Any) -> Any:
         """Return the name and the length of a queue. Queues exist without a declaration."""
-        if queue and not passive and not options.get("auto_delete") and _is_callback_of_loop():
+        is_ordinary = bool(queue) and not passive and not options.get("auto_delete")
+        if is_ordinary and _is_callback_of_loop():
             return queue_declare_ok_t(queue, 0, 0)  # a producer does not read the length
         declared = super().queue_declare(queue, passive, **options)
         if options.get("auto_delete"):
@@ -53,53 +61,57 @@ class PublishingChannel(virtual.Channel):
         self, queue: str, exchange: Any = None, routing_key: str = "", *_: Any, **__: Any
     ) -> None:
         """Give a queue the messages of an exchange that match a key."""
-        binding = self._binding(queue, exchange, routing_key)
+        binding = self._make_binding(queue, exchange, routing_key)
         if not binding.is_private(auto_delete=queue in self._auto_delete):
             if _is_callback_of_loop():
                 store_in_background(partial(self._bindings.add, binding))
             else:
                 self._bindings.add(binding)
             return
-        if queue not in self._private:
+        if queue not in self._private_queues:
             ring = self.connection.bell.ring
-            self._private[queue] = PrivateQueue(self._cluster, self._prefix, ring)
-        self._private[queue].add(binding)
-        if not is_of_celery(binding.exchange):
+            self._private_queues[queue] = PrivateQueue(self._cluster, self._prefix, ring)
+        self._private_queues[queue].add(binding)
+        if not is_control_or_event_exchange(binding.exchange):
             self._bindings.add(binding._replace(queue=BROADCAST))
 
     def queue_unbind(
         self, queue: str, exchange: Any = None, routing_key: str = "", *_: Any, **__: Any
     ) -> None:
         """Undo `queue_bind`."""
-        binding = self._binding(queue, exchange, routing_key)
-        if queue in self._private:
-            self._private[queue].bindings.discard(binding)
+        binding = self._make_binding(queue, exchange, routing_key)
+        if queue in self._private_queues:
+            self._private_queues[queue].bindings.discard(binding)
         else:
             self._bindings.remove(binding)
 
-    def _binding(self, queue: str, exchange: str | None, key: str | None) -> Binding:
+    def _make_binding(self, queue: str, exchange: str | None, key: str | None) -> QueueBinding:
         exchange = exchange or "amq.direct"
-        return Binding(exchange, str(self.typeof(exchange).type), key or "", queue)
+        return QueueBinding(exchange, str(self.typeof(exchange).type), key or "", queue)
 
     def queue_delete(
         self, queue: str, if_unused: bool = False, if_empty: bool = False, **_: Any
     ) -> None:
         """Remove a queue's waiting messages, and the bindings that this connection has declared."""
         self._auto_delete.discard(queue)
-        if queue in self._private:
-            self._private.pop(queue).close()
+        if queue in self._private_queues:
+            self._private_queues.pop(queue).close()
         elif not (if_empty and self._size(queue)):
-            for binding in [one for one in self._bindings.own if one.queue == queue]:
+            for binding in [
+                binding for binding in self._bindings.declared if binding.queue == queue
+            ]:
                 self._bindings.remove(binding)
             self._purge(queue)
 
     def _size(self, queue: str) -> int:
-        if queue in self._private:
-            return len(self._private[queue].arrived)
-        found = self._cluster.ask(calls.read_stats(self._prefix + queue))
-        return sum(one.waiting for one in found)
+        """Return how many messages wait in a queue. kombu calls this."""
+        if queue in self._private_queues:
+            return len(self._private_queues[queue].arrived)
+        queue_stats = self._cluster.ask(calls.read_stats(self._prefix + queue))
+        return sum(stats.waiting for stats in queue_stats)
 
     def _purge(self, queue: str) -> int:
+        """Remove a queue's waiting messages, and return their number. kombu calls this."""
         return int(self._cluster.ask(calls.purge(self._prefix + queue)))
 
     def basic_publish(self, message: Any, exchange: str, routing_key: str, **_: Any) -> None:
@@ -126,7 +138,7 @@ class PublishingChannel(virtual.Channel):
         elif exchange == main.event_exchange:
             self._has_sent_events = True
             main.send_event(send, routing_key)
-        elif is_of_celery(exchange):
+        elif is_control_or_event_exchange(exchange):
             main.send_command(send)
         elif is_continuing():
             main.store(send)
@@ -134,41 +146,54 @@ class PublishingChannel(virtual.Channel):
             send()
 
     def _send_message(self, message: Any, body: bytes, *, is_fanout: bool) -> None:
-        """Do what `basic_publish` says, even if the channel was closed meanwhile."""
+        """Put a message into each of its queues, even if the channel was closed meanwhile.
+
+        kombu publishes again after a `RaftError`. Where that could double the message, or a queue
+        is full, the error becomes an `OperationalError`, which kombu passes on.
+        """
         exchange = message["properties"]["delivery_info"]["exchange"]
         key = message["properties"]["delivery_info"]["routing_key"]
-        queues = self._route(message, exchange, key, is_fanout=is_fanout) if exchange else [key]
+        queues = (
+            self._find_queues(message, exchange, key, is_fanout=is_fanout) if exchange else [key]
+        )
         options = put_options(message, lowest_first=self.lowest_priority_first)
-        steps = [
-            calls.publish(self._prefix + exchange, body)
-            if exchange and queue == BROADCAST
-            else calls.put(self._prefix + queue, body, **options, **room_options(message))
-            for queue in queues
-        ]
-        for done, step in enumerate(steps):
+        requests: list[Any] = []
+        for queue in queues:
+            if exchange and queue == BROADCAST:
+                requests.append(calls.publish(self._prefix + exchange, body))
+            else:
+                limits = room_options(message)
+                requests.append(calls.put(self._prefix + queue, body, **options, **limits))
+        for sent_count, request in enumerate(requests):
             try:
-                self._cluster.ask(step)
+                self._cluster.ask(request)
             except RaftError as error:
-                if done:
-                    raise OperationalError(f"only {queues[:done]} have it: {error}") from error
+                if sent_count:
+                    raise OperationalError(
+                        f"only {queues[:sent_count]} have it: {error}"
+                    ) from error
                 if error.outcome is Outcome.UNKNOWN or isinstance(error, QueueFullError):
                     raise OperationalError(str(error)) from error
                 raise
 
-    def _route(self, message: Any, exchange: str, key: str, *, is_fanout: bool) -> list[str]:
-        if is_of_celery(exchange):
+    def _find_queues(self, message: Any, exchange: str, key: str, *, is_fanout: bool) -> list[str]:
+        """Return the queues bound to a routing key, and warn if a persistent message has none."""
+        if is_control_or_event_exchange(exchange):
             return [BROADCAST]
-        queues = sorted({one.queue for one in self._bindings.of(exchange) if one.matches(key)})
+        queues = sorted(
+            {binding.queue for binding in self._bindings.look_up(exchange) if binding.matches(key)}
+        )
         task = message["headers"].get("task")
-        is_kept = task or message["properties"].get("delivery_mode") != _TRANSIENT
-        if not queues and is_kept and not is_fanout:
+        is_persistent = task or message["properties"].get("delivery_mode") != _TRANSIENT
+        if not queues and is_persistent and not is_fanout:
             text = "no queue is bound to the exchange %r with the key %r, so %s is dropped"
             _log.warning(text, exchange, key, f"the task {task!r}" if task else "a message")
         return queues
 
     def close(self) -> None:
         """Send the last events, unless the cluster is away."""
-        if self._has_sent_events and (main := find_main_process()) is not None:
+        main = find_main_process()
+        if self._has_sent_events and main is not None:
             main.finish_events()
         super().close()
 

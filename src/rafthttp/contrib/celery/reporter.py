@@ -1,4 +1,4 @@
-"""`Reporter`: stores the failures of dead letters beside a worker's loop."""
+"""`DeadLetterReporter`: stores the failures of dead letters beside a worker's loop."""
 
 from __future__ import annotations
 
@@ -14,43 +14,48 @@ from rafthttp.state.sessions.patience import patiently
 _log: Final = logging.getLogger("rafthttp.contrib.celery")
 
 _THREADS_MAX: Final = 4
-"""More than one, so that a slow error callback does not hold up the other reports."""
+"""Several threads store reports, so that a slow error callback does not hold up the others."""
 _PAUSE_SECONDS_MAX: Final = 60
 _ATTEMPTS_MAX: Final = 7 * 24 * 60
-"""About a week."""
+"""A report is given up after this many attempts, which take about a week at one a minute."""
 
 
-class Reporter:
-    """Works on the reports that a worker holds. Those that a stop interrupts return to the queue.
+class DeadLetterReporter:
+    """Fails the tasks of dead letters, which the cluster delivers to a worker as *reports*.
 
-    Its threads end when they are idle, so they keep no stale connection to a database.
+    A report that a stop interrupts returns to the queue. The threads end when they are idle, so
+    they keep no stale connection to a database.
     """
 
     def __init__(self, app: Any) -> None:
         self._app = app
         self._lock = threading.Lock()
         self._waiting: deque[Any] = deque()
-        self._threads = 0
+        self._thread_count = 0
 
     def take_report(self, message: Any) -> None:
         """Store and settle a report soon. This does not wait."""
         with self._lock:
             self._waiting.append(message)
-            if self._threads < _THREADS_MAX:
-                threading.Thread(target=self._work, name="rafthttp-reports", daemon=True).start()
-                self._threads += 1
+            if self._thread_count < _THREADS_MAX:
+                threading.Thread(
+                    target=self._store_reports, name="rafthttp-reports", daemon=True
+                ).start()
+                self._thread_count += 1
 
-    def _work(self) -> None:
+    def _store_reports(self) -> None:
+        """Store the waiting reports, and end this thread when none is left."""
         self._app.set_current()
         while True:
             with self._lock:
                 if not self._waiting:
-                    self._threads -= 1
+                    self._thread_count -= 1
                     return
                 message = self._waiting.popleft()
             self._store_report(message)
 
     def _store_report(self, message: Any) -> None:
+        """Fail a dead letter's task and ack the report. After an error, retry with back-off."""
         delivery = message.delivery
         try:
             if not message.is_lost:

@@ -1,21 +1,31 @@
-"""`SettlingRequest`: lets a message reach an end where Celery's request would leave it open."""
+"""`RequestMixin`: adapts Celery's request, which stands for one task in a worker's main process.
+
+- A task does not begin if the cluster has requeued its message meanwhile.
+- What Celery sends at a timeout, a failure or a revocation is `continuing` the task. So it takes
+  the outbox in an outage, and no full queue refuses it, whichever result back end the task has.
+- A message is settled also where Celery would leave it unacknowledged for ever.
+"""
 
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable
 from contextvars import ContextVar
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from billiard.einfo import ExceptionWithTraceback  # type: ignore[attr-defined]
-from celery.exceptions import Reject
+from celery.exceptions import Reject, TaskRevokedError
 from celery.signals import task_failure
+from celery.worker import state
 from kombu.exceptions import EncodeError
 
 from rafthttp.contrib.celery.failures import fail_next_step, fail_task, read_request
 from rafthttp.contrib.celery.main_process import store_in_background
-from rafthttp.contrib.celery.messages import Message
+from rafthttp.contrib.celery.messages import KombuMessage, is_fatal
+from rafthttp.contrib.celery.sequels import continuing
 from rafthttp.contrib.celery.shortening import shorten_text
+from rafthttp.contrib.celery.task_runs import has_abandoned_tasks
 
 if TYPE_CHECKING:  # the next base class is the request class of the task
     _Request = Any
@@ -26,33 +36,110 @@ _log: Final = logging.getLogger("rafthttp.contrib.celery")
 
 _EVENT_TEXT_LENGTH_MAX: Final = 32 << 10
 """Celery sends up to 24 events in one message, each with an error and a traceback."""
-_FAILING: Final = ContextVar[Message | None]("rafthttp_failing", default=None)
+_FAILING: Final = ContextVar[KombuMessage | None]("rafthttp_failing", default=None)
 """The message whose failure Celery is handling."""
 
 
-class SettlingRequest(_Request):  # type: ignore[misc]
+class RequestMixin(_Request):  # type: ignore[misc]
     """A mixin for the request class of each task."""
 
+    _pool_has_queue = False
+    """True if tasks wait in the pool's own queue, as they do in all pools but prefork."""
+    _postponed: list[Callable[[], None]] | None = None
+    """While `on_failure` runs, acknowledgements and rejections wait in this list."""
+
     def revoked(self) -> bool:
-        """Requeue a revoked or expired task whose state cannot be stored."""
-        try:
-            return bool(super().revoked())
-        except Exception as error:  # of the result back end; it would end the worker
-            if not isinstance(self.message, Message):
-                raise
-            _log.exception("the task %.200r was not discarded, and is requeued", self.id)
-            self.message.count_error(error)
+        """Return whether the task must not run. Celery asks before it passes a task to the pool.
+
+        Celery also stores the state of a revoked or expired task here. If the result back end
+        raises an error, which would end the worker, the message is requeued.
+        """
+        if self._drop_if_lost():
             return True
+        with continuing(self):
+            try:
+                return bool(super().revoked())
+            except Exception as error:
+                if not isinstance(self.message, KombuMessage):
+                    raise
+                _log.exception("the task %.200r was not discarded, and is requeued", self.id)
+                self.message.requeue_after_error(error)
+                return True
 
     def on_accepted(self, pid: int, time_accepted: float) -> None:
-        """Note that the task has begun."""
-        if isinstance(self.message, Message):
+        """Note that the task begins, unless the cluster requeued it while it waited in the pool.
+
+        A pool within the process calls this just before the task, so an error prevents the run.
+        """
+        if self._pool_has_queue and self._drop_if_lost():
+            raise TaskRevokedError(self.id)
+        if isinstance(self.message, KombuMessage):
             self.message.has_begun = True
         super().on_accepted(pid, time_accepted)
 
+    def _drop_if_lost(self) -> bool:
+        """Forget the task if the cluster has requeued its message, and return whether it has."""
+        if not getattr(self.message, "is_lost", False):
+            return False
+        _log.info("the task %r does not begin here, because it is back in its queue", self.id)
+        self.message.channel.basic_ack(self.message.delivery_tag)  # only forgets it
+        state.reserved_requests.discard(self)
+        if state.requests.get(self.id) is self:  # else this worker has received it again
+            del state.requests[self.id]
+        return True
+
+    def terminate(self, *args: Any, **kwargs: Any) -> None:
+        """End the task, and store its revocation."""
+        with continuing(self):
+            super().terminate(*args, **kwargs)
+
+    def on_timeout(self, soft: bool, timeout: float) -> None:
+        """Store the failure after a hard time limit, and requeue an unacknowledged task."""
+        try:
+            with continuing(self):
+                super().on_timeout(soft, timeout)
+        finally:
+            if self._pool_has_queue and not soft:  # gevent's pool of Celery 5.5 would keep the task
+                self.reject(requeue=True)
+
     def on_failure(self, exc_info: Any, *args: Any, **options: Any) -> None:
-        """Note whether the failure is stored, and count an error that Celery raises."""
-        if not isinstance(message := self.message, Message):
+        """Store a failure, and only then end the message. Celery does it the other way round."""
+        if has_abandoned_tasks() and not options.get("return_ok"):
+            state.task_ready(self)  # the stop returns the message to its queue
+            return
+        postponed: list[Callable[[], None]] = []
+        self._postponed = postponed
+        try:
+            with continuing(self):
+                self._handle_failure(exc_info, *args, **options)
+        finally:
+            self._postponed = None
+            for settle in postponed:
+                settle()
+
+    def acknowledge(self) -> None:
+        """Acknowledge the message, but not before `on_failure` has ended."""
+        self._settle_or_postpone(super().acknowledge)
+
+    def reject(self, requeue: bool = False) -> None:
+        """Reject the message, but not before `on_failure` has ended."""
+        self._settle_or_postpone(partial(super().reject, requeue=requeue))
+
+    def _settle_or_postpone(self, settle: Callable[[], None]) -> None:
+        """Acknowledge or reject now, or else when the running `on_failure` has ended."""
+        if (postponed := self._postponed) is None:
+            settle()
+        else:
+            postponed.append(settle)
+
+    def _handle_failure(self, exc_info: Any, *args: Any, **options: Any) -> None:
+        """Run Celery's `on_failure`, note whether the failure is stored, and store what it omits.
+
+        `return_ok` means that the pool has returned the error normally. The pool has then stored
+        the failure, unless the task raised `Reject`.
+        """
+        message = self.message
+        if not isinstance(message, KombuMessage):
             super().on_failure(exc_info, *args, **options)
             return
         error = exc_info.exception
@@ -63,7 +150,7 @@ class SettlingRequest(_Request):  # type: ignore[misc]
         try:
             super().on_failure(exc_info, *args, **options)
         except BaseException as escaped:
-            _end_after_error(message, escaped)
+            _settle_after_error(message, escaped)
             raise
         finally:
             _FAILING.reset(token)
@@ -79,24 +166,35 @@ class SettlingRequest(_Request):  # type: ignore[misc]
 
 @task_failure.connect
 def _note_stored_failure(**_: Any) -> None:
-    """Celery sends this signal after it has stored a failure. Its versions differ in which."""
+    """Mark the failure that Celery is handling as stored.
+
+    Celery sends this signal after it has stored a failure. Its versions differ in which failures
+    they store.
+    """
     if (message := _FAILING.get()) is not None:
         message.is_failure_stored = True
 
 
-def _end_after_error(message: Message, error: BaseException) -> None:
-    """End a task whose failure Celery could not handle. It has run, so it is not requeued."""
-    if isinstance(error, Exception) and not isinstance(error, MemoryError):
-        message.settle("dead", f"it has run, but a worker could not store its end: {error!r}")
+def _settle_after_error(message: KombuMessage, error: BaseException) -> None:
+    """Settle a message after Celery's `on_failure` has raised an error.
+
+    The task has run, so it becomes a dead letter. Only a fatal error requeues it.
+    """
+    if is_fatal(error):
+        message.requeue_after_error(error)
     else:
-        message.count_error(error)
+        message.settle("dead", f"it has run, but a worker could not store its end: {error!r}")
 
 
 def _store_omitted_failure(request: Any, error: BaseException) -> None:
-    """Store what Celery omits, where no dead letter leads to a report."""
+    """Store two failures that neither Celery nor the report of a dead letter would store.
+
+    After an `EncodeError`, the next step of the chain may not have been sent. A task that raises
+    `Reject` after an early acknowledgement will never run again.
+    """
     app = request.app
-    is_covered = request.task.acks_late or request.message.is_failure_stored
+    is_stored_or_reported = request.task.acks_late or request.message.is_failure_stored
     if isinstance(error, EncodeError):
         store_in_background(partial(fail_next_step, app, read_request(app, request.message), error))
-    elif isinstance(error, Reject) and not is_covered:  # nothing can requeue it any more
+    elif isinstance(error, Reject) and not is_stored_or_reported:  # nothing can requeue it any more
         store_in_background(partial(fail_task, app, read_request(app, request.message), error))

@@ -25,19 +25,20 @@ from rafthttp.state.sessions.patience import repeat_harmless
 
 NAMESPACE: Final = "celery-bindings"
 BROADCAST: Final = ""
-"""Stands for the name of any such queue."""
+"""A stored binding has this queue name if the exchange's messages must be broadcast."""
 _BROADCASTS_MAX: Final = 10_000
-"""That wait in a process for one queue. The oldest become a gap."""
-_TYPES: Final = {name: kind(None) for name, kind in STANDARD_EXCHANGE_TYPES.items()}
+"""At most this many broadcasts wait for one private queue. The oldest become a gap."""
+_LOCK_WAIT_SECONDS: Final = 30
+_EXCHANGE_TYPES: Final = {name: kind(None) for name, kind in STANDARD_EXCHANGE_TYPES.items()}
 _ENDS_WITH_UUID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$")
 
 
-def is_of_celery(exchange: str) -> bool:
+def is_control_or_event_exchange(exchange: str) -> bool:
     """Return whether an exchange carries Celery's control commands, their replies, or events."""
     return exchange == "celeryev" or exchange.endswith(".pidbox")
 
 
-class Binding(NamedTuple):
+class QueueBinding(NamedTuple):
     """Gives a queue the messages with a routing key. `kind` is the type of the exchange."""
 
     exchange: str
@@ -47,7 +48,7 @@ class Binding(NamedTuple):
 
     def matches(self, routing_key: str) -> bool:
         """Return whether the queue gets a message with this key."""
-        kind = _TYPES[self.kind]
+        kind = _EXCHANGE_TYPES[self.kind]
         row: Any = kind.prepare_bind(self.queue, self.exchange, self.key, None)
         return bool(kind.lookup([row], self.exchange, routing_key, None))
 
@@ -57,46 +58,55 @@ class Binding(NamedTuple):
         Under another `event_exchange`, a receiver of events is known by the UUID in its name.
         """
         is_receiver = self.kind == "topic" and _ENDS_WITH_UUID.search(self.queue) is not None
-        is_own = auto_delete and (self.kind == "fanout" or is_receiver)
-        return is_own or is_of_celery(self.exchange)
+        ends_with_process = auto_delete and (self.kind == "fanout" or is_receiver)
+        return ends_with_process or is_control_or_event_exchange(self.exchange)
 
 
 class Bindings:
     """The stored bindings of an application, and those that one connection has declared."""
 
     def __init__(self, cluster: AdapterCluster, prefix: str) -> None:
-        self._cluster, self._prefix = cluster, prefix
+        self._cluster = cluster
+        self._prefix = prefix
         self._cache = cluster.blocking.namespace(NAMESPACE)
-        self.own: set[Binding] = set()
+        self.declared: set[QueueBinding] = set()
 
-    def of(self, exchange: str) -> set[Binding]:
-        """Return those of an exchange. Own ones that the cluster has lost are stored again."""
-        stored = repeat_harmless(lambda: self._read(exchange))
-        if missing := {one for one in self.own.copy() if one.exchange == exchange} - stored:
-            return repeat_harmless(lambda: self._change(exchange, lambda found: found | missing))
+    def look_up(self, exchange: str) -> set[QueueBinding]:
+        """Return an exchange's bindings, and store any declared ones that the cluster lacks."""
+        stored = repeat_harmless(lambda: self._read_stored(exchange))
+        declared = {binding for binding in self.declared.copy() if binding.exchange == exchange}
+        missing = declared - stored
+        if missing:
+            return repeat_harmless(
+                lambda: self._update_stored(exchange, lambda current: current | missing)
+            )
         return stored
 
-    def add(self, binding: Binding) -> None:
+    def add(self, binding: QueueBinding) -> None:
         """Store a binding. This writes nothing if the cluster has it."""
-        self.own.add(binding)
-        self.of(binding.exchange)
+        self.declared.add(binding)
+        self.look_up(binding.exchange)
 
-    def remove(self, binding: Binding) -> None:
+    def remove(self, binding: QueueBinding) -> None:
         """Remove a binding."""
-        self.own.discard(binding)
-        repeat_harmless(lambda: self._change(binding.exchange, lambda found: found - {binding}))
+        self.declared.discard(binding)
+        repeat_harmless(
+            lambda: self._update_stored(binding.exchange, lambda current: current - {binding})
+        )
 
-    def _read(self, exchange: str) -> set[Binding]:
+    def _read_stored(self, exchange: str) -> set[QueueBinding]:
         rows = json.loads(str(self._cache.get(self._prefix + exchange, "[]")))
-        return {Binding(exchange, *row) for row in rows}
+        return {QueueBinding(exchange, *row) for row in rows}
 
-    def _change(
-        self, exchange: str, change: Callable[[set[Binding]], set[Binding]]
-    ) -> set[Binding]:
+    def _update_stored(
+        self, exchange: str, change: Callable[[set[QueueBinding]], set[QueueBinding]]
+    ) -> set[QueueBinding]:
+        """Apply `change` to an exchange's stored bindings under a lock, and return the new set."""
         name = self._prefix + exchange
-        with self._cluster.client.lock(name, timeout=30):
-            bindings = change(self._read(exchange))
-            self._cache.set(name, json.dumps(sorted(one[1:] for one in bindings)))
+        with self._cluster.client.lock(name, timeout=_LOCK_WAIT_SECONDS):
+            bindings = change(self._read_stored(exchange))
+            rows = sorted((binding.kind, binding.key, binding.queue) for binding in bindings)
+            self._cache.set(name, json.dumps(rows))
         return bindings
 
 
@@ -106,20 +116,26 @@ class PrivateQueue:
     def __init__(
         self, cluster: AdapterCluster, prefix: str, on_arrival: Callable[[], None]
     ) -> None:
-        self._cluster, self._prefix, self._on_arrival = cluster, prefix, on_arrival
+        self._cluster = cluster
+        self._prefix = prefix
+        self._on_arrival = on_arrival
         self._listeners: dict[str, ClientListener] = {}
-        self.bindings: set[Binding] = set()
+        self.bindings: set[QueueBinding] = set()
         self.arrived: deque[bytes | None] = deque()
 
-    def add(self, binding: Binding) -> None:
+    def add(self, binding: QueueBinding) -> None:
         """Receive all that is published for a binding after this has returned."""
         self.bindings.add(binding)
-        if (exchange := binding.exchange) not in self._listeners:
+        exchange = binding.exchange
+        if exchange not in self._listeners:
             client = self._cluster.client
-            self._listeners[exchange] = ClientListener(client, self._prefix + exchange, self._take)
+            self._listeners[exchange] = ClientListener(
+                client, self._prefix + exchange, self._on_broadcast
+            )
         repeat_harmless(self._listeners[exchange].wait)
 
-    def _take(self, body: bytes | None) -> None:
+    def _on_broadcast(self, body: bytes | None) -> None:
+        """Keep a broadcast and wake the reader. If full, replace the oldest by None, a gap."""
         if len(self.arrived) == _BROADCASTS_MAX:
             with suppress(IndexError):  # the reader has caught up meanwhile
                 self.arrived.popleft()
@@ -129,7 +145,10 @@ class PrivateQueue:
 
     def accepts(self, exchange: str, routing_key: str) -> bool:
         """Return whether a broadcast is for this queue."""
-        return any(one.exchange == exchange and one.matches(routing_key) for one in self.bindings)
+        return any(
+            binding.exchange == exchange and binding.matches(routing_key)
+            for binding in self.bindings
+        )
 
     def close(self) -> None:
         """Receive no more."""

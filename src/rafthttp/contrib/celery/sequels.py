@@ -49,7 +49,7 @@ def find_continued_task() -> str | None:
 
 
 def mark_fan_out(app: Any) -> None:
-    """Let the tasks of an application note while their function runs. Call this before they run."""
+    """Wrap each task's function, so that what it sends is fan-out. Call this before tasks run."""
     for task in app.tasks.values():
         if task in _marked_tasks or task.name == "celery.chord_unlock":  # it sends a chord's body
             continue
@@ -60,6 +60,7 @@ def mark_fan_out(app: Any) -> None:
 
 
 def _with_purpose(function: Callable[..., Any], purpose: _Purpose) -> Callable[..., Any]:
+    """Wrap a function or method, so that the tasks it sends in a worker count as `purpose`."""
     if inspect.ismethod(function):
         return MethodType(_with_purpose(function.__func__, purpose), function.__self__)
     return _FunctionWithPurpose(function, purpose)
@@ -114,4 +115,6 @@ def _is_awaited(message: Mapping[str, Any]) -> bool:
         return False
     headers = message["headers"]
     task_id = read_task_id(headers, message["properties"])
-    return bool(task_id == request.id or (request.chord and headers.get("group") == request.group))
+    if task_id == request.id:
+        return True
+    return bool(request.chord and headers.get("group") == request.group)

@@ -11,11 +11,14 @@ from celery.utils.saferepr import saferepr
 from kombu.exceptions import EncodeError
 
 LENGTHS_MAX: Final = (256 << 10, 4 << 10, 100)
-"""For each field of a record, tried in turn. The first fits a value of the cache many times."""
+"""These limits on each field of a record are tried in turn, until the record can be stored.
+
+A value of the cache has room for many fields of the first length.
+"""
 
 _MARK: Final = " ...(shortened)... "
 _ITEMS_MAX: Final = 10
-"""So many arguments are shortened one by one. More become a single text."""
+"""Up to this many arguments are shortened one by one. More become a single text."""
 _NAMING_FIELDS: Final = ("task", "hostname", "retries", "group", "parent_id")
 
 
@@ -65,12 +68,14 @@ class Shortener:
         children = getattr(request, "children", [])
         if self._fits([child.as_tuple() for child in children]):
             fields["children"] = children
-        if (stamps := getattr(request, "stamps", None)) and self._fits(stamps):
+        stamps = getattr(request, "stamps", None)
+        if stamps and self._fits(stamps):
             fields["stamps"] = stamps
             fields["stamped_headers"] = request.stamped_headers
         return SimpleNamespace(**fields)
 
     def _shorten_list(self, values: Any) -> Any:
+        """Shorten positional arguments that do not fit: a few one by one, many as one text."""
         if self._fits(values):
             return values
         if isinstance(values, list | tuple) and len(values) <= _ITEMS_MAX:
@@ -78,6 +83,7 @@ class Shortener:
         return [self.shorten_value(values)]
 
     def _shorten_dict(self, values: Any) -> Any:
+        """Shorten keyword arguments that do not fit: a few one by one, many as one text."""
         if self._fits(values):
             return values
         if isinstance(values, dict) and len(values) <= _ITEMS_MAX:

@@ -16,10 +16,11 @@ from celery.worker import state
 from celery.worker.consumer import Control, Tasks
 from kombu.exceptions import EncodeError
 
-from rafthttp.contrib.celery.channel import Channel
+from rafthttp.contrib.celery.channel import ConsumingChannel
 from rafthttp.contrib.celery.failures import describe_unknown_task
-from rafthttp.contrib.celery.messages import Message
-from rafthttp.contrib.celery.reporter import Reporter
+from rafthttp.contrib.celery.main_process import is_exit_code
+from rafthttp.contrib.celery.messages import KombuMessage
+from rafthttp.contrib.celery.reporter import DeadLetterReporter
 from rafthttp.contrib.celery.sequels import continuing
 from rafthttp.contrib.celery.task_runs import note_stop
 
@@ -32,16 +33,16 @@ _log: Final = logging.getLogger("rafthttp.contrib.celery")
 
 
 class WorkerStep(StartStopStep):  # type: ignore[misc]
-    """A step of Celery's consumer, which starts again with it. It implements `channel.Worker`."""
+    """A step of Celery's consumer, which starts again with it. It implements `ChannelWorker`."""
 
     requires = (Tasks,)
 
     def __init__(self, consumer: Any, **options: Any) -> None:
         super().__init__(consumer, **options)
         self._consumer = consumer
-        self._channel: Channel | None = None
+        self._channel: ConsumingChannel | None = None
         self._was_asked_to_stop = False
-        self.take_report = Reporter(consumer.app).take_report
+        self.take_report = DeadLetterReporter(consumer.app).take_report
         worker_shutting_down.connect(self._note_stop)
         consumer.on_decode_error = partial(_reject_undecodable, consumer.on_decode_error)
         consumer.on_invalid_task = partial(_reject_invalid, consumer.on_invalid_task)
@@ -51,8 +52,9 @@ class WorkerStep(StartStopStep):  # type: ignore[misc]
             pool.apply_async = partial(_apply_in_process, pool, pool.apply_async)
 
     def start(self, consumer: Any) -> None:
-        """Take over the new channel, before it consumes."""
-        if not isinstance(channel := consumer.task_consumer.channel, Channel):
+        """Attach this step to the new channel before it consumes. Adapt control commands once."""
+        channel = consumer.task_consumer.channel
+        if not isinstance(channel, ConsumingChannel):
             return
         if self._channel is None:
             for step in consumer.steps:
@@ -70,7 +72,8 @@ class WorkerStep(StartStopStep):  # type: ignore[misc]
         # In Celery 5.5, gevent's `num_processes` counts only the busy greenlets.
         # That of prefork raises once the pool has stopped, while messages are still settled.
         knows_size = pool.active and not pool.is_green
-        return int((pool.num_processes if knows_size else pool.limit) or 1)
+        size = pool.num_processes if knows_size else pool.limit
+        return int(size or 1)
 
     @property
     def tasks_in_pool(self) -> int:
@@ -80,11 +83,11 @@ class WorkerStep(StartStopStep):  # type: ignore[misc]
     @property
     def is_stop_requested(self) -> bool:
         """Whether a signal or a command has asked the worker to stop."""
-        exit_codes: tuple[object, ...] = (state.should_stop, state.should_terminate)
-        has_code = any(code is not None and code is not False for code in exit_codes)
-        return self._was_asked_to_stop or has_code
+        has_exit_code = is_exit_code(state.should_stop) or is_exit_code(state.should_terminate)
+        return self._was_asked_to_stop or has_exit_code
 
     def _note_stop(self, **_: Any) -> None:
+        """Tell the running tasks and the cluster that the worker was asked to stop."""
         self._was_asked_to_stop = True
         note_stop()
         self._update_channel()
@@ -94,10 +97,15 @@ class WorkerStep(StartStopStep):  # type: ignore[misc]
             self._channel.declare_worker()
 
     def _adapt_commands(self, node: Any) -> None:
+        """Wrap the methods with which kombu's mailbox `node` runs and answers control commands."""
         node.dispatch = partial(self._dispatch_command, node.dispatch)
         node.reply = partial(_send_reply, node.reply)
 
     def _dispatch_command(self, dispatch: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+        """Run a control command, and tell the cluster if it stops the worker or resizes the pool.
+
+        No full queue may refuse the callbacks that a revocation sends.
+        """
         ends_tasks = kwargs.get("method") in ("revoke", "terminate")
         try:
             with continuing() if ends_tasks else nullcontext():
@@ -110,6 +118,7 @@ class WorkerStep(StartStopStep):  # type: ignore[misc]
 
 
 def _send_reply(send: Callable[..., None], reply: dict[str, Any], **route: Any) -> None:
+    """Send the reply to a control command, or an error if the reply cannot be encoded."""
     try:
         send(reply, **route)
     except EncodeError as error:
@@ -118,23 +127,31 @@ def _send_reply(send: Callable[..., None], reply: dict[str, Any], **route: Any) 
         send({worker: {"error": text} for worker in reply}, **route)
 
 
-def _reject_undecodable(handle: Callable[..., None], message: Any, error: Exception) -> None:
+def _reject_undecodable(
+    celery_handler: Callable[..., None], message: Any, error: Exception
+) -> None:
     """Keep a dead letter, where Celery would acknowledge the message."""
-    if isinstance(message, Message):
+    if isinstance(message, KombuMessage):
         message.settle("dead", f"a worker cannot decode it: {error!r}")
-    handle(message, error)
+    celery_handler(message, error)
 
 
-def _reject_invalid(handle: Callable[..., None], body: Any, message: Any, error: Exception) -> None:
-    if isinstance(message, Message):
+def _reject_invalid(
+    celery_handler: Callable[..., None], body: Any, message: Any, error: Exception
+) -> None:
+    """Dead-letter an invalid task with the reason, before Celery rejects it without one."""
+    if isinstance(message, KombuMessage):
         message.settle("dead", f"a worker does not accept it: {error!r}")
-    handle(body, message, error)
+    celery_handler(body, message, error)
 
 
-def _reject_unknown(handle: Callable[..., None], body: Any, message: Any, error: KeyError) -> None:
-    if isinstance(message, Message):
+def _reject_unknown(
+    celery_handler: Callable[..., None], body: Any, message: Any, error: KeyError
+) -> None:
+    """Dead-letter an unregistered task with its name, before Celery rejects it."""
+    if isinstance(message, KombuMessage):
         message.settle("dead", describe_unknown_task(error.args[0]))
-    handle(body, message, error)
+    celery_handler(body, message, error)
 
 
 def _apply_in_process(

@@ -21,11 +21,12 @@ from rafthttp.state.sessions.patience import patiently
 _log: Final = logging.getLogger("rafthttp.contrib.celery")
 
 _STOP_SECONDS: Final = 5.0
-"""From the first call that times out during a stop, a task keeps trying for so long."""
+"""During a stop, a task with `acks_late` keeps trying this long after its first failed call."""
 _ACKNOWLEDGED_STOP_SECONDS: Final = 300.0
-"""The same for a task that was acknowledged early. No other worker would finish its work."""
+"""During a stop, an acknowledged task keeps trying this long, as no other worker would run it."""
 
 _RUN: Final = ContextVar[ExitStack | None]("rafthttp_run", default=None)
+"""This holds the contexts that last from a task's `task_prerun` to its `task_postrun`."""
 
 
 class TaskAbandoned(BaseException):
@@ -66,7 +67,7 @@ def note_stop(**_: Any) -> None:
 
 
 def connect_signals() -> None:
-    """Take part in the tasks of any worker that this process becomes."""
+    """Connect the handlers that run when a worker starts or stops, and around each task."""
     signals.worker_init.connect(_prepare_worker)
     signals.worker_process_init.connect(_prepare_spawned_process)
     signals.worker_shutting_down.connect(note_stop)
@@ -75,6 +76,7 @@ def connect_signals() -> None:
 
 
 def _prepare_worker(sender: Any, **_: Any) -> None:
+    """Give a starting worker flags of its own, before it forks, and prepare its tasks."""
     _stopping.renew()
     _abandoned.renew()
     _prepare_tasks(sender.app)
@@ -93,6 +95,7 @@ def _prepare_tasks(app: Any) -> None:
 
 
 def _begin_run(task: Any, **_: Any) -> None:
+    """Let a starting task wait out outages, and let no full queue refuse its next steps."""
     if task.request.is_eager:
         return
     _close_run()  # a time limit can interrupt the handlers of `task_postrun`
@@ -108,6 +111,7 @@ def _end_run(task: Any, **_: Any) -> None:
 
 
 def _close_run() -> None:
+    """Leave the contexts that `_begin_run` has entered. A second call does nothing."""
     if (run := _RUN.get()) is not None:
         run.close()
 

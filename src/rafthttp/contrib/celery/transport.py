@@ -10,7 +10,7 @@ from typing import Any, Final
 from kombu.transport import virtual
 
 from rafthttp.contrib.celery.bell import Bell
-from rafthttp.contrib.celery.channel import Channel
+from rafthttp.contrib.celery.channel import ConsumingChannel
 from rafthttp.contrib.celery.main_process import find_main_process, store_in_background
 from rafthttp.contrib.celery.routes import Bindings, PrivateQueue
 from rafthttp.contrib.celery.urls import cluster_of, prefix_of
@@ -21,15 +21,16 @@ _log: Final = logging.getLogger("rafthttp.contrib.celery")
 
 
 class Transport(virtual.Transport):
-    """A connection of kombu. All those of a process share one `Client`.
+    """A connection of kombu. All connections of a process share one `Client`.
 
     Raises:
         ConfigError: the URL or an option is not valid.
     """
 
-    Channel = Channel
+    Channel = ConsumingChannel
     can_parse_url = True
-    driver_type = driver_name = "rafthttp"
+    driver_type = "rafthttp"
+    driver_name = "rafthttp"
     connection_errors = (*virtual.Transport.connection_errors, RaftError)
     recoverable_connection_errors = connection_errors
     implements = virtual.Transport.implements.extend(
@@ -44,7 +45,7 @@ class Transport(virtual.Transport):
             raise ConfigError("a list of broker URLs must have one member in each URL, no commas")
         if client.ssl:
             raise ConfigError("rafthttp:// takes the transport option tls, not broker_use_ssl")
-        Channel.check(client.transport_options)
+        ConsumingChannel.check_options(client.transport_options)
         self.cluster = cluster_of(self._url, client.transport_options)
         self.prefix = prefix_of(self._url)
         self.bindings = Bindings(self.cluster, self.prefix)
@@ -55,7 +56,7 @@ class Transport(virtual.Transport):
 
     @property
     def default_connection_params(self) -> dict[str, Any]:
-        """Nothing: there is no default host."""
+        """The defaults are empty, because there is no default host."""
         return {}
 
     def as_uri(self, uri: str, include_password: bool = False, mask: str = "**") -> str:
@@ -64,8 +65,9 @@ class Transport(virtual.Transport):
 
     @property
     def bell(self) -> Bell:
-        """Rings when a message has arrived. A connection that only publishes has none."""
-        self._bell = self._bell or Bell()
+        """The bell rings when a message arrives. A connection that only publishes creates none."""
+        if self._bell is None:
+            self._bell = Bell()
         return self._bell
 
     def establish_connection(self) -> Any:
@@ -75,18 +77,22 @@ class Transport(virtual.Transport):
         would repeat a failed check without end.
         """
         main = find_main_process()
-        if main is None or self.cluster not in main.reached:
+        if main is None or self.cluster not in main.reached_clusters:
             self.cluster.ask(calls.read_stats(self.prefix))
         if main is not None:
-            main.reached.add(self.cluster)
+            main.reached_clusters.add(self.cluster)
         return self
 
     def close_connection(self, connection: Any) -> None:
         """Close the channels, and receive no more broadcasts."""
         super().close_connection(connection)
         while self.private_queues:
-            self.private_queues.popitem()[1].close()
-        bell, loop, self._bell, self._loop = self._bell, self._loop, None, None
+            _, queue = self.private_queues.popitem()
+            queue.close()
+        bell = self._bell
+        loop = self._loop
+        self._bell = None
+        self._loop = None
         if bell is not None:
             if loop is not None and bell.reader.fileno() in loop.readers:
                 loop.remove(bell.reader)
@@ -105,30 +111,39 @@ class Transport(virtual.Transport):
 
     def drain_events(self, connection: Any, timeout: float | None = None, **_: Any) -> None:
         """Deliver one message, or raise `TimeoutError`."""
-        end = None if timeout is None else time.monotonic() + timeout
+        deadline = None if timeout is None else time.monotonic() + timeout
         while not self._deliver_one():
-            left = None if end is None else end - time.monotonic()
-            if left is not None and left <= 0:
+            seconds_left = None if deadline is None else deadline - time.monotonic()
+            if seconds_left is not None and seconds_left <= 0:
                 raise TimeoutError("no message has arrived")
-            self.bell.wait(left)
+            self.bell.wait(seconds_left)
 
     def _deliver_one(self) -> bool:
-        """Only one, so that a worker obeys a command or a signal before its next task."""
-        if self._try_channels():
+        """Pass at most one message to its callback, and return whether there was one.
+
+        One at a time lets a worker obey a command or a signal before its next task. The second
+        attempt finds a message that arrived just before the bell was silenced.
+        """
+        if self._deliver_from_channels():
             return True  # the bell still rings, so the event loop calls again
-        (bell := self.bell).silence()
-        if has_delivered := self._try_channels():
+        bell = self.bell
+        bell.silence()
+        if has_delivered := self._deliver_from_channels():
             bell.ring()
         return has_delivered
 
-    def _try_channels(self) -> bool:
+    def _deliver_from_channels(self) -> bool:
+        """Deliver one broadcast, or else one queued message, and return whether there was one.
+
+        If the cluster has removed a consumer, first store this connection's bindings again.
+        """
         if self._was_lost:
             self._was_lost = False
             _log.warning("the cluster took this worker for dead, and gave its tasks to others")
             # The cluster may be a new one, or restored from an older backup.
-            for exchange in {one.exchange for one in self.bindings.own}:
-                store_in_background(partial(self.bindings.of, exchange))
+            for exchange in {binding.exchange for binding in self.bindings.declared}:
+                store_in_background(partial(self.bindings.look_up, exchange))
         channels = self.channels
-        return any(one.deliver_broadcast() for one in channels) or any(
-            one.deliver() for one in channels
-        )
+        if any(channel.deliver_broadcast() for channel in channels):
+            return True
+        return any(channel.deliver() for channel in channels)

@@ -12,9 +12,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from rafthttp.contrib.clients import AdapterCluster, cluster_for
-from rafthttp.contrib.options import (
-    select_connection_options,
-)
+from rafthttp.contrib.options import select_connection_options
 from rafthttp.http.address_lists import parse_addresses, split_list
 from rafthttp.raft.errors import ConfigError
 
@@ -26,33 +24,40 @@ def cluster_of(url: str | None, options: Mapping[str, Any] | None = None) -> Ada
     """Return the cluster of a URL. Nothing is connected.
 
     Args:
-        url: None means `rafthttp://`.
+        url: the URL of the broker or the back end. None means `rafthttp://`.
         options: Celery's transport options. Only the connection's options count here.
 
     Raises:
         ConfigError: the URL or an option is not valid.
     """
-    return cluster_for(_parse(url)[0], **select_connection_options(options or {}))
+    members, _ = _parse_url(url)
+    return cluster_for(members, **select_connection_options(options or {}))
 
 
 def prefix_of(url: str | None) -> str:
     """Return how the names of a URL's application begin: `celery/`, or `celery/APP/`."""
-    return f"celery/{app}/" if (app := _parse(url)[1]) else "celery/"
+    _, app = _parse_url(url)
+    return f"celery/{app}/" if app else "celery/"
 
 
-def _parse(url: str | None) -> tuple[list[str], str]:
+def _parse_url(url: str | None) -> tuple[list[str], str]:
+    """Return a URL's distinct members, and the name of its application, which may be empty."""
     members: list[str] = []
     apps: set[str] = set()
     for entry in split_list(url or (), "Celery's URL"):
-        if not (parts := _ENTRY.fullmatch(entry.removeprefix(_SCHEME))):
+        parts = _ENTRY.fullmatch(entry.removeprefix(_SCHEME))
+        if parts is None:
+            # A login or a query may hold a secret, which the error must not show.
             shown = re.sub(r"(?<=//).*@|^[^/]*@|(?<=\?).*", "...", entry)
             raise ConfigError(
                 f"Celery's URL has {shown!r:.200}; write {_SCHEME}[HOST:PORT,...][/APP], where APP"
                 " has up to 64 letters, digits, dots, dashes and underscores. A key and TLS belong"
                 " in the transport options key_file and tls"
             )
-        members += filter(None, [parts["member"]])
-        apps |= {parts["app"]} - {""}
+        if parts["member"]:
+            members.append(parts["member"])
+        if parts["app"]:
+            apps.add(parts["app"])
     if len(apps) > 1:
         raise ConfigError(f"Celery's URL names several applications: {', '.join(sorted(apps))}")
     parse_addresses(members, "Celery's URL")

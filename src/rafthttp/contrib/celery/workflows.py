@@ -16,7 +16,7 @@ _PART_OPTIONS: Final = ("chord", "group_id", "group_index")
 """These make a task a part of a chord."""
 
 
-class _Unsent(NamedTuple):
+class _UnsentTask(NamedTuple):
     """The options of a task, and whether it can be a part of a chord that has begun."""
 
     options: dict[str, Any]
@@ -29,13 +29,13 @@ def later_steps(app: Any, request: Any) -> list[Any]:
 
 
 def nested_steps(app: Any, request: Any) -> list[Any]:
-    """Return those of the `later_steps` that Celery does not fail."""
+    """Return the later steps of a task's chain that Celery does not fail, such as groups."""
     chain = getattr(request, "chain", None) or ()
     return [*(step for step in chain if step.get("subtask_type")), *_linked_steps(app, request)]
 
 
 def _linked_steps(app: Any, request: Any) -> list[Any]:
-    """In Celery's protocol 1, each step of a chain is a callback of the one before."""
+    """Return a task's callbacks under Celery's protocol 1, where they are its chain's steps."""
     return _as_list(getattr(request, "callbacks", None)) if app.conf.task_protocol == 1 else []
 
 
@@ -68,14 +68,19 @@ def choose_errbacks(app: Any, callback: Any) -> list[Any]:
 
 
 def _find_errbacks(step: Any) -> list[Any]:
-    """Look where `link_error` puts them. Celery reads only the options of the step itself."""
+    """Return a signature's error callbacks, wherever `link_error` has put them.
+
+    They may be on a chord's body, or on the members of a chain or group. Celery reads only the
+    options of the signature itself.
+    """
     kind = step.get("subtask_type")
     errbacks = _as_list(step.get("options", {}).get("link_error"))
     if errbacks or not kind:
         return errbacks
     if kind == "chord":
         return _find_errbacks(step["kwargs"]["body"] or {})
-    if not (members := _as_list(step["kwargs"].get("tasks"))):
+    members = _as_list(step["kwargs"].get("tasks"))
+    if not members:
         return []
     errbacks = _find_errbacks(members[0])
     if kind == "group":  # its own are those that all members have
@@ -85,6 +90,7 @@ def _find_errbacks(step: Any) -> list[Any]:
 
 
 def _find_parts(app: Any, steps: Iterable[Any]) -> Iterator[dict[str, Any]]:
+    """Yield the options of each task in `steps` for which a chord that has begun may wait."""
     for options, may_be_awaited in _find_tasks(app, steps):
         if may_be_awaited and options.get("chord"):
             yield options
@@ -92,8 +98,13 @@ def _find_parts(app: Any, steps: Iterable[Any]) -> Iterator[dict[str, Any]]:
 
 def _find_tasks(
     app: Any, steps: Any, may_be_awaited: bool = True, outer: dict[str, Any] | None = None
-) -> Iterator[_Unsent]:
-    """`outer` has the options of the signature that ends with these steps."""
+) -> Iterator[_UnsentTask]:
+    """Yield every task with an id in some signatures, however nested, and in their later steps.
+
+    `may_be_awaited` is False within the header of an unsent chord, for which nothing waits yet.
+    `outer` has the options of the signature that ends with these steps. If that signature is a part
+    of a chord, the steps take its place there.
+    """
     for step in _as_list(steps):
         kind = step.get("subtask_type")
         options = step.get("options") or {}
@@ -109,10 +120,11 @@ def _find_tasks(
             yield from _find_tasks(app, step["kwargs"]["header"], may_be_awaited=False)
             yield from _find_tasks(app, step["kwargs"]["body"], may_be_awaited, options)
         elif options.get("task_id"):
-            yield _Unsent(options, may_be_awaited)
+            yield _UnsentTask(options, may_be_awaited)
         request = Context(chain=options.get("chain"), callbacks=options.get("link"))
         yield from _find_tasks(app, later_steps(app, request), may_be_awaited)
 
 
 def _as_list(signatures: Any) -> list[Any]:
+    """Return a list for one signature (which is a dict), for several, or for None."""
     return [signatures] if isinstance(signatures, dict) else list(signatures or ())

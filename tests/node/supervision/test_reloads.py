@@ -16,7 +16,7 @@ async def supervisor(tmp_path, monkeypatch, reload=lambda: asyncio.sleep(0, "ref
     for name in ("tmp", "other", "run"):
         (tmp_path / name).mkdir()
     monkeypatch.setattr(data_dirs, "_SHARED", "tmp")
-    monkeypatch.setattr(reloads, "_LOOK_SECONDS", 0.01)
+    monkeypatch.setattr(reloads, "_POLL_SECONDS", 0.01)
     monkeypatch.setenv("RUNTIME_DIRECTORY", "run:second")
     serving = asyncio.create_task(reloads.serve_reloads(reload))
     await until(lambda: files_in("tmp") and files_in("run"), "it listens")

@@ -19,9 +19,12 @@ from rafthttp.host.place.processes import children
 _log: Final = logging.getLogger("rafthttp.workers")
 
 _SET_CHILD_SUBREAPER: Final = 36
-"""Of prctl(2): the orphans of descendants become children of this process."""
+"""With this option of prctl(2), the orphans of descendants become children of this process."""
 
-_LOOK_SECONDS: Final = 0.02
+SIGNAL_EXIT_BASE: Final = 128
+"""A shell adds this to the number of a fatal signal, to make the exit code."""
+
+_POLL_SECONDS: Final = 0.02
 _KILL_SECONDS: Final = 5.0
 """A process that hangs in the kernel, as on a dead disk, does not end when it is killed."""
 
@@ -39,13 +42,13 @@ class Child:
         self.ended: asyncio.Future[int] = asyncio.get_running_loop().create_future()
 
     def send(self, number: int) -> None:
-        """Send it a signal, unless it has ended."""
+        """Send a signal to the child, unless it has ended."""
         if not self.ended.done():
             with suppress(OSError):
                 os.kill(self.pid, number)
 
     def send_to_group(self, number: int) -> bool:
-        """Send a signal to the process group that it has led. Return whether that exists."""
+        """Send a signal to the child's process group. Return whether the group exists."""
         try:
             os.killpg(self.pid, number)
         except OSError:
@@ -56,7 +59,7 @@ class Child:
 class Children:
     """All children of this process. Nothing else in it may wait for one.
 
-    Those that it had before its `exec`, such as a logger of its output, are left alone.
+    Children from before its `exec`, such as a logger of its output, are left alone.
     """
 
     def __init__(self) -> None:
@@ -64,25 +67,31 @@ class Children:
         self._inherited = set(children())
         if sys.platform == "linux":
             ctypes.CDLL(None).prctl(_SET_CHILD_SUBREAPER, *map(ctypes.c_ulong, (1, 0, 0, 0)))
-        asyncio.get_running_loop().add_signal_handler(signal.SIGCHLD, self._collect)
+        asyncio.get_running_loop().add_signal_handler(signal.SIGCHLD, self._reap_children)
 
     def start(
-        self, command: Sequence[str], prepare: Callable[[], object] = tuple, **options: Any
+        self, command: Sequence[str], prepare: Callable[[], object] | None = None, **options: Any
     ) -> Child:
         """Start a program with the options of `Popen` after `prepare`, or raise `OSError`."""
 
         def in_child() -> None:
             signal.pthread_sigmask(signal.SIG_SETMASK, ())
-            prepare()
+            if prepare is not None:
+                prepare()
 
         child = Child(subprocess.Popen(command, preexec_fn=in_child, **options))  # noqa: S603, PLW1509 - what the operator gave; there is no thread
         self._started[child.pid] = child
         return child
 
     async def end_all(self, seconds: float, spared: Collection[int]) -> None:
-        """Send SIGTERM to all but some, and kill what is left after a time."""
-        deadline, told, killed = time.monotonic() + seconds, set(spared), set[int]()
-        while self._collect() and (now := time.monotonic()) < deadline + _KILL_SECONDS:
+        """Send SIGTERM to the children not in `spared`. After `seconds`, kill all that remain."""
+        deadline = time.monotonic() + seconds
+        asked_to_end = set(spared)
+        killed = set[int]()
+        while self._reap_children():
+            now = time.monotonic()
+            if now >= deadline + _KILL_SECONDS:
+                break
             left = {*children(), *self._started} - self._inherited
             if self._inherited and not left:
                 break
@@ -91,10 +100,10 @@ class Children:
                     if now >= deadline:
                         killed.add(pid)
                         os.kill(pid, signal.SIGKILL)
-                    elif pid not in told:
-                        told.add(pid)
+                    elif pid not in asked_to_end:
+                        asked_to_end.add(pid)
                         os.kill(pid, signal.SIGTERM)
-            await asyncio.sleep(_LOOK_SECONDS)
+            await asyncio.sleep(_POLL_SECONDS)
         if killed:
             _log.warning(
                 "these processes had not ended after %g s, and were killed: %s",
@@ -102,7 +111,7 @@ class Children:
                 ", ".join(map(str, sorted(killed))),
             )
 
-    def _collect(self) -> bool:
+    def _reap_children(self) -> bool:
         """Collect the children that have ended, and return whether others are left."""
         while True:
             try:
@@ -113,5 +122,6 @@ class Children:
                 return True
             self._inherited.discard(pid)
             if (child := self._started.pop(pid, None)) is not None:
-                child.process.returncode = code = os.waitstatus_to_exitcode(status)
-                child.ended.set_result(code if code >= 0 else 128 - code)
+                code = os.waitstatus_to_exitcode(status)
+                child.process.returncode = code
+                child.ended.set_result(code if code >= 0 else SIGNAL_EXIT_BASE - code)

@@ -1,4 +1,4 @@
-"""`HangUp`: finds out when a command may get HUP, and whether that would give it the new code."""
+"""`HangUpWatcher`: finds when a command may get HUP, and whether that gives it the new code."""
 
 from __future__ import annotations
 
@@ -14,18 +14,18 @@ from rafthttp.host.place.processes import Reaction, reaction_to
 HANDLER_SECONDS: Final = 10.0
 """How long a server may take from its start until it handles HUP."""
 
-_LOOK_SECONDS: Final = 0.05
+_POLL_SECONDS: Final = 0.05
 
 
-class HangUp:
+class HangUpWatcher:
     """Watches a command that has just begun in the working directory of this process.
 
     A server follows a link at HUP only if the link has led to its working directory at its own
     start, which may come long after that of the command.
 
     Args:
-        pid: of the command.
-        link: the name of that directory.
+        pid: the process id of the command.
+        link: the name of the working directory, which may contain symbolic links.
         has_worker: returns whether the command has started a web server.
     """
 
@@ -36,12 +36,12 @@ class HangUp:
         self._has_worker = has_worker
         self._directory = os.stat(os.curdir)
         self._began = time.monotonic()
-        self._has_lost_link = False
+        self._has_link_moved_early = False
 
     @property
     def needs_restart(self) -> bool:
         """Whether the command cannot follow this process to its present directory."""
-        return self._has_lost_link and not self._began_in(os.curdir)
+        return self._has_link_moved_early and not self._is_start_directory(os.curdir)
 
     @property
     def is_ignored(self) -> bool:
@@ -51,8 +51,10 @@ class HangUp:
     async def watch_link(self) -> None:
         """Return once the command handles HUP, or the link has moved before that."""
         if self._is_link:
-            await _until(lambda: not self._began_in(self._link) or self._is_handled())
-            self._has_lost_link = not self._began_in(self._link)
+            await _wait_until(
+                lambda: not self._is_start_directory(self._link) or self._is_handled()
+            )
+            self._has_link_moved_early = not self._is_start_directory(self._link)
 
     async def wait_until_safe(self, gives_up: Callable[[], bool]) -> None:
         """Wait until HUP, or the restart, ends neither a migration nor a server's imports."""
@@ -60,9 +62,10 @@ class HangUp:
         def is_safe() -> bool:
             return gives_up() or self._is_handled() or (self.is_ignored and not self.needs_restart)
 
-        await _until(is_safe)
+        await _wait_until(is_safe)
 
     def _is_handled(self) -> bool:
+        """Return whether the command handles HUP. If the system does not say, guess by its age."""
         reaction = reaction_to(self._pid, signal.SIGHUP)
         if reaction is None:
             return time.monotonic() > self._began + HANDLER_SECONDS
@@ -70,16 +73,17 @@ class HangUp:
             return self._has_worker()
         return reaction is Reaction.HANDLES
 
-    def _began_in(self, directory: str) -> bool:
+    def _is_start_directory(self, directory: str) -> bool:
+        """Return whether a path now leads to the directory in which the command started."""
         try:
             return os.path.samestat(os.stat(directory), self._directory)
         except OSError:
             return False
 
 
-async def _until(condition: Callable[[], bool]) -> None:
-    """Wait for two looks in a row, because a shell blocks all signals while it starts a program."""
+async def _wait_until(condition: Callable[[], bool]) -> None:
+    """Wait until a condition holds twice in a row: a shell blocks all signals while it spawns."""
     looks = 0
     while looks < 2:
-        await asyncio.sleep(_LOOK_SECONDS)
+        await asyncio.sleep(_POLL_SECONDS)
         looks = looks + 1 if condition() else 0

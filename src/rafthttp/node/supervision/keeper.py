@@ -1,4 +1,4 @@
-"""`Keeper`: keeps one member process running for `rafthttp member`, and marks its directory."""
+"""`MemberKeeper`: keeps one member running for `rafthttp member`, and marks its directory."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import time
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -19,14 +19,14 @@ from rafthttp.host.place.starting import RESTART_PAUSES, Starting
 from rafthttp.host.protocol.messages import Supervision
 from rafthttp.node.supervision.children import Children
 from rafthttp.node.supervision.member_child import MemberChild
-from rafthttp.node.supervision.release import Release
+from rafthttp.node.supervision.release import CodeRelease
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.storage.sqlite import DATABASE_FILE
 from rafthttp.raft.support.backoff import backoff
 
 _log: Final = logging.getLogger("rafthttp.workers")
 
-_LOOK_SECONDS: Final = 0.05
+_POLL_SECONDS: Final = 0.05
 _LOCK_SECONDS: Final = 0.25
 """Other processes lock the mark for a moment, to see whether it is locked."""
 _TAKE_OVER_SECONDS: Final = 3.0
@@ -35,33 +35,46 @@ _TERMINATED_SECONDS: Final = 0.5
 """A member that has got SIGTERM is replaced, unless the supervisor gets it within this time."""
 _ENDS_MAX: Final = 5
 _ENDS_SECONDS: Final = 60.0
-"""After so many ends within this time, a member that dies is not replaced again. The pauses of
+"""After `_ENDS_MAX` deaths within this time, the member is not started again. The pauses of
 `host/place/crashes.py` keep tasks from causing that."""
 
 _MARKED: Final = "from now on, no web server starts the member here. To undo that, remove %s"
 
 
-class Keeper:
+class _ReloadRequest(NamedTuple):
+    """A release to load, and a future that gets the reason of a failure, or else None."""
+
+    release: CodeRelease
+    outcome: asyncio.Future[str | None]
+
+
+class MemberKeeper:
     """Starts, replaces and stops the members of one supervisor.
 
+    The *mark* is a file in the member's directory that keeps web servers from starting a member.
+    The supervisor that has locked the mark runs the member.
+
     Args:
-        children: of this process.
-        supervision: what the operator has given.
-        release: the first one.
-        watchdog: see `MemberChild`.
+        children: the child processes of the supervisor.
+        supervision: the options that the operator has given.
+        release: the code that the first member imports.
+        watchdog: for how many seconds a member may be silent before it is killed.
 
     Attributes:
         can_attach: set once this host has a member that serves.
-        is_beside_server: whether that is the member of a web server, which this leaves alone.
+        is_beside_server: whether a web server runs the member, so that this keeper runs none.
         is_ending: whether the supervisor has got a signal to stop.
         has_worker: whether its command has had a worker.
-        extra_stop_seconds: the most that a member has reported; see `TaskSettings`.
+        extra_stop_seconds: the longest extra time for a stop that a member has reported.
+            See `TaskSettings`.
     """
 
     def __init__(
-        self, children: Children, supervision: Supervision, release: Release, watchdog: float
+        self, children: Children, supervision: Supervision, release: CodeRelease, watchdog: float
     ) -> None:
-        self._children, self._supervision, self._watchdog = children, supervision, watchdog
+        self._children = children
+        self._supervision = supervision
+        self._watchdog_seconds = watchdog
         self._release = release
         self.can_attach = asyncio.Event()
         self.is_beside_server = False
@@ -70,13 +83,13 @@ class Keeper:
         self.extra_stop_seconds = 0.0
         self._has_notice = False
         self._booted_release_time = 0.0
-        """`Release.time` of the latest release that the workers have had."""
+        """`CodeRelease.time` of the latest release that the workers have had."""
         self._changed = asyncio.Event()
         self._members: list[MemberChild] = []
         self._member: MemberChild | None = None
         self._displaced: MemberChild | None = None
         """The last member that has stopped for a successor which then did not start."""
-        self._reloads: list[tuple[Release, asyncio.Future[str | None]]] = []
+        self._reload_requests: list[_ReloadRequest] = []
         self._tried_modules: set[str] = set()
         self._place: Place | None = None
         is_one_off = supervision.has_command and supervision.listen is None
@@ -89,27 +102,30 @@ class Keeper:
         """Keep a member until cancelled.
 
         Raises:
-            ConfigError: none can be kept.
+            ConfigError: the first member does not start, or a dead one must not be replaced.
         """
-        member = await self._first_member()
+        member = await self._start_first_member()
         ends = deque[float](maxlen=_ENDS_MAX)
         while True:
-            self._member, self._is_first_mark = member, False
+            self._member = member
+            self._is_first_mark = False
             self.can_attach.set()
-            await self._until(lambda: self._has_work(self._member))
+            await self._wait_until(lambda: self._needs_attention(self._member))
             if member.end is not None and (member.has_stopped_itself or member is self._displaced):
-                member = await self._replace(member, None)
+                member = await self._restart_member(member, None)
             elif member.end is not None and member.report.is_replaced:
-                member = await self._give_way(member, ends)
+                member = await self._yield_to_other_supervisor(member, ends)
             elif member.end is not None:
-                member = await self._replace(member, ends)
-            elif self._reloads:
-                member = await self._reload(member)
+                member = await self._restart_member(member, ends)
+            elif self._reload_requests:
+                member = await self._reload_member(member)
             elif member.report.is_terminated and not self.is_ending:
                 await asyncio.sleep(_TERMINATED_SECONDS)
                 if not self.is_ending:
                     member.stop()
-                    await self._until(lambda: self._member is None or self._member.end is not None)
+                    await self._wait_until(
+                        lambda: self._member is None or self._member.end is not None
+                    )
             else:
                 member = await self._follow_report(member)
 
@@ -124,18 +140,18 @@ class Keeper:
         reports_them = self._member is not None and self._member.report.has_new_workers is not None
         return reports_them and self.has_worker and self._has_notice
 
-    async def wait_for_workers(self, release: Release) -> None:
+    async def wait_for_workers(self, release: CodeRelease) -> None:
         """Wait until the workers have this release, or a later one."""
-        await self._until(lambda: self._booted_release_time >= release.time)
+        await self._wait_until(lambda: self._booted_release_time >= release.time)
 
-    async def reload(self, release: Release) -> str | None:
+    async def reload(self, release: CodeRelease) -> str | None:
         """Replace this supervisor's member, if it has one. Return why that has failed, or None."""
         await self.can_attach.wait()
         if self.only_attaches:
             self._release = release
             return None
         done = asyncio.Future[str | None]()
-        self._reloads.append((release, done))
+        self._reload_requests.append(_ReloadRequest(release, done))
         self._changed.set()
         return await done
 
@@ -168,10 +184,12 @@ class Keeper:
 
     # -- the first member
 
-    async def _first_member(self) -> MemberChild:
-        member = await self._found(self._release, self._supervision)
-        self._place = place = member.place
-        assert place is not None, "`_found` waits for it"
+    async def _start_first_member(self) -> MemberChild:
+        """Return the first member once it serves. Wait while another process runs the member."""
+        member = await self._spawn_member(self._release, self._supervision)
+        place = member.place
+        self._place = place
+        assert place is not None, "`_spawn_member` waits for it"
         if member.report.is_beside_server:
             member.stop()
             self.is_beside_server = True
@@ -182,9 +200,9 @@ class Keeper:
                 place.data_dir or "this node",
             )
             self.can_attach.set()
-            await asyncio.Future()
-        if await self._lock(place):
-            await self._begin(member)
+            await asyncio.Future()  # nothing is left to do until the cancellation
+        if await self._lock_mark(place):
+            await self._begin_serving(member)
         else:
             member.stop()
             member = await self._stand_by(place)
@@ -192,8 +210,8 @@ class Keeper:
             os.environ["RAFTHTTP_DATA_DIR"] = os.fspath(place.data_dir)
         return member
 
-    async def _lock(self, place: Place, seconds: float = _LOCK_SECONDS) -> bool:
-        """Mark the directory. Return False if another supervisor has it all this time."""
+    async def _lock_mark(self, place: Place, seconds: float = _LOCK_SECONDS) -> bool:
+        """Lock and write the mark. Return False if another supervisor holds it for `seconds`."""
         deadline = time.monotonic() + seconds
         while time.monotonic() < deadline:
             place.prepare()
@@ -208,10 +226,11 @@ class Keeper:
                     return True
             except OSError as error:
                 raise ConfigError(f"cannot write {place.mark_file}: {error.strerror}") from None
-            await asyncio.sleep(_LOOK_SECONDS)
+            await asyncio.sleep(_POLL_SECONDS)
         return False
 
     def _write_mark(self, **changes: object) -> None:
+        """Change fields of the mark, and store it if this supervisor has locked its file."""
         self._mark = replace(self._mark, **changes)
         if self._mark_file is not None:
             self._mark_file.write(self._mark)
@@ -225,38 +244,45 @@ class Keeper:
         ended. A one-off command that has begun does neither: its code may be of an old release.
         """
         name = f"another `rafthttp member` runs {place.name_occupant()} in {place.directory}"
-        is_told = False
+        has_logged = False
         while True:
             other = place.mark() or Mark()
             is_free = not place.expects_member()
             has_port = self._mark.listen is not None or other.listen is None
             is_service = not self._mark.is_one_off
-            follows = (is_service and has_port) or not self.can_attach.is_set()
-            if is_free and follows and await self._lock(place):
-                return await self._begin(await self._found(self._release, self._supervision))
+            may_run_member = (is_service and has_port) or not self.can_attach.is_set()
+            if is_free and may_run_member and await self._lock_mark(place):
+                return await self._begin_serving(
+                    await self._spawn_member(self._release, self._supervision)
+                )
             if not is_free and is_service and other.is_one_off:
                 _log.info("%s for a one-off command, so this one takes it over", name)
-                member = await self._begin(await self._found(self._release, self._supervision))
-                await self._lock(place, _TAKE_OVER_SECONDS)
+                member = await self._begin_serving(
+                    await self._spawn_member(self._release, self._supervision)
+                )
+                await self._lock_mark(place, _TAKE_OVER_SECONDS)
                 return member
             if not self._supervision.has_command:
                 raise ConfigError(
                     f"{name}. Stop that one first, or give a command that only attaches"
                 )
-            if not is_told:
-                is_told, lacks_port = True, self._mark.listen not in (None, other.listen)
+            if not has_logged:
+                has_logged = True
+                lacks_port = self._mark.listen not in (None, other.listen)
                 _log.log(
                     logging.WARNING if lacks_port else logging.INFO,
                     "%s, so the command only attaches%s",
                     name,
-                    f", and nothing listens at {self._mark.listen}" * lacks_port,
+                    f", and nothing listens at {self._mark.listen}" if lacks_port else "",
                 )
             if not self.can_attach.is_set():
-                with suppress(OSError), place.connect(_LOOK_SECONDS):
+                with suppress(OSError), place.connect(_POLL_SECONDS):
                     self.can_attach.set()
-            await asyncio.sleep(_LOOK_SECONDS)
+            await asyncio.sleep(_POLL_SECONDS)
 
-    async def _give_way(self, member: MemberChild, ends: deque[float]) -> MemberChild:
+    async def _yield_to_other_supervisor(
+        self, member: MemberChild, ends: deque[float]
+    ) -> MemberChild:
         """Leave the place to the supervisor whose member has replaced this one."""
         assert self._place is not None, "it has had a member"
         self._member = None
@@ -264,36 +290,37 @@ class Keeper:
             self._mark_file.close()
             self._mark_file = None
         await asyncio.sleep(_TAKE_OVER_SECONDS)
-        if self._place.expects_member() or not await self._lock(self._place):
+        if self._place.expects_member() or not await self._lock_mark(self._place):
             return await self._stand_by(self._place)
-        return await self._replace(member, ends)
+        return await self._restart_member(member, ends)
 
     # -- later members
 
-    def _has_work(self, member: MemberChild | None) -> bool:
+    def _needs_attention(self, member: MemberChild | None) -> bool:
+        """Return whether `run` must act on the member's end, its report, a reload or lost data."""
         assert member is not None, "`run` has set it"
         report = member.report
-        return bool(
-            member.end is not None
-            or self._reloads
-            or (report.is_terminated and not self.is_ending)
-            or report.jobs_in_workers not in (None, self._mark.jobs_in_workers)
-            or {*report.modules} - self._tried_modules
-            or (not self._is_data_gone and self._lost_data())
-        )
+        if member.end is not None or self._reload_requests:
+            return True
+        is_terminated_alone = report.is_terminated and not self.is_ending
+        is_mark_outdated = report.jobs_in_workers not in (None, self._mark.jobs_in_workers)
+        has_new_job_modules = not self._tried_modules.issuperset(report.modules)
+        if is_terminated_alone or is_mark_outdated or has_new_job_modules:
+            return True
+        return not self._is_data_gone and self._describe_data_loss() is not None
 
-    def _lost_data(self) -> str | None:
+    def _describe_data_loss(self) -> str | None:
         """Return what has become of the data, if a new member would begin with an empty state."""
         data_dir = None if self._place is None else self._place.data_dir
         if data_dir is None or os.path.exists(data_dir / DATABASE_FILE):
             return None
         return f"the data in {data_dir} were removed or moved while their member ran"
 
-    async def _replace(self, member: MemberChild, ends: deque[float] | None) -> MemberChild:
+    async def _restart_member(self, member: MemberChild, ends: deque[float] | None) -> MemberChild:
         """Start the same release again, although a link may lead to the next one by now.
 
         Args:
-            member: the one that has ended.
+            member: the member that has ended.
             ends: when members have died. With None, the attempts never end.
         """
         reason = str(member.end)
@@ -305,19 +332,21 @@ class Keeper:
             _log.error("%s. Starting another one%s", reason, f" in {pause:g} s" if pause else "")
             with suppress(TimeoutError):
                 async with asyncio.timeout(pause):
-                    await self._until(lambda: bool(self._reloads))
-            if self._reloads and (successor := await self._reload(member)) is not member:
-                return successor
+                    await self._wait_until(lambda: bool(self._reload_requests))
+            if self._reload_requests:
+                successor = await self._reload_member(member)
+                if successor is not member:
+                    return successor
             try:
-                return await self._start(member.release, self._supervision)
+                return await self._start_member(member.release, self._supervision)
             except ConfigError as error:
                 reason = str(error)
             pause = backoff(*RESTART_PAUSES, failures)
             failures += 1
 
     def _count_end(self, reason: str, ends: deque[float]) -> None:
-        """Raise `ConfigError` if a member that has died must not be replaced."""
-        if lost := self._lost_data():
+        """Record a member's death. Raise `ConfigError` if its data are gone or it keeps dying."""
+        if lost := self._describe_data_loss():
             raise ConfigError(f"{reason}, and {lost}")
         ends.append(time.monotonic())
         if len(ends) == _ENDS_MAX and ends[-1] - ends[0] < _ENDS_SECONDS:
@@ -326,26 +355,33 @@ class Keeper:
                 " not started again"
             )
 
-    async def _reload(self, member: MemberChild) -> MemberChild:
-        reloads, self._reloads = self._reloads, []
+    async def _reload_member(self, member: MemberChild) -> MemberChild:
+        """Load the latest requested release, answer all requests, and return the current member."""
+        reloads = self._reload_requests
+        self._reload_requests = []
         self._tried_modules.clear()
         # Old ASGI workers prevent an activation anyway, so their commands need not wait.
         has_wsgi_workers = self.expects_workers and not self._mark.jobs_in_workers
         awaits_worker = has_wsgi_workers and self._supervision.has_gunicorn
-        member, failure = await self._succeed(member, reloads[-1][0], awaits_worker=awaits_worker)
-        for _, done in reloads:
-            if not done.done():
-                done.set_result(failure)
+        member, failure = await self._start_successor(
+            member, reloads[-1].release, awaits_worker=awaits_worker
+        )
+        for request in reloads:
+            if not request.outcome.done():
+                request.outcome.set_result(failure)
         return member
 
     async def _follow_report(self, member: MemberChild) -> MemberChild:
-        if not self._is_data_gone and (lost := self._lost_data()):
+        """Log lost data, update the mark, and replace a member that lacks modules with jobs."""
+        lost = None if self._is_data_gone else self._describe_data_loss()
+        if lost is not None:
             self._is_data_gone = True
             _log.error("%s. What it stores is lost at its end: move them back now", lost)
         if member.report.jobs_in_workers is not None:
             with suppress(OSError):  # the disk is full
                 self._write_mark(jobs_in_workers=member.report.jobs_in_workers)
-        if not (modules := {*member.report.modules} - self._tried_modules):
+        modules = set(member.report.modules) - self._tried_modules
+        if not modules:
             return member
         self._tried_modules |= modules
         _log.warning(
@@ -354,19 +390,19 @@ class Keeper:
             ", ".join(sorted(modules)),
             self._supervision.target,
         )
-        known = member.release.modules
-        member, _ = await self._succeed(member, member.release._replace(modules=(*known, *modules)))
+        release = member.release._replace(modules=(*member.release.modules, *modules))
+        member, _ = await self._start_successor(member, release)
         return member
 
-    async def _succeed(
-        self, member: MemberChild, release: Release, *, awaits_worker: bool = False
+    async def _start_successor(
+        self, member: MemberChild, release: CodeRelease, *, awaits_worker: bool = False
     ) -> tuple[MemberChild, str | None]:
-        """Return a successor; or the old member, which may have ended, and the reason."""
+        """Replace a member. Return its successor and None, or the old member and the failure."""
         supervision = replace(
             self._supervision, awaits_worker=awaits_worker, watches_predecessor=member.end is None
         )
         try:
-            successor = await self._start(release, supervision)
+            successor = await self._start_member(release, supervision)
         except ConfigError as error:
             failure = f"the member keeps its old code: {error}"
             if member.report.is_stopping or member.end is not None:
@@ -380,19 +416,19 @@ class Keeper:
 
     # -- one member
 
-    async def _start(self, release: Release, supervision: Supervision) -> MemberChild:
+    async def _start_member(self, release: CodeRelease, supervision: Supervision) -> MemberChild:
         """Return a further member once it serves, or raise `ConfigError`."""
-        if lost := self._lost_data():
+        if lost := self._describe_data_loss():
             raise ConfigError(lost)
-        return await self._begin(await self._found(release, supervision))
+        return await self._begin_serving(await self._spawn_member(release, supervision))
 
-    async def _found(self, release: Release, supervision: Supervision) -> MemberChild:
+    async def _spawn_member(self, release: CodeRelease, supervision: Supervision) -> MemberChild:
         """Start a member process, and wait until it has imported the node."""
         member = MemberChild(
-            self._children, supervision, release, self._watchdog, self._note_reports
+            self._children, supervision, release, self._watchdog_seconds, self._note_reports
         )
-        self._members = [*(one for one in self._members if one.end is None), member]
-        await self._until(lambda: member.place is not None or member.end is not None)
+        self._members = [*(other for other in self._members if other.end is None), member]
+        await self._wait_until(lambda: member.place is not None or member.end is not None)
         if member.end is not None:
             raise ConfigError(member.end)
         if self._place not in (None, member.place):
@@ -404,9 +440,10 @@ class Keeper:
             )
         return member
 
-    async def _begin(self, member: MemberChild) -> MemberChild:
+    async def _begin_serving(self, member: MemberChild) -> MemberChild:
+        """Let a spawned member serve, and wait until it does. Raise `ConfigError` if it ends."""
         member.begin()
-        await self._until(lambda: member.report.is_serving or member.end is not None)
+        await self._wait_until(lambda: member.report.is_serving or member.end is not None)
         if not member.report.is_serving:
             raise ConfigError(member.end)
         _log.info("the member has the code of %s", member.release.directory)
@@ -418,12 +455,13 @@ class Keeper:
         """Keep what members have seen of workers, because their successors do not learn it."""
         for member in self._members:
             self.extra_stop_seconds = max(self.extra_stop_seconds, member.report.extra_stop_seconds)
-            self._has_notice |= member.report.has_notice
+            if member.report.has_notice:
+                self._has_notice = True
             if member.report.has_new_workers:
                 self._booted_release_time = max(self._booted_release_time, member.release.time)
         self._changed.set()
 
-    async def _until(self, condition: Callable[[], bool]) -> None:
+    async def _wait_until(self, condition: Callable[[], bool]) -> None:
         while not condition():
             self._changed.clear()
             await self._changed.wait()

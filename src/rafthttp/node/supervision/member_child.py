@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -22,27 +22,30 @@ from rafthttp.host.place.place import Place
 from rafthttp.host.place.processes import Process
 from rafthttp.host.protocol import messages
 from rafthttp.host.protocol.messages import REPORT_SECONDS, Hello, Report, Supervision
-from rafthttp.node.supervision.children import Children
-from rafthttp.node.supervision.release import Release
+from rafthttp.node.supervision.children import SIGNAL_EXIT_BASE, Children
+from rafthttp.node.supervision.release import CodeRelease
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.frames import receive_frame
 from rafthttp.raft.support.tasks import start_task
+
+_LAST_REPORT_SECONDS: Final = 0.1
+"""A report that the child sent before its end has this long to arrive."""
 
 
 class MemberChild:
     """Starts a member process or a task worker, and kills it if it falls silent.
 
     Args:
-        children: of this process.
+        children: the child processes of the supervisor.
         supervision: what the operator has given.
         release: the code to import.
         watchdog: for how many seconds the member may be silent.
         on_change: called after each report, and at the end.
 
     Attributes:
-        report: its latest.
+        report: the latest report of the child.
         has_stopped_itself: whether it has reported a failure of its node, however it then ends.
-        end: how it has ended, in words; None until then.
+        end: how the child has ended, in words; None until then.
 
     Raises:
         ConfigError: it cannot be started.
@@ -52,7 +55,7 @@ class MemberChild:
         self,
         children: Children,
         supervision: Supervision,
-        release: Release,
+        release: CodeRelease,
         watchdog: float,
         on_change: Callable[[], None],
     ) -> None:
@@ -60,13 +63,13 @@ class MemberChild:
         self.report = Report()
         self.has_stopped_itself = False
         self.end: str | None = None
-        self._watchdog = watchdog
+        self._watchdog_seconds = watchdog
         self._name = supervision.process_name
         self._on_change = on_change
         self._has_begun = False
-        self._control, theirs = socket.socketpair()
-        with theirs:
-            order = _order(supervision, release, theirs.fileno())
+        self._control, child_socket = socket.socketpair()
+        with child_socket:
+            order = _make_order(supervision, release, child_socket.fileno())
             command = member_command(order.origin.module, is_task_worker=supervision.is_task_worker)
             try:
                 self.child = children.start(
@@ -74,7 +77,7 @@ class MemberChild:
                     cwd=release.directory,
                     env={**os.environ, "PYTHONPATH": os.pathsep.join(release.path)},
                     stdin=subprocess.PIPE,
-                    pass_fds=[theirs.fileno()],
+                    pass_fds=[child_socket.fileno()],
                     start_new_session=True,  # only the supervisor says when it stops
                 )
             except OSError as error:
@@ -84,31 +87,34 @@ class MemberChild:
         with suppress(OSError), self.child.process.stdin as stdin:
             stdin.write(order.line())
         self._control.setblocking(False)
-        self._following = start_task(self._follow())
+        self._following = start_task(self._read_reports())
 
     @property
     def place(self) -> Place | None:
-        """Its place, once it has imported the node."""
-        directory, data_dir = self.report.directory, self.report.data_dir
+        """The directories of the child's node, or None until the child has imported the node."""
+        directory = self.report.directory
+        data_dir = self.report.data_dir
         if directory is None:
             return None
-        return Place(_path(directory), None if data_dir is None else _path(data_dir))
+        return Place(_decode_path(directory), None if data_dir is None else _decode_path(data_dir))
 
     def begin(self) -> None:
-        """Let it take the place."""
+        """Tell the child, which waits after its imports, to begin serving."""
         self._has_begun = True
         with suppress(OSError):
             self._control.send(messages.BEGIN)
 
     def stop(self) -> None:
-        """Let it end. One that has not begun has nothing to save."""
+        """Tell the child to stop. Kill it if it has not begun, since it has nothing to save."""
         if not self._has_begun:
             self.child.send(signal.SIGKILL)
         with suppress(OSError):
             self._control.send(messages.STOP)
 
-    async def _follow(self) -> None:
-        reading, silence = start_task(receive_frame(self._control, Report)), 0.0
+    async def _read_reports(self) -> None:
+        """Read the child's reports until it ends, and then set `end`. Kill it if it is silent."""
+        reading = start_task(receive_frame(self._control, Report))
+        silent_seconds = 0.0
         is_killed = False
         try:
             while True:
@@ -117,43 +123,49 @@ class MemberChild:
                 if reading.done():
                     if reading.exception() is not None:
                         break
-                    self.report, silence = reading.result(), 0.0
-                    self.has_stopped_itself |= self.report.stopped_by is not None
+                    self.report = reading.result()
+                    silent_seconds = 0.0
+                    if self.report.stopped_by is not None:
+                        self.has_stopped_itself = True
                     reading = start_task(receive_frame(self._control, Report))
                     self._on_change()
                 elif self.child.ended.done():  # a child of the member may have the connection
-                    if not (await asyncio.wait([reading], timeout=0.1))[0]:
+                    if not (await asyncio.wait([reading], timeout=_LAST_REPORT_SECONDS))[0]:
                         break
                 elif self._has_begun and not self.report.is_stopping:
                     # Waits are counted, not the time: this process may have been paused, too.
-                    silence += REPORT_SECONDS
-                    if is_killed := silence > self._watchdog:
+                    silent_seconds += REPORT_SECONDS
+                    if silent_seconds > self._watchdog_seconds:
+                        is_killed = True
                         self.child.send(signal.SIGKILL)
                         break
             code = await asyncio.shield(self.child.ended)
-            self.end = self.report.failure or self._describe(code, is_killed=is_killed)
+            self.end = self.report.failure or self._describe_end(code, is_killed=is_killed)
             self._on_change()
         finally:
             reading.cancel()
             await asyncio.wait([reading])
             self._control.close()
 
-    def _describe(self, code: int, *, is_killed: bool) -> str:
+    def _describe_end(self, code: int, *, is_killed: bool) -> str:
         name = f"{self._name} {self.child.pid}"
         if self.report.stopped_by is not None:
             return f"{name} has stopped itself: {self.report.stopped_by}"
         if is_killed:
             return (
-                f"{name} has not answered for {self._watchdog:g} s, and was killed. A command,"
-                " query, async job or async task has blocked it"
+                f"{name} has not answered for {self._watchdog_seconds:g} s, and was killed."
+                " A command, query, async job or async task has blocked it"
             )
-        if code > 128:
-            return f"{name} was ended by signal {code - 128} ({signal.strsignal(code - 128)})"
+        if code > SIGNAL_EXIT_BASE:
+            number = code - SIGNAL_EXIT_BASE
+            return f"{name} was ended by signal {number} ({signal.strsignal(number)})"
         return f"{name} has ended with the exit code {code}"
 
 
-def _order(supervision: Supervision, release: Release, control: int) -> Order:
-    now, module = time.time(), supervision.target.partition(":")[0]
+def _make_order(supervision: Supervision, release: CodeRelease, control: int) -> Order:
+    """Return the child's start-up order. With no worker, `Origin` and `Hello` only stand in."""
+    now = time.time()
+    module = supervision.target.partition(":")[0]
     return Order(
         Origin(module, "", 0, None, now),
         Hello(os.getpid(), now, b"", Process.of(os.getpid()), False, modules=release.modules),
@@ -164,5 +176,5 @@ def _order(supervision: Supervision, release: Release, control: int) -> Order:
     )
 
 
-def _path(name: bytes) -> Path:
+def _decode_path(name: bytes) -> Path:
     return Path(os.fsdecode(name))

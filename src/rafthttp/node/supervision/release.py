@@ -1,4 +1,4 @@
-"""`Release`: where the code is that a member imports. A link may lead elsewhere at each HUP."""
+"""`CodeRelease`: where the code is that a member imports. A link may lead elsewhere at each HUP."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from rafthttp.raft.errors import ConfigError
 _PATH_IN_COMMAND: Final = re.compile(r"""(?<![^\s='"])/[^\s'";&|]+""")
 
 
-class Release(NamedTuple):
-    """One state of the links.
+class CodeRelease(NamedTuple):
+    """The location of the application's code, with symbolic links resolved at one moment.
 
     Attributes:
         directory: the real working directory.
         path: the real `sys.path`.
-        time: of the HUP that has brought it, in seconds since 1970; 0 for the first.
-        modules: those with jobs that only the workers have imported.
+        time: when its reload was requested, in seconds since 1970; 0 for the first.
+        modules: the modules with jobs that only the workers have imported.
     """
 
     directory: str
@@ -30,7 +30,7 @@ class Release(NamedTuple):
     modules: tuple[str, ...] = ()
 
     @classmethod
-    def in_directory(cls, name: str, time: float = 0.0) -> Release:
+    def in_directory(cls, name: str, time: float = 0.0) -> CodeRelease:
         """Return the release to which the name of a directory leads now."""
         inherited = sys.path if sys.flags.safe_path else sys.path[1:]  # without this program's own
         path = tuple(dict.fromkeys(map(os.path.realpath, (name, *inherited))))

@@ -27,8 +27,8 @@ from rafthttp.raft.support.tasks import start_task
 
 _log: Final = logging.getLogger("rafthttp.workers")
 
-_LOOK_SECONDS: Final = 1.0
-"""Between two looks whether a cleaner of temporary files has removed a socket."""
+_POLL_SECONDS: Final = 1.0
+"""The supervisor checks this often whether a cleaner of temporary files has removed a socket."""
 
 _Reload = Callable[[], Awaitable[str | None]]
 
@@ -41,18 +41,20 @@ async def serve_reloads(reload: _Reload) -> None:
 
 
 async def _keep_listening(path: Path, reload: _Reload, tasks: asyncio.TaskGroup) -> None:
+    """Accept reload requests at a path, and bind the socket again if its file is removed."""
     try:
         while True:
             with _listening(path) as listening:
-                while (sock := await _accept(listening, path)) is not None:
-                    tasks.create_task(_answer(sock, reload))  # so that requests can share a reload
+                while (sock := await _accept_connection(listening, path)) is not None:
+                    # Requests are answered concurrently, so that they can share a reload.
+                    tasks.create_task(_answer_request(sock, reload))
     except OSError as error:
         _log.warning(
             "`rafthttp reload` has no socket in %s: %s. Send HUP instead", path.parent, error
         )
 
 
-async def _answer(sock: socket.socket, reload: _Reload) -> None:
+async def _answer_request(sock: socket.socket, reload: _Reload) -> None:
     with sock:
         failure = await reload()
         with suppress(OSError):  # the caller has not waited
@@ -73,11 +75,11 @@ def _listening(path: Path) -> Generator[socket.socket]:
             path.unlink(missing_ok=True)
 
 
-async def _accept(listening: socket.socket, path: Path) -> socket.socket | None:
+async def _accept_connection(listening: socket.socket, path: Path) -> socket.socket | None:
     """Return the next connection, or None once the path was removed."""
     accepting = start_task(asyncio.get_running_loop().sock_accept(listening))
     try:
-        while not (await asyncio.wait([accepting], timeout=_LOOK_SECONDS))[0]:
+        while not (await asyncio.wait([accepting], timeout=_POLL_SECONDS))[0]:
             if not path.exists():  # noqa: ASYNC240 - the supervisor has no thread
                 return None
         return accepting.result()[0]
@@ -110,6 +112,7 @@ def request_reload(pid: int) -> str | None:
 
 
 def _socket_paths(pid: int) -> list[Path]:
+    """Return the paths at which the supervisor with a process id takes reload requests."""
     process = Process.of(pid)
     paths = []
     if runtime := os.environ.get("RUNTIME_DIRECTORY", "").partition(":")[0]:

@@ -19,10 +19,10 @@ from rafthttp.host.place.processes import SUPERVISOR
 from rafthttp.host.protocol.messages import Supervision
 from rafthttp.node.member_process.guard import END_SECONDS
 from rafthttp.node.member_process.guarding import Guard
-from rafthttp.node.supervision.children import Child, Children
-from rafthttp.node.supervision.hang_up import HANDLER_SECONDS, HangUp
-from rafthttp.node.supervision.keeper import Keeper
-from rafthttp.node.supervision.release import Release, enter_directory
+from rafthttp.node.supervision.children import SIGNAL_EXIT_BASE, Child, Children
+from rafthttp.node.supervision.hang_up import HANDLER_SECONDS, HangUpWatcher
+from rafthttp.node.supervision.keeper import MemberKeeper
+from rafthttp.node.supervision.release import CodeRelease, enter_directory
 from rafthttp.node.supervision.reloads import serve_reloads
 from rafthttp.node.supervision.systemd import Systemd, pass_sockets_on
 from rafthttp.raft.errors import one_line
@@ -31,19 +31,26 @@ from rafthttp.raft.support.tasks import start_task
 
 _log: Final = logging.getLogger("rafthttp.workers")
 
-_STOPS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT)
-_OTHERS: Final = (signal.SIGUSR1, signal.SIGUSR2, signal.SIGTTIN, signal.SIGTTOU, signal.SIGWINCH)
-_FROM_TERMINAL: Final = (signal.SIGINT, signal.SIGQUIT, signal.SIGWINCH)
-_LOOK_SECONDS: Final = 0.05
+_STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT)
+_FORWARDED_SIGNALS: Final = (
+    signal.SIGUSR1,
+    signal.SIGUSR2,
+    signal.SIGTTIN,
+    signal.SIGTTOU,
+    signal.SIGWINCH,
+)
+_TERMINAL_SIGNALS: Final = (signal.SIGINT, signal.SIGQUIT, signal.SIGWINCH)
+_POLL_SECONDS: Final = 0.05
 
 _COMMAND_STOP_SECONDS: Final = 30.0
-"""For a command whose member cannot be kept. It is gunicorn's time for open requests."""
+"""A command that the supervisor stops gets this long: gunicorn's time for open requests."""
 _OUTLIVES_SECONDS: Final = 15.0
 """A command that still runs so long after TERM may have taken that for something else."""
-_LEFT_SECONDS: Final = 0.3
+_ORPHAN_SECONDS: Final = 0.3
 """How long the member serves on for the processes that the command has left."""
 _NEW_WORKER_SECONDS: Final = 60.0
-"""After HUP. gunicorn gives 30 s to a new worker's imports, and as much to open requests."""
+"""A reload waits this long after HUP for new workers.
+gunicorn gives 30 s to a new worker's imports, and as much to open requests."""
 _SURVIVAL_SECONDS: Final = 5.0
 """How long a command without known workers must outlast HUP, for the reload to succeed."""
 
@@ -72,7 +79,7 @@ def supervise(
 
     Args:
         target: `MODULE:NODE`.
-        command: its words; may be empty.
+        command: the program to run and its arguments; may be empty.
         directory: the working directory, whose links are followed again at each HUP.
         watchdog: for how many seconds the member may be blocked.
         port: the fields of `Supervision` about the member's own port.
@@ -95,36 +102,39 @@ def supervise(
     )
 
     async def run() -> int:
-        return await _Run(supervision, command, name, watchdog).run()
+        return await _MemberSupervisor(supervision, command, name, watchdog).run()
 
     return asyncio.run(run())
 
 
-class _Run:
+class _MemberSupervisor:
+    """Runs the member and then the command, and handles the signals and reloads of both."""
+
     def __init__(
         self, supervision: Supervision, words: Sequence[str], directory: str, watchdog: float
     ) -> None:
-        self._words, self._directory = words, directory
+        self._command_line = words
+        self._directory = directory
         self._systemd = Systemd()
         self._children = Children()
-        self._keeper = Keeper(
-            self._children, supervision, Release.in_directory(directory), watchdog
+        self._keeper = MemberKeeper(
+            self._children, supervision, CodeRelease.in_directory(directory), watchdog
         )
         self._tasks = Supervisor("rafthttp member")
         self._command: Child | None = None
-        self._hang_up: HangUp | None = None
+        self._hang_up: HangUpWatcher | None = None
         self._was_hang_up_ignored = False
         self._is_restarting = False
         self._reloads_under_way = 0
-        self._latest_release: Release | None = None
+        self._latest_release: CodeRelease | None = None
         self._passing_hang_up: asyncio.Task[None] | None = None
         self._guard: Guard | None = None
         self._shares_terminal = False
         self._ignores_hang_up = signal.getsignal(signal.SIGHUP) is signal.SIG_IGN  # as by nohup
         self._had_terminal = not self._ignores_hang_up and _has_terminal(in_foreground=False)
         loop = asyncio.get_running_loop()
-        self._stop: asyncio.Future[int] = loop.create_future()
-        for number in (*_STOPS, *_OTHERS):
+        self._stop_signal: asyncio.Future[int] = loop.create_future()
+        for number in (*_STOP_SIGNALS, *_FORWARDED_SIGNALS):
             loop.add_signal_handler(number, self._on_signal, number)
         loop.add_signal_handler(signal.SIGHUP, self._on_hang_up)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGHUP])  # see `cli.main`
@@ -135,20 +145,22 @@ class _Run:
         waiting = start_task(self._wait_for_member())
         self._tasks.start("answers requests to reload", serve_reloads(self._reload))
         try:
-            await _first_of(keeping, waiting, self._stop)
-            if self._stop.done():
-                return 128 + self._stop.result() if self._words else 0
+            await _wait_for_first(keeping, waiting, self._stop_signal)
+            if self._stop_signal.done():
+                return SIGNAL_EXIT_BASE + self._stop_signal.result() if self._command_line else 0
             if not keeping.done():
-                if self._words and (code := self._start_command()):
-                    return code
+                if self._command_line:
+                    code = self._start_command()
+                    if code != 0:
+                        return code
                 self._systemd.notify("READY=1")
-                end = self._stop if self._command is None else self._command.ended
-                await _first_of(keeping, end)
-            while self._is_restarting and not (keeping.done() or self._stop.done()):
+                end = self._stop_signal if self._command is None else self._command.ended
+                await _wait_for_first(keeping, end)
+            while self._is_restarting and not (keeping.done() or self._stop_signal.done()):
                 if code := self._start_command():
                     return code
                 assert self._command is not None, "it has just begun"
-                await _first_of(keeping, self._command.ended)
+                await _wait_for_first(keeping, self._command.ended)
             if keeping.done():
                 await self._stop_command()
                 keeping.result()
@@ -162,7 +174,7 @@ class _Run:
         """Wait for the member, and for early reloads, which decide on the command's directory."""
         await self._keeper.can_attach.wait()
         while self._reloads_under_way:  # noqa: ASYNC110 - only after an early reload
-            await asyncio.sleep(_LOOK_SECONDS)
+            await asyncio.sleep(_POLL_SECONDS)
 
     def _start_command(self) -> int:
         """Start the command. Return a shell's exit code if that fails, and else 0."""
@@ -174,26 +186,29 @@ class _Run:
         has_terminal = _has_terminal(in_foreground=True)
         try:
             self._command = self._children.start(
-                self._words,
+                self._command_line,
                 partial(self._prepare_command, os.getpid()),
                 close_fds=False,  # it gets the sockets that this process has inherited
                 # In a group of its own, it gets each signal once. But it could not use a terminal.
                 process_group=None if has_terminal else 0,
             )
         except OSError as error:
-            _log.error("cannot run %s: %s", self._words[0], error.strerror)
+            _log.error("cannot run %s: %s", self._command_line[0], error.strerror)
             return _NOT_FOUND if isinstance(error, FileNotFoundError) else _NOT_RUN
-        self._hang_up = HangUp(self._command.pid, self._directory, lambda: self._keeper.has_worker)
+        self._hang_up = HangUpWatcher(
+            self._command.pid, self._directory, lambda: self._keeper.has_worker
+        )
         self._tasks.start("watches the link", self._hang_up.watch_link())
         self._guard = Guard(
             self._command.pid, self._keeper.extra_stop_seconds, is_group=not has_terminal
         )
         self._shares_terminal = has_terminal
         if has_terminal and sys.platform == "linux":
-            self._tasks.start("passes signals on", self._pass_on_unless_typed(self._command))
+            self._tasks.start("passes signals on", self._forward_signals(self._command))
         return 0
 
     def _prepare_command(self, parent: int) -> None:
+        """Before `exec` in the child, pass on systemd's sockets and the effect of `nohup`."""
         pass_sockets_on(parent)
         if self._ignores_hang_up:
             signal.signal(signal.SIGHUP, signal.SIG_IGN)
@@ -201,33 +216,39 @@ class _Run:
     # -- signals
 
     def _on_signal(self, number: signal.Signals) -> None:
+        """Forward a signal to the command, and begin the shutdown if the signal requests it."""
         command = self._command
-        if number in _STOPS and not self._stop.done():
-            self._stop.set_result(number)
-        if number == signal.SIGTERM or (number in _STOPS and command is None):
+        if number in _STOP_SIGNALS and not self._stop_signal.done():
+            self._stop_signal.set_result(number)
+        if number == signal.SIGTERM or (number in _STOP_SIGNALS and command is None):
             if command is not None and not self._keeper.is_ending:
                 seconds = _OUTLIVES_SECONDS + self._keeper.extra_stop_seconds
-                self._tasks.start("waits for the command", _warn_if_it_stays(command, seconds))
+                self._tasks.start("waits for the command", _warn_if_still_running(command, seconds))
             self._systemd.notify("STOPPING=1")
             self._keeper.prepare_stop()
-        if command is not None and not (self._shares_terminal and number in _FROM_TERMINAL):
+        if command is not None and not (self._shares_terminal and number in _TERMINAL_SIGNALS):
             command.send(number)
             if number == signal.SIGTERM:
                 command.send(signal.SIGCONT)
 
-    async def _pass_on_unless_typed(self, command: Child) -> None:
-        """The command gets the terminal's signals itself. A handler does not learn the sender."""
-        signal.pthread_sigmask(signal.SIG_BLOCK, _FROM_TERMINAL)
+    async def _forward_signals(self, command: Child) -> None:
+        """Forward INT, QUIT and WINCH if a process has sent them, and not the terminal.
+
+        The command gets the terminal's signals itself. This polls, because a signal handler does
+        not learn the sender.
+        """
+        signal.pthread_sigmask(signal.SIG_BLOCK, _TERMINAL_SIGNALS)
         while command is self._command:
-            if (sent := signal.sigtimedwait(_FROM_TERMINAL, 0)) is None:
-                await asyncio.sleep(_LOOK_SECONDS)
+            if (sent := signal.sigtimedwait(_TERMINAL_SIGNALS, 0)) is None:
+                await asyncio.sleep(_POLL_SECONDS)
             elif sent.si_code <= 0:  # by a process
                 command.send(sent.si_signo)
 
     def _on_hang_up(self) -> None:
+        """Reload at HUP. Without a command, stop instead if the terminal was closed."""
         if self._keeper.is_ending:
             _log.warning("HUP has come after TERM, and is ignored")
-        elif not self._words and self._has_lost_terminal():
+        elif not self._command_line and self._has_lost_terminal():
             self._on_signal(signal.SIGTERM)
         else:
             self._tasks.start("reloads", self._reload_for_signal())
@@ -246,14 +267,15 @@ class _Run:
         """Give the member the new code, and then the command. Return why that failed, or None.
 
         Args:
-            notifications: for systemd, at the end.
+            notifications: the lines that systemd gets when the reload is over.
         """
         if self._keeper.is_ending:
             return "`rafthttp member` is stopping"
-        self._latest_release = release = Release.in_directory(self._directory, time.time())
+        release = CodeRelease.in_directory(self._directory, time.time())
+        self._latest_release = release
         self._reloads_under_way += 1
         try:
-            failure = await self._load(release)
+            failure = await self._load_release(release)
         finally:
             self._reloads_under_way -= 1
         if release is self._latest_release:
@@ -263,8 +285,11 @@ class _Run:
             self._systemd.notify(*notifications)
         return failure
 
-    async def _load(self, release: Release) -> str | None:
-        """Do the work of `_reload`. If the command ends meanwhile, `run` cancels this."""
+    async def _load_release(self, release: CodeRelease) -> str | None:
+        """Reload the member and then the command. Return why that has failed, or None.
+
+        If the command ends meanwhile, `run` cancels this.
+        """
         if (refusal := await self._keeper.reload(release)) is not None:
             if self._command is not None:
                 _log.error(
@@ -283,7 +308,7 @@ class _Run:
             _log.warning("%s", failure)
         return failure
 
-    async def _reload_command(self, release: Release) -> str | None:
+    async def _reload_command(self, release: CodeRelease) -> str | None:
         """Pass HUP on. Return why the command does not run the new code yet, or None."""
         if self._passing_hang_up is None or self._passing_hang_up.done():
             self._passing_hang_up = self._tasks.start("passes HUP on", self._pass_hang_up())
@@ -317,7 +342,7 @@ class _Run:
     async def _pass_hang_up(self) -> None:
         """Send HUP once the command survives it, or restart one that would keep its old code."""
         command = self._command
-        assert command is not None, "`_load` has checked it"
+        assert command is not None, "`_load_release` has checked it"
         assert self._hang_up is not None, "it comes with the command"
         await self._hang_up.wait_until_safe(self._has_lost_terminal)  # a script ends with that
         self._was_hang_up_ignored = self._hang_up.is_ignored  # a reload may change that
@@ -341,6 +366,7 @@ class _Run:
             await asyncio.wait([self._command.ended], timeout=seconds)
 
     async def _end_all(self) -> None:
+        """End the processes that the command has left, then the members, and unlock the mark."""
         self._keeper.is_ending = True
         await self._tasks.close()
         if self._guard is not None and self._command is not None:
@@ -350,19 +376,19 @@ class _Run:
                     " start the server with `exec`, and never as a daemon"
                 )
             self._guard.close()
-            deadline = time.monotonic() + _LEFT_SECONDS
+            deadline = time.monotonic() + _ORPHAN_SECONDS
             while self._command.send_to_group(0) and time.monotonic() < deadline:  # noqa: ASYNC110 - they are no children
-                await asyncio.sleep(_LEFT_SECONDS / 10)
+                await asyncio.sleep(_ORPHAN_SECONDS / 10)
         seconds = END_SECONDS + self._keeper.extra_stop_seconds
         await self._children.end_all(seconds, spared=self._keeper.stop())
         self._keeper.close()
 
 
-async def _first_of(*futures: asyncio.Future[Any]) -> None:
+async def _wait_for_first(*futures: asyncio.Future[Any]) -> None:
     await asyncio.wait(futures, return_when=asyncio.FIRST_COMPLETED)
 
 
-async def _warn_if_it_stays(command: Child, seconds: float) -> None:
+async def _warn_if_still_running(command: Child, seconds: float) -> None:
     if not (await asyncio.wait([command.ended], timeout=seconds))[0]:
         _log.warning(
             "the command still runs %g s after TERM, and the jobs of this host stay stopped."

@@ -30,6 +30,6 @@ class Systemd:
 
 
 def pass_sockets_on(owner: int) -> None:
-    """In a child of the process `owner`, claim the sockets that systemd has opened for that."""
+    """Claim the sockets that systemd has opened for `owner`, the parent of this process."""
     if os.environ.get("LISTEN_PID") == str(owner):
         os.environ["LISTEN_PID"] = str(os.getpid())

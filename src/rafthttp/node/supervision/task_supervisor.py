@@ -15,9 +15,9 @@ from typing import Any, Final
 from rafthttp.host.log_lines import LOG_FORMAT
 from rafthttp.host.place.starting import RESTART_PAUSES
 from rafthttp.host.protocol.messages import Supervision
-from rafthttp.node.supervision.children import Children
+from rafthttp.node.supervision.children import SIGNAL_EXIT_BASE, Children
 from rafthttp.node.supervision.member_child import MemberChild
-from rafthttp.node.supervision.release import Release, enter_directory
+from rafthttp.node.supervision.release import CodeRelease, enter_directory
 from rafthttp.node.supervision.reloads import serve_reloads
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.backoff import backoff
@@ -57,11 +57,11 @@ class _TaskSupervisor:
     def __init__(self, supervision: Supervision, directory: str, watchdog: float) -> None:
         self._supervision = supervision
         self._directory = directory
-        self._watchdog = watchdog
+        self._watchdog_seconds = watchdog
         self._children = Children()
         self._tasks = Supervisor("rafthttp worker")
         self._workers: list[MemberChild] = []
-        """The present one, and those that start or finish their tasks."""
+        """This holds the current task worker, and workers that start or finish their tasks."""
         self._reloads: list[asyncio.Future[str | None]] = []
         self._member_pid = 0
         """The latest member whose arrival was handled."""
@@ -85,10 +85,11 @@ class _TaskSupervisor:
         return self._exit_code
 
     def _handle_stop_signal(self, number: signal.Signals) -> None:
+        """Stop gracefully at the first signal. Kill the workers at a later INT or QUIT."""
         if self._keeping.cancel():
             _log.info("stopping once the running tasks have had their time. Ctrl-C ends them now")
         elif number != signal.SIGTERM:  # a supervisor may send TERM twice
-            self._exit_code = 128 + number
+            self._exit_code = SIGNAL_EXIT_BASE + number
             for worker in self._workers:
                 worker.child.send(signal.SIGKILL)
 
@@ -102,7 +103,8 @@ class _TaskSupervisor:
         return outcome
 
     async def _keep_worker(self) -> None:
-        worker = await self._start_worker(Release.in_directory(self._directory))
+        """Run a task worker until cancelled. Replace it at a reload, or if it ends or hangs."""
+        worker = await self._start_worker(CodeRelease.in_directory(self._directory))
         while True:
             self._changed.clear()
             if worker.report.member_pid not in (0, self._member_pid):
@@ -121,7 +123,7 @@ class _TaskSupervisor:
         # After a crash, the member keeps its release even if the link has moved.
         may_have_moved = directory is None or directory != self._member_directory
         self._member_directory = directory
-        has_moved = may_have_moved and worker.release != Release.in_directory(self._directory)
+        has_moved = may_have_moved and worker.release != CodeRelease.in_directory(self._directory)
         if worker.report.is_outdated or has_moved:
             _log.info("the member is new and the code has changed, so the task worker loads it")
             self._request_reload()
@@ -132,7 +134,7 @@ class _TaskSupervisor:
         self._reloads = []
         failure = None
         try:
-            successor = await self._start_worker(Release.in_directory(self._directory))
+            successor = await self._start_worker(CodeRelease.in_directory(self._directory))
         except ConfigError as error:
             failure = f"the tasks keep their old code: {error}"
             _log.error("%s", failure)
@@ -160,13 +162,13 @@ class _TaskSupervisor:
             except ConfigError as error:
                 reason = str(error)
             failures += 1
-            release = Release.in_directory(self._directory)  # the old one may not fit the state
+            release = CodeRelease.in_directory(self._directory)  # the old one may not fit the state
         return worker
 
-    async def _start_worker(self, release: Release) -> MemberChild:
+    async def _start_worker(self, release: CodeRelease) -> MemberChild:
         """Return a further task worker once it has attached, or raise `ConfigError`."""
         worker = MemberChild(
-            self._children, self._supervision, release, self._watchdog, self._changed.set
+            self._children, self._supervision, release, self._watchdog_seconds, self._changed.set
         )
         self._workers = [*(other for other in self._workers if other.end is None), worker]
         await self._wait_until(lambda: worker.place is not None or worker.end is not None)

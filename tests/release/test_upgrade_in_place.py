@@ -1,0 +1,84 @@
+"""Running processes of release 0.6 start today's member after pip has replaced their files.
+
+They name the member's module and its pages as 0.6 did, and can import no module of 0.6 any more.
+"""
+
+import os
+import shutil
+import signal
+from dataclasses import replace
+
+import pytest
+
+from harness.hosts import Hosts, gunicorn, supervised, uvicorn
+from harness.releases import FIRST_WITH_QUEUES, Library, build
+from harness.waiting import wait_until
+
+pytestmark = [pytest.mark.slow, pytest.mark.process]
+
+SERVERS = {
+    "supervised gunicorn": supervised(gunicorn(workers=1)),
+    "supervised uvicorn with --listen": supervised(uvicorn(workers=2), listens=True),
+    "gunicorn": gunicorn(workers=1),
+    "uvicorn": uvicorn(workers=2),
+}
+
+NODE = "node = Node(Ledger)"
+# Release 0.6 has no package `rafthttp.host`.
+LOG_THE_LIBRARY = """
+import sys
+library = "today" if "rafthttp.host" in sys.modules else "0.6"
+logging.warning("process %d has the library of %s", os.getpid(), library)
+"""
+
+
+@pytest.fixture(params=SERVERS)
+def host(request, today, tmp_path):
+    """A host with one write, whose processes are of 0.6 and whose files are today's."""
+    installation = tmp_path / "site-packages"
+    shutil.copytree(build(FIRST_WITH_QUEUES).source, installation)
+    server = replace(SERVERS[request.param], library=Library("installed", installation))
+    with Hosts(tmp_path, server, size=1, starts=False) as (host,):
+        (host.code / "manage.py").unlink()
+        host.edit("shared.py", NODE, NODE + LOG_THE_LIBRARY)
+        host.start()
+        host.wait_ready()
+        host.wait_for_workers()
+        host.write("before")
+        assert has_library(host, host.member(), "0.6")
+        shutil.rmtree(installation)
+        # As with pip, the files get the time of their installation.
+        shutil.copytree(today.source, installation, copy_function=shutil.copy)
+        yield host
+
+
+def has_library(host, pid, name):
+    return f"process {pid} has the library of {name}" in host.output()
+
+
+def check_successor(host, old_member):
+    """Check that today's member has replaced the old one, has its data and takes writes."""
+    new_member = host.member(other_than=old_member)
+    host.wait_ready()
+    assert has_library(host, new_member, "today")
+    host.write("after")
+    assert host.read() == ["before", "after"]
+    assert "ImportError" not in host.output()
+    assert "ModuleNotFoundError" not in host.output()
+
+
+def test_a_reload_starts_todays_member_and_workers(host):
+    old_member = host.member()
+    old_workers = set(host.workers())
+    host.send(signal.SIGHUP)
+    wait_until(lambda: old_workers.isdisjoint(host.workers()), "the old workers have ended")
+    assert all(has_library(host, pid, "today") for pid in host.wait_for_workers())
+    check_successor(host, old_member)
+
+
+def test_todays_member_replaces_a_killed_one_and_serves_the_old_workers(host):
+    old_member = host.member()
+    old_workers = set(host.workers())
+    os.kill(old_member, signal.SIGKILL)
+    check_successor(host, old_member)
+    assert set(host.workers()) == old_workers

@@ -23,6 +23,8 @@ from rafthttp import (
 )
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.member import agreement
+from rafthttp.member.copies import sweeps
+from rafthttp.member.releases import activation, offer
 
 
 class Seats(StateMachine):
@@ -113,11 +115,11 @@ async def test_commands_wait_while_the_workers_of_a_new_leader_attach(tmp_path):
 
 @pytest.mark.slow
 async def test_the_commands_of_all_members_wait_for_a_new_leaders_round(tmp_path, monkeypatch):
-    may_ask, ask_all = asyncio.Event(), agreement.Agreement._ask_all
+    may_ask, run_round = asyncio.Event(), agreement.Agreement._run_round
 
     async def late_round(self):
         await may_ask.wait()
-        await ask_all(self)
+        await run_round(self)
 
     async with TypedNodes[Any](tmp_path, Seats) as nodes:
         await nodes.running[0].call(Seats.book, "a")
@@ -125,7 +127,7 @@ async def test_the_commands_of_all_members_wait_for_a_new_leaders_round(tmp_path
             await node.read()
         for number in range(3):
             await nodes.stop(number)
-        monkeypatch.setattr(agreement.Agreement, "_ask_all", late_round)
+        monkeypatch.setattr(agreement.Agreement, "_run_round", late_round)
         started = [await nodes.start(number, AuditedSeats) for number in range(3)]
         for node in started:
             await node.read()
@@ -165,7 +167,7 @@ async def test_a_difference_in_the_last_command_shows_on_a_quiet_site(tmp_path, 
         odd = await nodes.start(number, release(fee=3))
         await call(leader, "open_accounts", 1)
         await odd.read()
-        monkeypatch.setattr(agreement, "_IDLE_SWEEPS_MAX", 0)
+        monkeypatch.setattr(sweeps, "_IDLE_SWEEPS_MAX", 0)
         await call(leader, "open_accounts", 1)
         await call(leader, "pay", 0, 30)
         await until_withheld(odd)
@@ -173,14 +175,14 @@ async def test_a_difference_in_the_last_command_shows_on_a_quiet_site(tmp_path, 
 
 @pytest.mark.slow
 async def test_an_idle_leader_writes_one_entry_after_each_burst(monkeypatch):
-    rounds, ask_all = [], agreement.Agreement._ask_all
+    rounds, run_round = [], agreement.Agreement._run_round
 
     async def counted_round(self):
-        await ask_all(self)
+        await run_round(self)
         rounds.append(self)
 
     compare_often(monkeypatch)
-    monkeypatch.setattr(agreement.Agreement, "_ask_all", counted_round)
+    monkeypatch.setattr(agreement.Agreement, "_run_round", counted_round)
     async with Node(Seats) as node:
         fsm = node._typed.fsm
         for _ in range(2):
@@ -196,8 +198,8 @@ async def test_an_idle_leader_writes_one_entry_after_each_burst(monkeypatch):
 
 @pytest.mark.slow
 async def test_a_new_cluster_with_different_programs_calls_nothing(tmp_path, caplog, monkeypatch):
-    monkeypatch.setattr(agreement, "_FIRST_INACTIVE_SECONDS", 0.1)
-    monkeypatch.setattr(agreement, "_INACTIVE_REMINDER_SECONDS", 0.1)
+    monkeypatch.setattr(activation, "_FIRST_INACTIVE_SECONDS", 0.1)
+    monkeypatch.setattr(activation, "_INACTIVE_REMINDER_SECONDS", 0.1)
     nodes = TypedNodes[Any](tmp_path, Seats)
     try:
         first = await nodes.start(0)
@@ -264,31 +266,31 @@ async def test_a_difference_in_an_old_item_is_reported_after_any_members_snapsho
 
 @pytest.mark.slow
 async def test_a_large_idle_state_is_compared_once_and_again_after_a_command(monkeypatch):
-    rounds, sweeps = [], []
-    ask_all = agreement.Agreement._ask_all
+    rounds, comparisons = [], []
+    run_round = agreement.Agreement._run_round
 
     async def counted_round(self):
-        await ask_all(self)
+        await run_round(self)
         rounds.append(self)
 
     async def long_sweep(self, *_):
         await node.call(ClusterState.compare, [])
         await node.raft.snapshot()  # so many entries make one due
-        sweeps.append(self)
-        return 4 * agreement._SWEEP_ENTRIES
+        comparisons.append(self)
+        return 4 * sweeps._SWEEP_ENTRIES
 
     monkeypatch.setattr(agreement, "_PAUSE_SECONDS", 0.005)
-    monkeypatch.setattr(agreement, "_SWEEP_PAUSE_FACTOR", 0)
-    monkeypatch.setattr(agreement.Agreement, "_ask_all", counted_round)
-    monkeypatch.setattr(agreement.Agreement, "_sweep", long_sweep)
+    monkeypatch.setattr(sweeps, "_SWEEP_PAUSE_FACTOR", 0)
+    monkeypatch.setattr(agreement.Agreement, "_run_round", counted_round)
+    monkeypatch.setattr(sweeps.Sweeper, "_sweep_state", long_sweep)
     async with Node(Seats) as node:
         for count in (1, 2):
             await node.call(Seats.book, str(count))
             await node.raft.snapshot()
-            await until(lambda count=count: len(sweeps) >= count, "a comparison")
+            await until(lambda count=count: len(comparisons) >= count, "a comparison")
             rounds.clear()
             await until(lambda: len(rounds) >= 10, "further rounds")
-            assert len(sweeps) == count
+            assert len(comparisons) == count
 
 
 @pytest.mark.slow
@@ -320,7 +322,7 @@ async def test_a_leader_leads_on_if_the_equal_copies_are_no_quorum(tmp_path, cap
 
 @pytest.mark.slow
 async def test_the_leader_names_the_members_that_hold_up_its_release(tmp_path, caplog, monkeypatch):
-    monkeypatch.setattr(agreement, "_INACTIVE_SECONDS", 0.0)
+    monkeypatch.setattr(activation, "_INACTIVE_SECONDS", 0.0)
     async with TypedNodes[Any](tmp_path, Seats) as nodes:
         await nodes.running[0].call(Seats.book, "a")
         absent = nodes.running[2].id
@@ -336,9 +338,9 @@ async def test_the_leader_names_the_members_that_hold_up_its_release(tmp_path, c
 @pytest.mark.parametrize(
     ("owner", "name"),
     [
-        (agreement.Agreement, "_ask_all"),
-        (agreement.Agreement, "_sweep_when_due"),
-        (agreement.Agreement, "_follow_upgrades"),
+        (agreement.Agreement, "_run_round"),
+        (sweeps.Sweeper, "run"),
+        (offer.Offer, "follow_upgrades"),
     ],
 )
 async def test_an_internal_error_is_logged_and_the_work_goes_on(

@@ -6,7 +6,7 @@ import pytest
 
 from harness.server_simulator.releases.shops import Shops
 from harness.server_simulator.runs import simulated
-from rafthttp.member import agreement
+from rafthttp.member.copies import polling
 
 pytestmark = [pytest.mark.interpreted, pytest.mark.slow]
 
@@ -50,7 +50,7 @@ def test_a_release_waits_for_a_member_that_rejoins_with_the_old_one():
 
 
 def test_a_readmitted_server_that_never_joins_delays_a_release_only_for_a_while(monkeypatch):
-    monkeypatch.setattr(agreement, "_REJOIN_SECONDS", 3.0)
+    monkeypatch.setattr(polling, "_REJOIN_SECONDS", 3.0)
 
     async def scenario(shops, last):
         raft = shops.all[0].raft

@@ -35,7 +35,7 @@ from rafthttp import (
 from rafthttp.cli import run
 from rafthttp.http import Administrator, dial_tcp, read_secrets
 from rafthttp.member import agreement
-from rafthttp.member.copies import disputes
+from rafthttp.member.copies import disputes, sweeps
 from rafthttp.member.copies.disputes import next_dispute
 from rafthttp.member.copies.guard import CopyGuard
 from rafthttp.member.copies.reports import Condition, Question, StateReport, Verdict
@@ -242,7 +242,7 @@ async def test_a_removal_finds_a_difference_that_no_round_has_seen(tmp_path):
 
 @pytest.mark.slow
 async def test_a_removal_finds_a_difference_that_no_sample_has(tmp_path, monkeypatch):
-    monkeypatch.setattr(agreement, "_BRIEF_SWEEP_SECONDS", TIMEOUT_SECONDS)
+    monkeypatch.setattr(sweeps, "_BRIEF_SWEEP_SECONDS", TIMEOUT_SECONDS)
     async with cluster(tmp_path, RIGHT, RIGHT) as nodes:
         first, second = nodes.running.values()
         async with parts(first).agreement.deciding, parts(second).agreement.deciding:

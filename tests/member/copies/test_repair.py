@@ -38,8 +38,9 @@ from rafthttp import (
 from rafthttp.cli import run
 from rafthttp.http import Administrator, dial_tcp, read_secrets
 from rafthttp.member.copies.guard import CopyGuard
-from rafthttp.member.copies.judge import Judge, Sweep
+from rafthttp.member.copies.judge import Judge
 from rafthttp.member.copies.reports import Condition, Question, StateReport
+from rafthttp.member.copies.sweeps import Sweep
 from rafthttp.node.web.metrics import _metrics
 from rafthttp.raft import FileSnapshotStore, SqliteStore
 from rafthttp.raft.errors import SnapshotError
@@ -530,7 +531,10 @@ async def test_another_result_gives_a_warning_and_a_whole_comparison(tmp_path, c
         with pytest.raises((ValueError, KeyError, OverflowError)):
             await call(nodes.running[0], "order", "a", 1)
         agreement = nodes.running[nodes.leader]._runner.parts().agreement
-        await until(lambda: agreement._judged >= agreement._last_sweep.after > 0, "a comparison")
+        await until(
+            lambda: agreement._judged_index >= agreement._sweeper.last_sweep.after > 0,
+            "a comparison",
+        )
         assert re.search(
             r"Shop\.order\(\) at log index \d+ has returned another result", caplog.text
         )

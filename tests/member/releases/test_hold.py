@@ -12,7 +12,7 @@ from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import Node, StateMachine, VersionError, cli, command
 from rafthttp.member import agreement
 from rafthttp.member.operations import releases
-from rafthttp.member.releases import filled, hold
+from rafthttp.member.releases import activation, filled, hold
 from rafthttp.member.releases.hold_file import has_hold, store_hold
 
 
@@ -212,7 +212,7 @@ async def test_a_filled_field_is_named_and_needs_force(tmp_path, run, caplog):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("owner", "step"), [(releases, "_activate"), (agreement.Agreement, "write")]
+    ("owner", "step"), [(releases, "_activate"), (activation.Activator, "write_activation")]
 )
 async def test_no_write_is_discarded_that_comes_during_the_activation(
     tmp_path, run, monkeypatch, owner, step
@@ -223,7 +223,7 @@ async def test_no_write_is_discarded_that_comes_during_the_activation(
     async def after_a_write(*arguments, **options):
         if not writes:  # `run` may repeat the command
             writes.append(asyncio.create_task(call(node, "book", "box")))
-        await asyncio.wait(writes, timeout=0.3 if step == "write" else None)
+        await asyncio.wait(writes, timeout=0.3 if step == "write_activation" else None)
         return await original(*arguments, **options)
 
     async with TypedNodes(tmp_path, Seats, size=1) as nodes:
@@ -233,7 +233,7 @@ async def test_no_write_is_discarded_that_comes_during_the_activation(
         await call(node, "book", "b")
         monkeypatch.setattr(owner, step, after_a_write)
         code, text = await run(node, "release", "activate")
-        assert code == (0 if step == "write" else 1), text
+        assert code == (0 if step == "write_activation" else 1), text
         await asyncio.gather(*writes)
         await call(node, "book", "c")
         assert (await node.read()).boxes == ["box"]

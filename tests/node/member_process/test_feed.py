@@ -15,6 +15,7 @@ from harness.sizes import some_quick
 from harness.waiting import until
 from rafthttp import Config, Node, RaftError, StateMachine, VersionError, command
 from rafthttp.member import agreement
+from rafthttp.member.releases import activation
 from rafthttp.node.member_process import feed
 from rafthttp.raft.errors import CorruptLogError
 
@@ -80,7 +81,7 @@ async def test_a_new_member_gives_old_workers_time_to_come_back(
 ) -> None:
     async with LinkedHost() as host:
         monkeypatch.setattr(agreement, "_PAUSE_SECONDS", 0.01)
-        monkeypatch.setattr(agreement, "_INACTIVE_SECONDS", 0.02)
+        monkeypatch.setattr(activation, "_INACTIVE_SECONDS", 0.02)
         monkeypatch.setattr(feed, "_RETURN_SECONDS", 1000.0)
         async with Node(Notes, data_dir=tmp_path) as old:
             await old.call(Notes.add, "a")
@@ -98,8 +99,8 @@ async def test_no_release_is_activated_while_a_worker_runs_the_old_program(
 ) -> None:
     async with LinkedHost() as host:
         monkeypatch.setattr(agreement, "_PAUSE_SECONDS", 0.01)
-        monkeypatch.setattr(agreement, "_INACTIVE_SECONDS", 0.05)
-        monkeypatch.setattr(agreement, "_INACTIVE_REMINDER_SECONDS", 0.05)
+        monkeypatch.setattr(activation, "_INACTIVE_SECONDS", 0.05)
+        monkeypatch.setattr(activation, "_INACTIVE_REMINDER_SECONDS", 0.05)
         async with TypedNodes[Any](tmp_path, Notes) as nodes:
             await nodes.running[0].call(Notes.add, "a")
             for number in range(3):

@@ -13,8 +13,14 @@ from contextlib import suppress
 from typing import Any, Final
 
 from rafthttp.http.removal import check_state_lost
-from rafthttp.member.copies.judge import Ask, Reports
-from rafthttp.member.copies.reports import ANSWER_SECONDS, Condition, Question, StateReport
+from rafthttp.member.copies.reports import (
+    ANSWER_SECONDS,
+    Ask,
+    Condition,
+    Question,
+    Reports,
+    StateReport,
+)
 from rafthttp.raft.errors import ConfigurationChangeError, Outcome, TimedOutError
 from rafthttp.raft.raft import Raft, copy_control
 from rafthttp.raft.types import Configuration, Index, Server
@@ -140,7 +146,7 @@ class Disputes:
         with suppress(TimeoutError):
             async with asyncio.timeout(_BRIEF_SECONDS if is_silent else seconds):
                 report = await self._ask(member.id, Question(index))
-                if await self._has_lost_state(member, report):
+                if await self._has_no_copy(member, report):
                     return report
                 while _is_behind(report):
                     await asyncio.sleep(_PAUSE_SECONDS)
@@ -153,16 +159,21 @@ class Disputes:
         is_withheld = member.id in dispute.withheld and (report is None or report.condition)
         if is_withheld and member.id not in dispute.answered:
             return False
-        return not await self._has_lost_state(member, report)
+        return not await self._has_no_copy(member, report)
 
-    async def _has_lost_state(self, member: Server, report: StateReport | None) -> bool:
+    async def _has_no_copy(self, member: Server, report: StateReport | None) -> bool:
         if not _is_behind(report):
             return False
-        try:
-            await check_state_lost(self._raft, member, ANSWER_SECONDS)
-        except ConfigurationChangeError:
-            return False
-        return True
+        return await has_lost_state(self._raft, member)
+
+
+async def has_lost_state(raft: Raft, member: Server) -> bool:
+    """Return whether a member is shown to have lost its stored state. In doubt, return False."""
+    try:
+        await check_state_lost(raft, member, ANSWER_SECONDS)
+    except ConfigurationChangeError:
+        return False
+    return True
 
 
 def _is_behind(report: StateReport | None) -> bool:

@@ -21,11 +21,12 @@ import math
 import random
 import time
 from collections import Counter
-from collections.abc import Awaitable, Callable, Mapping
-from typing import Any, Final, NamedTuple, TypeAlias
+from collections.abc import Mapping
+from typing import Any, Final
 
 from rafthttp.member.copies.guard import REPAIR_ADVICE
-from rafthttp.member.copies.reports import Condition, Question, StateReport, Verdict
+from rafthttp.member.copies.reports import Ask, Condition, Question, Reports, StateReport, Verdict
+from rafthttp.member.copies.sweeps import Sweep
 from rafthttp.raft.raft import Raft, applied_reader
 from rafthttp.raft.types import Index, ServerID
 from rafthttp.state.replica.dispute import Dispute
@@ -38,21 +39,6 @@ _RETRY_SECONDS: Final = 10.0
 _REMINDER_SECONDS: Final = 600.0
 """Between two warnings of different results."""
 
-Reports: TypeAlias = dict[ServerID, StateReport]
-Ask: TypeAlias = Callable[[ServerID, Question], Awaitable[StateReport | None]]
-"""Returns the report of a member, which may be this one, or None if it does not answer."""
-
-
-class Sweep(NamedTuple):
-    """The last commands before and after a comparison of the whole state."""
-
-    before: Index = 0
-    after: Index = 0
-
-    def covers(self, index: Index, question: Question) -> bool:
-        """Return whether the checksums for a question cover the whole state behind an index."""
-        return index <= self.before and self.after <= question.index
-
 
 class Judge:
     """Compares the copies while this member leads. Each leadership has a new one.
@@ -64,7 +50,9 @@ class Judge:
     """
 
     def __init__(self, raft: Raft, fsm: TypedFSM[Any], ask: Ask) -> None:
-        self._raft, self._fsm, self._ask = raft, fsm, ask
+        self._raft = raft
+        self._fsm = fsm
+        self._ask = ask
         self.differing: Mapping[ServerID, Index] = {}
         self.sweep_from: Index = 0
         self._agreed: dict[ServerID, Index] = {}
@@ -82,7 +70,8 @@ class Judge:
         """Judge the answers to one question. `reports` has this member's own, too."""
         self._dispute = reports[self._raft.id].dispute or Dispute()
         if self._replacements != (count := applied_reader(self._raft).replacements):
-            self._replacements, self._restored = count, self._raft.applied_index
+            self._replacements = count
+            self._restored = self._raft.applied_index
         if question.index < self._restored and not any(one.condition for one in reports.values()):
             return
         self.sweep_from = max(self.sweep_from, *(one.replayed for one in reports.values()))
@@ -128,7 +117,8 @@ class Judge:
         """
         usable = _usable(reports)
         for (name, report), (other, ahead) in itertools.permutations(usable.items(), 2):
-            start, index = report.start, ahead.start.known
+            start = report.start
+            index = ahead.start.known
             if report.checksum == ahead.checksum or reports[name].condition:
                 continue
             has_led = ahead.start.answered > start.known
@@ -140,7 +130,8 @@ class Judge:
             if own is None or theirs is None:
                 return False
             if theirs.checksum is not None and own.checksum not in (None, theirs.checksum):
-                differs, run = Condition.REPLAY_DIFFERS, (index, theirs.checksum)
+                differs = Condition.REPLAY_DIFFERS
+                run = (index, theirs.checksum)
                 await self._tell(name, question, reports, differs, start.known + 1, first_run=run)
         return True
 
@@ -160,7 +151,8 @@ class Judge:
                 for other in sure:
                     since = Question(question.index, report.replayed)
                     earlier = await self._ask(other, Question(report.replayed))
-                    own, theirs = await self._ask(name, since), await self._ask(other, since)
+                    own = await self._ask(name, since)
+                    theirs = await self._ask(other, since)
                     if earlier is None or own is None or theirs is None:
                         return False
                     # Otherwise it had differed before its restart, or a later command has had
@@ -206,7 +198,8 @@ class Judge:
 
     def _usual(self, checksums: Mapping[ServerID, int]) -> set[ServerID]:
         """Return the members with the checksum of a majority of voters, or else of most members."""
-        own, counts = checksums[self._raft.id], Counter(checksums.values())
+        own = checksums[self._raft.id]
+        counts = Counter(checksums.values())
         groups = {one: {name for name in checksums if checksums[name] == one} for one in counts}
         usual = max(
             counts, key=lambda one: (self._is_majority(groups[one]), counts[one], one == own)
@@ -227,7 +220,8 @@ class Judge:
         self, name: ServerID, question: Question, reports: Reports, sweep: Sweep
     ) -> None:
         """Find out up to where a member had the state of this one."""
-        own, report = reports[self._raft.id], reports[name]
+        own = reports[self._raft.id]
+        report = reports[name]
         if name in self._other_results:  # `_agreed` is where they began
             if report.checksum != own.checksum:
                 return
@@ -249,15 +243,18 @@ class Judge:
         history = self._fsm.history
         agreed = max(agreed, history.floor)
         indexes = [at for at in history.after(agreed) if at < question.index]
-        first, end = 0, len(indexes)  # the answer is before `end`
+        first = 0
+        end = len(indexes)
         while first < end:
             middle = (first + end) // 2
             asked = Question(indexes[middle], min(question.after, indexes[middle]))
-            own, report = await self._ask(self._raft.id, asked), await self._ask(name, asked)
+            own = await self._ask(self._raft.id, asked)
+            report = await self._ask(name, asked)
             if own is None or report is None or report.checksum is None:
                 break
             if _is_same(own, report):
-                first, agreed = middle + 1, indexes[middle]
+                first = middle + 1
+                agreed = indexes[middle]
             else:
                 end = middle
         return agreed

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from enum import IntEnum
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
 import msgspec
 
+from rafthttp.raft.types import ServerID
 from rafthttp.state.replica.dispute import Dispute
 
 STATE: Final = "state"
@@ -138,3 +140,8 @@ class StateReport(NamedTuple):
     def without_dispute(self) -> tuple[object, ...]:
         """Return the fields that release 0.6 can read."""
         return self[: self._fields.index("dispute")]
+
+
+Reports: TypeAlias = dict[ServerID, StateReport]
+Ask: TypeAlias = Callable[[ServerID, Question], Awaitable[StateReport | None]]
+"""This function returns the report of any member, even the local one, or None if it is silent."""

@@ -88,7 +88,7 @@ async def _search_members(raft: Raft, agreement: Agreement) -> set[str]:
     if raft.state is not State.LEADER:
         text = f"nothing was activated: {raft.id} does not lead"
         raise NotLeaderError(text, leader=raft.leader_with_id())
-    _, obstacles = await agreement.activation_despite_hold()
+    _, obstacles = await agreement.activator.prepare_activation()
     _check_members(obstacles)  # before a long wait for a silent member
     members = raft.get_configuration().configuration
     reports, failures = await agreement.hold.ask(members, Step.SEARCH, _SEARCH_SECONDS)
@@ -103,18 +103,18 @@ async def _activate(
     term = raft.current_term
     members = raft.get_configuration().configuration
     await raft.read_index(timeout=_SEARCH_SECONDS)
-    activation, obstacles = await agreement.activation_despite_hold()
+    activation, obstacles = await agreement.activator.prepare_activation()
     _check_members(obstacles)
     done = "The members' release was already active"
     if activation is not None:
         _check_losses(filled, agreement.dispute, force=force)
-        agreement.hold_commands_back()
+        agreement.activator.pause_commands()
         await _settle(raft)
         filled = filled.union(await hold.filled.search())
         _check_losses(filled, agreement.dispute, force=force)
         if raft.current_term != term or raft.get_configuration().configuration != members:
             raise _RefusedError(503, "the leader or the members have just changed. Try again")
-        await agreement.write(activation, term, _SEARCH_SECONDS)
+        await agreement.activator.write_activation(activation, term, _SEARCH_SECONDS)
         done = "The new release is active"
         if filled:
             done += f", and has reset {', '.join(sorted(filled))}"

@@ -1,0 +1,225 @@
+"""`Activator`: the leader makes its program the active release, once all members run it.
+
+Each member offers a digest of what its program knows (`Offer`). When all offer the same one, and it
+is not the active one, the leader writes an *activation*: an entry from which on all members use
+that program. The commands of a new leader wait for its first round (`TypedFSM.awaits_round`), so
+that they follow the activation. A `Hold` puts the activation off.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+import time
+from typing import Any, Final
+
+from rafthttp.member.copies.format_change import OUTDATED, UNCHECKED, UNFIT
+from rafthttp.member.copies.guard import CopyGuard
+from rafthttp.member.copies.polling import CHECK, Poll, Poller
+from rafthttp.member.copies.reports import (
+    ANSWER_SECONDS,
+    Condition,
+    Question,
+)
+from rafthttp.member.releases.hold import without_hold
+from rafthttp.member.releases.offer import MIXED, Offer
+from rafthttp.raft.errors import (
+    EntryTooLargeError,
+)
+from rafthttp.raft.raft import Raft
+from rafthttp.raft.types import ServerID
+from rafthttp.state.replica.fsm import TypedFSM
+from rafthttp.state.sessions.envelope import plain
+
+_log: Final = logging.getLogger("rafthttp.node")
+
+_READY_SECONDS: Final = 2.0
+"""A new leader's commands wait this long if all members run its program, but one is not ready for
+it. A member with workers needs about a second. `rafthttp release activate` waits as long."""
+
+_RETRY_SECONDS: Final = 0.2
+"""`rafthttp release activate` pauses this long between two polls of members that are not ready."""
+
+_INACTIVE_SECONDS: Final = 30.0
+"""After this time, the leader warns that its program is not active."""
+_FIRST_INACTIVE_SECONDS: Final = 5.0
+"""The leader of a new cluster warns sooner, because all calls fail until a program is active."""
+_INACTIVE_REMINDER_SECONDS: Final = 600.0
+"""The leader repeats the warning about its inactive program after this time."""
+
+
+class Activator:
+    """Decides from the members' reports whether to activate this member's program.
+
+    Attributes:
+        leads_since: At this monotonic time, the member had the first round of its latest term as
+            the leader. The time moves on while the program waits for its first use.
+    """
+
+    def __init__(
+        self, raft: Raft, fsm: TypedFSM[Any], guard: CopyGuard, offer: Offer, poller: Poller
+    ) -> None:
+        self._raft = raft
+        self._fsm = fsm
+        self._guard = guard
+        self._offer = offer
+        self._poller = poller
+        self.leads_since = -math.inf
+        self._led_term = 0
+        self._warn_at: float | None = None
+        """At this monotonic time, the leader warns that its program is not active."""
+        self._was_unused = False
+        """This is true if the program still waited for its first use in the last round."""
+
+    def note_leadership(self, term: int) -> None:
+        """Record the time of the first round that this member leads in a term."""
+        if term != self._led_term:
+            self._led_term = term
+            self.leads_since = time.monotonic()
+
+    def cancel_warning(self) -> None:
+        """Stop counting the time until the warning that this program is not active."""
+        self._warn_at = None
+
+    async def activate_if_due(self, poll: Poll, term: int) -> None:
+        """Write an activation if all members are ready, and resume the commands that wait for it.
+
+        Without an activation the commands resume too, unless the members are about to be ready.
+        """
+        fsm = self._fsm
+        if self._was_unused:  # the workers may only begin to attach now
+            self.leads_since = time.monotonic()
+        self._was_unused = fsm.waits_for_use
+        activation = self._build_activation(poll, despite_hold=not fsm.rules.active)
+        if activation is not None:
+            await self.write_activation(activation, term)
+            return
+        unready_digests = set(self.collect_digests(poll).values()) - {fsm.digest}
+        is_nearly_ready = unready_digests in ({fsm.digest + MIXED}, {fsm.digest + UNCHECKED})
+        if not is_nearly_ready or time.monotonic() >= self.leads_since + _READY_SECONDS:
+            self._resume_commands(term)
+        if unready_digests == {fsm.digest + OUTDATED}:  # nothing else delays format 2
+            await self._repeat_checks(poll)
+
+    async def _repeat_checks(self, poll: Poll) -> None:
+        """Make this member and the polled ones repeat their checks for format 2, if outdated."""
+        self._offer.repeat_check()
+        await asyncio.gather(*(self._poller.request_report(member, CHECK) for member in poll))
+
+    async def prepare_activation(self) -> tuple[bytes | None, list[str]]:
+        """Poll the members until only a hold delays the activation, or a short time has passed.
+
+        Returns:
+            The activation entry, or None; and the reasons against an activation. There is neither
+            an entry nor a reason if the program is active already.
+        """
+        deadline = time.monotonic() + _READY_SECONDS
+        while True:
+            poll = await self._poller.ask_others(Question(0))
+            if activation := self._build_activation(poll, despite_hold=True):
+                return activation, []
+            obstacles = self._list_obstacles(poll)
+            if self._fsm.rules.differ and not obstacles:
+                obstacles = ["the leader cannot use its copy, or checks for format 2 are under way"]
+            if not obstacles or time.monotonic() >= deadline:
+                return None, obstacles
+            await self._repeat_checks(poll)
+            await asyncio.sleep(_RETRY_SECONDS)
+
+    async def write_activation(
+        self, activation: bytes, term: int, seconds: float = ANSWER_SECONDS
+    ) -> None:
+        """Replicate an activation, and let the commands go on that have waited for it."""
+        activated_index = self._fsm.activated_index
+        try:
+            await self._raft.apply(plain(activation), timeout=seconds)
+        except EntryTooLargeError:
+            self._resume_commands(term)
+            raise
+        self._resume_commands(term)
+        if self._fsm.activated_index > activated_index:
+            _log.info(
+                "%s: the new release is active from log index %d on",
+                self._raft.id,
+                self._fsm.activated_index,
+            )
+
+    def pause_commands(self) -> None:
+        """Let new commands wait for an activation, or else for the next round."""
+        self._fsm.asked_term = 0
+
+    def _resume_commands(self, term: int) -> None:
+        """Record that the leader has polled the members in this term, and wake waiting commands."""
+        were_waiting = self._fsm.awaits_round(term)
+        self._fsm.asked_term = term
+        if were_waiting:
+            self._fsm.cluster_waiters.wake()
+
+    def _build_activation(self, poll: Poll, *, despite_hold: bool) -> bytes | None:
+        """Return the entry that makes this program active, or None unless all members are ready."""
+        rules = self._fsm.rules
+        digest = self._fsm.digest
+        if not rules.differ or rules.refusal is not None:
+            return None  # the program is active already, or cannot follow the active one
+        if rules.active and None in poll.values():
+            return None  # only a cluster's first activation does not wait for silent members
+        if self._guard.condition is not Condition.USABLE:
+            return None
+        digests = {
+            offered for offered in self.collect_digests(poll).values() if offered is not None
+        }
+        if despite_hold:
+            digests = set(map(without_hold, digests))
+        if digests == {digest}:
+            return rules.activation()
+        have_all_checked = digests <= {digest, digest + OUTDATED, digest + UNFIT}
+        if rules.is_format_1 and digest + UNFIT in digests and have_all_checked:
+            # Format 2 cannot keep some member's state, so the program becomes active in format 1.
+            return self._offer.format_change.activation()
+        return None
+
+    def collect_digests(self, poll: Poll) -> dict[ServerID, bytes | None]:
+        """Return what each member offers, also this one. None stands for a silent member."""
+        offered: dict[ServerID, bytes | None] = {self._raft.id: self._offer.digest}
+        for member, report in poll.items():
+            offered[member.id] = report.digest if report else None
+        return offered
+
+    def _list_obstacles(self, poll: Poll) -> list[str]:
+        """Name the members that keep this program from becoming active, apart from a hold."""
+        digest = self._fsm.digest
+        cause_by_digest = {
+            None: "does not answer",
+            digest + MIXED: "has a worker that runs another program (restart its web server)",
+            digest + UNCHECKED: "has not yet checked its state for format 2",
+            digest + UNFIT: "has a state that format 2 cannot keep (its log names the field)",
+        }
+        causes = []
+        for server_id, offered in self.collect_digests(poll).items():
+            program = None if offered is None else without_hold(offered)
+            if program not in (digest, digest + OUTDATED):
+                causes.append(f"{server_id} {cause_by_digest.get(program, 'runs another program')}")
+        return causes
+
+    def warn_if_inactive(self, poll: Poll) -> None:
+        """Name the members that have kept this program from becoming active for long."""
+        rules = self._fsm.rules
+        now = time.monotonic()
+        if not rules.differ or rules.refusal is not None:
+            self._warn_at = None
+            return
+        if self._warn_at is None:
+            self._warn_at = now + (_INACTIVE_SECONDS if rules.active else _FIRST_INACTIVE_SECONDS)
+        if now < self._warn_at:
+            return
+        if causes := self._list_obstacles(poll):
+            self._warn_at = now + _INACTIVE_REMINDER_SECONDS
+            _log.warning(
+                "%s: the program of this leader is not active yet, because %s. Until it is, %s."
+                " Start the same program on every member, or remove a member that is gone. A"
+                " default such as datetime.now() or uuid4() makes every process another program",
+                self._raft.id,
+                ", ".join(causes),
+                "nothing new in it takes effect" if rules.active else "all calls fail",
+            )

@@ -61,7 +61,7 @@ def differing_copies_answer(patch: Patch) -> None:
 
 def outvoted_copies_go_on(patch: Patch) -> None:
     """A copy that differs from a majority stays ready."""
-    patch.set(CopyGuard, "_differ", _nothing)
+    patch.set(CopyGuard, "_withhold_outvoted", _nothing)
 
 
 def differing_copies_take_snapshots(patch: Patch) -> None:

@@ -259,7 +259,7 @@ async def test_a_failed_repair_leaves_a_copy_withheld_whose_replay_differed_mean
         await crash(nodes, 1, 2)
         guard = nodes.running[0]._runner.parts().copy.guard
         with guard.repairing("another"):
-            guard._replay_differs(Difference(5, 5, ("Shop.order()",)))
+            guard._note_replay_difference(Difference(5, 5, ("Shop.order()",)))
         assert guard.condition is Condition.REPLAY_DIFFERS
 
 
@@ -341,7 +341,7 @@ async def test_a_copy_that_differs_from_a_majority_is_withheld_until_an_operator
 async def test_a_snapshot_that_replaces_an_outvoted_copy_is_logged(
     tmp_path, caplog, monkeypatch, is_disk_slow
 ):
-    publish, follow, cleared = StateRestorer.publish, CopyGuard._follow, []
+    publish, follow, cleared = StateRestorer.publish, CopyGuard._follow_verdict, []
 
     async def publish_after_a_verdict(*arguments):
         # If the log goes on first, the leader asks about an index that this state lacks.
@@ -359,7 +359,7 @@ async def test_a_snapshot_that_replaces_an_outvoted_copy_is_logged(
 
     if is_disk_slow:
         monkeypatch.setattr(StateRestorer, "publish", publish_after_a_verdict)
-        monkeypatch.setattr(CopyGuard, "_follow", note)
+        monkeypatch.setattr(CopyGuard, "_follow_verdict", note)
     async with TypedNodes(tmp_path, release()) as nodes:
         number, _ = await differing_canary(nodes)
         await until(lambda: "as the backup" in caplog.text, "a backup")
@@ -565,9 +565,9 @@ async def test_a_second_repair_is_refused_while_one_runs(tmp_path):
         await call(nodes.running[0], "order", "a", 1)
         node, source = nodes.running[0], nodes.running[1]
         repairs = node._runner.parts().copy.repairs
-        async with repairs._one_at_a_time:
+        async with repairs._repair_lock:
             first = asyncio.create_task(repair(node, source))
-            await until(lambda: repairs._chosen, "the first repair waits")
+            await until(lambda: repairs._chosen_source, "the first repair waits")
             with pytest.raises(MembershipError, match=f"still taking the state of {source.id}"):
                 await repair(node, source)
         assert list(Path(await first).parent.iterdir()) == [Path(first.result())]

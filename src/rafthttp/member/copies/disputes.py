@@ -30,16 +30,17 @@ from rafthttp.state.replica.fsm import TypedFSM
 _log: Final = logging.getLogger("rafthttp.node")
 
 _PAUSE_SECONDS: Final = 0.02
-"""Between two questions to a member that has not applied the last command yet."""
+"""The leader pauses this long before it asks a member again that lacks the last command."""
 
 _BRIEF_SECONDS: Final = 0.25
-"""How long to wait for the report of a silent member, and for any report before a promotion or
-a forced change. A member that hangs must not use up the timeout of every change."""
+"""The leader waits only this long for the report of a silent member, and for any report before a
+promotion or a forced change. A member that hangs must not use up the timeout of every change."""
 
 _COMPARISONS_MAX: Final = 3
-"""Before one removal, while the checksums that it needs are missing."""
+"""Before a removal, the leader compares the copies up to this often while checksums are missing."""
 
 _REFUTED: Final = (Condition.DIFFERS, Condition.REPLAY_DIFFERS)
+"""A copy in one of these conditions was found to differ, and is withheld for that reason."""
 
 
 class Disputes:
@@ -56,21 +57,32 @@ class Disputes:
         fsm = self._fsm
         if not fsm.rules.is_checked:  # harmless results change the checksums
             return Dispute()
-        own = await self._ask(raft.id, Question(index))  # a change may have recorded one since
-        known = [one.dispute for one in (own, *reports.values()) if one and one.dispute]
+        # A change of members may have recorded a dispute since the reports were made.
+        leader_report = await self._ask(raft.id, Question(index))
+        known = [
+            report.dispute
+            for report in (leader_report, *reports.values())
+            if report and report.dispute
+        ]
         # After a restore, the last command may have a lower index than the dispute.
-        reached = raft.applied_index if index == fsm.history.index else index
-        is_current = index >= fsm.activated_index and all(one.index <= reached for one in known)
+        reached_index = raft.applied_index if index == fsm.history.index else index
+        is_current = index >= fsm.activated_index and all(
+            stored.index <= reached_index for stored in known
+        )
         configuration = raft.get_configuration().configuration
         dispute = next_dispute(known, reports, configuration, index if is_current else None)
-        outdated = [name for name, one in reports.items() if one.dispute not in (None, dispute)]
+        outdated = [
+            member_id
+            for member_id, report in reports.items()
+            if report.dispute not in (None, dispute)
+        ]
         question = Question(index, dispute=dispute)
-        for name in outdated:
-            reports[name] = reports[name]._replace(dispute=dispute)
+        for member_id in outdated:
+            reports[member_id] = reports[member_id]._replace(dispute=dispute)
         if raft.id in outdated:  # before any other task can record one
             outdated.remove(raft.id)
             await self._ask(raft.id, question)
-        await asyncio.gather(*(self._ask(name, question) for name in outdated))
+        await asyncio.gather(*(self._ask(member_id, question) for member_id in outdated))
         return dispute
 
     async def check_change(self, leaving: Server | None, force: bool) -> None:
@@ -79,8 +91,8 @@ class Disputes:
         The last round is not enough: it is a second old, and a new leader has had none.
 
         Args:
-            leaving: the member that loses its vote or is removed, if any.
-            force: whether the operator insists.
+            leaving: This member loses its vote or is removed. It is None in other changes.
+            force: If true, the operator insists, and the change is never refused.
 
         Raises:
             ConfigurationChangeError: copies differ, and that member's may be the right one.
@@ -93,13 +105,17 @@ class Disputes:
                 await copy_control(raft).wait_applied(raft.commit_index)
         if not self._fsm.rules.is_checked:
             return
-        reports, dispute = await self._compare(ANSWER_SECONDS if may_refuse else _BRIEF_SECONDS)
+        reports, dispute = await self._compare_copies(
+            ANSWER_SECONDS if may_refuse else _BRIEF_SECONDS
+        )
         if leaving is None:
             return
         for _ in range(_COMPARISONS_MAX - 1):
-            if force or (leaving.id in reports and not self._uncompared_majority(leaving, reports)):
+            if force:
                 break
-            reports, dispute = await self._compare(ANSWER_SECONDS)
+            if leaving.id in reports and not self._find_uncompared_majority(leaving, reports):
+                break
+            reports, dispute = await self._compare_copies(ANSWER_SECONDS)
         if dispute and await self._may_be_right(leaving, reports.get(leaving.id), dispute):
             reason = f"{dispute.describe()}, and {leaving.id} may have the right one"
             if leaving.id in dispute.answered:
@@ -111,33 +127,45 @@ class Disputes:
             _log.warning(
                 "%s: %s. The change is forced, so keep its data directory", raft.id, reason
             )
-        elif not force and (names := self._uncompared_majority(leaving, reports)):
+            return
+        names = self._find_uncompared_majority(leaving, reports)
+        if names and not force:
             raise TimedOutError(
                 f"the copy of {leaving.id} was not compared in time with {', '.join(names)}. Try"
                 " again, or insist with --force (force=True)",
                 outcome=Outcome.DEFINITE,
             )
 
-    async def _compare(self, seconds: float) -> tuple[Reports, Dispute]:
+    async def _compare_copies(self, seconds: float) -> tuple[Reports, Dispute]:
         """Return the reports for the last command that come in time, and their dispute."""
         index = self._fsm.history.index
         self._raft.flush_commit()
         members = self._raft.get_configuration().configuration.servers
-        answers = await asyncio.gather(*(self._report_at(one, index, seconds) for one in members))
-        reports = {member.id: one for member, one in zip(members, answers, strict=True) if one}
+        answers = await asyncio.gather(
+            *(self._wait_for_report(member, index, seconds) for member in members)
+        )
+        reports = {
+            member.id: report for member, report in zip(members, answers, strict=True) if report
+        }
         return reports, await self.record(index, reports)
 
-    def _uncompared_majority(self, leaving: Server, reports: Reports) -> list[str]:
+    def _find_uncompared_majority(self, leaving: Server, reports: Reports) -> list[str]:
         """Return the voters without a checksum, if they are most of those that would stay."""
         report = reports.get(leaving.id)
-        if report is None or report.checksum is None or report.condition:
+        if report is None or report.checksum is None or report.is_withheld:
             return []
         voters = self._raft.get_configuration().configuration.voters
         staying = [voter.id for voter in voters if voter.id != leaving.id]
-        names = [str(name) for name in staying if name not in reports or _is_behind(reports[name])]
+        names = [
+            str(member_id)
+            for member_id in staying
+            if member_id not in reports or _is_behind(reports[member_id])
+        ]
         return names if 2 * len(names) > len(staying) else []
 
-    async def _report_at(self, member: Server, index: Index, seconds: float) -> StateReport | None:
+    async def _wait_for_report(
+        self, member: Server, index: Index, seconds: float
+    ) -> StateReport | None:
         """Return a member's report once it has applied an index, or else its last one in time."""
         progress = self._raft.peer_progress(member.id)
         now = asyncio.get_running_loop().time()
@@ -156,12 +184,18 @@ class Disputes:
     async def _may_be_right(
         self, member: Server, report: StateReport | None, dispute: Dispute
     ) -> bool:
-        is_withheld = member.id in dispute.withheld and (report is None or report.condition)
+        """Return whether a member's copy may be the right one, so that the member must stay.
+
+        The member may go if it has lost its copy, or if the copy is withheld and has answered no
+        caller since it began to differ.
+        """
+        is_withheld = member.id in dispute.withheld and (report is None or report.is_withheld)
         if is_withheld and member.id not in dispute.answered:
             return False
         return not await self._has_no_copy(member, report)
 
     async def _has_no_copy(self, member: Server, report: StateReport | None) -> bool:
+        """Return whether a member has reported no checksum because it has lost its state."""
         if not _is_behind(report):
             return False
         return await has_lost_state(self._raft, member)
@@ -187,37 +221,47 @@ def next_dispute(
     """Return the dispute after a comparison. What is known of a silent member stays.
 
     Args:
-        known: the open disputes that members have stored.
-        reports: of the members that have answered.
-        configuration: the present members.
-        index: of the checksums in the reports, or None if they are too old to count.
+        known: The members have stored these open disputes.
+        reports: These reports are from the members that have answered.
+        configuration: The configuration has the present members.
+        index: The reports have their checksums at this index. None means they are too old to count.
     """
-    members: set[str] = {one.id for one in configuration}
+    members: set[str] = {member.id for member in configuration}
     checksums: dict[str, int] = {
-        name: one.checksum
-        for name, one in reports.items()
-        if index is not None and one.checksum is not None and not one.condition
+        member_id: report.checksum
+        for member_id, report in reports.items()
+        if index is not None and report.checksum is not None and not report.is_withheld
     }
-    withheld = {name for one in known for name in one.withheld}
-    withheld -= {name for name, one in reports.items() if name in checksums and not one.replayed}
-    withheld |= {name for name, one in reports.items() if one.condition in _REFUTED}
+    # A member counts as withheld until it reports a usable copy without an unconfirmed replay.
+    withheld = {member_id for stored in known for member_id in stored.withheld}
+    withheld -= {
+        member_id
+        for member_id, report in reports.items()
+        if member_id in checksums and not report.replayed
+    }
+    withheld |= {member_id for member_id, report in reports.items() if report.condition in _REFUTED}
     withheld &= members
-    answered = {name for one in known for name in one.answered}
-    answered |= {name for name, one in reports.items() if one.has_own_answers}
+    answered = {member_id for stored in known for member_id in stored.answered}
+    answered |= {member_id for member_id, report in reports.items() if report.has_own_answers}
 
-    known_pairs = {pair for one in known for pair in one.pairs}
+    # Two copies count as differing until they are compared again, or one is withheld or removed.
+    known_pairs = {pair for stored in known for pair in stored.pairs}
     compared = set(itertools.combinations(sorted(checksums), 2))
     pairs = known_pairs - compared
-    pairs |= {(one, other) for one, other in compared if checksums[one] != checksums[other]}
+    pairs |= {
+        (member_id, other)
+        for member_id, other in compared
+        if checksums[member_id] != checksums[other]
+    }
     pairs = {pair for pair in pairs if set(pair) <= members - withheld}
     if not withheld and not pairs:
         return Dispute()
 
     is_new = not known or not pairs <= known_pairs
-    known_index = max((one.index for one in known), default=0)
+    known_index = max((stored.index for stored in known), default=0)
     return Dispute(
-        voters=voter_ids(configuration).intersection(*(one.voters for one in known)),
-        quorum=max((one.quorum for one in known), default=configuration.quorum_size),
+        voters=voter_ids(configuration).intersection(*(stored.voters for stored in known)),
+        quorum=max((stored.quorum for stored in known), default=configuration.quorum_size),
         withheld=frozenset(withheld),
         pairs=frozenset(pairs),
         index=index if is_new and index is not None else known_index,

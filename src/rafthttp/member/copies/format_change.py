@@ -25,16 +25,22 @@ from rafthttp.state.replica.snapshots import Trial
 _log = logging.getLogger("rafthttp.node")
 
 UNCHECKED: Final = b"?"
+"""This suffix follows the digest of a member that has not checked its state for format 2 yet."""
 UNFIT: Final = b"!"
+"""This suffix follows the digest of a member whose state format 2 cannot keep."""
 OUTDATED: Final = b"~"
-"""These follow the digest of a member that must not change to format 2."""
+"""This suffix follows the digest of a member that must repeat its check before the change."""
+_PASSED: Final = b""
+"""The digest of a member that has passed the check has no suffix."""
 
 _PAUSE_SECONDS: Final = 0.05
+"""A member that could not catch up with the leader tries again after this time."""
 _READ_SECONDS: Final = 1.0
+"""Before a check, a member waits this long to catch up with the leader."""
 _UNFIT_SECONDS: Final = 60.0
-"""Until a state that cannot be kept is checked again."""
+"""A state that format 2 cannot keep is checked again after this time."""
 _VALID_SECONDS: Final = 60.0
-"""Until a passed check is outdated, if the state has changed since."""
+"""A passed check is outdated after this time, if the state has changed since."""
 
 
 class FormatChange:
@@ -44,18 +50,19 @@ class FormatChange:
         self._raft = raft
         self._fsm = fsm
         self._forker = Forker()
-        self._mark = UNCHECKED
+        self._suffix = UNCHECKED
         self._passed_at = 0.0
         self._passed_index = 0
 
     @property
     def digest(self) -> bytes:
         """The digest of this program, as the member offers it to the leader."""
-        return self._fsm.digest + (OUTDATED if self._is_outdated() else self._mark)
+        return self._fsm.digest + (OUTDATED if self._is_outdated() else self._suffix)
 
     def activation(self) -> bytes | None:
         """Return the entry that activates this program in format 1, or None if nothing is new."""
-        active, prefix = self._fsm.rules.active, self._fsm.application._prefix
+        active = self._fsm.rules.active
+        prefix = self._fsm.application._prefix
         rules = self._fsm.rules.of[prefix]
         if not isinstance(rules, OldRules) or rules.program == active[prefix]:
             return None
@@ -64,12 +71,13 @@ class FormatChange:
     def repeat_check(self) -> None:
         """Let `run` check the state again, if the last check is outdated."""
         if self._is_outdated():
-            self._mark = UNCHECKED
+            self._suffix = UNCHECKED
             self._fsm.cluster_waiters.wake()
 
     def _is_outdated(self) -> bool:
+        """Return whether the check was passed long ago, and the state has changed since."""
         return (
-            not self._mark
+            self._suffix == _PASSED
             and self._fsm.changed_index != self._passed_index
             and time.monotonic() - self._passed_at > _VALID_SECONDS
         )
@@ -78,12 +86,15 @@ class FormatChange:
         """Check the state whenever that is due, and return once format 1 is no longer active."""
         fsm = self._fsm
         while fsm.rules.is_format_1:
-            if self._mark:
-                await self._check()
-            await fsm.cluster_waiters.until(lambda: self._mark or not fsm.rules.is_format_1)
-        self._mark = UNCHECKED
+            if self._suffix != _PASSED:
+                await self._check_state()
+            await fsm.cluster_waiters.until(
+                lambda: self._suffix != _PASSED or not fsm.rules.is_format_1
+            )
+        self._suffix = UNCHECKED
 
-    async def _check(self) -> None:
+    async def _check_state(self) -> None:
+        """Catch up with the leader, and record whether format 2 can keep the state."""
         fsm = self._fsm
         try:
             await self._raft.read_index(timeout=_READ_SECONDS)
@@ -99,7 +110,7 @@ class FormatChange:
             except CaptureLostError:
                 await self._try_format_2()
         except TypeError as error:
-            self._mark = UNFIT
+            self._suffix = UNFIT
             _log.warning(
                 "%s: the cluster stays with format 1, which does not keep all values exactly,"
                 " because format 2 cannot keep %s. Correct that value with a command, or the"
@@ -109,19 +120,23 @@ class FormatChange:
             )
             await asyncio.sleep(_UNFIT_SECONDS)
         else:
-            self._mark, self._passed_index, self._passed_at = b"", index, time.monotonic()
+            self._suffix = _PASSED
+            self._passed_index = index
+            self._passed_at = time.monotonic()
 
     async def _try_format_2(self) -> None:
         """Raise `TypeError` if format 2 cannot keep the state."""
         fsm = self._fsm
-        take = partial(Trial, fsm.rules.of[fsm.application._prefix])
-        tried = await self._raft._read_state(lambda: self._forker.capture(take, fsm.field_values()))
+        make_trial = partial(Trial, fsm.rules.of[fsm.application._prefix])
+        trial = await self._raft._read_state(
+            lambda: self._forker.capture(make_trial, fsm.field_values())
+        )
 
         def write(sink: BinaryIO) -> None:
             try:
-                tried.persist(sink)
+                trial.persist(sink)
             finally:
-                tried.release()
+                trial.release()
 
         with io.BytesIO() as sink:  # a cancellation closes it, which ends a forked process
             await asyncio.to_thread(write, sink)

@@ -14,7 +14,7 @@ from typing import Final
 import msgspec
 
 from rafthttp.member.copies.reports import Condition, Question, Start, StateReport, Verdict
-from rafthttp.member.copies.witness import FirstRun, objection
+from rafthttp.member.copies.witness import FirstRun, find_objection
 from rafthttp.member.given_state import TypedState, Withheld
 from rafthttp.raft.errors import ReplicaFailedError, ShutdownError
 from rafthttp.raft.raft import Raft, applied_reader, copy_control, is_only_voter
@@ -35,13 +35,13 @@ class CopyGuard:
     """Guards the copy of one member. Create it before the server has applied an entry.
 
     Args:
-        raft: the server of this node.
-        typed: has the copy.
-        stored: the value of `CHECKPOINTS` in the log store.
-        keeps_data: whether the next start finds this log: in a data directory, or in given stores.
+        raft: This is the member's Raft server.
+        typed: The typed state holds the copy.
+        stored: The log store has this value under `CHECKPOINTS`.
+        keeps_data: If true, the next start finds this log, in a data directory or in given stores.
 
     Attributes:
-        is_news: whether the copy was withheld after it had been in use, and has no backup yet.
+        needs_backup: This is true if a copy that was in use is withheld, and has no backup yet.
 
     Raises:
         ConfigError: the variable that accepts a replay is malformed.
@@ -50,38 +50,47 @@ class CopyGuard:
     def __init__(
         self, raft: Raft, typed: TypedState, stored: bytes | None, *, keeps_data: bool
     ) -> None:
-        self._raft, self._typed, self._fsm = raft, typed, typed.fsm
-        self._control = control = copy_control(raft)
+        self._raft = raft
+        self._typed = typed
+        self._fsm = typed.fsm
+        control = copy_control(raft)
+        self._control = control
         self._reader = applied_reader(raft)
-        self._stored, self._written = Stored.decode(stored), stored
-        self._stored.points = points = [
-            one
-            for one in self._stored.points
-            if control.snapshot_index < one.index <= raft.last_index
+        self._stored = Stored.decode(stored)
+        self._written = stored
+        points = [
+            point
+            for point in self._stored.points
+            if control.snapshot_index < point.index <= raft.last_index
         ]
-        self._check = ReplayCheck(points, self._replay_differs)
+        self._stored.points = points
+        self._replay_check = ReplayCheck(points, self._note_replay_difference)
         self._replayed_checksum = points[-1].checksum if points else 0
-        self._first_run = self._check.until, self._replayed_checksum
-        """The index and the checksum that a state must have, to replace this one."""
-        known = max(self._fsm.history.index, self._check.until)
+        self._first_run_index = self._replay_check.until
+        self._first_run_checksum = self._replayed_checksum
+        """A state that replaces this copy must have had this checksum at `_first_run_index`."""
+        known = max(self._fsm.history.index, self._replay_check.until)
         self._start = Start(known, self._stored.answered, tuple(self._stored.late))
-        self._condition, self._since = Condition.USABLE, 0
+        self._condition = Condition.USABLE
+        self._since = 0
         self._difference: Difference | None = None
-        self.is_news = False
+        self.needs_backup = False
         self.keeps_data = keeps_data
         self._is_confirmed = len(raft.get_configuration().configuration.servers) <= 1
         self._is_only_voter = is_only_voter(raft)
-        self._fsm.replay = self._check
+        self._fsm.replay = self._replay_check
         typed.withheld = self.withheld
-        control.take_no_snapshot_before(self._check.until)
+        control.take_no_snapshot_before(self._replay_check.until)
         if keeps_data:
-            control.store_with_commit(self._values)
+            control.store_with_commit(self._collect_values)
         voters_changed = self.dispute.predates(raft.get_configuration().configuration)
         if self._stored.differs_since:
-            self._differ(self._stored.differs_since)
+            self._withhold_outvoted(self._stored.differs_since)
         elif self._stored.refuted_since and (self._is_only_voter or voters_changed):
             # The member whose copy could show the difference again may be gone.
-            self._refute(self._stored.refuted_since, "an earlier replay of the log has differed")
+            self._withhold_refuted(
+                self._stored.refuted_since, "an earlier replay of the log has differed"
+            )
 
     async def check_alone(self) -> None:
         """If no other voter can repair this copy, wait for the replay.
@@ -91,7 +100,7 @@ class CopyGuard:
         """
         if self._is_only_voter:
             with suppress(ShutdownError):  # the probes and each call name the failure
-                await self._control.wait_applied(self._check.until)
+                await self._control.wait_applied(self._replay_check.until)
             if self._difference is not None:
                 raise ReplicaFailedError(f"{self._raft.id}: {self._difference.explain()}")
 
@@ -102,7 +111,7 @@ class CopyGuard:
 
     @property
     def condition(self) -> Condition:
-        """Whether the copy is usable. It is again once a snapshot has replaced it."""
+        """The condition of the copy. A withheld copy is usable once a snapshot has replaced it."""
         return Condition.USABLE if self._control.withheld is None else self._condition
 
     @property
@@ -120,18 +129,18 @@ class CopyGuard:
         """Use the copy again, as an operator has decided. See `can_accept`."""
         _log.warning("%s answers reads: an operator has accepted its state", self._raft.id)
         self._is_confirmed = True
-        self._withhold(Condition.USABLE, None, 0)
+        self._set_condition(Condition.USABLE, None, 0)
         self._control.store_soon()
         self._fsm.cluster_waiters.wake()
 
     @property
     def awaits_repair(self) -> bool:
         """Whether the replay differs, and the member may take another state without an operator."""
-        return self.condition is Condition.REPLAY_DIFFERS and not self._had_own_answers
+        return self.condition is Condition.REPLAY_DIFFERS and not self._has_stored_own_answers
 
     @property
-    def _had_own_answers(self) -> bool:
-        """Whether callers have had results from this copy that a majority may not have given."""
+    def _has_stored_own_answers(self) -> bool:
+        """Whether the stored record shows answers to callers since the copy left the majority."""
         return 0 < self._stored.differs_since <= self._stored.answered
 
     def withheld(self) -> Withheld | None:
@@ -152,36 +161,44 @@ class CopyGuard:
     @property
     def checked_index(self) -> Index:
         """The last checkpoint of the replay, or 0."""
-        return self._check.until
+        return self._replay_check.until
 
     @property
     def accepted_index(self) -> Index:
         """The last checkpoint of a replay that differs and was accepted, or 0."""
-        return self._check.until if self._check.accepted_at else 0
+        return self._replay_check.until if self._replay_check.accepted_at else 0
 
     @property
     def is_confirmed(self) -> bool:
         """Whether the copy is not from a replay, or was compared whole with the others since."""
-        check = self._check
+        check = self._replay_check
         if self._is_confirmed or check.accepted_at or self._reader.replacements:
             return True
-        return self._raft.applied_index >= check.until and not check.first
+        has_replayed_commands = bool(check.first)
+        return self._raft.applied_index >= check.until and not has_replayed_commands
 
-    def first_run(self, *, has_majority: bool) -> FirstRun | None:
+    def describe_first_run(self, *, has_majority: bool) -> FirstRun | None:
         """Return what a state must agree with to replace this one, or None if any state will do."""
         if has_majority and self._stored.answered < self._since:
             return None  # callers have had their results from the others
-        index, checksum = self._first_run
-        place = self._difference
+        index = self._first_run_index
+        checksum = self._first_run_checksum
         is_seen = self._fsm.history.checksum_at(index) not in (None, checksum)
-        first, last = (self._since, index) if place is None else (place.first, place.last)
+        if self._difference is None:  # the leader has found the difference, not the replay
+            first = self._since
+            last = index
+        else:
+            first = self._difference.first
+            last = self._difference.last
         snapshot_index = self._control.snapshot_index
         return FirstRun(index, checksum, snapshot_index, first, last, is_seen, has_majority)
 
-    def objection(self, run: FirstRun) -> str | None:
+    def find_objection(self, run: FirstRun) -> str | None:
         """Return why this copy may not replace that of a member with this first run, or None."""
         is_late = self._start.has_missed(run.first, run.last)
-        return objection(run, self._fsm.history, self._check.accepted_at, is_late=is_late)
+        return find_objection(
+            run, self._fsm.history, self._replay_check.accepted_at, is_late=is_late
+        )
 
     def report(self, digest: bytes, question: Question) -> StateReport:
         """Follow the verdict in a question, and return this member's report."""
@@ -194,60 +211,75 @@ class CopyGuard:
             self._stored.dispute = question.dispute
             self._control.store_soon()
         if question.verdict is not None and question.verdict.checksum == checksum:
-            self._follow(question.verdict, knows_disputes=question.knows_disputes)
+            self._follow_verdict(question.verdict, knows_disputes=question.knows_disputes)
         return StateReport(
-            digest,
-            checksum,
-            self._fsm.snapshot_index,
-            history.results_between(question.after, question.index),
-            self.condition,
-            self._since,
-            0 if self.is_confirmed else self._check.until,
-            self._replayed_checksum,
-            self._start,
-            self.dispute,
-            self._has_own_answers,
+            digest=digest,
+            checksum=checksum,
+            snapshot_index=self._fsm.snapshot_index,
+            results=history.results_between(question.after, question.index),
+            condition=self.condition,
+            since=self._since,
+            replayed=0 if self.is_confirmed else self._replay_check.until,
+            replayed_checksum=self._replayed_checksum,
+            start=self._start,
+            dispute=self.dispute,
+            has_own_answers=self._has_own_answers,
         )
 
     @property
     def _has_own_answers(self) -> bool:
+        """Whether the copy was outvoted, and callers may have had results from it that differ."""
         if self.condition is Condition.DIFFERS:
             return self._has_answered(self._since)
-        return self.condition is Condition.REPLAY_DIFFERS and self._had_own_answers
+        return self.condition is Condition.REPLAY_DIFFERS and self._has_stored_own_answers
 
     def _has_answered(self, since: Index) -> bool:
+        """Return whether this member has given a caller a result at or after an index."""
         return max(self._stored.answered, self._control.answered_index) >= since
 
     @contextmanager
     def repairing(self, source: str) -> Generator[None]:
         """Withhold the copy, and store no checkpoint of it, while another is to replace it."""
-        control, before = self._control, (self.condition, self._control.withheld, self._since)
-        text = f"{self._raft.id} answers no reads while it takes the state of {source}"
-        self._withhold(Condition.REPAIRING, before[1] or text, self._since or 1)
+        previous_condition = self.condition
+        previous_text = self._control.withheld
+        previous_since = self._since
+        text = previous_text
+        if not text:
+            text = f"{self._raft.id} answers no reads while it takes the state of {source}"
+        self._set_condition(
+            Condition.REPAIRING, text, max(previous_since, 1)
+        )  # the log begins at 1
         try:
             yield
         finally:
             if self.condition is Condition.REPAIRING:  # not replaced, and not refuted meanwhile
-                self._withhold(*before)
-            control.store_soon()
+                self._set_condition(previous_condition, previous_text, previous_since)
+            self._control.store_soon()
 
-    def _follow(self, verdict: Verdict, *, knows_disputes: bool) -> None:
-        name, condition = self._raft.id, self.condition
-        self._is_confirmed = self._is_confirmed or verdict.is_confirmed
+    def _follow_verdict(self, verdict: Verdict, *, knows_disputes: bool) -> None:
+        """Withhold the copy, confirm its replay or use it again, as the leader has decided.
+
+        Only an outvoted copy becomes usable by a verdict. `knows_disputes` is false if the leader
+        runs release 0.6.
+        """
+        condition = self.condition
+        if verdict.is_confirmed:
+            self._is_confirmed = True
         if condition is Condition.DIFFERS and verdict.condition is Condition.USABLE:
             if self._control.is_held:  # the checksum may be of a snapshot that is not stored yet
                 return
             configuration = self._raft.get_configuration().configuration
             if not knows_disputes and self.dispute.predates(configuration):
                 return  # a leader of 0.6 counts only the present voters
-            _log.warning("%s has the state of a majority again, and answers reads", name)
-            self._withhold(Condition.USABLE, None, 0)
+            _log.warning("%s has the state of a majority again, and answers reads", self._raft.id)
+            self._set_condition(Condition.USABLE, None, 0)
         elif condition is Condition.USABLE and verdict.condition is Condition.DIFFERS:
-            self.is_news = True
-            self._differ(verdict.since)
+            self.needs_backup = True
+            self._withhold_outvoted(verdict.since)
         elif condition is Condition.USABLE and verdict.first_run is not None:
-            self.is_news, self._first_run = True, verdict.first_run
-            self._refute(
+            self.needs_backup = True
+            self._first_run_index, self._first_run_checksum = verdict.first_run
+            self._withhold_refuted(
                 verdict.since,
                 f"it has applied the commands from log index {verdict.since} on only after its"
                 " start, with another outcome than the member that has answered their callers. A"
@@ -255,17 +287,18 @@ class CopyGuard:
                 " with `version`",
             )
         elif condition is Condition.USABLE and verdict.condition is Condition.REPLAY_DIFFERS:
-            self.is_news = True
-            self._refute(
-                self._check.first,
-                f"after the replay of {self._check.whole()}, the state differs from that of a"
-                " member without a replay. A release has changed what one of them does. Keep the"
+            self.needs_backup = True
+            self._withhold_refuted(
+                self._replay_check.first,
+                f"after the replay of {self._replay_check.whole()}, the state differs from that of"
+                " a member without a replay. A release has changed what one of them does. Keep the"
                 " old rule for old entries, with `version`",
             )
         self._control.store_soon()
         self._fsm.cluster_waiters.wake()
 
-    def _differ(self, since: Index) -> None:
+    def _withhold_outvoted(self, since: Index) -> None:
+        """Withhold the copy because it differs from that of a majority from an index on."""
         answers = "may have answered" if self._has_answered(since) else "has answered no"
         text = (
             f"{self._raft.id} answers no reads, because its state differs from that of a majority"
@@ -278,11 +311,12 @@ class CopyGuard:
             withheld = frozenset({self._raft.id})
             self._stored.dispute = Dispute(voters, configuration.quorum_size, withheld)
         _log.error("%s", text)
-        self._withhold(Condition.DIFFERS, text, since)
+        self._set_condition(Condition.DIFFERS, text, since)
 
-    def _refute(self, since: Index, cause: str) -> None:
+    def _withhold_refuted(self, since: Index, cause: str) -> None:
+        """Withhold a copy whose replay the leader has refuted, and store that finding."""
         self._stored.refuted_since = since
-        self._await_repair(since, f"{cause}. {self._advice_if_alone}")
+        self._withhold_until_repair(since, f"{cause}. {self._advice_if_alone}")
 
     @property
     def _advice_if_alone(self) -> str:
@@ -291,16 +325,18 @@ class CopyGuard:
             " accepts this state"
         )
 
-    def _replay_differs(self, difference: Difference) -> None:
+    def _note_replay_difference(self, difference: Difference) -> None:
+        """Withhold the copy because its replay has not matched this member's own checkpoints."""
         self._difference = difference
-        self._await_repair(difference.first, difference.explain())
+        self._withhold_until_repair(difference.first, difference.explain())
 
-    def _await_repair(self, since: Index, cause: str) -> None:
+    def _withhold_until_repair(self, since: Index, cause: str) -> None:
+        """Withhold a copy whose replay differs, and log the cause and what will repair it."""
         text = (
             f"{self._raft.id} answers no reads until it has the state of a member whose replay has"
             f" held: {cause}"
         )
-        if self._had_own_answers:
+        if self._has_stored_own_answers:
             text = (
                 f"{self._raft.id} answers no reads, and does not repair itself. It has answered"
                 f" callers since log index {self._stored.differs_since}, where its state left that"
@@ -310,21 +346,29 @@ class CopyGuard:
             )
         if not self._is_only_voter or self._difference is None:  # otherwise the start raises
             _log.error("%s", text)
-        self._withhold(Condition.REPLAY_DIFFERS, text, since)
+        self._set_condition(Condition.REPLAY_DIFFERS, text, since)
         self._fsm.cluster_waiters.wake()
 
-    def _withhold(self, condition: Condition, text: str | None, since: Index) -> None:
-        self._condition, self._since = condition, since
+    def _set_condition(self, condition: Condition, text: str | None, since: Index) -> None:
+        """Record the condition. Refuse reads with `text` as the reason, or allow them if None."""
+        self._condition = condition
+        self._since = since
         self._control.withhold(text)
         if text is not None:
             self._typed.end_reads()
 
-    def _values(self, is_idle: bool) -> dict[bytes, bytes | None]:
-        """Return the checkpoints to store, if they have changed."""
-        control, history, rules = self._control, self._fsm.history, self._fsm.rules
-        is_replaying = max(history.index, control.snapshot_index) < self._check.until
-        if is_replaying or not rules.is_checked or self.condition > Condition.DIFFERS:
-            return self._values_without_checkpoint()
+    def _collect_values(self, is_idle: bool) -> dict[bytes, bytes | None]:
+        """Add a checkpoint of the copy, and return what the log store must write, if anything.
+
+        The server calls this when it stores its commit index. If the server is idle, the checkpoint
+        also gets a sample of the state.
+        """
+        control = self._control
+        history = self._fsm.history
+        rules = self._fsm.rules
+        is_replaying = max(history.index, control.snapshot_index) < self._replay_check.until
+        if is_replaying or not rules.is_checked or self.condition.is_to_be_replaced:
+            return self._collect_findings()
         if control.is_held:  # a thread may be replacing the state
             control.store_soon()
             return {}
@@ -342,14 +386,18 @@ class CopyGuard:
         if self.is_confirmed:
             self._stored.refuted_since = 0
         self._stored.answered = max(self._stored.answered, control.answered_index)
-        known, late_until = self._start.known, self._start.late_until or history.index
-        if 0 < known < min(late_until, history.index):
-            self._stored.add_late(known + 1, min(late_until, history.index))
-        data, before = msgspec.msgpack.encode(self._stored), self._written
-        self._written = data
-        return {} if data == before else {CHECKPOINTS: data}
+        last_late = history.index
+        if self._start.late_until:
+            last_late = min(self._start.late_until, history.index)
+        if 0 < self._start.known < last_late:
+            self._stored.add_late(self._start.known + 1, last_late)
+        encoded = msgspec.msgpack.encode(self._stored)
+        if encoded == self._written:
+            return {}
+        self._written = encoded
+        return {CHECKPOINTS: encoded}
 
-    def _values_without_checkpoint(self) -> dict[bytes, bytes | None]:
+    def _collect_findings(self) -> dict[bytes, bytes | None]:
         """Return what the leader has found, if it has changed, with the checkpoints as stored."""
         written = Stored.decode(self._written)
         stored = msgspec.structs.replace(

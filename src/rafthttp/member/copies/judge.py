@@ -3,14 +3,43 @@
 The checksums of two members are equal up to one entry, and differ from there on, so a binary search
 finds it. In each round, three rules apply in this order:
 
-1. A copy that has left the others since its replay yields to those that had no replay, however many
-   others have replayed alike; unless a later command has had another result there. Likewise, a
-   copy that has applied entries late yields to the member that has answered their callers.
+1. The first run of a command counts. A member *replays* commands when it applies them again after
+   a restart, perhaps with another release. If its copy then differs from one without a replay, it
+   is withheld, however many members have replayed alike. The rule does not apply if the two had
+   differed before the restart, or if a later command has had different results on them.
+   Likewise, a member applies commands *late* if it was stopped while they first ran. Its copy is
+   withheld if it then differs from that of the member that has answered their callers.
 2. A copy that differs from equal copies on a majority of voters is withheld. They must also have
    been a majority when the difference was found (`disputes.py`).
 3. Other differences are only reported. Different results start a comparison of the whole state.
 
 Until `CHECKED_REPLAYS` is active, harmless results change the checksums, so only rule 3 applies.
+
+Example:
+    Three voters had the same checksum at index 10. The leader n1 now asks for the checksum at index
+    20, and for a hash of the results since index 10. The table shows four separate cases:
+
+        case  member  replayed to  checksum  results  verdict
+        A     n1      -            111       7        -
+        A     n2      -            111       7        -
+        A     n3      -            222       7        DIFFERS
+
+        B     n1      -            111       7        -
+        B     n2      10           222       7        REPLAY_DIFFERS
+        B     n3      10           222       7        REPLAY_DIFFERS
+
+        C     n1      -            111       7        DIFFERS
+        C     n2      10           222       8        -
+        C     n3      10           222       8        -
+
+        D     n1      -            111       7        -
+        D     n2      -            222       7        -
+        D     n3      -            333       7        -
+
+    In A, the majority outvotes n3 (rule 2). In B, the replay is taken for the cause, so the copy of
+    n1 survives against the majority (rule 1). In C, a command after the replay has had different
+    results, and may be the cause. So the majority decides, and n1 passes on its leadership. In D,
+    no copy has a majority, and the leader only reports the difference (rule 3).
 """
 
 from __future__ import annotations
@@ -20,7 +49,6 @@ import logging
 import math
 import random
 import time
-from collections import Counter
 from collections.abc import Mapping
 from typing import Any, Final
 
@@ -35,18 +63,18 @@ from rafthttp.state.replica.fsm import TypedFSM
 _log: Final = logging.getLogger("rafthttp.node")
 
 _RETRY_SECONDS: Final = 10.0
-"""After a failed transfer of leadership, which makes commands wait."""
+"""The leader waits this long after a failed transfer of leadership, as each one delays commands."""
 _REMINDER_SECONDS: Final = 600.0
-"""Between two warnings of different results."""
+"""The leader warns at most once in this time that a member has returned different results."""
 
 
 class Judge:
     """Compares the copies while this member leads. Each leadership has a new one.
 
     Attributes:
-        differing: the members whose copy is withheld or differs from that of most members, with
-            the last log index at which it was known to be the same.
-        sweep_from: the whole state should be compared behind this index.
+        differing: This maps each member whose copy is withheld, or differs from that of most
+            members, to the last log index at which the copy was known to be the same.
+        sweep_from: The judge needs a comparison of the whole state that begins after this index.
     """
 
     def __init__(self, raft: Raft, fsm: TypedFSM[Any], ask: Ask) -> None:
@@ -55,114 +83,156 @@ class Judge:
         self._ask = ask
         self.differing: Mapping[ServerID, Index] = {}
         self.sweep_from: Index = 0
-        self._agreed: dict[ServerID, Index] = {}
-        """The last index at which a member was known to have the state of this one."""
-        self._other_results: dict[ServerID, Index] = {}
-        """The members with another result before this index, until a sweep has cleared them."""
+        self._agreed_indexes: dict[ServerID, Index] = {}
+        """This maps a member to the last index at which it was known to have the leader's state."""
+        self._differing_results: dict[ServerID, Index] = {}
+        """This maps a member to an index by which one of its results differed from the leader's.
+        The member stays here until a sweep after that index has shown equal states."""
         self._warn_at: dict[ServerID, float] = {}
         self._transfer_at = -math.inf
         self._dispute = Dispute()
         self._replacements = applied_reader(raft).replacements
-        self._restored: Index = 0
-        """The index of the last restore. Members may have different commands at an earlier one."""
+        self._restored_index: Index = 0
+        """The last restore was at this index. Members may have different commands before it."""
 
     async def compare(self, question: Question, reports: Reports, sweep: Sweep) -> None:
-        """Judge the answers to one question. `reports` has this member's own, too."""
+        """Judge the reports of one round, send the verdicts, and update `differing`.
+
+        Args:
+            question: The reports answer this question.
+            reports: The reports include the leader's own. Each verdict is recorded in them.
+            sweep: This is the last complete comparison of the whole state.
+        """
         self._dispute = reports[self._raft.id].dispute or Dispute()
-        if self._replacements != (count := applied_reader(self._raft).replacements):
-            self._replacements = count
-            self._restored = self._raft.applied_index
-        if question.index < self._restored and not any(one.condition for one in reports.values()):
+        replacements = applied_reader(self._raft).replacements
+        if replacements != self._replacements:
+            self._replacements = replacements
+            self._restored_index = self._raft.applied_index
+        is_any_withheld = any(report.is_withheld for report in reports.values())
+        if question.index < self._restored_index and not is_any_withheld:
             return
-        self.sweep_from = max(self.sweep_from, *(one.replayed for one in reports.values()))
+        self.sweep_from = max(self.sweep_from, *(report.replayed for report in reports.values()))
         if not await self._judge_late_entries(question, reports):
             return
         if not await self._judge_replays(question, reports, sweep):
             return
+
         checksums = {
-            name: one.checksum
-            for name, one in reports.items()
-            if one.checksum is not None and one.condition <= Condition.DIFFERS
+            member_id: report.checksum
+            for member_id, report in reports.items()
+            if report.checksum is not None and not report.condition.is_to_be_replaced
         }
         differing: dict[ServerID, Index] = {}
-        equal: set[ServerID] = set()
+        prevailing: set[ServerID] = set()
         if self._raft.id in checksums:
-            for name in checksums.keys() - {self._raft.id}:
-                await self._compare_with(name, question, reports, sweep)
-            equal = self._usual(checksums)
-            differing = {name: self._since(name, equal) for name in checksums if name not in equal}
-            differing |= {
-                one: reports[one].since - 1 for one in differing if reports[one].condition
-            }
-            for name in sorted(differing.keys() - self.differing.keys()):
-                self._report(name, differing[name])
+            for member_id in checksums.keys() - {self._raft.id}:
+                await self._compare_with_leader(member_id, question, reports, sweep)
+            prevailing = self._find_prevailing_group(checksums)
+            for member_id in checksums:
+                if member_id not in prevailing:
+                    differing[member_id] = self._get_last_common_index(
+                        member_id, reports[member_id], prevailing
+                    )
+            for member_id in sorted(differing.keys() - self.differing.keys()):
+                self._log_difference(member_id, differing[member_id])
         is_checked = self._fsm.rules.is_checked and question.index >= self._fsm.activated_index
-        if is_checked and self._is_majority(equal):
+        if is_checked and self._is_majority(prevailing):
             await self._judge_by_majority(question, reports, checksums, differing)
-        withheld = {name: one.since - 1 for name, one in reports.items() if one.condition}
-        configuration = self._raft.get_configuration().configuration
-        silent = {
-            name: index
-            for name, index in self.differing.items()
-            if configuration.get(name) is not None and not (equal and name in checksums)
+
+        withheld = {
+            member_id: report.since - 1
+            for member_id, report in reports.items()
+            if report.is_withheld
         }
-        self.differing = silent | differing | withheld
-        await self._hand_over(reports, equal)
+        configuration = self._raft.get_configuration().configuration
+        compared = prevailing | differing.keys()
+        earlier_findings = {
+            member_id: index
+            for member_id, index in self.differing.items()
+            if configuration.get(member_id) is not None and member_id not in compared
+        }
+        self.differing = earlier_findings | differing | withheld
+        await self._transfer_leadership_if_due(reports, prevailing)
 
     async def _judge_late_entries(self, question: Question, reports: Reports) -> bool:
-        """Apply rule 1 to members that have stopped before the leader, and returned with it.
+        """Withhold each copy on which missed commands have had another outcome than at first.
+
+        This is rule 1 for a member that has stopped before the leader, and returned with it. The
+        former leader is the *witness*: it has run the missed commands and answered their callers.
 
         Returns:
-            False if a member that it needs has stopped answering.
+            False if a member has stopped answering, so that this round cannot decide.
         """
-        usable = _usable(reports)
-        for (name, report), (other, ahead) in itertools.permutations(usable.items(), 2):
-            start = report.start
-            index = ahead.start.known
-            if report.checksum == ahead.checksum or reports[name].condition:
+        usable = _select_usable(reports)
+        for member_id, witness_id in itertools.permutations(usable, 2):
+            if (
+                usable[member_id].checksum == usable[witness_id].checksum
+                or reports[member_id].is_withheld
+            ):
                 continue
-            has_led = ahead.start.answered > start.known
-            has_run_on = has_led and not ahead.start.has_missed(start.known, index)
-            if not (has_run_on and start.is_late(index, index)):
+            start = usable[member_id].start
+            witness_start = usable[witness_id].start
+            index = witness_start.known  # the witness's last command before its restart
+            witness_has_answered = witness_start.answered > start.known
+            witness_was_late = witness_start.has_missed(start.known, index)
+            if not witness_has_answered or witness_was_late or not start.is_late(index, index):
                 continue
-            own = await self._ask(name, Question(index))
-            theirs = await self._ask(other, Question(index))
-            if own is None or theirs is None:
+            report = await self._ask(member_id, Question(index))
+            witness_report = await self._ask(witness_id, Question(index))
+            if report is None or witness_report is None:
                 return False
-            if theirs.checksum is not None and own.checksum not in (None, theirs.checksum):
-                differs = Condition.REPLAY_DIFFERS
-                run = (index, theirs.checksum)
-                await self._tell(name, question, reports, differs, start.known + 1, first_run=run)
+            if report.checksum is None or witness_report.checksum is None:
+                continue
+            if report.checksum != witness_report.checksum:
+                await self._send_verdict(
+                    member_id,
+                    question,
+                    reports,
+                    Condition.REPLAY_DIFFERS,
+                    since=start.known + 1,
+                    first_run=(index, witness_report.checksum),
+                )
         return True
 
     async def _judge_replays(self, question: Question, reports: Reports, sweep: Sweep) -> bool:
-        """Apply rule 1. Return False if a member that it needs has stopped answering."""
-        usable = _usable(reports)
-        for name, report in usable.items():
-            if not (last := report.replayed):
+        """Withhold each copy that a replay has changed, and confirm the others after a sweep.
+
+        This is rule 1. A *witness* is a member that has no unconfirmed replay itself, and that has
+        not missed the first run of the last replayed command.
+
+        Returns:
+            False if a member has stopped answering, so that this round cannot decide.
+        """
+        usable = _select_usable(reports)
+        for member_id, report in usable.items():
+            replay_end = report.replayed
+            if not replay_end:
                 continue
-            sure = {
-                other: one.checksum
-                for other, one in usable.items()
-                if not one.replayed and not one.start.has_missed(last, last)
+            witness_checksums = {
+                witness_id: witness.checksum
+                for witness_id, witness in usable.items()
+                if not witness.replayed and not witness.start.has_missed(replay_end, replay_end)
             }
-            has_left = False
-            if report.checksum not in sure.values():
-                for other in sure:
-                    since = Question(question.index, report.replayed)
-                    earlier = await self._ask(other, Question(report.replayed))
-                    own = await self._ask(name, since)
-                    theirs = await self._ask(other, since)
-                    if earlier is None or own is None or theirs is None:
+            is_changed_by_replay = False
+            if report.checksum not in witness_checksums.values():
+                after_replay = Question(question.index, after=replay_end)
+                for witness_id in witness_checksums:
+                    witness_then = await self._ask(witness_id, Question(replay_end))
+                    member_now = await self._ask(member_id, after_replay)
+                    witness_now = await self._ask(witness_id, after_replay)
+                    if witness_then is None or member_now is None or witness_now is None:
                         return False
-                    # Otherwise it had differed before its restart, or a later command has had
-                    # another outcome. In both cases it may be the right one.
-                    was_same = earlier.checksum == report.replayed_checksum
-                    has_left = has_left or (was_same and own.results == theirs.results)
-            if has_left:
-                await self._tell(name, question, reports, Condition.REPLAY_DIFFERS)
-            elif sweep.covers(report.replayed, question):
-                await self._tell(name, question, reports, Condition.USABLE, is_confirmed=True)
+                    # If the copy had differed before its restart, or if a later command has had
+                    # another outcome, the copy may be the right one.
+                    was_same = witness_then.checksum == report.replayed_checksum
+                    if was_same and member_now.results == witness_now.results:
+                        is_changed_by_replay = True
+            if is_changed_by_replay:
+                await self._send_verdict(member_id, question, reports, Condition.REPLAY_DIFFERS)
+            elif sweep.covers(replay_end, question):
+                await self._send_verdict(
+                    member_id, question, reports, Condition.USABLE, is_confirmed=True
+                )
         return True
 
     async def _judge_by_majority(
@@ -172,14 +242,20 @@ class Judge:
         checksums: Mapping[ServerID, int],
         differing: Mapping[ServerID, Index],
     ) -> None:
-        for name in checksums:
-            condition = Condition.DIFFERS if name in differing else Condition.USABLE
-            if reports[name].condition != condition:
-                await self._tell(name, question, reports, condition, differing.get(name, 0) + 1)
+        """Withhold the copies that differ from the majority, and clear those that equal it again.
 
-    async def _tell(
+        This is rule 2. `differing` has the last index at which each such copy was still the same.
+        """
+        for member_id in checksums:
+            condition = Condition.DIFFERS if member_id in differing else Condition.USABLE
+            if reports[member_id].condition != condition:
+                await self._send_verdict(
+                    member_id, question, reports, condition, differing.get(member_id, 0) + 1
+                )
+
+    async def _send_verdict(
         self,
-        name: ServerID,
+        member_id: ServerID,
         question: Question,
         reports: Reports,
         condition: Condition,
@@ -189,84 +265,117 @@ class Judge:
         first_run: tuple[Index, int] | None = None,
     ) -> None:
         """Send a member a verdict, and note its condition. The next round repeats a lost one."""
-        report = reports[name]
+        report = reports[member_id]
         assert report.checksum is not None, "the verdict is about that checksum"
         verdict = Verdict(report.checksum, condition, since, is_confirmed, first_run)
-        answer = await self._ask(name, Question(question.index, question.after, verdict))
-        since = since or report.replayed if answer is None else answer.since
-        reports[name] = report._replace(condition=condition, since=since)
+        answer = await self._ask(member_id, Question(question.index, question.after, verdict))
+        if answer is not None:
+            since = answer.since
+        elif not since:
+            since = report.replayed
+        reports[member_id] = report._replace(condition=condition, since=since)
 
-    def _usual(self, checksums: Mapping[ServerID, int]) -> set[ServerID]:
-        """Return the members with the checksum of a majority of voters, or else of most members."""
-        own = checksums[self._raft.id]
-        counts = Counter(checksums.values())
-        groups = {one: {name for name in checksums if checksums[name] == one} for one in counts}
-        usual = max(
-            counts, key=lambda one: (self._is_majority(groups[one]), counts[one], one == own)
+    def _find_prevailing_group(self, checksums: Mapping[ServerID, int]) -> set[ServerID]:
+        """Group the members by checksum, and return the group that is a majority of the voters.
+
+        Without a majority, return the largest group. The leader's group wins a tie.
+        """
+        groups: dict[int, set[ServerID]] = {}
+        for member_id, checksum in checksums.items():
+            groups.setdefault(checksum, set()).add(member_id)
+        return max(
+            groups.values(),
+            key=lambda group: (self._is_majority(group), len(group), self._raft.id in group),
         )
-        return groups[usual]
 
-    def _is_majority(self, names: set[ServerID]) -> bool:
+    def _is_majority(self, member_ids: set[ServerID]) -> bool:
+        """Return whether members are a majority of voters, and were when a difference was found."""
         configuration = self._raft.get_configuration().configuration
-        return self._dispute.is_majority(names, configuration)
+        return self._dispute.is_majority(member_ids, configuration)
 
-    def _since(self, name: ServerID, equal: set[ServerID]) -> Index:
-        """Return the last index at which a member was known to have the usual state."""
-        if name != self._raft.id:
-            return self._agreed.get(name, 0)
-        return max(self._agreed.get(one, 0) for one in equal)
+    def _get_last_common_index(
+        self, member_id: ServerID, report: StateReport, prevailing: set[ServerID]
+    ) -> Index:
+        """Return the last index at which a member was known to have the prevailing state."""
+        if report.is_withheld:
+            return report.since - 1
+        if member_id != self._raft.id:
+            return self._agreed_indexes.get(member_id, 0)
+        # The leader itself differs, and has compared each of the other copies with its own.
+        return max(self._agreed_indexes.get(other_id, 0) for other_id in prevailing)
 
-    async def _compare_with(
-        self, name: ServerID, question: Question, reports: Reports, sweep: Sweep
+    async def _compare_with_leader(
+        self, member_id: ServerID, question: Question, reports: Reports, sweep: Sweep
     ) -> None:
-        """Find out up to where a member had the state of this one."""
-        own = reports[self._raft.id]
-        report = reports[name]
-        if name in self._other_results:  # `_agreed` is where they began
-            if report.checksum != own.checksum:
+        """Record the last index at which a member had the leader's state and results."""
+        leader_report = reports[self._raft.id]
+        report = reports[member_id]
+        if member_id in self._differing_results:
+            # Until a sweep shows equal states, the index stays before the first differing result.
+            if report.checksum != leader_report.checksum:
                 return
-            if not sweep.covers(self._other_results[name], question):
+            if not sweep.covers(self._differing_results[member_id], question):
                 return
-            del self._other_results[name]
-            self._agreed[name] = question.after
-        if _is_same(own, report):
-            self._agreed[name] = question.index
-        elif report.checksum == own.checksum:
-            self._agreed[name] = agreed = await self._last_agreed(name, question, question.after)
-            self._other_results[name] = self.sweep_from = max(self.sweep_from, question.index)
-            self._warn_of_results(name, agreed)
-        elif name not in self.differing and self._raft.id not in self.differing:
-            self._agreed[name] = await self._last_agreed(name, question, self._agreed.get(name, 0))
+            del self._differing_results[member_id]
+            self._agreed_indexes[member_id] = question.after
+        if _is_same(leader_report, report):
+            self._agreed_indexes[member_id] = question.index
+        elif report.checksum == leader_report.checksum:
+            # Only results differ. A sweep will show whether the states do, too.
+            agreed = await self._search_last_agreed(member_id, question, question.after)
+            self._agreed_indexes[member_id] = agreed
+            self.sweep_from = max(self.sweep_from, question.index)
+            self._differing_results[member_id] = self.sweep_from
+            self._warn_of_results(member_id, agreed)
+        elif member_id not in self.differing and self._raft.id not in self.differing:
+            self._agreed_indexes[member_id] = await self._search_last_agreed(
+                member_id, question, self._agreed_indexes.get(member_id, 0)
+            )
 
-    async def _last_agreed(self, name: ServerID, question: Question, agreed: Index) -> Index:
-        """Return the last index at which a member had the checksums of this one."""
+    async def _search_last_agreed(
+        self, member_id: ServerID, question: Question, agreed: Index
+    ) -> Index:
+        """Return the last index at which a member had the leader's checksum and results.
+
+        The binary search runs from `agreed`, where they were equal, to the index of the question.
+        If the member stops giving checksums, the search returns the best index so far.
+        """
         history = self._fsm.history
         agreed = max(agreed, history.floor)
-        indexes = [at for at in history.after(agreed) if at < question.index]
+        indexes = [index for index in history.after(agreed) if index < question.index]
         first = 0
-        end = len(indexes)
+        end = len(indexes)  # the answer is before `end`
         while first < end:
             middle = (first + end) // 2
-            asked = Question(indexes[middle], min(question.after, indexes[middle]))
-            own = await self._ask(self._raft.id, asked)
-            report = await self._ask(name, asked)
-            if own is None or report is None or report.checksum is None:
+            probe = Question(indexes[middle], min(question.after, indexes[middle]))
+            leader_report = await self._ask(self._raft.id, probe)
+            report = await self._ask(member_id, probe)
+            if leader_report is None or report is None or report.checksum is None:
                 break
-            if _is_same(own, report):
+            if _is_same(leader_report, report):
                 first = middle + 1
                 agreed = indexes[middle]
             else:
                 end = middle
         return agreed
 
-    async def _hand_over(self, reports: Reports, equal: set[ServerID]) -> None:
-        """Let a member with a better copy lead: results and new members' states come from there."""
+    async def _transfer_leadership_if_due(
+        self, reports: Reports, prevailing: set[ServerID]
+    ) -> None:
+        """Pass on the leadership to a voter with a better copy, if ours is withheld or outvoted.
+
+        Callers get their results from the leader's copy, and new members get their state from it.
+        """
         raft = self._raft
-        is_withheld = bool(reports[raft.id].condition)
-        is_outvoted = self._is_majority(equal) and raft.id not in equal
+        is_withheld = reports[raft.id].is_withheld
+        is_outvoted = self._is_majority(prevailing) and raft.id not in prevailing
         voters = raft.get_configuration().configuration.voters
-        usable = [one for one in voters if one.id in reports and not reports[one.id].condition]
-        candidates = [one for one in usable if one.id in equal] or usable
+        usable = [
+            voter for voter in voters if voter.id in reports and not reports[voter.id].is_withheld
+        ]
+        candidates = [voter for voter in usable if voter.id in prevailing]
+        if not candidates:
+            candidates = usable
         if not (is_withheld or is_outvoted) or not candidates:
             return
         if not is_withheld and time.monotonic() < self._transfer_at:
@@ -277,45 +386,53 @@ class Judge:
             "%s: transferring leadership to %s, which has %s",
             raft.id,
             target.id,
-            "the state of most members" if target.id in equal else "a usable copy of the state",
+            "the state of most members"
+            if target.id in prevailing
+            else "a usable copy of the state",
         )
         await raft.leadership_transfer_to_server(target.id, target.address)
 
-    def _report(self, name: ServerID, agreed: Index) -> None:
+    def _log_difference(self, member_id: ServerID, agreed: Index) -> None:
+        """Log that a member's copy differs after the index `agreed`."""
         _log.error(
             "%s: the state of %s differs from that of the other members since log index %d. A"
             " command did not do the same on all members: a release has changed what it does, or it"
             " uses clocks, random numbers, files or the order of a set. Or a query has changed the"
             " state, or a snapshot of an earlier release of raft-http has. %s",
             self._raft.id,
-            name,
+            member_id,
             agreed + 1,
             REPAIR_ADVICE,
         )
 
-    def _warn_of_results(self, name: ServerID, agreed: Index) -> None:
+    def _warn_of_results(self, member_id: ServerID, agreed: Index) -> None:
+        """Warn, at most now and then, that the command after `agreed` has had different results."""
         now = time.monotonic()
-        if now < self._warn_at.get(name, -math.inf):
+        if now < self._warn_at.get(member_id, -math.inf):
             return
-        self._warn_at[name] = now + _REMINDER_SECONDS
+        self._warn_at[member_id] = now + _REMINDER_SECONDS
         _log.warning(
             "%s: %s has returned another result here than on %s. The members now compare their"
             " whole state, and report it if that differs. A result should depend only on the state"
             " and the arguments: sort what comes from a set",
             self._raft.id,
             self._fsm.describe_command_after(agreed),
-            name,
+            member_id,
         )
 
 
-def _usable(reports: Reports) -> Reports:
+def _select_usable(reports: Reports) -> Reports:
     """Return the reports of members that use their copy, and know the checksum in question."""
     return {
-        name: one for name, one in reports.items() if one.checksum is not None and not one.condition
+        member_id: report
+        for member_id, report in reports.items()
+        if report.checksum is not None and not report.is_withheld
     }
 
 
-def _is_same(own: StateReport, other: StateReport) -> bool:
+def _is_same(leader_report: StateReport, other: StateReport) -> bool:
     """Return whether two copies have equal checksums, and equal results as far as they know."""
-    has_results = own.results is not None and other.results is not None
-    return own.checksum == other.checksum and (not has_results or own.results == other.results)
+    has_results = leader_report.results is not None and other.results is not None
+    return leader_report.checksum == other.checksum and (
+        not has_results or leader_report.results == other.results
+    )

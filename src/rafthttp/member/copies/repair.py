@@ -12,7 +12,7 @@ import tempfile
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import closing
 from pathlib import Path
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias
 
 import msgspec
 
@@ -35,33 +35,36 @@ from rafthttp.state.replica.fsm import TypedFSM
 _log: Final = logging.getLogger("rafthttp.node")
 
 COPY: Final = "copy"
-"""The operation that begins to fetch a member's state. The body is a `Wanted` in JSON. The answer,
+"""This operation begins to fetch a member's state. The body is a `Wanted` in JSON. The answer,
 and the requests for the pieces, are those of a backup."""
 
 REPLACED: Final = "replaced"
-"""The directory in the data directory with the backups of copies that have differed."""
+"""This directory in the data directory has the backups of copies that have differed."""
 
 _COPY_SECONDS: Final = 600.0
-"""For the other member to write its state: as long as `rafthttp backup` waits."""
+"""The other member has this long to write its state, which is as long as for `rafthttp backup`."""
 _STEP_SECONDS: Final = 10.0
-"""For one piece, and for a member to apply an entry that the other one has applied."""
+"""A member has this long to send one piece, or to apply an entry that the other one has applied."""
 _PAUSE_SECONDS: Final = 0.25
+"""A member whose replay differs pauses this long between two searches for a source."""
 _REMINDER_SECONDS: Final = 60.0
+"""A member that still finds no source logs that again after this time."""
 _FIRST_REMINDER_SECONDS: Final = 10.0
+"""A member that finds no source first logs that after this time."""
 _PIECE_BYTES: Final = 128 << 10
-"""To compress so much blocks the event loop for a few milliseconds."""
+"""A backup is compressed in pieces of this size. Each blocks the event loop a few milliseconds."""
 
 Send: TypeAlias = Callable[[Server, str, bytes, float], Awaitable[ForwardResponse]]
-"""Sends a member an operation with a body, within a timeout."""
+"""This function sends a member an operation with a body, within a timeout."""
 
 
 class Wanted(msgspec.Struct):
-    """What a member requests of another one.
+    """A request for another member's copy of the state.
 
     Attributes:
-        index: the state must have this entry.
-        by_operator: whether an operator has chosen this copy, which may differ from the majority.
-        first_run: the state must agree with it.
+        index: The state must include the entry with this index.
+        by_operator: If true, an operator has chosen this copy, which may differ from the majority.
+        first_run: The state must agree with this first run of the replayed commands.
     """
 
     index: int
@@ -69,16 +72,23 @@ class Wanted(msgspec.Struct):
     first_run: FirstRun | None = None
 
 
+class _Attempt(NamedTuple):
+    """A member to request the state from, and whether it counts as one of a majority."""
+
+    source: Server
+    has_majority: bool
+
+
 class Repairs:
     """Repairs the copy of one member, and serves it for the repair of others.
 
     Args:
-        raft: the server of this node.
-        fsm: has the copy.
-        guard: knows its condition.
-        send: reaches other members.
-        cluster_id: returns the id of the cluster.
-        data_dir: None with stores of the application.
+        raft: This is the member's Raft server.
+        fsm: The FSM holds the copy.
+        guard: The guard knows the condition of the copy.
+        send: This function sends a request to another member.
+        cluster_id: This function returns the id of the cluster.
+        data_dir: Backups go below this directory. It is None if the application gives the stores.
     """
 
     def __init__(
@@ -90,23 +100,27 @@ class Repairs:
         cluster_id: Callable[[], str | None],
         data_dir: Path | None,
     ) -> None:
-        self._raft, self._fsm, self._guard, self._send = raft, fsm, guard, send
+        self._raft = raft
+        self._fsm = fsm
+        self._guard = guard
+        self._send = send
         self._control = copy_control(raft)
         self._cluster_id = cluster_id
         self._data_dir = None if data_dir is None else data_dir.absolute()
-        self._one_at_a_time = asyncio.Lock()
-        self._chosen: ServerID | None = None
-        """The source of an operator's repair that has not ended."""
+        self._repair_lock = asyncio.Lock()
+        self._chosen_source: ServerID | None = None
+        """While an operator's repair runs, it takes the state of this member."""
 
     async def run(self) -> None:
         """Keep a backup of a copy that was found to differ, and repair a replay. Never return."""
         guard = self._guard
         while True:
-            await self._fsm.cluster_waiters.until(lambda: guard.is_news or guard.awaits_repair)
-            is_news, guard.is_news = guard.is_news, False
-            if is_news:
-                await self._keep_differing()
-            await self._repair_replay(has_backup=is_news)
+            await self._fsm.cluster_waiters.until(lambda: guard.needs_backup or guard.awaits_repair)
+            needs_backup = guard.needs_backup
+            guard.needs_backup = False
+            if needs_backup:
+                await self._back_up_differing_copy()
+            await self._repair_replay(has_backup=needs_backup)
 
     def begin(self, source: str, tasks: Supervisor) -> asyncio.Future[Path]:
         """Take the state of a member, as an operator has chosen. It goes on if no one waits.
@@ -119,7 +133,7 @@ class Repairs:
 
         async def repair() -> None:
             try:
-                result.set_result(await self._repair(source))
+                result.set_result(await self._repair_from(source))
             except RaftError as error:
                 _log.warning("%s was not repaired: %s", self._raft.id, error)
                 result.set_exception(error)
@@ -127,7 +141,7 @@ class Repairs:
                 if not result.done():
                     text = f"{self._raft.id} has stopped during the repair"
                     result.set_exception(SnapshotError(text, outcome=Outcome.UNKNOWN))
-                result.exception()  # the request may have ended
+                result.exception()  # asyncio must not log an error that nobody waits for
 
         tasks.start("repairs the copy for an operator", repair())
         return result
@@ -138,23 +152,26 @@ class Repairs:
         Raises:
             RaftError: definite; this copy is not fit for that, or it cannot be written.
         """
-        self._check_fit(wanted)
+        self._check_may_serve(wanted)
         try:
             async with asyncio.timeout(_STEP_SECONDS):
                 await self._control.wait_applied(wanted.index)
         except TimeoutError:
             raise SnapshotError(f"it has not reached log index {wanted.index} yet") from None
-        if wanted.first_run and (objection := self._guard.objection(wanted.first_run)):
-            raise SnapshotError(objection)
+        if wanted.first_run is not None:
+            objection = self._guard.find_objection(wanted.first_run)
+            if objection is not None:
+                raise SnapshotError(objection)
         copy = await self._control.capture()
         try:
-            self._check_fit(wanted)
+            self._check_may_serve(wanted)
         except SnapshotError:
             copy.close()
             raise
         return copy
 
-    def _check_fit(self, wanted: Wanted) -> None:
+    def _check_may_serve(self, wanted: Wanted) -> None:
+        """Raise `SnapshotError` if this copy must not be given to the member that requests it."""
         condition = self._guard.condition
         if condition is Condition.REPLAY_DIFFERS:
             raise SnapshotError("its replay differs")
@@ -165,29 +182,37 @@ class Repairs:
         if not (self._guard.is_confirmed or wanted.by_operator):
             raise SnapshotError("its own replay is still being checked")
 
-    async def _repair(self, source: str) -> Path:
+    async def _repair_from(self, source: str) -> Path:
+        """Take the state of the member that an operator has chosen; return the old copy's backup.
+
+        The only voter may be given its own id, and then accepts its withheld copy.
+        """
         raft = self._raft
         if source == raft.id and self._guard.can_accept:
-            return await self._accept()
+            return await self._accept_own_copy()
         member = raft.get_configuration().configuration.get(ServerID(source))
         if member is None or member.id == raft.id:
-            others = ", ".join(one.id for one in self._others()) or "none"
+            others = ", ".join(other.id for other in self._list_other_members()) or "none"
             raise SnapshotError(f"{source!r:.200} is none of the other members, which are {others}")
-        if self._chosen is not None:
-            raise SnapshotError(f"it is still taking the state of {self._chosen}; wait for that")
-        self._chosen = member.id
+        if self._chosen_source is not None:
+            raise SnapshotError(
+                f"it is still taking the state of {self._chosen_source}; wait for that"
+            )
+        self._chosen_source = member.id
         try:
-            async with self._one_at_a_time:
+            async with self._repair_lock:
+                # If the source does not answer, fail before this copy is withheld.
                 await self._request(member, STATE, b"", ANSWER_SECONDS)
                 with self._guard.repairing(member.id):
                     backup = await self._back_up()
-                    await self._take(member, by_operator=True)
+                    await self._take_state(member, by_operator=True)
         finally:
-            self._chosen = None
+            self._chosen_source = None
         return backup
 
-    async def _accept(self) -> Path:
-        async with self._one_at_a_time:
+    async def _accept_own_copy(self) -> Path:
+        """Back up the withheld copy of the only voter, use it again, and return the backup."""
+        async with self._repair_lock:
             backup = await self._back_up()
             if not self._guard.can_accept:
                 raise SnapshotError("its state or the voters have just changed; see its status")
@@ -195,26 +220,34 @@ class Repairs:
         return backup
 
     async def _repair_replay(self, *, has_backup: bool) -> None:
+        """Request the state of the other members in turn, for as long as the replay needs a repair.
+
+        Unless `has_backup` is true, the copy is backed up before the first request.
+        """
         clock = asyncio.get_running_loop().time
         warn_at = clock() + _FIRST_REMINDER_SECONDS
         index = self._fsm.history.index
         while self._guard.awaits_repair:
             causes: list[str] = []
-            sources = await self._sources(index, causes)
+            sources = await self._find_sources(index, causes)
             if sources and not has_backup:
                 has_backup = True
-                await self._keep_differing()
-            attempts = [(one, False) for one in sources]
-            attempts += [(one, True) for one in self._majority(sources)]
+                await self._back_up_differing_copy()
+            # A source that refuses on its own may agree once it is known to be one of a majority.
+            attempts = [_Attempt(member, has_majority=False) for member in sources]
+            attempts += [
+                _Attempt(member, has_majority=True) for member in self._find_majority(sources)
+            ]
             for member, has_majority in attempts:
                 try:
-                    await self._take_unasked(member, has_majority=has_majority)
+                    await self._take_state_automatically(member, has_majority=has_majority)
                 except RaftError as error:
                     causes.append(str(error))
                 else:
                     return
             index = self._fsm.history.index  # the others have it after the pause
-            if clock() >= warn_at and (withheld := self._guard.withheld()) is not None:
+            withheld = self._guard.withheld()
+            if clock() >= warn_at and withheld is not None:
                 warn_at = clock() + _REMINDER_SECONDS
                 _log.error(
                     "%s. No member can give its state: %s. To choose one, run `rafthttp repair`",
@@ -223,21 +256,21 @@ class Repairs:
                 )
             await asyncio.sleep(_PAUSE_SECONDS)
 
-    async def _sources(self, index: Index, causes: list[str]) -> dict[Server, int | None]:
+    async def _find_sources(self, index: Index, causes: list[str]) -> dict[Server, int | None]:
         """Return each member with a usable copy and no open replay, and its checksum at an index.
 
         Add to `causes` why each other member is left out.
         """
         sources: dict[Server, int | None] = {}
         question = Question(index).encode()
-        for member in self._others():
+        for member in self._list_other_members():
             try:
                 answer = await self._request(member, STATE, question, ANSWER_SECONDS)
             except RaftError as error:
                 causes.append(str(error))
                 continue
             report = msgspec.msgpack.decode(answer, type=StateReport)
-            if report.condition:
+            if report.is_withheld:
                 causes.append(f"{member.id} withholds its copy, too")
             elif report.replayed:
                 causes.append(f"the replay of {member.id} is still being checked")
@@ -245,30 +278,35 @@ class Repairs:
                 sources[member] = report.checksum
         return sources
 
-    def _majority(self, checksums: dict[Server, int | None]) -> list[Server]:
+    def _find_majority(self, checksums: dict[Server, int | None]) -> list[Server]:
         """Return the members that have the same checksum as a majority of the voters."""
         configuration = self._raft.get_configuration().configuration
         for checksum in set(checksums.values()) - {None}:
             equal = [member for member in checksums if checksums[member] == checksum]
-            if self._guard.dispute.is_majority({one.id for one in equal}, configuration):
+            if self._guard.dispute.is_majority({member.id for member in equal}, configuration):
                 return equal
         return []
 
-    async def _take_unasked(self, member: Server, *, has_majority: bool) -> None:
-        async with self._one_at_a_time:
+    async def _take_state_automatically(self, member: Server, *, has_majority: bool) -> None:
+        """Take a member's state without an operator, unless another repair has come first."""
+        async with self._repair_lock:
             if self._guard.awaits_repair:
-                run = self._guard.first_run(has_majority=has_majority)
-                await self._take(member, by_operator=False, first_run=run)
+                run = self._guard.describe_first_run(has_majority=has_majority)
+                await self._take_state(member, by_operator=False, first_run=run)
 
-    def _others(self) -> list[Server]:
+    def _list_other_members(self) -> list[Server]:
         """Return the other members, the leader first: callers have had their results from it."""
-        raft, leader = self._raft, self._raft.leader_with_id()
-        others = [one for one in raft.get_configuration().configuration if one.id != raft.id]
-        return sorted(others, key=lambda one: leader is None or one.id != leader.id)
+        raft = self._raft
+        leader = self._raft.leader_with_id()
+        others = [
+            member for member in raft.get_configuration().configuration if member.id != raft.id
+        ]
+        return sorted(others, key=lambda member: leader is None or member.id != leader.id)
 
-    async def _take(
+    async def _take_state(
         self, member: Server, *, by_operator: bool, first_run: FirstRun | None = None
     ) -> None:
+        """Fetch a member's state piece by piece, and replace this copy with it."""
         # The state ends behind every stored checkpoint, so none of them can refute it later.
         index = max(self._raft.applied_index, self._guard.checked_index)
         wanted = Wanted(index, by_operator, first_run)
@@ -276,10 +314,10 @@ class Repairs:
         key, info = msgspec.json.decode(answer, type=tuple[str, BackupInfo])
 
         async def pieces() -> AsyncIterator[bytes]:
-            left = info.size
-            while left > 0:
+            remaining_bytes = info.size
+            while remaining_bytes > 0:
                 piece = await self._request(member, "backup.read", key.encode(), _STEP_SECONDS)
-                left -= len(piece)
+                remaining_bytes -= len(piece)
                 yield piece
 
         await self._control.replace(meta_of(info), pieces(), _STEP_SECONDS)
@@ -291,6 +329,7 @@ class Repairs:
         )
 
     async def _request(self, member: Server, op: str, body: bytes, seconds: float) -> bytes:
+        """Send a member an operation, and return the answer's body or raise `SnapshotError`."""
         try:
             response = await self._send(member, op, body, seconds)
         except RaftError as error:
@@ -301,17 +340,18 @@ class Repairs:
             raise SnapshotError(f"{member.id} cannot give its state: {printable(response.body)}")
         return response.body
 
-    async def _keep_differing(self) -> None:
+    async def _back_up_differing_copy(self) -> None:
         """Back up the copy: after a restart with another program, no replay may bring it back."""
         if not self._guard.keeps_data:
             return
         try:
-            async with self._one_at_a_time:
+            async with self._repair_lock:
                 await self._back_up()
         except RaftError as error:
             _log.error("%s has no backup of the copy that differs: %s", self._raft.id, error)
 
     async def _back_up(self) -> Path:
+        """Write the present copy to a backup file, and return the path of the file."""
         with closing(await self._control.capture()) as copy:
             try:
                 path = await _write_backup(copy, self._cluster_id(), self._data_dir)

@@ -12,12 +12,14 @@ from rafthttp.raft.types import ServerID
 from rafthttp.state.replica.dispute import Dispute
 
 STATE: Final = "state"
-"""The operation that asks a member for its `StateReport`. The body is a log index in decimal
-digits, an encoded `Question`, or a word of `agreement`."""
+"""This operation asks a member for its `StateReport`. The body is a log index in decimal digits,
+an encoded `Question`, `polling.CHECK` or `agreement.WHOLE`."""
 
 ANSWER_SECONDS: Final = 1.0
+"""A member counts as silent if it has not answered within this time."""
 
 _QUESTION: Final = b"?"
+"""This prefix marks the body of a request as an encoded `Question`."""
 
 
 class Condition(IntEnum):
@@ -25,22 +27,28 @@ class Condition(IntEnum):
 
     USABLE = 0
     DIFFERS = 1
-    """From equal copies on a majority of voters. Only an operator repairs it."""
+    """The copy differs from equal copies on a majority of voters. Only an operator repairs it."""
     REPLAY_DIFFERS = 2
-    """From what the commands did the first time. See `CopyGuard.awaits_repair`."""
+    """The copy differs from what its commands did at first. See `CopyGuard.awaits_repair`."""
     REPAIRING = 3
+    """The member is taking the state of another one, which an operator has chosen."""
+
+    @property
+    def is_to_be_replaced(self) -> bool:
+        """Whether the copy waits for another member's state, so that its checksums do not count."""
+        return self in (Condition.REPLAY_DIFFERS, Condition.REPAIRING)
 
 
 class Verdict(msgspec.Struct, array_like=True):
     """What the leader has found. It counts only for the copy that had this checksum.
 
     Attributes:
-        checksum: that the member has reported for `Question.index`.
-        condition: of the copy from now on.
-        since: the first index at which the copy may differ.
-        is_confirmed: whether the whole state was compared after the member's replay.
-        first_run: the index and the checksum that another member had, where this one has applied
-            entries late.
+        checksum: The member has reported this checksum for `Question.index`.
+        condition: The copy is in this condition from now on.
+        since: The copy may differ from this index on.
+        is_confirmed: This is true if the whole state was compared after the member's replay.
+        first_run: If the member has applied entries late, these are the index and the checksum of
+            the member that ran them first.
     """
 
     checksum: int
@@ -54,11 +62,11 @@ class Question(msgspec.Struct, array_like=True):
     """A request for a `StateReport`, once `CHECKED_REPLAYS` is active.
 
     Attributes:
-        index: of the command whose checksum to report.
-        after: report the results behind this command, up to that one.
-        verdict: on the member's earlier report for `index`.
-        dispute: for the member to store in place of its own.
-        knows_disputes: whether the sender can read `StateReport.dispute`, which 0.6 cannot.
+        index: The member reports its checksum at the command with this index.
+        after: The member reports the results of the commands after this index, up to `index`.
+        verdict: The leader has reached this verdict on the member's earlier report for `index`.
+        dispute: The member stores this dispute in place of the one that it has.
+        knows_disputes: This is true if the sender can read `StateReport.dispute`, which 0.6 cannot.
     """
 
     index: int
@@ -86,11 +94,11 @@ class Start(msgspec.Struct, array_like=True, frozen=True):
     """What a member knew when it started.
 
     Attributes:
-        known: the last command in its snapshot or its checkpoints; 0 for a new member.
-        answered: the last index whose result it had given to a caller.
-        missed: `Stored.late`, from earlier starts.
-        late_until: it has applied the entries behind `known` up to here only after the start,
-            perhaps with another release. None until a leader has asked for its checksum.
+        known: The member's snapshot or checkpoints ended at this command. A new member has 0.
+        answered: The last result that the member had given to a caller has this index.
+        missed: The member has applied these ranges of entries late, after earlier starts.
+        late_until: The member has applied the entries after `known` up to this index *late*: only
+            after the start, perhaps with another release. It is None until a leader has asked.
     """
 
     known: int = 0
@@ -99,11 +107,11 @@ class Start(msgspec.Struct, array_like=True, frozen=True):
     late_until: int | None = None
 
     def is_late(self, first: int, last: int) -> bool:
-        """Return whether one of these entries may have been applied late, since this start."""
+        """Return whether an entry from `first` to `last` may have run late, after this start."""
         return 0 < self.known < last and (self.late_until is None or first <= self.late_until)
 
     def has_missed(self, first: int, last: int) -> bool:
-        """Return the same for this start or an earlier one."""
+        """Return whether an entry from `first` to `last` may have run late, after any start."""
         was_late = any(begin <= last and first <= end for begin, end in self.missed)
         return was_late or self.is_late(first, last)
 
@@ -112,17 +120,20 @@ class StateReport(NamedTuple):
     """What a member reports of its copy. Earlier releases get only the fields that they can read.
 
     Attributes:
-        digest: of what its program knows; b"" without a `StateMachine`.
-        checksum: at the index that the leader asked for, or None if it does not know it.
-        snapshot_index: of its last snapshot. It is left out until format 2 is active.
-        results: `History.results_between`. This field and the next ones answer a `Question`.
-        condition: of the copy.
-        since: unless it is usable, the first index at which it may differ.
-        replayed: the last checkpoint of its replay, until a verdict confirms it; otherwise 0.
-        replayed_checksum: of that checkpoint.
-        start: of its process.
-        dispute: that it has stored. None from release 0.6, which stores none.
-        has_own_answers: whether it was outvoted, and may have answered callers from its copy.
+        digest: The digest identifies the member's program. It is empty without a `StateMachine`.
+        checksum: The copy had this checksum at the requested index. None means that it is unknown.
+        snapshot_index: The member's last snapshot ends here. It is sent once format 2 is active.
+        results: This hash covers the requested results (`History.results_between`). This field and
+            the next ones are sent only in answer to a `Question`.
+        condition: The condition says whether the member uses its copy.
+        since: A withheld copy may differ from this index on.
+        replayed: The last checkpoint of the member's replay has this index. It is 0 without a
+            replay, and once a verdict has confirmed the replay.
+        replayed_checksum: That checkpoint has this checksum.
+        start: The member knew this when its process started.
+        dispute: The member has stored this dispute. It is None from release 0.6, which stores none.
+        has_own_answers: This is true if the member was outvoted, and may have answered callers from
+            its differing copy.
     """
 
     digest: bytes
@@ -136,6 +147,11 @@ class StateReport(NamedTuple):
     start: Start = Start()
     dispute: Dispute | None = None
     has_own_answers: bool = False
+
+    @property
+    def is_withheld(self) -> bool:
+        """Whether the member gives no reads, results or snapshots from its copy."""
+        return self.condition != Condition.USABLE
 
     def without_dispute(self) -> tuple[object, ...]:
         """Return the fields that release 0.6 can read."""

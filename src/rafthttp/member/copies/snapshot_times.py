@@ -22,31 +22,36 @@ from rafthttp.state.replica.fsm import TypedFSM
 _log: Final = logging.getLogger("rafthttp.node")
 
 STOP_SECONDS: Final = 3.0
-"""For the snapshot at a stop. With its other steps, a web server then ends within five seconds."""
+"""The snapshot at a stop may take this long, so that a web server ends within five seconds."""
 AGE_SECONDS = 600.0
 """A change is in a snapshot after one half to all of this time. Each member chooses its own."""
 _PAUSE_FACTOR: Final = 200
-"""If that is longer, a change waits up to so many times as long as the last snapshot took. So these
-snapshots take at most 1 % of the time."""
-_LOOKS: Final = 60
-"""How many times within `AGE_SECONDS` the task looks for a change."""
+"""If snapshots are slow, a change waits up to this many times as long as the last snapshot took,
+in place of `AGE_SECONDS`. So these snapshots take at most 1 % of the time."""
+_POLLS_PER_AGE: Final = 60
+"""The task looks for a change this many times within `AGE_SECONDS`."""
+_DELAY_SHARE_MIN: Final = 0.5
+"""Each member waits a random share of the time, at least this one, so that they take turns."""
 
 
 class SnapshotTimes:
     """Takes the snapshots of one member.
 
     Args:
-        raft: the server of this node.
-        fsm: has the copy.
-        guard: knows whether the copy may be kept, and whether the next start finds a snapshot.
+        raft: This is the member's Raft server.
+        fsm: The FSM holds the copy.
+        guard: The guard knows whether the copy may be kept, and whether a restart finds a snapshot.
     """
 
     def __init__(self, raft: Raft, fsm: TypedFSM[Any], guard: CopyGuard) -> None:
-        self._raft, self._fsm, self._guard = raft, fsm, guard
+        self._raft = raft
+        self._fsm = fsm
+        self._guard = guard
         self._control = copy_control(raft)
-        self._tried: Index = 0
+        self._tried_index: Index = 0
+        """A snapshot was last tried at this index, so earlier activations cause no further one."""
         self.shutdown_seconds_min = 0.0
-        """The least timeout of `take_at_shutdown`. The reload of a sole voter sets it."""
+        """`take_at_shutdown` allows at least this time. The reload of a sole voter sets it."""
         self._control.send_fresh_snapshots(self._has_past)
         self._control.stop_if_snapshot_is_refused(lambda: not fsm.history.index)
 
@@ -58,13 +63,14 @@ class SnapshotTimes:
 
     async def run(self) -> None:
         """Take a snapshot whenever one is due. Never return."""
-        clock, due_at = asyncio.get_running_loop().time, math.inf
+        clock = asyncio.get_running_loop().time
+        due_at = math.inf
         while True:
             with suppress(TimeoutError):
-                async with asyncio.timeout(AGE_SECONDS / _LOOKS):
+                async with asyncio.timeout(AGE_SECONDS / _POLLS_PER_AGE):
                     await self._fsm.cluster_waiters.until(self._has_new_rules)
             if self._has_new_rules():
-                await self._take("a release has taken effect")
+                await self._take_snapshot("a release has taken effect")
             elif (
                 not self._guard.keeps_data
                 or self._fsm.changed_index <= self._control.snapshot_index
@@ -72,32 +78,41 @@ class SnapshotTimes:
                 due_at = math.inf
             elif due_at == math.inf:
                 seconds = max(AGE_SECONDS, _PAUSE_FACTOR * self._control.snapshot_seconds)
-                due_at = clock() + seconds * random.uniform(0.5, 1.0)  # noqa: S311 - no secret
-            elif clock() >= due_at and self._may_take() and self._guard.is_confirmed:
+                share = random.uniform(_DELAY_SHARE_MIN, 1.0)  # noqa: S311 - no secret
+                due_at = clock() + seconds * share
+            elif clock() >= due_at and self._may_take_snapshot() and self._guard.is_confirmed:
                 due_at = math.inf
-                await self._take("the state has changed")
+                await self._take_snapshot("the state has changed")
 
     def _has_past(self) -> bool:
         """Return whether a new member would have to apply more than the first activation."""
+        if not self._fsm.rules.is_format_2:
+            return False
         history = self._fsm.history
-        first = history.next_after(0)
-        return self._fsm.rules.is_format_2 and (first is None or first[0] != history.index)
+        first_entry = history.next_after(0)
+        if first_entry is None:
+            return True
+        first_index = first_entry[0]
+        return first_index != history.index
 
-    def _may_take(self) -> bool:
+    def _may_take_snapshot(self) -> bool:
+        """Return whether the copy is usable, and the server can take snapshots in format 2."""
         is_usable = self._control.withheld is None and self._raft.failure is None
         return is_usable and self._control.has_snapshots and self._fsm.rules.is_format_2
 
     def _is_due_at_shutdown(self) -> bool:
-        return self._fsm.history.index > self._control.snapshot_index and self._may_take()
+        """Return whether a snapshot is possible, and would spare the next start a replay."""
+        return self._fsm.history.index > self._control.snapshot_index and self._may_take_snapshot()
 
     def _has_new_rules(self) -> bool:
         """Return whether the log behind the newest snapshot has commands by earlier rules."""
         index = max(self._fsm.activated_index, self._guard.accepted_index)
-        is_new = index > max(self._control.snapshot_index, self._tried)
-        return is_new and self._may_take() and self._guard.is_confirmed
+        is_new = index > max(self._control.snapshot_index, self._tried_index)
+        return is_new and self._may_take_snapshot() and self._guard.is_confirmed
 
-    async def _take(self, occasion: str) -> None:
-        self._tried = max(self._raft.applied_index, self._guard.accepted_index)
+    async def _take_snapshot(self, occasion: str) -> None:
+        """Take a snapshot. If that fails, log the failure with the occasion, and go on."""
+        self._tried_index = max(self._raft.applied_index, self._guard.accepted_index)
         try:
             await self._raft.snapshot()
         except SnapshotError as error:

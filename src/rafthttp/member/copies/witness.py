@@ -16,13 +16,13 @@ class FirstRun(msgspec.Struct):
     """What a member knows of the commands that its replay has not repeated.
 
     Attributes:
-        index: of its last checkpoint.
-        checksum: of that checkpoint.
-        snapshot_index: of its snapshot, which has the outcome of all earlier commands.
-        first: the first index in question.
-        last: the last one.
-        is_seen: whether the checksum shows the difference. Otherwise only the state does.
-        has_majority: whether the member that is asked has the checksum of a majority of voters.
+        index: The member's last checkpoint has this index.
+        checksum: The first run had this checksum at that checkpoint.
+        snapshot_index: The member's snapshot has the outcome of all commands up to this index.
+        first: The commands that may have had another outcome begin at this index.
+        last: Those commands end at this index.
+        is_seen: This is true if the checksum shows the difference. Otherwise only the state does.
+        has_majority: This is true if the asked member has the checksum of a majority of voters.
     """
 
     index: int
@@ -34,22 +34,25 @@ class FirstRun(msgspec.Struct):
     has_majority: bool
 
 
-def objection(run: FirstRun, history: History, accepted: Index, *, is_late: bool) -> str | None:
+def find_objection(
+    run: FirstRun, history: History, accepted: Index, *, is_late: bool
+) -> str | None:
     """Return why a copy may have another outcome than a first run, or None.
 
     Args:
-        run: of the other member.
-        history: of this copy, which has applied `run.index`.
-        accepted: where the operator has accepted a replay of this copy, or 0.
-        is_late: whether it has missed commands in question, and applied them after a start.
+        run: The member that requests this copy knows this about the first run.
+        history: The history has the checksums of this copy, which has applied `run.index`.
+        accepted: An operator has accepted a differing replay of this copy at this index, unless 0.
+        is_late: This is true if this member applied some of those commands only after a restart.
     """
     if accepted > run.snapshot_index:
-        return None
+        return None  # the operator has chosen this outcome for commands that the other one replays
     checksum = history.checksum_at(run.index)
     if checksum not in (None, run.checksum):
         if accepted:
             return f"it has accepted another outcome of earlier commands, from index {accepted} on"
         return "those commands have had another outcome there than the first time"
-    if is_late and not (run.is_seen and checksum is not None) and not run.has_majority:
+    is_proved_by_checksum = run.is_seen and checksum is not None
+    if is_late and not is_proved_by_checksum and not run.has_majority:
         return "it has applied those commands only after a restart, and is not one of a majority"
     return None

@@ -14,7 +14,7 @@ from harness.server_simulator.local_reads import Tally, has_hit
 from harness.server_simulator.runs import simulated
 from harness.sizes import some_quick
 from rafthttp import RaftError
-from rafthttp.features.cache.local import holder
+from rafthttp.features.cache.local import sharing
 from rafthttp.raft.raft import leases_of
 
 PROMPT_SECONDS = 0.015
@@ -240,7 +240,7 @@ def test_sharing_ends_after_an_unused_period_and_comes_back(run, monkeypatch):
         site.reading = [follower]
         assert await site.wait_for_leases() < 0.5
 
-    monkeypatch.setattr(holder, "_UNUSED_SECONDS", 2.0)
+    monkeypatch.setattr(sharing, "_UNUSED_SECONDS", 2.0)
     run(scenario)
 
 

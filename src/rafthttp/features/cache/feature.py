@@ -17,6 +17,7 @@ from rafthttp.features.cache.local.entries import SHARE
 from rafthttp.features.cache.local.holder import Holder
 from rafthttp.features.cache.local.keeper import TableKeeper
 from rafthttp.features.cache.local.reader import Reader
+from rafthttp.features.cache.local.sharing import SharingLeader
 from rafthttp.features.cache.operations import Clear, Fetch, Get, Operation, Scan
 from rafthttp.features.cache.records import BY_SIZE, NAMESPACES_MAX, deadline_of
 from rafthttp.features.cache.scans import Scans
@@ -61,12 +62,14 @@ class CacheFeature(Feature):
         self._connect = features.connect
         self.reader = None if features.is_in_memory else Reader()
         self._holder: Holder | None = None
+        self._sharing: SharingLeader | None = None
 
     def attach(self, raft: Raft, last_call: Callable[[str], int]) -> None:
         """Watch the log for what concerns the tables (`Feature.attach`)."""
         if self.reader is not None:
             keeper = TableKeeper(raft, self.state, self._answered, last_call(SHARE))
             self._holder = Holder(self._cluster, self.clock, leases_of(raft), keeper, self._count)
+            self._sharing = SharingLeader(self._cluster, leases_of(raft))
 
     def start(self, tasks: Supervisor, has_leader: Callable[[], bool], raft: Raft | None) -> None:
         """In a member, remove expired keys, and warn of evictions (`Feature.start`)."""
@@ -88,8 +91,8 @@ class CacheFeature(Feature):
 
     async def lead(self, members: Mapping[str, bool | None]) -> None:
         """Decide whether there may be leases (`Feature.lead`)."""
-        if self._holder is not None:
-            await self._holder.lead(members)
+        if self._sharing is not None:
+            await self._sharing.lead(members)
 
     async def serve(self, sock: socket.socket) -> None:
         """Give a process the table (`Feature.serve`)."""

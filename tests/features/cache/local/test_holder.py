@@ -100,7 +100,7 @@ async def test_a_burst_of_large_reads_costs_the_member_no_more_than_one(tmp_path
         monkeypatch.setattr(keeper, "boot_ns", lambda: now_ns)
         for _ in range(50):
             reader.ask_for(Fetch("n", keys))
-        holder._take(report := reader.take_report())
+        holder._handle_report(report := reader.take_report())
         holder.fill(Fetch("n", keys))
         assert (len(report.lacking), len(added)) == (2, 256)
         now_ns += 20_000_000
@@ -112,6 +112,7 @@ async def test_a_namespace_beyond_the_limit_is_read_as_usual_and_named(
     tmp_path, monkeypatch, caplog
 ):
     monkeypatch.setattr("rafthttp.features.cache.local.holder.NAMESPACES_MAX", 1)
+    monkeypatch.setattr("rafthttp.features.cache.local.sharing.NAMESPACES_MAX", 1)
     async with Node(Empty, data_dir=tmp_path) as node:
         await warm(node, "k")
         assert await node.cache.namespace("more", local_reads=True).get("k") is None

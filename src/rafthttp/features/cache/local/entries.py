@@ -25,25 +25,26 @@ from rafthttp.state.sessions import envelope
 
 SHARE: Final = "raft.share_cache"
 _CHANGE: Final = "raft.change_cache"
-_POLLED: Final = "raft.report_clock"
-"""It may move the clock to a time that an earlier entry has brought."""
+_REPORT_CLOCK: Final = "raft.report_clock"
+"""This command may move the clock to a time that an earlier entry has brought."""
 _EMPTYING: Final = ("raft.unshare_cache", "raft.rewind_cache")
-_TIMED: Final = (_CHANGE, _POLLED, "raft.trim_cache", "raft.change_queues", "raft.consume")
-"""All commands of `ClusterState` that call `advance_clock`."""
-_NAMING_ALL: Final = frozenset({Store, Announce, Exchange, Increase, Touch, Delete, Hit})
-"""The operations that change only their `keys_of`. `Append` makes up further keys."""
+_TIMED: Final = (_CHANGE, _REPORT_CLOCK, "raft.trim_cache", "raft.change_queues", "raft.consume")
+"""These are all commands of `ClusterState` that call `advance_clock`."""
+_WITH_KNOWN_KEYS: Final = frozenset({Store, Announce, Exchange, Increase, Touch, Delete, Hit})
+"""These operations change only their `keys_of`. `Append` makes up further keys."""
 
 _NAMES: Final = {head_of(name): name for name in (*_TIMED, *_EMPTYING)}
 
 
-def _pattern(*heads: bytes) -> re.Pattern[bytes]:
-    rest = envelope.ENVELOPE_SIZE_BYTES - len(envelope.MAGIC)
-    parts = re.escape(envelope.MAGIC), rest, b"|".join(map(re.escape, heads))
+def _compile_pattern(*heads: bytes) -> re.Pattern[bytes]:
+    """Match a command that begins with one of the heads, also inside a session's envelope."""
+    bytes_after_magic = envelope.ENVELOPE_SIZE_BYTES - len(envelope.MAGIC)
+    parts = re.escape(envelope.MAGIC), bytes_after_magic, b"|".join(map(re.escape, heads))
     return re.compile(b"(?:%b.{%d})?(%b)" % parts, re.DOTALL)
 
 
-is_share: Final = _pattern(head_of(SHARE)).match
-_match: Final = _pattern(*_NAMES).match
+is_share: Final = _compile_pattern(head_of(SHARE)).match
+_match: Final = _compile_pattern(*_NAMES).match
 
 
 class _Arguments(Struct, gc=False):
@@ -58,9 +59,10 @@ class Effect(NamedTuple):
     """What an entry may change, apart from evictions.
 
     Attributes:
-        time_ns: the furthest that it may move the clock.
-        namespace: of its keys; empty if it names none.
-        keys: None for any key of that namespace, or of all.
+        time_ns: The entry may move the cache's clock up to this time.
+        namespace: The keys are in this namespace. It is empty if the entry names none.
+        keys: The entry may change these keys. None means any key of the namespace, or of the
+            whole cache if the namespace is empty.
     """
 
     time_ns: int
@@ -69,13 +71,13 @@ class Effect(NamedTuple):
 
 
 def effect_of(log: Log) -> Effect | None:
-    """Return None for an entry that leaves the cache alone. A damaged one may change anything."""
+    """Return what an entry may change in the cache, or None. A damaged one may change anything."""
     if (head := _match(log.data)) is None:
         return None
     name = _NAMES[head[1]]
     if name in _EMPTYING:
         return Effect(0, keys=None)
-    if name == _POLLED:
+    if name == _REPORT_CLOCK:
         return Effect(NEVER)
     try:
         _, arguments = _decode(memoryview(log.data)[head.end() :])
@@ -85,5 +87,5 @@ def effect_of(log: Log) -> Effect | None:
         change = operations.decode_change(arguments.operation)
     except (MsgspecError, ValueError, RecursionError):
         return Effect(NEVER, keys=None)
-    names_all = type(change) in _NAMING_ALL
-    return Effect(time_ns, change.namespace, operations.keys_of(change) if names_all else None)
+    has_known_keys = type(change) in _WITH_KNOWN_KEYS
+    return Effect(time_ns, change.namespace, operations.keys_of(change) if has_known_keys else None)

@@ -7,7 +7,7 @@ import logging
 import math
 import socket
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from rafthttp.features.cache.clock import CacheClock
@@ -27,28 +27,28 @@ from rafthttp.state.builtin_client import ClusterClient
 _log: Final = logging.getLogger("rafthttp.node")
 
 _RENEW_SECONDS: Final = LEASE_NS / 3e9
+"""The member renews its lease three times within the duration of a lease."""
 _PAUSE_SECONDS_MAX: Final = 2.0
 _IDLE_SECONDS: Final = 5.0
-"""The renewals end so long after the last report of a read."""
+"""The renewals end this long after the last report of a read."""
 _HORIZON_NS: Final = 10**9
-"""Ahead of the time in the log. It covers a lease, and what synchronised clocks differ by."""
+"""The table serves no key that expires within this time, which covers a lease and clock skew."""
 _CALL_SECONDS: Final = 1.0
 _WARNING_REFUSALS: Final = 10
+"""The member warns after this many refused leases in a row, which take about ten seconds."""
 _REMINDER_REFUSALS: Final = 1800
-"""So many in a row take about ten seconds, and an hour."""
-_UNUSED_SECONDS: Final = 600.0
-"""After so long without any lease, the leader ends all sharing, and its cost at an election."""
+"""The member warns again after this many further refusals, which take about an hour."""
 
 
 class Holder:
-    """The local reads of one member's host.
+    """Serves the readers on a member's host, and holds a lease for as long as they read.
 
     Args:
-        cluster: the member's copy of the state.
-        clock: of the cache.
-        leases: of its server.
-        keeper: of its table.
-        count: gets a namespace, and how many keys its readers have found and not found.
+        cluster: This client has the member's copy of the state, and sends its commands.
+        clock: This clock decides when keys expire.
+        leases: The member requests its lease through this object.
+        keeper: The keeper fills and invalidates the member's table.
+        count: This function gets a namespace, and how many keys its readers found and missed.
     """
 
     def __init__(
@@ -59,17 +59,21 @@ class Holder:
         keeper: TableKeeper,
         count: Callable[[str, int, int], None],
     ) -> None:
-        self._cluster, self._state, self._clock = cluster, cluster.state, clock
-        self._leases, self._keeper, self._count = leases, keeper, count
+        self._cluster = cluster
+        self._state = cluster.state
+        self._clock = clock
+        self._leases = leases
+        self._keeper = keeper
+        self._count = count
         self.fill = keeper.fill
-        self._hits = self._misses = 0
-        self._wanted: set[str] = set()
-        """Namespaces with local reads that are not shared."""
-        self._read_at = -math.inf
-        self._is_read = asyncio.Event()
-        self._is_closed = self._was_full = False
-        self._use = -math.inf, -math.inf, 0
-        """When this leader's last round and the present period began, and its grants by then."""
+        self._hits = 0
+        self._misses = 0
+        self._namespaces_to_share: set[str] = set()
+        """Readers use these namespaces, which the next renewal asks the cluster to share."""
+        self._last_read_at = -math.inf
+        self._has_readers = asyncio.Event()
+        self._is_closed = False
+        self._has_warned_of_limit = False
 
     @property
     def _memory(self) -> table.Memory:
@@ -87,7 +91,8 @@ class Holder:
         self.fill(get)
         return table.find(self._memory, get.namespace, get.keys)
 
-    def _open(self) -> table.Table | None:
+    def _open_table(self) -> table.Table | None:
+        """Return the table, or None if this member has given up local reads."""
         try:
             return None if self._is_closed else self._keeper.open()
         except OSError as error:
@@ -97,41 +102,46 @@ class Holder:
 
     async def serve(self, sock: socket.socket) -> None:
         """Serve the reader of another process."""
-        if (opened := self._open()) is not None and opened.descriptor is not None:
-            await link.serve(sock, opened.descriptor, self._take)
-        elif opened is not None and opened.failure:
+        shared_table = self._open_table()
+        if shared_table is None:
+            return
+        if shared_table.descriptor is not None:
+            await link.serve(sock, shared_table.descriptor, self._handle_report)
+        elif shared_table.failure:
             text = "Other processes have no local reads of the cache, which need Linux 5.1: %s"
-            _log.warning(text, opened.failure)
-            opened.failure = ""
+            _log.warning(text, shared_table.failure)
+            shared_table.failure = ""  # warn only once
 
     async def serve_here(self, reader: Reader) -> None:
         """Serve the reader of this process, until cancelled."""
         await reader.is_used.wait()
-        self._open()
+        self._open_table()
         reader.memory = self._memory
         while True:
-            self._take(reader.take_report())
+            self._handle_report(reader.take_report())
             await reader.wait_for_report()
 
-    def _take(self, report: Report) -> None:
+    def _handle_report(self, report: Report) -> None:
+        """Count a reader's reads, add the keys that it lacks, and keep the renewals going."""
         shared = self._state.shared_namespaces
         for name, tally in report.tallies.items():
             self._hits += tally.hits
             self._misses += tally.misses
             self._count(name, tally.keys - tally.missing, tally.missing)
             if name not in shared:
-                self._want(name)
+                self._request_sharing(name)
         self.fill(*report.lacking)
         if self._cluster.has_version(LOCAL_READS):
-            self._read_at = time.monotonic()
-            self._is_read.set()
+            self._last_read_at = time.monotonic()
+            self._has_readers.set()
 
-    def _want(self, name: str) -> None:
+    def _request_sharing(self, name: str) -> None:
+        """Have the next renewal share a namespace, or warn once that there is no room for it."""
         shared_count = len(self._state.shared_namespaces)
-        if shared_count + len(self._wanted) < NAMESPACES_MAX:
-            self._wanted.add(name)
-        elif shared_count >= NAMESPACES_MAX and not self._was_full:
-            self._was_full = True
+        if shared_count + len(self._namespaces_to_share) < NAMESPACES_MAX:
+            self._namespaces_to_share.add(name)
+        elif shared_count >= NAMESPACES_MAX and not self._has_warned_of_limit:
+            self._has_warned_of_limit = True
             text = "The namespace %r gets no local reads, as %d have them. Use fewer namespaces"
             _log.warning(text, name, NAMESPACES_MAX)
 
@@ -139,62 +149,48 @@ class Holder:
 
     async def renew(self, member: str) -> None:
         """Hold a lease whenever there are readers, until cancelled."""
-        failures, last_cause, has_warned = 0, "", False
+        repeated_failures = 0
+        last_cause = ""
+        has_warned = False
         while True:
-            while self._is_closed or time.monotonic() > self._read_at + _IDLE_SECONDS:
-                self._is_read.clear()
-                await self._is_read.wait()
+            while self._is_closed or time.monotonic() > self._last_read_at + _IDLE_SECONDS:
+                self._has_readers.clear()
+                await self._has_readers.wait()
             began = time.monotonic()
             try:
                 await self._renew_once()
             except (RaftError, CommandError) as error:
-                failures, last_cause = failures + 1 if str(error) == last_cause else 0, str(error)
-                is_due = failures % _REMINDER_REFUSALS == _WARNING_REFUSALS
-                if is_due and isinstance(error, OverloadedError):  # others report an outage
+                if str(error) == last_cause:
+                    repeated_failures += 1
+                else:
+                    repeated_failures = 0
+                last_cause = str(error)
+                is_warning_due = repeated_failures % _REMINDER_REFUSALS == _WARNING_REFUSALS
+                if is_warning_due and isinstance(error, OverloadedError):
+                    # Any other error means an outage, which the member reports elsewhere.
                     text = "%s gets no lease, so its host reads the cache through the leader: %s"
                     _log.warning(text, member, error)
                     has_warned = True
             else:
                 if has_warned:
                     _log.warning("%s has a lease for local reads of the cache again", member)
-                failures, last_cause, has_warned = 0, "", False
-            pause = backoff(_RENEW_SECONDS, _PAUSE_SECONDS_MAX, failures)
+                repeated_failures = 0
+                last_cause = ""
+                has_warned = False
+            pause = backoff(_RENEW_SECONDS, _PAUSE_SECONDS_MAX, repeated_failures)
             await asyncio.sleep(max(began + pause - time.monotonic(), 0))
 
     async def _renew_once(self) -> None:
+        """Share the requested namespaces, request a lease, and publish it to the readers."""
         state = self._state
-        names, self._wanted = self._wanted.difference(state.shared_namespaces), set()
+        names = self._namespaces_to_share.difference(state.shared_namespaces)
+        self._namespaces_to_share = set()
         if names:
             await self._cluster.call_within(_CALL_SECONDS, CacheState.share_cache, sorted(names))
         now_ns = await self._clock.for_read(_CALL_SECONDS)
         lease = await self._leases.request(now_ns + _HORIZON_NS)
         if lease is not None and state.shared_namespaces and self._keeper.table is not None:
             self._keeper.table.publish(lease.ends_ns, max(lease.horizon_ns, state.clock_ns))
-
-    async def lead(self, members: Mapping[str, bool | None]) -> None:
-        """Record who knows leases, and end a sharing that is unused or full (`Feature.lead`)."""
-        state, call = self._state, self._cluster.call_within
-        if not (state.shared_namespaces or state.lease_members):
-            return
-        known = state.lease_members
-        ids = sorted(
-            one for one, same in members.items() if same or (same is None and one in known)
-        )
-        if ids != known:
-            await call(_CALL_SECONDS, CacheState.confirm_lease_members, ids)
-        if self._ends_sharing() and state.shared_namespaces:
-            await call(_CALL_SECONDS, CacheState.unshare_cache)
-
-    def _ends_sharing(self) -> bool:
-        """Decide once in each period for which this member has led."""
-        (led_at, began, granted), now = self._use, time.monotonic()
-        is_new = now > led_at + _IDLE_SECONDS or not self._state.shared_namespaces
-        if not is_new and now < began + _UNUSED_SECONDS:
-            self._use = now, began, granted
-            return False
-        self._use = now, now, self._leases.granted_count
-        is_full = len(self._state.shared_namespaces) >= NAMESPACES_MAX
-        return not is_new and (is_full or granted == self._leases.granted_count)
 
     def metrics(self) -> Iterator[Family]:
         """Yield the figures of the table."""

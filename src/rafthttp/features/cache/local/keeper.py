@@ -17,30 +17,38 @@ from rafthttp.raft.runtime.clock import boot_ns
 from rafthttp.raft.types import Index, Log
 
 _ROWS: Final = 1 << 14
-"""This bounds the core's memory. A key is not added while another of its row is being changed."""
+"""The core tracks changes by row, a hash of the key. This number of rows bounds its memory.
+
+A key is not added while another key of its row is being changed.
+"""
 _FILL_NS: Final = 20_000_000
 """The table gets at most `READ_KEYS_MAX` keys in this time, so that misses do not slow writes."""
 
 
 class TableKeeper:
-    """Implements `TableOwner`. A member without readers has one too, because it may lead.
+    """Fills the table, and invalidates the keys that new log entries change (`TableOwner`).
+
+    A member without readers has a keeper too, because it may lead.
 
     Args:
-        raft: the member's server.
-        state: its copy of the cache.
-        answered: what its host has answered.
-        share_index: of the last stored entry that may share a namespace, or 0.
+        raft: This server passes new log entries to the keeper.
+        state: The keeper fills the table from this copy of the cache.
+        answered: This records the newest state that the host has shown to a reader.
+        share_index: This is the index of the last stored entry that may share a namespace, or 0.
 
     Attributes:
-        table: None until `open`, and after `close`.
+        table: The table is None until `open`, and after `close`.
     """
 
     def __init__(
         self, raft: Raft, state: CacheState, answered: Answered, share_index: Index
     ) -> None:
-        self._raft, self._state, self._answered = raft, state, answered
+        self._raft = raft
+        self._state = state
+        self._answered = answered
         self._share_index = share_index
-        self._fills_left = self._refill_ns = 0
+        self._fills_left = 0
+        self._refill_ns = 0
         self.table: Table | None = None
         self._leases = leases_of(raft)
         self._leases.attach(self)
@@ -49,7 +57,7 @@ class TableKeeper:
         """Return the table, which exists from now on, or raise `OSError`."""
         if self.table is None:
             self.table = Table()
-            self._state.watch_evictions(self._remove)
+            self._state.watch_evictions(self._invalidate_keys)
             self._leases.forget()  # entries have had no rows so far
         return self.table
 
@@ -61,6 +69,7 @@ class TableKeeper:
         self._state.watch_evictions(None)
 
     def _is_share_coming(self) -> bool:
+        """Return whether the log has an entry that shares a namespace and is not applied yet."""
         return self._share_index > 0 and not self._leases.has_applied(self._share_index)
 
     def is_in_use(self) -> bool:
@@ -81,26 +90,31 @@ class TableKeeper:
 
     def on_arrived(self, logs: list[Log]) -> None:
         """Remove what new entries may change (`TableOwner`)."""
-        shared, shares_any = self._state.shared_namespaces, self._is_share_coming()
+        shared = self._state.shared_namespaces
+        may_share_any = self._is_share_coming()
         for log in logs:
             if is_share(log.data):
-                self._share_index, shares_any = log.index, True
-            elif (shared or shares_any) and (effect := effect_of(log)) is not None:
+                self._share_index = log.index
+                may_share_any = True
+            elif shared or may_share_any:
+                effect = effect_of(log)
+                if effect is None:
+                    continue
                 time_ns, namespace, keys = effect
                 rows: list[int] | None = []
-                if shares_any or not namespace or namespace in shared:
-                    rows = self._remove(namespace, keys)
+                if may_share_any or not namespace or namespace in shared:
+                    rows = self._invalidate_keys(namespace, keys)
                 if self.table is not None:
                     self.table.raise_horizon(time_ns)
                 self._leases.note(log.index, rows, time_ns)
 
-    def _remove(self, namespace: str, keys: Collection[str] | None) -> list[int] | None:
+    def _invalidate_keys(self, namespace: str, keys: Collection[str] | None) -> list[int] | None:
         """Remove keys, and return their rows. With None, empty the table and end the lease."""
         if keys is None:
             self.forget()
             return None
         if self.table is None:
-            return [0] if keys else []
+            return [0] if keys else []  # any row shows the core that keys change
         names = [name_of(namespace, key) for key in keys]
         for name in names:
             self.table.remove(name)
@@ -113,18 +127,24 @@ class TableKeeper:
             self.table.clear()
 
     def fill(self, *gets: Get) -> None:
-        """Add the keys for which every entry is applied, up to the limits of one read."""
-        if (now_ns := boot_ns()) >= self._refill_ns:
-            self._fills_left, self._refill_ns = READ_KEYS_MAX, now_ns + _FILL_NS
-        state, size = self._state, 0
+        """Copy keys with no pending change into the table, up to the limits of one read."""
+        now_ns = boot_ns()
+        if now_ns >= self._refill_ns:
+            self._fills_left = READ_KEYS_MAX
+            self._refill_ns = now_ns + _FILL_NS
+        state = self._state
+        added_bytes = 0
         shared = (get for get in gets if get.namespace in state.shared_namespaces)
         wanted = ((get.namespace, key) for get in shared for key in get.keys)
         for namespace, key in islice(wanted, self._fills_left):
             self._fills_left -= 1
-            name, space = name_of(namespace, key), state.namespaces.get(namespace)
+            name = name_of(namespace, key)
+            space = state.namespaces.get(namespace)
             if self.table is not None and self._leases.is_settled(crc32(name) % _ROWS):
-                record = (space and space.find(key, state.clock_ns)) or b""
-                if size + len(record) <= RECORD_BYTES_MAX:
-                    size += len(record)
+                record = space.find(key, state.clock_ns) if space else None
+                if record is None:
+                    record = b""  # the table also records that a key is missing
+                if added_bytes + len(record) <= RECORD_BYTES_MAX:
+                    added_bytes += len(record)
                     self._answered.note(state.cache_index)
                     self.table.add(name, record)

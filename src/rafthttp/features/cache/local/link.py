@@ -27,17 +27,19 @@ _log: Final = logging.getLogger("rafthttp.node")
 _OFFER: Final = struct.Struct(">BQ")
 
 
-async def serve(sock: socket.socket, descriptor: int, take: Callable[[Report], None]) -> None:
-    """Be the member's end, until the connection ends with `ConnectionError`."""
+async def serve(
+    sock: socket.socket, descriptor: int, handle_report: Callable[[Report], None]
+) -> None:
+    """Send a process the table, then handle its reports until `ConnectionError`."""
     socket.send_fds(sock, [_OFFER.pack(LAYOUT, boot_ns())], [descriptor])
     while True:
-        take(await receive_frame(sock, Report))
+        handle_report(await receive_frame(sock, Report))
         await asyncio.sleep(0)  # many reports may be waiting
 
 
 async def follow(reader: Reader, connect: Callable[[], socket.socket]) -> None:
     """Give a reader the table of each member of its host, from its first read until cancelled."""
-    logged = ""
+    logged_cause = ""
     while True:
         await reader.is_used.wait()
         try:
@@ -45,20 +47,25 @@ async def follow(reader: Reader, connect: Callable[[], socket.socket]) -> None:
             with connect() as sock:
                 reader.memory = await _receive_table(sock, began_ns)
                 async with asyncio.TaskGroup() as group:
-                    reporting = group.create_task(_report(reader, sock))
+                    reporting = group.create_task(_send_reports(reader, sock))
                     await asyncio.get_running_loop().sock_recv(sock, 1)  # the member has ended
                     reporting.cancel()
         except* (OSError, ConfigError) as errors:
-            if logged != (cause := str(errors.exceptions[0])):
+            cause = str(errors.exceptions[0])
+            if cause != logged_cause:
                 _log.info("process %d has no local reads of the cache: %s", os.getpid(), cause)
-                logged = cause
+                logged_cause = cause
         finally:
             reader.memory = NO_TABLE
-        reader.take_report()
+        reader.take_report()  # drop the report, so that only a new read reconnects
         await asyncio.sleep(REPORT_SECONDS)
 
 
 async def _receive_table(sock: socket.socket, began_ns: int) -> mmap.mmap:
+    """Map the member's table, if its layout and its clock are those of this process.
+
+    The lease ends by the member's clock, whose time must lie between `began_ns` and now.
+    """
     offer, descriptors = await receive_descriptors(sock, _OFFER.size)
     with ExitStack() as stack:
         for descriptor in descriptors:
@@ -73,7 +80,7 @@ async def _receive_table(sock: socket.socket, began_ns: int) -> mmap.mmap:
         return mmap.mmap(descriptors[0], SIZE_BYTES, access=mmap.ACCESS_READ)
 
 
-async def _report(reader: Reader, sock: socket.socket) -> None:
+async def _send_reports(reader: Reader, sock: socket.socket) -> None:
     while True:
         await asyncio.get_running_loop().sock_sendall(sock, framed(reader.take_report()))
         await reader.wait_for_report()

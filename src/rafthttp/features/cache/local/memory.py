@@ -11,21 +11,24 @@ from weakref import WeakSet
 
 from rafthttp.raft.storage.system import after_fork
 
-# Of memfd_create(2) and fcntl(2). A Python that was built for an old C library, as that of conda,
+# These values are from memfd_create(2) and fcntl(2).
+# A Python that was built for an old C library, as that of conda,
 # has neither that function nor names for these.
 _CLOSE_ON_EXEC_AND_ALLOW_SEALING: Final = 0x3
 _ADD_SEALS: Final = 1033
 _NO_RESIZING_AND_NO_FUTURE_WRITE: Final = 0x16
-"""Since Linux 5.1."""
+"""The seal against future writes needs Linux 5.1."""
 
 
 class SealedMemory:
-    """Only the pages that were used take memory. A forked child has none of it.
+    """Holds shared memory that other processes can only read.
+
+    Only the pages that were used take memory. A forked child has none of it.
 
     Attributes:
-        descriptor: for other processes. None on a system that cannot keep them from writing.
-        failure: the reason for that.
-        mapping: the only one through which it can ever be changed.
+        descriptor: Other processes map this file. It is None if the system cannot seal it.
+        failure: This text says why there is no descriptor.
+        mapping: The memory can only ever be changed through this mapping.
 
     Raises:
         OSError: the process may map no more memory.
@@ -35,11 +38,11 @@ class SealedMemory:
         self.descriptor: int | None = None
         self.failure = ""
         try:
-            self.descriptor, self.mapping = _sealed(size_bytes)
+            self.descriptor, self.mapping = _create_sealed_file(size_bytes)
         except (OSError, AttributeError, ImportError) as error:
             self.failure = str(error)
             self.mapping = mmap.mmap(-1, size_bytes)
-        _all.add(self)
+        _memories.add(self)
 
     def close(self) -> None:
         """Close the descriptor. The memory is freed once no thread or process has it any more."""
@@ -48,7 +51,8 @@ class SealedMemory:
             os.close(descriptor)
 
 
-def _sealed(size_bytes: int) -> tuple[int, mmap.mmap]:
+def _create_sealed_file(size_bytes: int) -> tuple[int, mmap.mmap]:
+    """Create a sealed file in memory, and return its descriptor and only writable mapping."""
     if sys.platform != "linux":
         raise OSError("only Linux can seal a file")
     import ctypes
@@ -68,14 +72,15 @@ def _sealed(size_bytes: int) -> tuple[int, mmap.mmap]:
     return file, mapping
 
 
-_all: Final[WeakSet[SealedMemory]] = WeakSet()
+_memories: Final[WeakSet[SealedMemory]] = WeakSet()
 
 
-def _in_child() -> None:
-    for memory in list(_all):
+def _close_in_child() -> None:
+    """Unmap all sealed memory in a forked child, which could otherwise write to it."""
+    for memory in list(_memories):
         with suppress(OSError):
             memory.mapping.close()
             memory.close()
 
 
-after_fork(_in_child)
+after_fork(_close_in_child)

@@ -20,10 +20,10 @@ class Tally(Struct, array_like=True, gc=False):
     """The local reads of one namespace.
 
     Attributes:
-        hits: calls that the table has answered.
-        misses: the other calls.
-        keys: how many the hits have asked for.
-        missing: how many of those did not exist.
+        hits: The table has answered this many calls.
+        misses: This many calls had to ask a member.
+        keys: The answered calls have asked for this many keys.
+        missing: This many of the requested keys did not exist.
     """
 
     hits: int = 0
@@ -40,11 +40,13 @@ class Report(Struct, array_like=True):
 
 
 class Reader:
-    """Any thread may read and count. All else belongs to the event loop that has created it.
+    """Reads the table for one process, and counts the reads for its reports to the member.
+
+    Any thread may read and count. All else belongs to the event loop that has created it.
 
     Attributes:
-        memory: the table.
-        is_used: set while there is something to report.
+        memory: This is the mapped table, or `NO_TABLE`.
+        is_used: This event is set while there is something to report.
     """
 
     def __init__(self) -> None:
@@ -57,21 +59,28 @@ class Reader:
         self._is_urgent = asyncio.Event()
 
     def find(self, namespace: str, keys: Sequence[str]) -> list[bytes | None] | None:
-        """Do the same as `table.find`, and count a hit."""
-        found = table.find(self.memory, namespace, keys)
-        if found is not None:
-            count, missing = len(found), found.count(None)
-            tally = self._tallies.get(namespace) or self._new_tally(namespace)
+        """Return each key's record and count a hit, or return None if the table cannot answer."""
+        records = table.find(self.memory, namespace, keys)
+        if records is not None:
+            count = len(records)
+            missing = records.count(None)
+            tally = self._tallies.get(namespace)
+            if tally is None:
+                tally = self._start_tally(namespace)
             tally.hits += 1
             tally.keys += count
             tally.missing += missing
-        return found
+        return records
 
     def count_miss(self, namespace: str) -> None:
         """Count a read that asks a member."""
-        (self._tallies.get(namespace) or self._new_tally(namespace)).misses += 1
+        tally = self._tallies.get(namespace)
+        if tally is None:
+            tally = self._start_tally(namespace)
+        tally.misses += 1
 
-    def _new_tally(self, namespace: str) -> Tally:
+    def _start_tally(self, namespace: str) -> Tally:
+        """Begin to count the reads of a namespace, and wake the task that reports them."""
         tally = self._tallies.setdefault(namespace, Tally())
         post(self._loop, self.is_used.set)
         return tally
@@ -86,12 +95,14 @@ class Reader:
         self._is_urgent.set()
 
     def take_report(self) -> Report:
-        """Return what there is to report."""
+        """Return the reads since the last report, and begin to count anew."""
         self.is_used.clear()
         self._is_urgent.clear()
-        tallies, self._tallies = self._tallies, {}
+        tallies = self._tallies
+        self._tallies = {}
         report = Report(tallies.copy(), self._lacking)  # another thread may still add to it
-        self._lacking, self._lacking_keys = [], 0
+        self._lacking = []
+        self._lacking_keys = 0
         return report
 
     async def wait_for_report(self) -> None:

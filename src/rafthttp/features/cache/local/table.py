@@ -18,7 +18,7 @@ from __future__ import annotations
 import mmap
 import struct
 from collections.abc import Iterable
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 from zlib import crc32
 
 from rafthttp.features.cache.local.memory import SealedMemory
@@ -26,18 +26,21 @@ from rafthttp.features.cache.records import NEVER, deadline_of
 from rafthttp.raft.runtime.clock import boot_ns
 
 LAYOUT: Final = 1
-"""Raise it with any change: a worker may be of another release than its member."""
+"""Raise this with any change of layout: a worker may be of another release than its member."""
 SIZE_BYTES: Final = 64 << 20
 RECORD_BYTES_MAX: Final = 1 << 20
-"""Of one record, and of those of one read."""
+"""This limits the size of one record, and the total size of the records of one read."""
 READ_KEYS_MAX: Final = 256
-"""The member adds so many keys within a few milliseconds, and still acknowledges in time."""
+"""The member adds this many keys within a few milliseconds, and still acknowledges in time."""
 
 _HEAD: Final = struct.Struct("<QQII")
-_HEAD_BYTES: Final = _HEAD.size + 4
-_WHOLE: Final = 0x2144DF1C
-"""The CRC-32 of any bytes that end with their own."""
+_CHECKSUM_BYTES: Final = 4
+_HEAD_BYTES: Final = _HEAD.size + _CHECKSUM_BYTES
+_EPOCHS: Final = 1 << 32
+_CRC_RESIDUE: Final = 0x2144DF1C
+"""Any bytes that are followed by their own CRC-32 have this CRC-32 as a whole."""
 _WAYS: Final = 4
+"""A bucket has this many slots. It stores their tags, then offsets, sizes and checksums."""
 _BUCKET: Final = struct.Struct(f"<{4 * _WAYS}I")
 _BUCKET_BYTES: Final = _BUCKET.size
 _BUCKETS: Final = 1 << 16
@@ -45,6 +48,14 @@ _RECORDS_AT: Final = (1 + _BUCKETS) * _BUCKET_BYTES
 
 Memory: TypeAlias = mmap.mmap | bytes
 NO_TABLE: Final = bytes(_HEAD_BYTES)
+
+
+class _RecordLocation(NamedTuple):
+    """A bucket stores these numbers beside the tag of a record."""
+
+    offset: int
+    size: int
+    checksum: int
 
 
 def name_of(namespace: str, key: str) -> bytes:
@@ -56,18 +67,19 @@ def find(memory: Memory, namespace: str, keys: Iterable[str]) -> list[bytes | No
     """Return each key's record (None if it does not exist), or None if the table cannot answer."""
     head = memory[:_HEAD_BYTES]
     ends_ns, horizon_ns, epoch, end = _HEAD.unpack_from(head)
-    if boot_ns() >= ends_ns or crc32(head) != _WHOLE:
+    if boot_ns() >= ends_ns or crc32(head) != _CRC_RESIDUE:
         return None
-    found: list[bytes | None] = []
+    records: list[bytes | None] = []
     size = 0
     for key in keys:
-        record = _record(memory, name_of(namespace, key), epoch, end)
+        record = _read_record(memory, name_of(namespace, key), epoch, end)
         if record is None or (record and deadline_of(record) <= horizon_ns):
             return None
-        if (size := size + len(record)) > RECORD_BYTES_MAX:
+        size += len(record)
+        if size > RECORD_BYTES_MAX:
             return None
-        found.append(record or None)
-    return found
+        records.append(record or None)
+    return records
 
 
 def has_lease(memory: Memory) -> bool:
@@ -75,26 +87,31 @@ def has_lease(memory: Memory) -> bool:
     return find(memory, "", ()) is not None
 
 
-def _record(memory: Memory, name: bytes, epoch: int, end: int) -> bytes | None:
-    """Return a record that was there when the head was read. So those of one call fit together."""
+def _read_record(memory: Memory, name: bytes, epoch: int, end: int) -> bytes | None:
+    """Return a key's record, no bytes if the key does not exist, or None on a miss.
+
+    `epoch` and `end` come from the head. A record that was added after the head was read is a
+    miss, so all records of one read existed at the same time.
+    """
     tag = crc32(name, epoch)
+    # The head takes the place of bucket 0. The fields of one slot lie `_WAYS` numbers apart.
     bucket = _BUCKET.unpack_from(memory, (1 + tag % _BUCKETS) * _BUCKET_BYTES)
     if tag not in bucket[:_WAYS]:
         return None
-    at, size, checksum = bucket[_WAYS + bucket.index(tag) :: _WAYS]
-    if at + size > end:
+    offset, size, checksum = bucket[_WAYS + bucket.index(tag) :: _WAYS]
+    if offset + size > end:
         return None
-    data = memory[at : at + size]
+    data = memory[offset : offset + size]
     return data[len(name) :] if crc32(data, epoch) == checksum and data.startswith(name) else None
 
 
 class Table:
-    """The member's side.
+    """Writes the shared table. Only the member has this object.
 
     Attributes:
-        descriptor: see `SealedMemory`.
-        failure: likewise.
-        memory: for `find`.
+        descriptor: Other processes map the table through this file, if there is one.
+        failure: This text says why there is no descriptor.
+        memory: `find` reads this mapping.
 
     Raises:
         OSError: the process may map no more memory.
@@ -103,8 +120,11 @@ class Table:
     def __init__(self) -> None:
         self._sealed = SealedMemory(SIZE_BYTES)
         self.failure = self._sealed.failure
-        self.descriptor, self.memory = self._sealed.descriptor, self._sealed.mapping
-        self._ends_ns = self._horizon_ns = self._epoch = 0
+        self.descriptor = self._sealed.descriptor
+        self.memory = self._sealed.mapping
+        self._ends_ns = 0
+        self._horizon_ns = 0
+        self._epoch = 0
         self._end = _RECORDS_AT
 
     @property
@@ -114,7 +134,8 @@ class Table:
 
     def publish(self, ends_ns: int, horizon_ns: int) -> None:
         """Let the table be read until a time of `boot_ns`, for keys that outlast the horizon."""
-        self._ends_ns, self._horizon_ns = ends_ns, min(horizon_ns, NEVER)
+        self._ends_ns = ends_ns
+        self._horizon_ns = min(horizon_ns, NEVER)
         self._write_head()
 
     def raise_horizon(self, time_ns: int) -> None:
@@ -125,23 +146,28 @@ class Table:
     def add(self, name: bytes, record: bytes) -> None:
         """Add the record of a key, or no bytes for a missing key, unless it is too large."""
         size = len(name) + len(record)
-        if size > RECORD_BYTES_MAX or _record(self.memory, name, self._epoch, self._end) == record:
+        if (
+            size > RECORD_BYTES_MAX
+            or _read_record(self.memory, name, self._epoch, self._end) == record
+        ):
             return
         if self._end + size > SIZE_BYTES:
             self.clear()
-        at, data = self._end, name + record
+        offset = self._end
+        data = name + record
         self._end += size
-        self.memory[at : self._end] = data
-        self._replace(name, (at, size, crc32(data, self._epoch)))
+        self.memory[offset : self._end] = data
+        self._rewrite_bucket(name, _RecordLocation(offset, size, crc32(data, self._epoch)))
         self._write_head()
 
     def remove(self, name: bytes) -> None:
         """Remove a key, if the table has it."""
-        self._replace(name, None)
+        self._rewrite_bucket(name, None)
 
     def clear(self) -> None:
         """Remove all keys."""
-        self._epoch, self._end = (self._epoch + 1) % (1 << 32), _RECORDS_AT
+        self._epoch = (self._epoch + 1) % _EPOCHS
+        self._end = _RECORDS_AT
         self._write_head()
 
     def close(self) -> None:
@@ -149,21 +175,21 @@ class Table:
         self.publish(0, 0)
         self._sealed.close()
 
-    def _replace(self, name: bytes, place: tuple[int, int, int] | None) -> None:
-        """Rewrite the bucket of a key. A full one loses its oldest record."""
+    def _rewrite_bucket(self, name: bytes, location: _RecordLocation | None) -> None:
+        """Point a key to a record, or remove it with None. A full bucket evicts its oldest key."""
         tag = crc32(name, self._epoch)
-        at = (1 + tag % _BUCKETS) * _BUCKET_BYTES
-        old = _BUCKET.unpack_from(self.memory, at)
-        if place is None and tag not in old[:_WAYS]:
+        offset = (1 + tag % _BUCKETS) * _BUCKET_BYTES
+        old_bucket = _BUCKET.unpack_from(self.memory, offset)
+        if location is None and tag not in old_bucket[:_WAYS]:
             return
-        slots = [old[way::_WAYS] for way in range(_WAYS) if old[way] != tag]
-        if place is not None:
-            slots.insert(0, (tag, *place))
-        new = [0] * len(old)
+        slots = [old_bucket[way::_WAYS] for way in range(_WAYS) if old_bucket[way] != tag]
+        if location is not None:
+            slots.insert(0, (tag, *location))
+        new_bucket = [0] * len(old_bucket)
         for way, slot in enumerate(slots[:_WAYS]):
-            new[way::_WAYS] = slot
-        self.memory[at : at + _BUCKET_BYTES] = _BUCKET.pack(*new)
+            new_bucket[way::_WAYS] = slot
+        self.memory[offset : offset + _BUCKET_BYTES] = _BUCKET.pack(*new_bucket)
 
     def _write_head(self) -> None:
         head = _HEAD.pack(self._ends_ns, self._horizon_ns, self._epoch, self._end)
-        self.memory[:_HEAD_BYTES] = head + crc32(head).to_bytes(4, "little")
+        self.memory[:_HEAD_BYTES] = head + crc32(head).to_bytes(_CHECKSUM_BYTES, "little")

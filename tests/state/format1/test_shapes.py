@@ -114,7 +114,7 @@ def test_a_type_may_grow(old: Any, new: Any) -> None:
     ],
 )
 def test_any_other_difference_is_another_type(old: Any, new: Any, text: str) -> None:
-    assert first_difference(describe(new), describe(old), "it") == text
+    assert first_difference(describe(new), describe(old), "it").text == text
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import typing
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 import msgspec.inspect as kinds
@@ -25,6 +25,20 @@ from rafthttp.state.values.records import is_model
 from rafthttp.state.values.table import NotActiveError
 
 _CONTAINERS: Final = ("list", "dict", "tuple")
+
+
+class ShapeDifference(NamedTuple):
+    """Says why a program does not fit the active schema.
+
+    Attributes:
+        text: The user reads this reason.
+        is_missing: The program lacks an active field or command.
+        has_other_default: The program has changed the default of an active field.
+    """
+
+    text: str
+    is_missing: bool = False
+    has_other_default: bool = False
 
 
 class _Made(list[Any]):
@@ -66,7 +80,7 @@ def _aligned_field(own: list[Any], active: list[Any]) -> list[Any]:
     return [aligned(own[0], active[0]), *default]
 
 
-def why_unfit(schema: Schema, active: Schema, name: str) -> str | None:
+def why_unfit(schema: Schema, active: Schema, name: str) -> ShapeDifference | None:
     """Say why a program with one schema cannot run while another is active, or return None.
 
     Args:
@@ -75,14 +89,16 @@ def why_unfit(schema: Schema, active: Schema, name: str) -> str | None:
         name: The name of the state machine, for the text.
     """
     if schema.version < active.version:
-        return f"version {active.version} of {name} is active, and it has {schema.version}"
+        return ShapeDifference(
+            f"version {active.version} of {name} is active, and it has {schema.version}"
+        )
     found = first_difference(schema.fields, active.fields, name)
     for command, shape in active.commands.items():
         if command in schema.commands:
             own = schema.commands[command]
             found = found or first_difference(own, shape, f"{name}.{command}()")
         elif schema.version == active.version:
-            found = found or f"{name}.{command}() is missing"
+            found = found or ShapeDifference(f"{name}.{command}() is missing", is_missing=True)
     return found
 
 
@@ -100,7 +116,7 @@ def changed_defaults(
             yield from changed_defaults(pair[0], pair[1], where)
 
 
-def first_difference(shape: Shape, active: Shape, where: str) -> str | None:
+def first_difference(shape: Shape, active: Shape, where: str) -> ShapeDifference | None:
     """Say why a program with one shape cannot work with the active one, or return None.
 
     Args:
@@ -113,8 +129,8 @@ def first_difference(shape: Shape, active: Shape, where: str) -> str | None:
     for kind, detail in active.items():
         own = shape.get(kind)
         if own is None or shape.keys() - active.keys() - {"none"}:
-            return f"{where} has another type"
-        found: str | None = None
+            return ShapeDifference(f"{where} has another type")
+        found: ShapeDifference | None = None
         if kind == "object":
             found = _different_field(own, detail, where)
         elif kind in _CONTAINERS and len(own) == len(detail):
@@ -122,9 +138,9 @@ def first_difference(shape: Shape, active: Shape, where: str) -> str | None:
             found = next(filter(None, parts), None)
         elif kind == "enum":
             gone = [value for value in detail if value not in own]
-            found = f"{where} lacks the value {gone[0]!r}" if gone else None
+            found = ShapeDifference(f"{where} lacks the value {gone[0]!r}") if gone else None
         elif own != detail:
-            found = f"{where} has another type"
+            found = ShapeDifference(f"{where} has another type")
         if found is not None:
             return found
     return None
@@ -212,18 +228,20 @@ def _attributes(info: Any) -> list[tuple[str, str, kinds.Type]]:
     return found
 
 
-def _different_field(own: dict[str, Any], active: dict[str, Any], where: str) -> str | None:
+def _different_field(
+    own: dict[str, Any], active: dict[str, Any], where: str
+) -> ShapeDifference | None:
     for name, (shape, *default) in active.items():
         if name not in own:
-            return f"{where}.{name} is missing"
+            return ShapeDifference(f"{where}.{name} is missing", is_missing=True)
         found = first_difference(own[name][0], shape, f"{where}.{name}")
         if found is None and default and own[name][1:] != default:
-            found = f"{where}.{name} has another default"
+            found = ShapeDifference(f"{where}.{name} has another default", has_other_default=True)
         if found is not None:
             return found
     for name, (_, *default) in own.items():
         if name not in active and not default:
-            return f"{where}.{name} is new and needs a default"
+            return ShapeDifference(f"{where}.{name} is new and needs a default")
     return None
 
 

@@ -79,12 +79,13 @@ class OldRules(OldCallRules):
         }
         self.program = Schema(own.version, aligned(own.fields, active.fields), commands)
         changed = self._accept_defaults(active)
-        self.why_unfit = why_unfit(self.program, active, definition.name)
-        if changed and self.why_unfit is not None and self.why_unfit.endswith(" another default"):
-            self.why_unfit += advice(changed)
+        difference = why_unfit(self.program, active, definition.name)
+        self.why_unfit = None if difference is None else difference.text
+        if changed and difference is not None and difference.has_other_default:
+            self.why_unfit = difference.text + advice(changed)
         self.why_too_old = self._why_too_old()
-        if self.why_unfit is not None and self.why_unfit.endswith(" is missing"):
-            self.why_unfit += self._hint()
+        if difference is not None and difference.is_missing:
+            self.why_unfit = difference.text + self._hint()
         self._active = active
         self.compared = for_comparing(self.table, True)
         self._has_grown = self.program != active

@@ -38,10 +38,10 @@ if TYPE_CHECKING:  # a client without a node does not load it
 _log: Final = logging.getLogger("rafthttp.workers")
 
 _PATIENCE_SECONDS: Final = 0.7
-"""For a read before the knock. With the failed attempt before it, an election is over by then."""
+"""A read gets this long before the knock. With the failed attempt, that outlasts an election."""
 
 _KNOCK_SECONDS: Final = 1.0
-"""For the knock, and for each later read."""
+"""This is the timeout of the knock (a request to the worker's own address) and of later reads."""
 
 _REFUSAL_SECONDS: Final = 3.0
 """How long a refusal holds unless it is renewed: the client that renews it may be closed."""
@@ -50,7 +50,7 @@ _OWN_READS: Final = 2
 """After so many reads that failed at this host's member, a read at another one ends the refusal."""
 
 _AGAIN_SECONDS: Final = 30.0
-"""Between two refusals while other members can read. This one may be removed, or cut off."""
+"""Refusals are this far apart while others can read: this member may be removed, or cut off."""
 
 _CAUSE: Final = (
     "the member reaches no leader, and no worker of this host is free to accept the connections of"
@@ -58,7 +58,7 @@ _CAUSE: Final = (
 )
 
 _refusals: Final[WeakKeyDictionary[object, tuple[float, str]]] = WeakKeyDictionary()
-"""The end and the cause of each. By node, because a view may create a client for each request."""
+"""This maps a node to its refusal's end and cause. A view may create a client per request."""
 
 _NO_REFUSAL: Final = (0.0, _CAUSE)
 
@@ -72,15 +72,17 @@ class StoppedError(ShutdownError):
 
 
 class Starvation:
-    """Decides for one client. All methods run on its event loop.
+    """Decides whether a client's calls must fail at once, so that its worker becomes free.
+
+    All methods run on the client's event loop.
 
     Args:
-        node: of the client.
-        worker: its process.
-        addresses: of the members.
-        ask: sends a request once, to an address or to `LOCAL`, waits for so many seconds,
-            and returns its error.
-        tasks: of the client.
+        node: All clients of this node share one refusal.
+        worker: The client runs in this worker process.
+        addresses: The cluster's members listen at these addresses.
+        ask: This function sends a request once, to an address or to `LOCAL`, with a timeout in
+            seconds. It returns the error, or None on success.
+        tasks: This supervisor runs the background task that looks for a free worker.
     """
 
     def __init__(

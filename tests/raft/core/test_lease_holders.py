@@ -16,6 +16,11 @@ A, B, C, D = map(ServerID, "abcd")
 MS = 1_000_000
 NEVER_MS = 1 << 30
 HORIZON_NS = 1000
+LEASE_MS = 100
+HOLD_MS = LEASE_MS + LEASE_MS // 10
+"""The leader waits this long for a lease to end, because its clock may be a tenth faster."""
+BEHIND_MS = 25
+"""A holder can renew its lease until it is this far behind the quorum."""
 
 
 def voters(*ids: ServerID) -> Configuration:
@@ -107,7 +112,7 @@ def test_a_dead_or_frozen_holder_stalls_writes_once(
     rows: tuple[int, ...] | None, time_ns: int
 ) -> None:
     leader = with_silent_holder()
-    assert [leader.write_ms(rows, time_ns) for _ in range(3)] == [110, 1, 1]
+    assert [leader.write_ms(rows, time_ns) for _ in range(3)] == [HOLD_MS, 1, 1]
 
 
 @pytest.mark.slow
@@ -120,7 +125,7 @@ def test_a_holder_that_renews_while_its_disk_hangs_stalls_writes_once() -> None:
         stalls_ms.append(leader.write_ms())
         leader.wait(600)
         assert leader.write_ms() == 1
-    assert max(stalls_ms) == 135
+    assert max(stalls_ms) == BEHIND_MS + HOLD_MS  # the last renewal, then its lease
 
 
 def test_other_entries_wait_only_behind_a_held_one() -> None:
@@ -131,7 +136,7 @@ def test_other_entries_wait_only_behind_a_held_one() -> None:
     leader.core.clients.propose([10], leader.now)
     leader.wait(1)
     assert leader.core.commit_index == before
-    assert leader.commit_ms() == 108
+    assert leader.commit_ms() == HOLD_MS - 2  # the first write and the wait took 1 ms each
 
 
 def test_a_held_write_does_not_wait_for_a_batch() -> None:
@@ -207,10 +212,12 @@ def test_a_new_member_gets_no_entry_until_the_leases_have_ended() -> None:
     leader.core.clients.propose_configuration(voters(A, B, C, D), 10, leader.now)
     assert leader.ask(D) is Refusal.NOT_READY
     leader.wait(200)
-    assert [at - began for at, send in leader.sent if send.peer == D] == [110 * MS]
+    assert [at - began for at, send in leader.sent if send.peer == D] == [HOLD_MS * MS]
 
 
-@pytest.mark.parametrize(("holder", "removed", "time_ms"), [(C, C, 110), (A, A, 110), (C, B, 1)])
+@pytest.mark.parametrize(
+    ("holder", "removed", "time_ms"), [(C, C, HOLD_MS), (A, A, HOLD_MS), (C, B, 1)]
+)
 def test_a_removal_waits_for_the_lease_of_that_member(
     holder: ServerID, removed: ServerID, time_ms: int
 ) -> None:
@@ -225,7 +232,7 @@ def test_a_restore_ends_the_renewals_and_waits_for_the_leases() -> None:
     core = leader.core
     assert leader.ask(C) is None
     index = core.snapshots.begin_restore(0, leader.now)
-    leader.wait(109)
+    leader.wait(HOLD_MS - 1)
     assert not core.snapshots.on_restore_arrived(index, core.term, leader.now)
     leader.wait(1)
     assert core.snapshots.on_restore_arrived(index, core.term, leader.now)

@@ -26,6 +26,12 @@ RELIED_ON: Final = 0.9
 """Part of a ttl for which a holder relies on a renewal. The rest is for differing clocks, and for
 the time that the holder's code needs to stop."""
 
+_FRESH_PART: Final = 0.5
+"""A lease is fresh for this part of its ttl, from when its last confirmed renewal was sent."""
+
+_FINITE_TTL_SECONDS: Final = 1e9
+"""This stands in for an infinite ttl, which would never be fresh because `inf < inf` is false."""
+
 RENEWALS: Final = 3
 """Renewals in each ttl: one or two may fail before a lock is lost."""
 
@@ -73,7 +79,8 @@ class Lease:
 
     def is_fresh(self, now: float) -> bool:
         """Whether enough of the ttl is left to begin work: a renewal can still arrive in time."""
-        return self.is_held(now + (RELIED_ON - 0.5) * min(self.ttl, 1e9))
+        needed_seconds = (RELIED_ON - _FRESH_PART) * min(self.ttl, _FINITE_TTL_SECONDS)
+        return self.is_held(now + needed_seconds)
 
 
 class Leases:

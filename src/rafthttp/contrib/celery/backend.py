@@ -284,13 +284,24 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
     ) -> Iterator[tuple[str, Any]]:
         """Yield the id and the record of each task when it is ready, also after an outage.
 
+        Args:
+            task_ids: The call waits for these tasks.
+            timeout: All tasks must be ready within so many seconds. None sets no limit.
+            interval: So many seconds pass between calls of `on_interval`, or retries in an outage.
+            no_ack: This argument of Celery has no effect.
+            on_message: This is called with each new record, even if its task is not ready.
+            on_interval: This is called after each interval.
+            max_iterations: The wait ends without an error after one read in this interval,
+                counted from 1.
+            READY_STATES: A task is ready in these states.
+
         Raises:
             celery.exceptions.TimeoutError: some were not ready in time.
         """
         ids_by_key = {self.get_key_for_task(task_id): task_id for task_id in task_ids}
         interval = interval or _INTERVAL_SECONDS
         seen_values = dict[str, bytes]()
-        intervals_passed = 0
+        interval_number = 1
         now = time.monotonic()
         interval_end = now + interval
         deadline = math.inf if timeout is None else now + timeout
@@ -301,30 +312,37 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
                 try:
                     if now >= interval_end:
                         interval_end = now + interval
-                        intervals_passed = intervals_passed + 1
-                        if on_interval is not None:
-                            with patiently(lambda: True):  # in a task, too, `timeout` holds
-                                on_interval()
+                        interval_number += 1
+                        _call_without_patience(on_interval)
                     new_values = watch.read_changes(min(interval_end, deadline) - now)
                 except RaftError as error:
                     failure = error
                     if not self.exception_safe_to_retry(error):
                         raise
                     time.sleep(max(min(interval_end, deadline) - time.monotonic(), 0))
-                for key, value in new_values:
-                    if key in watch.keys and seen_values.get(key) != value:
-                        seen_values[key] = value
-                        meta = self.decode_result(value)
-                        if on_message is not None:
-                            on_message(meta)
-                        if meta["status"] in READY_STATES:
-                            watch.drop(key)
-                            yield ids_by_key[key], meta
-                if max_iterations and intervals_passed + 1 >= max_iterations:
+                for key, record in self._decode_unseen(new_values, watch, seen_values):
+                    if on_message is not None:
+                        on_message(record)
+                    if record["status"] in READY_STATES:
+                        watch.drop(key)
+                        yield ids_by_key[key], record
+                if max_iterations and interval_number >= max_iterations:
                     return
                 now = time.monotonic()
                 if now >= deadline and watch.keys:
                     raise exceptions.TimeoutError("The operation timed out.") from failure
+
+    def _decode_unseen(
+        self, values: Iterable[tuple[str, bytes]], watch: ResultWatch, seen_values: dict[str, bytes]
+    ) -> Iterator[tuple[str, Any]]:
+        """Yield the key and the record of each changed value whose key is still watched.
+
+        A watch may report a value twice, so each key's last value is noted in `seen_values`.
+        """
+        for key, value in values:
+            if key in watch.keys and seen_values.get(key) != value:
+                seen_values[key] = value
+                yield key, self.decode_result(value)
 
     def wait_for(self, task_id: str, *args: Any, **options: Any) -> Any:
         """Return the record of a task once it is ready."""
@@ -478,3 +496,13 @@ def _shape_of(results: Iterable[Any]) -> list[Any]:
     return [
         _shape_of(result) if isinstance(result, GroupResult) else result.id for result in results
     ]
+
+
+def _call_without_patience(callback: Callable[[], object] | None) -> None:
+    """Call a callback, if there is one, and let its requests to the cluster fail in an outage.
+
+    Within a task they would wait the outage out, and so overrun the caller's timeout.
+    """
+    if callback is not None:
+        with patiently(gives_up=lambda: True):
+            callback()

@@ -87,9 +87,11 @@ class ConsumingChannel(PublishingChannel):
     def __init__(self, connection: Any, **options: Any) -> None:
         super().__init__(connection, **options)
         self._readers: dict[str, _QueueReader] = {}
+        """This maps the name of each consumed queue to its reader."""
         self._consumer: ClientConsumer | None = None
         self._arrived: deque[Delivery] = deque()
         self._unacked: dict[str, KombuMessage] = {}
+        """This maps a delivery tag to its message, until that is settled."""
         self._tags = map(str, itertools.count(1))
 
     def basic_consume(

@@ -88,7 +88,12 @@ def fail_dead_letter(app: Any, message: Any) -> None:
 def fail_task(app: Any, request: Any, error: BaseException, *, drops_unsent: bool = False) -> None:
     """Store a failure and run the error callbacks, unless the task has succeeded.
 
-    With `drops_unsent`, an error callback that cannot be sent is only logged.
+    Args:
+        app: The task belongs to this Celery application, which may not know its name.
+        request: This is Celery's context of the task, as `read_request` returns it.
+        error: The task fails with this error, unless it has stored one of its own.
+        drops_unsent: If true, an error callback that cannot be sent is only logged. Otherwise the
+            error of sending is raised, so that the caller can try again.
     """
     task = app.tasks.get(request.task)
     backend = app.backend if task is None else task.backend
@@ -104,33 +109,45 @@ def fail_task(app: Any, request: Any, error: BaseException, *, drops_unsent: boo
             backend.store_result(request.id, error, states.FAILURE, traceback, request)
             record = _read_record(backend, request.id)
         if record["status"] == states.SUCCESS:
-            # Its worker may have died before this step. A damaged callback must not be sent.
+            # Its worker may have died before it told the chord. But the chord's callback must
+            # not be sent from a damaged message.
             if is_our_backend and request.chord and not request.get("is_damaged"):
                 backend.on_chord_part_return(request, states.SUCCESS, record["result"])
             return
-        steps = nested_steps(app, request)
-        try:
-            backend.mark_as_failure(
-                request.id,
-                error,
-                traceback,
-                request,
-                store_result=stores_error,
-                call_errbacks=False,
-            )
-        except _LASTING_FAULTS:
-            _log.exception("Celery could not fail the workflow of the task %.200r", request.id)
-            if request.chord:
-                steps.append(request.chord)
-        if stores_error and not is_our_backend and _keeps_records(backend):
-            fail_results(backend, steps, error)
-        if (
-            is_our_backend and request.args is None
-        ):  # only the body tells whether its group is a chord
-            backend.on_chord_part_return(request, states.FAILURE, error)
+        _fail_workflow(app, backend, request, error, traceback, stores_error=stores_error)
     send_errors = _call_errbacks(backend, request, error, traceback)
     if send_errors and not drops_unsent:
         raise send_errors[0]
+
+
+def _fail_workflow(
+    app: Any,
+    backend: Any,
+    request: Any,
+    error: BaseException,
+    traceback: str | None,
+    *,
+    stores_error: bool,
+) -> None:
+    """Fail a task with its chain and its chord, without calling the task's error callbacks.
+
+    `stores_error` says whether the task's settings let its failure be stored.
+    """
+    steps_left_pending = nested_steps(app, request)
+    try:
+        backend.mark_as_failure(
+            request.id, error, traceback, request, store_result=stores_error, call_errbacks=False
+        )
+    except _LASTING_FAULTS:
+        _log.exception("Celery could not fail the workflow of the task %.200r", request.id)
+        if request.chord:
+            steps_left_pending.append(request.chord)
+    if isinstance(backend, Backend):
+        is_body_unreadable = request.args is None
+        if is_body_unreadable:  # only the body tells whether the task's group is a chord
+            backend.on_chord_part_return(request, states.FAILURE, error)
+    elif stores_error and _keeps_records(backend):
+        fail_results(backend, steps_left_pending, error)
 
 
 def fail_next_step(app: Any, request: Any, error: BaseException) -> None:

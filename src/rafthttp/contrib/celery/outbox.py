@@ -33,6 +33,7 @@ class Outbox:
 
     def __init__(self, subject: str) -> None:
         self._subject = subject
+        """The log names what a failed call was to send with these words."""
         self._changed = threading.Condition()  # its lock is reentrant, as signal handlers need
         self._calls: deque[_OutboxCall] = deque()
         self._finished_count = 0
@@ -42,6 +43,7 @@ class Outbox:
         """When a request to the cluster has last failed."""
         self._has_thread = False
         self._exit = threading.Event()
+        """This is set when the process exits, so that the remaining calls are given up."""
 
     @property
     def backlog(self) -> int:

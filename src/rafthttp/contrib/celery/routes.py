@@ -120,6 +120,7 @@ class PrivateQueue:
         self._prefix = prefix
         self._on_arrival = on_arrival
         self._listeners: dict[str, ClientListener] = {}
+        """This maps the name of an exchange to the listener for its broadcasts."""
         self.bindings: set[QueueBinding] = set()
         self.arrived: deque[bytes | None] = deque()
 

@@ -32,6 +32,7 @@ class ResultWatch:
         self._namespace = name
         self._cache: Cache = cluster.blocking.namespace(name)
         self._listeners: dict[str, ClientListener] = {}
+        """This maps the key of a result to the listener for its changes."""
         self._unread_keys = set(self.keys)
         self._broadcasts: deque[tuple[str, bytes | None]] = deque()
         self._wakes: list[Callable[[], object]] = []

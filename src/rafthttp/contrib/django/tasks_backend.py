@@ -193,7 +193,8 @@ class Tasks(BaseTaskBackend):
 def build_result(record: Record, alias: str) -> base.TaskResult[Any]:
     """Turn a stored record into a `TaskResult` of the back end `TASKS[alias]`.
 
-    This imports the task's module, and lets Django validate the task. Either can raise.
+    An `ImportError` gives a stand-in for the task. Other errors of its module, and those of
+    Django's validation, are raised. A placeholder replaces arguments that were too large to store.
     """
 
     def parse_time(name: str) -> datetime | None:

@@ -363,15 +363,15 @@ class Dispatcher(Locks, CacheState):
                 queue.has_reports = True
         return [*earlier_names, *wanted]
 
-    def _skip_silent_consumers(self, names: Iterable[str], renewed_ns: int) -> None:
-        """Offer nothing more to the consumers of some queues that have not renewed since a time.
+    def _skip_silent_consumers(self, names: Iterable[str], cutoff_ns: int) -> None:
+        """Let the named queues skip the consumers whose lease was last renewed before `cutoff_ns`.
 
         When a host dies, a message must not go from one of its consumers to the next.
         """
         for name in names:
             idle = self.message_queues[name].idle
             for owner in list(idle):
-                if self.consumers[owner].renewed_ns < renewed_ns:
+                if self.consumers[owner].renewed_ns < cutoff_ns:
                     del idle[owner]
 
     def _upgrade_lanes(self) -> None:

@@ -92,7 +92,11 @@ class Listeners:
             self._needs_index.set()
 
     async def begin(self, listener: TopicListener, seconds: float) -> None:
-        """Add a listener, and wait until it has begun, or raise a definite `TimedOutError`."""
+        """Add a listener, and wait until it gets all new broadcasts, or has been removed.
+
+        Raises:
+            TimedOutError: definite; neither happened within `seconds`. The listener stays added.
+        """
         self.add(listener)
         try:
             async with asyncio.timeout(seconds):

@@ -141,17 +141,24 @@ class Ring:
     """
 
     def __init__(self, floor: int) -> None:
+        """Begin empty. The broadcasts up to the log index `floor` count as missing."""
         self.last = floor
         self._recent = _BroadcastBuffer()
         self._reserve: OrderedDict[_KeptBroadcast, None] = OrderedDict()
+        """Broadcasts move to this ordered set when `_recent` is full. Only these are evicted."""
         self._reserve_bytes = 0
         self._flows: dict[_FlowName, _BroadcastBuffer] = {}
+        """This groups all broadcasts by flow: a topic, a group or channel, or the whole cache."""
         self._busy: dict[_BroadcastBuffer, None] = {}
+        """These flows exceed `_BUSY_SHARE` of a limit, so they are the first to make room."""
         self._floor = floor
+        """Broadcasts of any topic may be missing up to this log index."""
         self._cache_floor = floor
+        """Broadcasts of the cache may be missing up to this log index."""
         self._dropped: OrderedDict[str, int] = OrderedDict()
         """Each topic has its own last evicted index, so a busy one causes no gap in others."""
         self._last_dropped = floor
+        """No broadcast after this log index was evicted, except those of the cache."""
 
     def add(self, index: int, topic: str, body: bytes, time_ns: int) -> None:
         """Keep a broadcast, and drop others beyond the limits."""

@@ -150,7 +150,11 @@ class Disputes:
         return reports, await self.record(index, reports)
 
     def _find_uncompared_majority(self, leaving: Server, reports: Reports) -> list[str]:
-        """Return the voters without a checksum, if they are most of those that would stay."""
+        """Return the voters without a checksum, if they are most of those that would stay.
+
+        The member `leaving` should then keep its vote, because its copy may be the only right one.
+        The list is empty otherwise, and also if that member offers no copy to compare with.
+        """
         report = reports.get(leaving.id)
         if report is None or report.checksum is None or report.is_withheld:
             return []
@@ -159,7 +163,7 @@ class Disputes:
         names = [
             str(member_id)
             for member_id in staying
-            if member_id not in reports or _is_behind(reports[member_id])
+            if member_id not in reports or _lacks_checksum(reports[member_id])
         ]
         return names if 2 * len(names) > len(staying) else []
 
@@ -176,7 +180,7 @@ class Disputes:
                 report = await self._ask(member.id, Question(index))
                 if await self._has_no_copy(member, report):
                     return report
-                while _is_behind(report):
+                while _lacks_checksum(report):
                     await asyncio.sleep(_PAUSE_SECONDS)
                     report = await self._ask(member.id, Question(index))
         return report
@@ -196,7 +200,7 @@ class Disputes:
 
     async def _has_no_copy(self, member: Server, report: StateReport | None) -> bool:
         """Return whether a member has reported no checksum because it has lost its state."""
-        if not _is_behind(report):
+        if not _lacks_checksum(report):
             return False
         return await has_lost_state(self._raft, member)
 
@@ -210,7 +214,7 @@ async def has_lost_state(raft: Raft, member: Server) -> bool:
     return True
 
 
-def _is_behind(report: StateReport | None) -> bool:
+def _lacks_checksum(report: StateReport | None) -> bool:
     """Return whether a member with a `StateMachine` has answered without the checksum."""
     return report is not None and bool(report.digest) and report.checksum is None
 

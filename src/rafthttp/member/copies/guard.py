@@ -73,6 +73,7 @@ class CopyGuard:
         self._start = Start(known, self._stored.answered, tuple(self._stored.late))
         self._condition = Condition.USABLE
         self._since = 0
+        """A withheld copy may differ from this log index on."""
         self._difference: Difference | None = None
         self.needs_backup = False
         self.keeps_data = keeps_data

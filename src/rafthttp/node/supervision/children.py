@@ -64,7 +64,9 @@ class Children:
 
     def __init__(self) -> None:
         self._started: dict[int, Child] = {}
+        """This maps a process id to a child that was spawned here and is not yet reaped."""
         self._inherited = set(children())
+        """These are the process ids of the children that this process already had."""
         if sys.platform == "linux":
             ctypes.CDLL(None).prctl(_SET_CHILD_SUBREAPER, *map(ctypes.c_ulong, (1, 0, 0, 0)))
         asyncio.get_running_loop().add_signal_handler(signal.SIGCHLD, self._reap_children)

@@ -95,7 +95,9 @@ class MemberKeeper:
         is_one_off = supervision.has_command and supervision.listen is None
         self._mark = Mark(supervision.target, supervision.listen, is_one_off=is_one_off)
         self._mark_file: Starting | None = None
+        """This is the open file of the mark, while this supervisor holds its lock."""
         self._is_first_mark = False
+        """This is true if this supervisor has created the mark, and no member has served yet."""
         self._is_data_gone = False
 
     async def run(self) -> None:
@@ -185,7 +187,12 @@ class MemberKeeper:
     # -- the first member
 
     async def _start_first_member(self) -> MemberChild:
-        """Return the first member once it serves. Wait while another process runs the member."""
+        """Return the first member once it serves. Wait while another process runs the member.
+
+        A member is spawned in any case, because only its import of the application reveals the
+        member's directory (`place`). The supervisor that locks the mark file there runs the
+        member. If a web server runs it already, this never returns.
+        """
         member = await self._spawn_member(self._release, self._supervision)
         place = member.place
         self._place = place
@@ -207,6 +214,7 @@ class MemberKeeper:
             member.stop()
             member = await self._stand_by(place)
         if place.data_dir is not None and os.environ.get("RAFTHTTP_DATA_DIR"):
+            # Later children inherit the path as this member has resolved it.
             os.environ["RAFTHTTP_DATA_DIR"] = os.fspath(place.data_dir)
         return member
 
@@ -243,42 +251,52 @@ class MemberKeeper:
         A service takes the member from a one-off command, and follows another service that has
         ended. A one-off command that has begun does neither: its code may be of an old release.
         """
-        name = f"another `rafthttp member` runs {place.name_occupant()} in {place.directory}"
+        occupied = f"another `rafthttp member` runs {place.name_occupant()} in {place.directory}"
         has_logged = False
         while True:
-            other = place.mark() or Mark()
-            is_free = not place.expects_member()
-            has_port = self._mark.listen is not None or other.listen is None
-            is_service = not self._mark.is_one_off
-            may_run_member = (is_service and has_port) or not self.can_attach.is_set()
-            if is_free and may_run_member and await self._lock_mark(place):
-                return await self._begin_serving(
-                    await self._spawn_member(self._release, self._supervision)
-                )
-            if not is_free and is_service and other.is_one_off:
-                _log.info("%s for a one-off command, so this one takes it over", name)
-                member = await self._begin_serving(
-                    await self._spawn_member(self._release, self._supervision)
-                )
+            other_mark = place.mark() or Mark()
+            if not place.expects_member():  # the other supervisor has ended
+                if self._may_take_over(other_mark) and await self._lock_mark(place):
+                    return await self._start_own_member()
+            elif other_mark.is_one_off and not self._mark.is_one_off:
+                _log.info("%s for a one-off command, so this one takes it over", occupied)
+                member = await self._start_own_member()
+                # The other supervisor unlocks the mark once its member has been replaced.
                 await self._lock_mark(place, _TAKE_OVER_SECONDS)
                 return member
             if not self._supervision.has_command:
                 raise ConfigError(
-                    f"{name}. Stop that one first, or give a command that only attaches"
+                    f"{occupied}. Stop that one first, or give a command that only attaches"
                 )
             if not has_logged:
                 has_logged = True
-                lacks_port = self._mark.listen not in (None, other.listen)
-                _log.log(
-                    logging.WARNING if lacks_port else logging.INFO,
-                    "%s, so the command only attaches%s",
-                    name,
-                    f", and nothing listens at {self._mark.listen}" if lacks_port else "",
-                )
-            if not self.can_attach.is_set():
+                self._log_attaching(occupied, other_mark)
+            if not self.can_attach.is_set():  # the command begins once the other member listens
                 with suppress(OSError), place.connect(_POLL_SECONDS):
                     self.can_attach.set()
             await asyncio.sleep(_POLL_SECONDS)
+
+    def _may_take_over(self, other_mark: Mark) -> bool:
+        """Return whether to run the member in place of the ended supervisor that left a mark."""
+        if not self.can_attach.is_set():  # the command cannot begin without a member
+            return True
+        would_lose_port = other_mark.listen is not None and self._mark.listen is None
+        return not self._mark.is_one_off and not would_lose_port
+
+    async def _start_own_member(self) -> MemberChild:
+        """Spawn a member with this supervisor's code and options, and return it once it serves."""
+        member = await self._spawn_member(self._release, self._supervision)
+        return await self._begin_serving(member)
+
+    def _log_attaching(self, reason: str, other_mark: Mark) -> None:
+        """Log why the command only attaches. Warn if this supervisor's address stays unserved."""
+        lacks_port = self._mark.listen not in (None, other_mark.listen)
+        _log.log(
+            logging.WARNING if lacks_port else logging.INFO,
+            "%s, so the command only attaches%s",
+            reason,
+            f", and nothing listens at {self._mark.listen}" if lacks_port else "",
+        )
 
     async def _yield_to_other_supervisor(
         self, member: MemberChild, ends: deque[float]

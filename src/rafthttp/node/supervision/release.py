@@ -38,8 +38,15 @@ class CodeRelease(NamedTuple):
 
 
 def enter_directory(directory: str | None, command: Sequence[str]) -> str:
-    """Change to the application's directory, and return its name, or raise `ConfigError`."""
-    name = name_of_directory(command) if directory is None else os.path.abspath(directory)
+    """Change to the application's directory, and return its path, or raise `ConfigError`.
+
+    The path keeps its symbolic links, so that a reload can follow them to a new release.
+
+    Args:
+        directory: The operator has named this directory. None stands for the working directory.
+        command: This command line is only searched for a link to the working directory.
+    """
+    name = _find_unresolved_cwd(command) if directory is None else os.path.abspath(directory)
     try:
         os.chdir(name)
     except OSError as error:
@@ -48,7 +55,7 @@ def enter_directory(directory: str | None, command: Sequence[str]) -> str:
     return name
 
 
-def name_of_directory(command: Sequence[str]) -> str:
+def _find_unresolved_cwd(command: Sequence[str]) -> str:
     """Return the working directory by a name with links, if one is known.
 
     The system resolves them, but a shell, the command or Python's path may have that name.

@@ -125,6 +125,7 @@ class Table:
         self._ends_ns = 0
         self._horizon_ns = 0
         self._epoch = 0
+        """This seeds the checksums, so a change of it invalidates all records."""
         self._end = _RECORDS_AT
 
     @property

@@ -93,7 +93,9 @@ class Secrets:
         self.unread = b""
         self.is_incomplete = False
         self._spellings: set[str] = set()
+        """A secret may appear in a text in any of these forms."""
         self._words: set[str] = set()
+        """These are the single words of the secrets, in lower case."""
 
     def add_value(self, value: object) -> None:
         """Add a secret scalar, in each spelling that an error is likely to have."""

@@ -24,6 +24,7 @@ class TreeConverter:
     def __init__(self, parts: Any) -> None:
         self._parts = parts if isinstance(parts, dict) else {}
         self._objects: dict[int, Compound] = {}
+        """The objects are numbered in order, because references name them by number."""
 
     def convert_tree(self, tree: Any) -> Any:
         """Convert one encoded value to a scalar or a `Compound`.

@@ -1,4 +1,4 @@
-"""The operations of the inbox, and how a caller passes them to `_use`."""
+"""The operations of the inbox, and how a caller sends them."""
 
 from typing import Any, ClassVar
 

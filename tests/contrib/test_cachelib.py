@@ -93,3 +93,21 @@ def test_set_many_stops_at_a_value_that_is_too_large(raw):
     with pytest.raises(EntryTooLargeError):
         cache.set_many({"before": 1, "large": bytes(5 << 20), "after": 2})
     assert cache.get_many("before", "large", "after") == [1, "old", None]
+
+
+def test_calls_for_many_keys_use_the_methods_of_a_subclass(raw):
+    class Tenant(Cache):
+        def get(self, key):
+            return super().get(f"tenant/{key}")
+
+        def set(self, key, value, timeout=None):
+            return super().set(f"tenant/{key}", value, timeout)
+
+        def delete(self, key):
+            return super().delete(f"tenant/{key}")
+
+    cache = Tenant("secret")
+    cache.set_many({"a": 1, "b": 2})
+    cache.delete_many("b")
+    assert cache.get_many("a", "b") == [1, None]
+    assert raw.get_many(["a", "tenant/a", "tenant/b"]) == {"tenant/a": 1}

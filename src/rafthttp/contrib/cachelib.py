@@ -129,6 +129,10 @@ class Cache(BaseCache):
             return self.serializer.loads(bytes(verified))
         return signing.decode(verified)
 
+    def _is_overridden(self, method: str) -> bool:
+        """Return whether a subclass has its own method for one key, which a batch would bypass."""
+        return getattr(type(self), method) is not getattr(Cache, method)
+
     def get(self, key: str) -> Any:
         """Return the value of a key, or None."""
         key = self._make_key(key)
@@ -136,6 +140,8 @@ class Cache(BaseCache):
 
     def get_many(self, *keys: str) -> list[Any]:
         """Return the value of each key in order, with None for a missing key."""
+        if self._is_overridden("get"):
+            return super().get_many(*keys)
         stored_keys = [self._make_key(key) for key in keys]
         stored = run_plan(self._internals, read_keys(self._space, stored_keys))
         return [self._decode_value(key, stored.get(key)) for key in stored_keys]
@@ -157,6 +163,8 @@ class Cache(BaseCache):
         self, mapping: dict[str, Any], timeout: int | timedelta | None = None
     ) -> list[Any]:
         """Store values, and return their keys. One beyond 4 MiB raises `EntryTooLargeError`."""
+        if self._is_overridden("set"):
+            return super().set_many(mapping, timeout)
         values = {self._make_key(key): value for key, value in mapping.items()}
         encoded = {key: self._encode_value(key, value) for key, value in values.items()}
         run_plan(self._internals, store_keys(self._space, encoded, self._choose_ttl(timeout)))
@@ -185,6 +193,8 @@ class Cache(BaseCache):
 
     def delete_many(self, *keys: str) -> list[Any]:
         """Remove keys, and return all of them: for cachelib, a missing key counts as deleted."""
+        if self._is_overridden("delete"):
+            return super().delete_many(*keys)
         run_plan(self._internals, delete_keys(self._space, map(self._make_key, keys)))
         return list(keys)
 

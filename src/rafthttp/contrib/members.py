@@ -200,5 +200,5 @@ def _import_django_application() -> bool:
 
 
 def _import_whole(name: str) -> bool:
-    """Return False if the caller is a part of this import."""
+    """Import a module that the settings name. Return False if that import is still running."""
     return not getattr(importlib.import_module(name).__spec__, "_initializing", False)

@@ -53,7 +53,7 @@ class PlainRequest(Request, frozen=True):
 
 
 class FeatureCall(Protocol):
-    """What a feature passes to `_use` of a `Node` or a client, which returns the encoded answer.
+    """What a feature passes to `Node._use` or to `use_feature`, which return the encoded answer.
 
     Attributes:
         kind: the request that carries it.

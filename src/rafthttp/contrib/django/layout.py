@@ -119,7 +119,8 @@ def _own_sessions() -> tuple[str, bool]:
     engine = settings.SESSION_ENGINE
     if engine.startswith("django.contrib.sessions."):
         return "", False
-    module = import_module(engine) if apps.ready else sys.modules.get(engine)  # it may need models
+    # Only the settings name the engine. Its import may need models.
+    module = import_module(engine) if apps.ready else sys.modules.get(engine)
     store = getattr(module, "SessionStore", None)
     prefix = getattr(store, "cache_key_prefix", None)
     return prefix if isinstance(prefix, str) else "", hasattr(store, "get_model_class")

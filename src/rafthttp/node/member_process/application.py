@@ -47,7 +47,7 @@ def import_node(order: Order) -> ServedNode:
     if order.pythonpath is not None:
         os.environ["PYTHONPATH"] = order.pythonpath
     if order.test_hook is not None:
-        pkgutil.resolve_name(order.test_hook)()
+        pkgutil.resolve_name(order.test_hook)()  # the test that started this process names it
     sys.meta_path.insert(0, _WithoutPatches())
     node = _import_origin(order) if order.supervision is None else _import_target(order.supervision)
     for name in order.hello.modules:

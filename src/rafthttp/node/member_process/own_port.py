@@ -41,7 +41,7 @@ class OwnPort:
         self._address = supervision.listen
         self._probes = (*probe_paths(node.path), *probe_paths(""))
         self._tasks = Supervisor("the member's port")
-        open_pages = pkgutil.resolve_name(supervision.pages)
+        open_pages = pkgutil.resolve_name(supervision.pages)  # the supervisor sends this name
         self._pages: Handle = open_pages(
             node, supervision.token_file, supervision.allow, self._tasks
         )

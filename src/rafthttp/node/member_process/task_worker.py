@@ -99,6 +99,7 @@ class TaskWorker:
         stack.push_async_callback(node.stop)
         node.job.task_settings = self._settings
         if (name := self._supervision.lifespan) is not None:
+            # Only the command line names the application.
             await stack.enter_async_context(running_lifespan(pkgutil.resolve_name(name), name))
         await self._follow_member()
 

@@ -101,10 +101,12 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
         options = app.conf.result_backend_transport_options or {}
         self.retry_policy = _RETRY_POLICY | options.get("retry_policy", {})
         self._has_own_policy = "retry_policy" in options
+        """This is true if the user has set `retry_policy`."""
         self._chord_callbacks: dict[str, str | bytes] = {}
         """The callback of each chord, from `apply_chord` until `set_chord_size`."""
         self._cluster = cluster_of(url, options)
         self._prefix = prefix_of(url)
+        """The names of this application's namespaces and locks begin with this text."""
         self._namespace = f"{self._prefix}results"
         self._results = self._cluster.for_results.namespace(
             self._namespace, size_max=options.get("size_max")
@@ -161,7 +163,10 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
         return read_all(self._results, keys)
 
     def set(self, key: str, value: str | bytes) -> None:
-        """Store a value, and wake those who wait for it."""
+        """Store a value, and wake those who wait for it.
+
+        Within `sparing_successes`, a stored success stays. Too large a value raises `EncodeError`.
+        """
         encoded = value.encode() if isinstance(value, str) else value
         try:
             if _SPARES_SUCCESSES.get():
@@ -231,10 +236,10 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
         **kwargs: Any,
     ) -> None:
         """Fail a task and its workflow, without blocking a worker's loop in an outage."""
-        mark = super().mark_as_failure
+        celery_mark_as_failure = super().mark_as_failure
 
         def fail_workflow() -> None:
-            mark(task_id, exc, traceback, request, store_result, *args, **kwargs)
+            celery_mark_as_failure(task_id, exc, traceback, request, store_result, *args, **kwargs)
             steps = nested_steps(self.app, request)
             if store_result:
                 fail_results(self, steps, exc)
@@ -251,10 +256,10 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
         state: str = states.REVOKED,
     ) -> None:
         """Revoke a task and the rest of its chain, without blocking a worker's loop."""
-        mark = super().mark_as_revoked
+        celery_mark_as_revoked = super().mark_as_revoked
 
         def revoke_workflow() -> None:
-            mark(task_id, reason, request, store_result, state)
+            celery_mark_as_revoked(task_id, reason, request, store_result, state)
             steps = later_steps(self.app, request)
             if not steps or self.get_state(task_id) == states.SUCCESS:  # in an earlier delivery
                 return
@@ -347,9 +352,10 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
     def wait_for(self, task_id: str, *args: Any, **options: Any) -> Any:
         """Return the record of a task once it is ready."""
         [(_, meta)] = self.get_many([task_id], *args, **options)
-        check = options.get("on_interval")
-        if meta["status"] in states.PROPAGATE_STATES and check:
-            check()  # as with Redis, `get` raises the error of a chord's part, not the `ChordError`
+        on_interval = options.get("on_interval")
+        if meta["status"] in states.PROPAGATE_STATES and on_interval:
+            # As with Redis, `get` raises the error of a chord's part, not the `ChordError`.
+            on_interval()
         return meta
 
     def wait_for_pending(
@@ -364,7 +370,7 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
     # -- chords
 
     def set_chord_size(self, group_id: str, chord_size: int) -> None:
-        """Note how many parts a chord has."""
+        """Store how many tasks a chord's header has, and the callback noted by `apply_chord`."""
         body = self._chord_callbacks.pop(group_id, None)
         self._chords.set_size(self.get_key_for_chord(group_id), chord_size, body)
 
@@ -386,7 +392,7 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
             self._chords.expect_part(self.get_key_for_chord(chord_id), result.id)
 
     def on_chord_part_return(self, request: Any, state: str, result: Any, **_: Any) -> None:
-        """Keep a part, and send the callback if it is the last.
+        """Store the outcome of a chord's part (a header task). The last part sends the callback.
 
         The chord is removed only afterwards. If the worker dies, its part runs again, and finds
         the chord complete.
@@ -414,6 +420,8 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
 
         An outage can end the lock, so only the task whose part arrived last does this. The lock is
         still needed, because that task may run twice.
+
+        `chord` is the chord's key, and `request` belongs to the header task that has just ended.
         """
         if not self._chords.is_complete(chord):
             return

@@ -13,6 +13,7 @@ class Bell:
         self.reader, self._writer = socket.socketpair()
         self._writer.setblocking(False)
         self._is_rung = False
+        """While this is true, further calls of `ring` need not write to the socket."""
 
     def ring(self) -> None:
         """Make the socket readable. Any thread may call this, also after `close`."""

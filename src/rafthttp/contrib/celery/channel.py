@@ -54,7 +54,7 @@ class ChannelWorker(Protocol):
         """Whether a signal or a command has asked the worker to stop."""
 
     def take_report(self, message: KombuMessage) -> None:
-        """Store and settle the report of a dead letter, without blocking the caller."""
+        """Fail the task of a dead letter and settle `message`, without blocking the caller."""
 
 
 class ConsumingChannel(PublishingChannel):
@@ -90,9 +90,11 @@ class ConsumingChannel(PublishingChannel):
         """This maps the name of each consumed queue to its reader."""
         self._consumer: ClientConsumer | None = None
         self._arrived: deque[Delivery] = deque()
+        """The client's thread puts deliveries here, until they are passed to kombu."""
         self._unacked: dict[str, KombuMessage] = {}
         """This maps a delivery tag to its message, until that is settled."""
         self._tags = map(str, itertools.count(1))
+        """This yields a new delivery tag for each message."""
 
     def basic_consume(
         self, queue: str, no_ack: bool, callback: Any, consumer_tag: Any, **_: Any
@@ -132,7 +134,7 @@ class ConsumingChannel(PublishingChannel):
     def _update_prefetch(self) -> None:
         """Tell the cluster which queues to deliver and how many messages, or announce a stop.
 
-        Private queues are left out, because their messages are broadcasts.
+        Private queues, which exist only in this process, are left out: they receive broadcasts.
         """
         worker = self.worker
         if worker is not None and worker.is_stop_requested:
@@ -148,11 +150,18 @@ class ConsumingChannel(PublishingChannel):
             self._ensure_consumer().set_prefetch(queues, prefetch, concurrency)
 
     def _count_slots(self, worker: ChannelWorker) -> int:
-        """Return the size of the pool, plus the messages that wait for a rate limit or an ETA."""
+        """Return the size of the pool, plus the messages that wait for a rate limit or an ETA.
+
+        Such messages are unacknowledged, but use no slot, so they must not make the worker seem
+        busy.
+        """
         return worker.concurrency + max(len(self._unacked) - worker.tasks_in_pool, 0)
 
     def _declare_slots(self, *, is_urgent: bool) -> None:
-        """Tell the cluster how many tasks the worker can take on at a time."""
+        """Tell the cluster how many tasks the worker can take on at a time.
+
+        Unless it `is_urgent`, the number may wait for the consumer's next request.
+        """
         consumer = self._consumer
         if consumer is not None and self.worker is not None:
             consumer.set_concurrency(self._count_slots(self.worker), is_urgent=is_urgent)
@@ -194,7 +203,10 @@ class ConsumingChannel(PublishingChannel):
         return False
 
     def _pop_broadcast(self, queue: str) -> KombuMessage | None:
-        """Take the next broadcast that matches a private queue's bindings, and log any gap."""
+        """Take the next broadcast that matches a private queue's bindings, and log any gap.
+
+        A private queue exists only in this process. Return None if no broadcast waits for it.
+        """
         private_queue = self._private_queues[queue]
         while private_queue.arrived:
             try:
@@ -210,7 +222,11 @@ class ConsumingChannel(PublishingChannel):
         return None
 
     def deliver(self) -> bool:
-        """Pass one message of a queue to its callback, and return whether there was one."""
+        """Pass one message of a queue to its callback, and return whether there was one.
+
+        A report asks the worker to fail the task of a dead letter, so it bypasses the callback. A
+        message of a queue that is no longer consumed is requeued.
+        """
         while self._arrived:
             delivery = self._arrived.popleft()
             reader = self._readers.get(self._queue_of(delivery))
@@ -300,6 +316,9 @@ class ConsumingChannel(PublishingChannel):
         A retry of the last attempt becomes a dead letter. A dead letter whose failure is stored
         needs no report to a worker. A loss during a requested stop is not the task's fault, so the
         message returns to its queue uncounted.
+
+        A report asks a worker to store that failure. A loss means that the worker ended while the
+        task ran. `error` is the reason that a dead letter shows, and a retry waits `pause` seconds.
         """
         message = self._unacked.pop(tag, None)
         consumer = self._consumer
@@ -326,7 +345,7 @@ class ConsumingChannel(PublishingChannel):
     def close(self) -> None:
         """Send the last acknowledgements, and return all other messages to their queues.
 
-        That counts as a loss for tasks that have begun, unless the worker was asked to stop.
+        A task that has begun counts as having lost its worker, unless that was asked to stop.
         """
         main = find_main_process()
         if self._consumer is not None and main is not None:

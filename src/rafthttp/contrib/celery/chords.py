@@ -80,10 +80,11 @@ class Chords:
     def add_part(
         self, chord: str, task_id: str, part: str | bytes, *, must_fit: bool = True
     ) -> None:
-        """Keep a part, unless that task has returned before.
+        """Store the encoded outcome of a header task, unless that task has returned before.
 
         Raises:
-            EntryTooLargeError: there is no room for it.
+            EntryTooLargeError: there is no room for it. Without `must_fit`, the limit on the size
+                of all chords does not apply.
         """
         room_bytes = self._room_bytes if must_fit else INTEGER_MAX
         name = shorten_key(str(task_id), KEY_LENGTH_MAX - len(f"{chord}/parts="))
@@ -102,14 +103,18 @@ class Chords:
         return returned >= expected
 
     def read_parts(self, chord: str) -> tuple[list[str | bytes | None], str | bytes | None]:
-        """Return the parts in their order of arrival, with None for expired ones, and the shape."""
+        """Return the parts in their order of arrival, with None for expired ones, and the shape.
+
+        A part is the encoded outcome of a header task. The shape is the encoded nesting of the
+        header's groups, or None for a flat header.
+        """
         index_keys, item_keys = self._read_list_keys(f"{chord}/parts")
         values = read_all(self._cache, [*item_keys, f"{chord}/shape"])
         expired = [None] * (len(index_keys) - len(item_keys))
         return [*map(values.get, item_keys), *expired], values.get(f"{chord}/shape")
 
     def remove(self, chord: str) -> None:
-        """Remove all keys of a chord, its size first."""
+        """Remove all keys of a chord. The size goes first, so that nobody finishes it again."""
         keys = [f"{chord}/size", f"{chord}/shape", f"{chord}/body"]
         for name in f"{chord}/parts", f"{chord}/added":
             index_keys, item_keys = self._read_list_keys(name)

@@ -22,7 +22,7 @@ from rafthttp.raft.errors import RaftError
 _log: Final = logging.getLogger("rafthttp.contrib.celery")
 
 _ERRBACK_ATTEMPTS_MAX: Final = 3
-"""A report is tried this often if an error callback cannot be sent.
+"""Workers try this often to fail a dead letter's task if an error callback cannot be sent.
 
 The limit is low, because each attempt also repeats the other error callbacks.
 """
@@ -45,7 +45,10 @@ def describe_unknown_task(name: object) -> str:
 
 
 def read_request(app: Any, message: Any) -> Any:
-    """Return Celery's context of a message. Its `args` are None if the body cannot be read."""
+    """Return Celery's context of a message. Its `args` are None if the body cannot be read.
+
+    It has `is_damaged` if texts stand in for values of the body that could not be decoded.
+    """
     fields = dict(message.headers) if isinstance(message.headers, dict) else {}
     message.accept = prepare_accept_content(app.conf.accept_content)
     try:
@@ -73,7 +76,7 @@ def read_request(app: Any, message: Any) -> Any:
 
 
 def fail_dead_letter(app: Any, message: Any) -> None:
-    """Fail the task that the report of a dead letter names, if it names one."""
+    """Fail the task whose `message` has become a dead letter. Ignore a message that is no task."""
     request = read_request(app, message)
     if not (request.id and isinstance(request.get("task"), str)):
         return
@@ -200,7 +203,7 @@ def _call_errbacks(
         context = Context(vars(request), errbacks=[errback], chord=None, chain=None)
         try:
             backend.mark_as_failure(request.id, error, traceback, context, store_result=False)
-        except BaseException as fault:  # noqa: BLE001 - not even `sys.exit` may repeat the report
+        except BaseException as fault:  # noqa: BLE001 - not even `sys.exit` may cause a retry
             _log.exception("an error callback of the task %.200r has failed", request.id)
             if isinstance(fault, OperationalError | RaftError):
                 send_errors.append(fault)

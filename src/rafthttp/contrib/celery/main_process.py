@@ -40,7 +40,7 @@ _LAST_RESULTS_SECONDS: Final = 5.0
 
 
 class MainProcess:
-    """The outboxes of one worker.
+    """The outboxes of one worker: threads that call the cluster, so that its loop need not wait.
 
     Attributes:
         event_exchange: the name of the exchange for events.
@@ -73,7 +73,8 @@ class MainProcess:
     def store(self, work: Callable[[], object], task_id: str | None = None) -> None:
         """Store a result or send a callback: now, or else after the outage.
 
-        The work belongs to `task_id`, by default to the task that the caller is `continuing`.
+        The work belongs to `task_id`, by default to the task of the enclosing `continuing` block.
+        That task's message is not acknowledged before the work is done.
 
         Raises:
             Exception: the work has failed now. A later failure is only logged.
@@ -117,7 +118,7 @@ class MainProcess:
         return answer.result()
 
     def settle_after_stores(self, settle: Callable[[], object], task_id: str | None) -> None:
-        """End a delivery once all earlier calls of `store` for its task have finished."""
+        """Call `settle`, which acks or rejects, once each earlier `store` for the task is done."""
         if self._results.has_calls_for(task_id):
             self._results.add(settle)
         else:
@@ -161,12 +162,16 @@ def become_main_process(app: Any) -> None:
 
 
 def find_main_process() -> MainProcess | None:
-    """Return the outboxes, or None for a caller that may wait: a task, an outbox or a producer."""
+    """Return the `MainProcess` if the caller is a worker's loop, which must not wait out an outage.
+
+    Return None for callers that may wait. A producer has no entry, and tasks and background threads
+    have set `PATIENCE`.
+    """
     return _by_pid.get(os.getpid()) if PATIENCE.get() is None else None
 
 
 def store_in_background(work: Callable[[], object], task_id: str | None = None) -> None:
-    """Do some work with the back end, through an outbox if the caller must not wait."""
+    """Call `work` for a task. A worker's loop leaves it to a thread, and waits only briefly."""
     if (main := find_main_process()) is None:
         work()
     else:
@@ -181,7 +186,7 @@ def read_in_time(read: Callable[[], Any]) -> Any:
 
 
 def settle_after_stores(settle: Callable[[], object], task_id: str | None) -> None:
-    """End a delivery once all that was passed to `store_in_background` for its task is stored."""
+    """Call `settle`, which acks or rejects, once the task's `store_in_background` work is done."""
     if (main := find_main_process()) is None:
         settle()
     else:

@@ -19,7 +19,7 @@ class KombuMessage(virtual.Message):
     Attributes:
         delivery: the cluster's record of this delivery. A broadcast has None.
         has_begun: whether a worker has begun its task.
-        is_failure_stored: whether its result has failed, so that a dead letter needs no report.
+        is_failure_stored: whether its result has failed, so that no worker must store that later.
 
     Raises:
         ValueError: the bytes are not those of `encode`, or a header cannot be decoded.
@@ -73,7 +73,7 @@ def is_fatal(error: BaseException) -> bool:
 
 
 def load_readable(data: bytes) -> Any:
-    """Decode kombu's JSON for a report. A value that cannot be decoded becomes a text about it."""
+    """Decode the JSON of a dead letter. A value that cannot be decoded becomes a text about it."""
 
     def decode_object(fields: dict[str, Any]) -> Any:
         try:
@@ -92,7 +92,10 @@ def encode(message: dict[str, Any]) -> bytes:
 
 
 def put_options(message: dict[str, Any], *, lowest_first: bool) -> dict[str, Any]:
-    """Return the priority, delay and expiry of a message, as arguments of `calls.put`."""
+    """Return the priority, delay and expiry of a message, as arguments of `calls.put`.
+
+    The cluster delivers high priorities first, so `lowest_first` negates the priority.
+    """
     headers = message["headers"]
     properties = message["properties"]
     priority = max(-PRIORITY_MAX, min(int(properties["priority"] or 0), PRIORITY_MAX))

@@ -36,11 +36,13 @@ class Outbox:
         """The log names what a failed call was to send with these words."""
         self._changed = threading.Condition()  # its lock is reentrant, as signal handlers need
         self._calls: deque[_OutboxCall] = deque()
+        """These calls have not finished. The first one is running."""
         self._finished_count = 0
+        """So many calls have ended. `wait` tells by it when the calls before it are done."""
         self._call_began_at = 0.0
-        """When the first of `_calls` began."""
+        """The first of `_calls` began at this time, by `time.monotonic`."""
         self._failed_at = -math.inf
-        """When a request to the cluster has last failed."""
+        """A request to the cluster last failed at this time."""
         self._has_thread = False
         self._exit = threading.Event()
         """This is set when the process exits, so that the remaining calls are given up."""
@@ -62,7 +64,7 @@ class Outbox:
         return any(task_id in (None, call.task_id) for call in calls)
 
     def add(self, call: Callable[[], object], task_id: str | None = None) -> None:
-        """Make a call after all earlier ones."""
+        """Have the thread make a call after all earlier ones. `task_id` is for `has_calls_for`."""
         with self._changed:
             self._calls.append(_OutboxCall(call, task_id))
             if self._has_thread:

@@ -44,8 +44,11 @@ class PublishingChannel(virtual.Channel):
         self._prefix = connection.prefix
         self._bindings = connection.bindings
         self._private_queues = connection.private_queues
+        """These queues exist only in this process, and receive broadcasts."""
         self._auto_delete: set[str] = set()
+        """These queues were declared with `auto_delete`."""
         self._has_sent_events = False
+        """If this is true, `close` waits for the worker's unsent events."""
 
     def queue_declare(self, queue: Any = None, passive: bool = False, **options: Any) -> Any:
         """Return the name and the length of a queue. Queues exist without a declaration."""
@@ -60,7 +63,11 @@ class PublishingChannel(virtual.Channel):
     def queue_bind(
         self, queue: str, exchange: Any = None, routing_key: str = "", *_: Any, **__: Any
     ) -> None:
-        """Give a queue the messages of an exchange that match a key."""
+        """Give a queue the messages of an exchange that match a key.
+
+        A private queue exists only in this process. A stored binding to `BROADCAST` tells producers
+        to broadcast for it, which they always do with control commands and events.
+        """
         binding = self._make_binding(queue, exchange, routing_key)
         if not binding.is_private(auto_delete=queue in self._auto_delete):
             if _is_callback_of_loop():
@@ -117,7 +124,7 @@ class PublishingChannel(virtual.Channel):
     def basic_publish(self, message: Any, exchange: str, routing_key: str, **_: Any) -> None:
         """Put a message into its queues, and return once a quorum has stored it.
 
-        A task waits out an outage here. The loop of a worker leaves that to its outboxes.
+        A task waits out an outage here. The loop of a worker leaves that to background threads.
 
         Raises:
             RaftError: nothing was done. kombu repeats the call after this error.
@@ -177,7 +184,10 @@ class PublishingChannel(virtual.Channel):
                 raise
 
     def _find_queues(self, message: Any, exchange: str, key: str, *, is_fanout: bool) -> list[str]:
-        """Return the queues bound to a routing key, and warn if a persistent message has none."""
+        """Return the queues bound to a routing key, and warn if a persistent message has none.
+
+        `BROADCAST` in the list stands for all queues that exist only within a process.
+        """
         if is_control_or_event_exchange(exchange):
             return [BROADCAST]
         queues = sorted(
@@ -199,5 +209,5 @@ class PublishingChannel(virtual.Channel):
 
 
 def _is_callback_of_loop() -> bool:
-    """Return whether a worker's loop continues a task, as with the error callback of a timeout."""
+    """Return whether a worker's loop is ending a task, and may send its error callbacks."""
     return is_continuing() and find_main_process() is not None

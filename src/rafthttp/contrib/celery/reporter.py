@@ -31,10 +31,11 @@ class DeadLetterReporter:
         self._app = app
         self._lock = threading.Lock()
         self._waiting: deque[Any] = deque()
+        """No thread has begun to fail the tasks of these dead letters."""
         self._thread_count = 0
 
     def take_report(self, message: Any) -> None:
-        """Store and settle a report soon. This does not wait."""
+        """Have a thread fail the task of a dead letter, and settle `message`. Do not wait."""
         with self._lock:
             self._waiting.append(message)
             if self._thread_count < _THREADS_MAX:
@@ -44,7 +45,7 @@ class DeadLetterReporter:
                 self._thread_count += 1
 
     def _store_reports(self) -> None:
-        """Store the waiting reports, and end this thread when none is left."""
+        """Fail the tasks of the waiting dead letters, and end this thread when none is left."""
         self._app.set_current()
         while True:
             with self._lock:
@@ -55,7 +56,7 @@ class DeadLetterReporter:
             self._store_report(message)
 
     def _store_report(self, message: Any) -> None:
-        """Fail a dead letter's task and ack the report. After an error, retry with back-off."""
+        """Fail a dead letter's task and ack `message`. After an error, retry with back-off."""
         delivery = message.delivery
         try:
             if not message.is_lost:

@@ -103,7 +103,11 @@ class RequestMixin(_Request):  # type: ignore[misc]
                 self.reject(requeue=True)
 
     def on_failure(self, exc_info: Any, *args: Any, **options: Any) -> None:
-        """Store a failure, and only then end the message. Celery does it the other way round."""
+        """Store a failure, and only then end the message. Celery does it the other way round.
+
+        If the stopping worker has given up tasks in an outage, an error that escaped from the pool
+        (no `return_ok`) is not stored.
+        """
         if has_abandoned_tasks() and not options.get("return_ok"):
             state.task_ready(self)  # the stop returns the message to its queue
             return
@@ -187,7 +191,7 @@ def _settle_after_error(message: KombuMessage, error: BaseException) -> None:
 
 
 def _store_omitted_failure(request: Any, error: BaseException) -> None:
-    """Store two failures that neither Celery nor the report of a dead letter would store.
+    """Store two failures that Celery omits, and for which no dead letter would make up.
 
     After an `EncodeError`, the next step of the chain may not have been sent. A task that raises
     `Reject` after an early acknowledgement will never run again.

@@ -70,6 +70,7 @@ class Bindings:
         self._prefix = prefix
         self._cache = cluster.blocking.namespace(NAMESPACE)
         self.declared: set[QueueBinding] = set()
+        """This connection has declared these bindings, and restores any that the cluster loses."""
 
     def look_up(self, exchange: str) -> set[QueueBinding]:
         """Return an exchange's bindings, and store any declared ones that the cluster lacks."""
@@ -123,6 +124,7 @@ class PrivateQueue:
         """This maps the name of an exchange to the listener for its broadcasts."""
         self.bindings: set[QueueBinding] = set()
         self.arrived: deque[bytes | None] = deque()
+        """These broadcasts are unread. None stands where some were missed."""
 
     def add(self, binding: QueueBinding) -> None:
         """Receive all that is published for a binding after this has returned."""

@@ -39,7 +39,7 @@ def continuing(request: Any = None) -> Generator[None]:
 
 
 def is_continuing() -> bool:
-    """Return whether the caller is within `continuing`, perhaps in the function of a task."""
+    """Return whether the caller works for an accepted task, in its function or around it."""
     return _PURPOSE.get() != "new work"
 
 
@@ -49,7 +49,11 @@ def find_continued_task() -> str | None:
 
 
 def mark_fan_out(app: Any) -> None:
-    """Wrap each task's function, so that what it sends is fan-out. Call this before tasks run."""
+    """Wrap each task's function, so that the tasks it sends count as fan-out.
+
+    Fan-out may fill a queue to twice its limit. A task's replacement is a continuation, which no
+    full queue refuses. Call this before tasks run.
+    """
     for task in app.tasks.values():
         if task in _marked_tasks or task.name == "celery.chord_unlock":  # it sends a chord's body
             continue
@@ -60,7 +64,10 @@ def mark_fan_out(app: Any) -> None:
 
 
 def _with_purpose(function: Callable[..., Any], purpose: _Purpose) -> Callable[..., Any]:
-    """Wrap a function or method, so that the tasks it sends in a worker count as `purpose`."""
+    """Wrap a function or method, so that the tasks it sends in a worker count as `purpose`.
+
+    The purpose decides how far those tasks may exceed the limit of a queue.
+    """
     if inspect.ismethod(function):
         return MethodType(_with_purpose(function.__func__, purpose), function.__self__)
     return _FunctionWithPurpose(function, purpose)
@@ -76,6 +83,7 @@ class _FunctionWithPurpose:
     def __init__(self, function: Callable[..., Any], purpose: _Purpose) -> None:
         self._function = function
         self._purpose = purpose
+        """This decides how far the tasks that the function sends may exceed a queue's limit."""
         functools.update_wrapper(self, function, updated=())
 
     def __getattr__(self, name: str) -> Any:
@@ -89,6 +97,7 @@ class _FunctionWithPurpose:
         return self
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
+        """Call the function. Outside a worker's task, what it sends stays ordinary new work."""
         outer = _PURPOSE.set(self._purpose if is_continuing() else "new work")
         try:
             return self._function(*args, **kwargs)
@@ -97,7 +106,11 @@ class _FunctionWithPurpose:
 
 
 def room_options(message: Mapping[str, Any]) -> dict[str, Any]:
-    """Return how far a message may exceed the limit of its queue, as arguments of `calls.put`."""
+    """Return how far a message may exceed the limit of its queue, as arguments of `calls.put`.
+
+    A message that continues an accepted task, such as a retry or a callback, has no limit. Others
+    that a running task sends get only `is_sequel`, which allows twice the limit.
+    """
     if _PURPOSE.get() == "continuation" or _is_awaited(message):
         return {"is_sequel": True, "length_max": UNLIMITED}
     return {"is_sequel": is_continuing()}

@@ -43,6 +43,7 @@ class WorkerStep(StartStopStep):  # type: ignore[misc]
         self._channel: ConsumingChannel | None = None
         self._was_asked_to_stop = False
         self.take_report = DeadLetterReporter(consumer.app).take_report
+        """The channel calls this with a dead letter whose task must be failed."""
         worker_shutting_down.connect(self._note_stop)
         consumer.on_decode_error = partial(_reject_undecodable, consumer.on_decode_error)
         consumer.on_invalid_task = partial(_reject_invalid, consumer.on_invalid_task)
@@ -93,6 +94,7 @@ class WorkerStep(StartStopStep):  # type: ignore[misc]
         self._update_channel()
 
     def _update_channel(self) -> None:
+        """Tell the cluster of a requested stop or a resized pool, if there is a channel yet."""
         if self._channel is not None:
             self._channel.declare_worker()
 
@@ -160,6 +162,8 @@ def _apply_in_process(
     """Pass an error that escapes Celery's tracer, such as `SystemExit`, to the request.
 
     Prefork does so. The other pools would drop the error, and hold the message for ever.
+
+    This replaces `pool.apply_async`. `apply` is the original, and `target` runs the task.
     """
     on_success = options.get("callback")
     on_failure = options.get("error_callback")

@@ -88,6 +88,7 @@ def _prepare_spawned_process(**_: Any) -> None:
 
 
 def _prepare_tasks(app: Any) -> None:
+    """Limit what task functions may send to full queues, and make `_end_run` the last handler."""
     mark_fan_out(app)
     # A run ends behind the application's handlers, because they may send tasks, too.
     signals.task_postrun.disconnect(_end_run)
@@ -123,6 +124,7 @@ class _StopLimit:
         self._task_id = task.request.id
         self._acks_late = task.acks_late
         self._deadline: float | None = None
+        """The task gives up at this time. The first failed call during a stop sets it."""
 
     def check(self) -> bool:
         """Return False after a failed call, so that it is repeated, or raise `TaskAbandoned`."""

@@ -50,9 +50,13 @@ class Transport(virtual.Transport):
         self.prefix = prefix_of(self._url)
         self.bindings = Bindings(self.cluster, self.prefix)
         self.private_queues: dict[str, PrivateQueue] = {}
+        """These queues exist only in this process, and receive broadcasts."""
         self._bell: Bell | None = None
+        """This socket pair wakes the reader of the connection when a message arrives."""
         self._loop: Any = None
+        """This is Celery's event loop, once it watches the bell."""
         self._was_lost = False
+        """This is true from the cluster's removal of a consumer until that is handled."""
 
     @property
     def default_connection_params(self) -> dict[str, Any]:
@@ -65,7 +69,7 @@ class Transport(virtual.Transport):
 
     @property
     def bell(self) -> Bell:
-        """The bell rings when a message arrives. A connection that only publishes creates none."""
+        """The socket pair that becomes readable when a message arrives, created at first use."""
         if self._bell is None:
             self._bell = Bell()
         return self._bell
@@ -123,6 +127,8 @@ class Transport(virtual.Transport):
 
         One at a time lets a worker obey a command or a signal before its next task. The second
         attempt finds a message that arrived just before the bell was silenced.
+
+        The bell is a socket that wakes the event loop for as long as it rings.
         """
         if self._deliver_from_channels():
             return True  # the bell still rings, so the event loop calls again

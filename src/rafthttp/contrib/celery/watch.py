@@ -34,9 +34,13 @@ class ResultWatch:
         self._listeners: dict[str, ClientListener] = {}
         """This maps the key of a result to the listener for its changes."""
         self._unread_keys = set(self.keys)
+        """These keys must be read from the cache, because no broadcast has their value."""
         self._broadcasts: deque[tuple[str, bytes | None]] = deque()
+        """These keys and values have arrived. A key without a value must be read."""
         self._wakes: list[Callable[[], object]] = []
+        """This holds at most one function, which wakes the waiting caller and is used once."""
         self._has_read = False
+        """The watch subscribes only after a first read, which may find all results ready."""
         self._is_subscribed = False
 
     def read_changes(self, seconds: float) -> list[tuple[str, bytes]]:

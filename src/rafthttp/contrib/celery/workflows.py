@@ -50,7 +50,10 @@ def fail_results(
 
 
 def fail_parts(backend: Any, steps: Iterable[Any], error: BaseException) -> None:
-    """Tell the chords that wait for these tasks. The back end must count each part only once."""
+    """Count the unsent tasks in the signatures `steps` as failed in the chords that wait for them.
+
+    The back end must count each task only once, because this may be repeated.
+    """
     for options in _find_parts(backend.app, steps):
         part = Context(options, id=options["task_id"], group=options.get("group_id"))
         backend.on_chord_part_return(part, states.FAILURE, error)

@@ -35,8 +35,9 @@ class LayerFeed:
     async def change_group(self, change: Broadcast) -> None:
         """Add a channel of this process to a group or remove it, without a log entry.
 
-        A mark in the stream of broadcasts delays the change until all messages that were sent
-        before have been delivered. The change takes effect even if this call is cancelled.
+        A `Mark` is a callback at a position in the stream of broadcasts. It delays the change until
+        all messages that were sent before have been delivered. This call waits only until the
+        position is known. The change takes effect even if the call is cancelled.
         """
         mark = Mark(self._inboxes.prepare_change(change))
         self._listener_loop.post(partial(self._listeners.add_mark, self._listener, mark))

@@ -30,7 +30,7 @@ that method in the task that runs the consumer's handlers."""
 class Broadcast(msgspec.Struct, array_like=True):
     """A call of a layer's method, as it is published to all processes on the layer's topic.
 
-    A member reads the first three fields, to tell the groups apart in its ring.
+    A member reads the first three fields, to tell the groups apart among its recent broadcasts.
 
     Attributes:
         receipt: The publishing process recognizes its broadcast by these random bytes.
@@ -49,7 +49,7 @@ _decode_broadcast: Final = msgspec.msgpack.Decoder(Broadcast).decode
 
 
 class _PendingReceipt(NamedTuple):
-    """A broadcast that this process publishes. `arrival` is done once the feed brings it back."""
+    """A broadcast that this process publishes. `arrival` is done once it has come back here."""
 
     published_at: float
     arrival: asyncio.Future[None]
@@ -76,14 +76,16 @@ class Inboxes:
         self._groups: dict[str, dict[str, float]] = {}
         """Each group maps its channels to the times at which their memberships expire."""
         self._swept_at = monotonic()
+        """The remains of closed sockets were last removed at this time."""
         self._exempt_until: dict[str, float] = {}
         """Until its time here, a channel's capacity does not limit messages from other senders."""
         self._receipts: dict[bytes, _PendingReceipt] = {}
+        """Senders in this process wait for these broadcasts, each under its random id."""
 
     def expect_receipt(self, receipt: bytes) -> asyncio.Future[None]:
         """Return a future that is done once this process has applied the broadcast with `receipt`.
 
-        The caller must call `forget_receipt` when it stops waiting.
+        A receipt is a broadcast's random id. Call `forget_receipt` when the wait is over.
         """
         arrival = asyncio.get_running_loop().create_future()
         self._receipts[receipt] = _PendingReceipt(monotonic(), arrival)

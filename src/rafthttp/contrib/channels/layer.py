@@ -53,7 +53,7 @@ class _ProcessState:
         self.client: AsyncClient | None = None
         """The feed listens through this client. `mutex` guards the replacement of both."""
         self.feed: LayerFeed | None = None
-        """A process has no feed before its first `new_channel`."""
+        """The feed passes broadcasts to `inboxes`. The first `new_channel` creates it."""
 
 
 class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
@@ -167,7 +167,11 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
                 )
 
     async def receive(self, channel: str) -> dict[str, Any]:
-        """Wait for the next message of a channel."""
+        """Wait for the next message of a channel.
+
+        Any process may read a plain name, which has no `!`. Any other channel must come from
+        `new_channel` in this process, or `AssertionError` is raised.
+        """
         self.require_valid_channel_name(channel)
         process = self._process
         if _is_plain(channel):
@@ -222,7 +226,7 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
         await self._publish_broadcast(Broadcast("flush"))
 
     async def close(self) -> None:
-        """End the idle consumers of plain channels. The layer can still be used."""
+        """End the idle consumers of channels without a `!`. The layer can still be used."""
         await self._process.readers.close()
 
     async def _change_group_in_owner(self, change: Broadcast) -> None:
@@ -237,7 +241,7 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
             await self._publish_broadcast(change)
 
     async def _publish_broadcast(self, broadcast: Broadcast) -> None:
-        """Publish a broadcast. If this process has a feed, wait briefly until it is applied here.
+        """Publish a broadcast. If this process listens, wait briefly until it is applied here.
 
         Otherwise a `send` that follows would not know that the message has filled a channel.
         """
@@ -278,7 +282,10 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
             log.warning("The channel %r may miss a message of its group: %s", channel, error)
 
     async def _list_plain_channels(self, group: str) -> set[str]:
-        """Return the plain channels of a group, by scanning the cache for `GROUP/CHANNEL` keys."""
+        """Return the plain channels of a group, by scanning the cache for `GROUP/CHANNEL` keys.
+
+        A plain channel has no `!` in its name. It is a queue that any process may read.
+        """
         scanner = Scanner(Requests.of(self._topic, None), f"{escaped(group)}/*")
         keys: list[str] = []
         while not scanner.is_done:

@@ -59,18 +59,24 @@ class _ChannelReader:
         self.put_back_timer: Timer | None = None
         self.prompt_reads = 0
         self._are_acks_committed = False
+        """If this is true, no other reader can get the messages in `unread`."""
         self._has_cancelled_batch = False
+        """If this is true, deliveries for a cancelled fetch may still arrive."""
         self._receive_ended_at = 0.0
         self._loop: asyncio.AbstractEventLoop | None = None
+        """The latest `receive` ran on this event loop."""
         self._mutex = thread_lock()
         self._waiter_by_queue: dict[str, asyncio.Future[None]] = {}
+        """During a fetch, this has one future, which is completed when deliveries arrive."""
         self._arrived: list[Delivery] = []
+        """The client's thread collects the deliveries of the current fetch here."""
 
     async def receive(self, queue: str) -> bytes:
         """Return a message once its ack is committed, so that no other reader can get it.
 
         After `BATCH_MAX` prompt calls in a row, the reader fetches batches, which share their acks'
         log entries. Other callers get single messages, so that none waits here for a slow caller.
+        A call is prompt if it follows the last one within `_PROMPT_SECONDS`.
         """
         loop = asyncio.get_running_loop()
         is_prompt = monotonic() < self._receive_ended_at + _PROMPT_SECONDS
@@ -114,7 +120,7 @@ class _ChannelReader:
                     body,
                     priority=_PUT_BACK_PRIORITY,
                     expires=seconds_left,
-                    is_sequel=True,
+                    is_sequel=True,  # it was accepted before, so the queue's limits are doubled
                 )
                 await self.client.internals.ask(put)
         except RaftError as error:
@@ -195,8 +201,9 @@ class ReaderPool:
         self._mutex = thread_lock()
         self._idle: list[_ChannelReader] = []
         self._put_back_queues: list[str] = []
-        """ReaderPool are putting messages back into these queues right now."""
+        """Readers are putting messages back into these queues right now."""
         self._put_back_waiters = Waiters()
+        """These callers wait until no reader is putting messages back."""
 
     async def receive(self, client: AsyncClient, queue: str) -> bytes:
         """Wait for a message. If this is cancelled after the ack, the next call gets it."""

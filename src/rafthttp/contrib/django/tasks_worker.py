@@ -35,7 +35,7 @@ _SIGNAL_POLL_SECONDS: Final = 0.5
 _STOP_SECONDS: Final = 20.0
 """After `stop`, a task waits at most this long for the end of an outage."""
 _REPORT_PAUSE_SECONDS: Final = 10.0
-"""If the failure of a dead letter cannot be stored, its report comes again after this time."""
+"""If the failure of a dead letter cannot be stored, a worker tries again after this time."""
 _ERRORS_MAX: Final = 10
 """A result keeps this many of its latest errors."""
 _TRACEBACK_LENGTH_MAX: Final = 16_000
@@ -73,6 +73,7 @@ class DjangoWorker:
             Thread(target=self._handle_deliveries, daemon=True) for _ in range(concurrency)
         ]
         self._deliveries: SimpleQueue[Delivery | None] = SimpleQueue()
+        """The threads take their work from this queue. None ends a thread."""
         self._stop_requests: SimpleQueue[None] = SimpleQueue()
         """This queue wakes `run`. Unlike an `Event`, it is safe to use in a signal handler."""
         self._is_stopping = False
@@ -208,6 +209,8 @@ class DjangoWorker:
         """Run the task of a delivery. Ack it after a success, and dead-letter it after a failure.
 
         The task is requeued without running if the worker is stopping or has lost its lease.
+
+        A task that has succeeded before is only acked. An unknown one is left to other workers.
         """
         message = json.loads(delivery.body)
         if self._refuse_if_unknown(delivery, message):
@@ -226,7 +229,7 @@ class DjangoWorker:
         close_old_connections()
         try:
             failure = self._call_task(record)
-            if failure:  # the result shows the failure, so this dead letter needs no report
+            if failure:  # the result shows the failure, so no worker must store it later
                 self._consumer.settle(delivery.number, "reported", error=failure)
             else:
                 self._consumer.ack(delivery.number)
@@ -234,7 +237,10 @@ class DjangoWorker:
             close_old_connections()
 
     def _mark_running(self, record: Record, delivery_number: int) -> None:
-        """Note in `record` that this worker begins an attempt, and store the record."""
+        """Note in `record` that this worker begins an attempt, and store the record.
+
+        `delivery_number` lets readers prefer this record to the failure of an earlier attempt.
+        """
         now = timezone.now().isoformat()
         record["status"] = "RUNNING"
         record["delivery"] = delivery_number
@@ -266,7 +272,7 @@ class DjangoWorker:
         self._results.save_record(record)
         try:
             result = build_result(record, self._backend.alias)
-        except Exception as error:  # noqa: BLE001 - the module of a reported task may be broken
+        except Exception as error:  # noqa: BLE001 - the module of a dead letter's task may be broken
             text = "task %r has ended without the signal task_finished: %s"
             _bounded_log.warning(text, record["task"], _summarize_error(error))
         else:

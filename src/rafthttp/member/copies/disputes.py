@@ -52,7 +52,11 @@ class Disputes:
         self._ask = ask
 
     async def record(self, index: Index, reports: Reports) -> Dispute:
-        """Compute the dispute from `reports`, update them, and send it to the members."""
+        """Compute the dispute from `reports`, update them, and send it to the members.
+
+        The dispute, which is returned, says which copies differ and which voters may outvote one.
+        It is empty if none differs. The reports have the members' checksums at `index`.
+        """
         raft = self._raft
         fsm = self._fsm
         if not fsm.rules.is_checked:  # harmless results change the checksums
@@ -128,16 +132,19 @@ class Disputes:
                 "%s: %s. The change is forced, so keep its data directory", raft.id, reason
             )
             return
-        names = self._find_uncompared_majority(leaving, reports)
-        if names and not force:
+        uncompared_ids = self._find_uncompared_majority(leaving, reports)
+        if uncompared_ids and not force:
             raise TimedOutError(
-                f"the copy of {leaving.id} was not compared in time with {', '.join(names)}. Try"
-                " again, or insist with --force (force=True)",
+                f"the copy of {leaving.id} was not compared in time with"
+                f" {', '.join(uncompared_ids)}. Try again, or insist with --force (force=True)",
                 outcome=Outcome.DEFINITE,
             )
 
     async def _compare_copies(self, seconds: float) -> tuple[Reports, Dispute]:
-        """Return the reports for the last command that come in time, and their dispute."""
+        """Ask all members for their checksum at the last command, and wait up to `seconds`.
+
+        Return the reports that came in time, and the updated record of which copies differ.
+        """
         index = self._fsm.history.index
         self._raft.flush_commit()
         members = self._raft.get_configuration().configuration.servers
@@ -160,12 +167,12 @@ class Disputes:
             return []
         voters = self._raft.get_configuration().configuration.voters
         staying = [voter.id for voter in voters if voter.id != leaving.id]
-        names = [
+        uncompared_ids = [
             str(member_id)
             for member_id in staying
             if member_id not in reports or _lacks_checksum(reports[member_id])
         ]
-        return names if 2 * len(names) > len(staying) else []
+        return uncompared_ids if 2 * len(uncompared_ids) > len(staying) else []
 
     async def _wait_for_report(
         self, member: Server, index: Index, seconds: float
@@ -222,7 +229,7 @@ def _lacks_checksum(report: StateReport | None) -> bool:
 def next_dispute(
     known: list[Dispute], reports: Reports, configuration: Configuration, index: Index | None
 ) -> Dispute:
-    """Return the dispute after a comparison. What is known of a silent member stays.
+    """Return the new record of which copies differ. What is known of a silent member stays.
 
     Args:
         known: The members have stored these open disputes.

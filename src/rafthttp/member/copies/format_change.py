@@ -51,8 +51,11 @@ class FormatChange:
         self._fsm = fsm
         self._forker = Forker()
         self._suffix = UNCHECKED
+        """This follows the program's digest, and tells the leader the outcome of the check."""
         self._passed_at = 0.0
+        """The state last passed the check for format 2 at this monotonic time."""
         self._passed_index = 0
+        """The last change of the state before that check has this log index."""
 
     @property
     def digest(self) -> bytes:
@@ -125,7 +128,10 @@ class FormatChange:
             self._passed_at = time.monotonic()
 
     async def _try_format_2(self) -> None:
-        """Raise `TypeError` if format 2 cannot keep the state."""
+        """Raise `TypeError` if format 2 cannot keep the state.
+
+        This writes a trial snapshot and discards it. After `CaptureLostError`, try once more.
+        """
         fsm = self._fsm
         make_trial = partial(Trial, fsm.rules.of[fsm.application._prefix])
         trial = await self._raft._read_state(

@@ -57,7 +57,9 @@ class CopyGuard:
         self._control = control
         self._reader = applied_reader(raft)
         self._stored = Stored.decode(stored)
+        """The next start must know these checkpoints (checksums at log indexes) and findings."""
         self._written = stored
+        """The log store has these bytes now. An equal value is not written again."""
         points = [
             point
             for point in self._stored.points
@@ -66,18 +68,22 @@ class CopyGuard:
         self._stored.points = points
         self._replay_check = ReplayCheck(points, self._note_replay_difference)
         self._replayed_checksum = points[-1].checksum if points else 0
+        """The last checkpoint before this start has this checksum, or 0 if there is none."""
         self._first_run_index = self._replay_check.until
         self._first_run_checksum = self._replayed_checksum
         """A state that replaces this copy must have had this checksum at `_first_run_index`."""
-        known = max(self._fsm.history.index, self._replay_check.until)
-        self._start = Start(known, self._stored.answered, tuple(self._stored.late))
+        last_known_index = max(self._fsm.history.index, self._replay_check.until)
+        self._start = Start(last_known_index, self._stored.answered, tuple(self._stored.late))
+        """This tells the leader which commands the member had run before this start."""
         self._condition = Condition.USABLE
         self._since = 0
         """A withheld copy may differ from this log index on."""
         self._difference: Difference | None = None
+        """This says where the replay has departed from the stored checkpoints, if it has."""
         self.needs_backup = False
         self.keeps_data = keeps_data
         self._is_confirmed = len(raft.get_configuration().configuration.servers) <= 1
+        """This is true if the replay needs no further comparison with other members."""
         self._is_only_voter = is_only_voter(raft)
         self._fsm.replay = self._replay_check
         typed.withheld = self.withheld
@@ -127,7 +133,7 @@ class CopyGuard:
         return (is_refuted or self.condition is Condition.DIFFERS) and is_only_voter(self._raft)
 
     def accept(self) -> None:
-        """Use the copy again, as an operator has decided. See `can_accept`."""
+        """Serve reads from the only voter's withheld copy again, as an operator has decided."""
         _log.warning("%s answers reads: an operator has accepted its state", self._raft.id)
         self._is_confirmed = True
         self._set_condition(Condition.USABLE, None, 0)
@@ -161,17 +167,21 @@ class CopyGuard:
 
     @property
     def checked_index(self) -> Index:
-        """The last checkpoint of the replay, or 0."""
+        """The log index of the last checkpoint that the replay is checked against, or 0."""
         return self._replay_check.until
 
     @property
     def accepted_index(self) -> Index:
-        """The last checkpoint of a replay that differs and was accepted, or 0."""
+        """The index at which a differing replay ends, if an operator has accepted it, or else 0."""
         return self._replay_check.until if self._replay_check.accepted_at else 0
 
     @property
     def is_confirmed(self) -> bool:
-        """Whether the copy is not from a replay, or was compared whole with the others since."""
+        """Whether the copy is not from a replay, or was compared whole with the others since.
+
+        A replay applies the log again after a start, perhaps with another release. It needs no
+        comparison if an operator has accepted it, or if a snapshot has replaced the copy.
+        """
         check = self._replay_check
         if self._is_confirmed or check.accepted_at or self._reader.replacements:
             return True
@@ -179,7 +189,11 @@ class CopyGuard:
         return self._raft.applied_index >= check.until and not has_replayed_commands
 
     def describe_first_run(self, *, has_majority: bool) -> FirstRun | None:
-        """Return what a state must agree with to replace this one, or None if any state will do."""
+        """Return what a state must agree with to replace this one, or None if any state will do.
+
+        The first run is what the commands did before they were applied again after a restart.
+        `has_majority` says that the offered state is that of a majority of the voters.
+        """
         if has_majority and self._stored.answered < self._since:
             return None  # callers have had their results from the others
         index = self._first_run_index
@@ -195,14 +209,21 @@ class CopyGuard:
         return FirstRun(index, checksum, snapshot_index, first, last, is_seen, has_majority)
 
     def find_objection(self, run: FirstRun) -> str | None:
-        """Return why this copy may not replace that of a member with this first run, or None."""
+        """Return why this copy may not replace that of a member with this first run, or None.
+
+        `run` says what the commands did on that member before its restart.
+        """
         is_late = self._start.has_missed(run.first, run.last)
         return find_objection(
             run, self._fsm.history, self._replay_check.accepted_at, is_late=is_late
         )
 
     def report(self, digest: bytes, question: Question) -> StateReport:
-        """Follow the verdict in a question, and return this member's report."""
+        """Follow the verdict in a question, and return this member's report.
+
+        The verdict is the leader's decision whether this copy may be used. A dispute, the leader's
+        record of which copies differ, is stored too. `digest` identifies this member's program.
+        """
         history = self._fsm.history
         checksum = history.checksum_at(question.index)
         if question.after and self._start.late_until is None:  # only a leader asks for results
@@ -240,7 +261,11 @@ class CopyGuard:
 
     @contextmanager
     def repairing(self, source: str) -> Generator[None]:
-        """Withhold the copy, and store no checkpoint of it, while another is to replace it."""
+        """Withhold the copy, and store no checkpoint of it, while another is to replace it.
+
+        `source` is the id of the member that gives its state. If the block ends without a
+        replacement, the earlier condition returns.
+        """
         previous_condition = self.condition
         previous_text = self._control.withheld
         previous_since = self._since
@@ -315,7 +340,11 @@ class CopyGuard:
         self._set_condition(Condition.DIFFERS, text, since)
 
     def _withhold_refuted(self, since: Index, cause: str) -> None:
-        """Withhold a copy whose replay the leader has refuted, and store that finding."""
+        """Withhold a copy whose replay the leader has refuted, and store that finding.
+
+        The leader has found that the commands from the index `since` on had another outcome after
+        this member's restart than at first. `cause` explains that in the log and in errors.
+        """
         self._stored.refuted_since = since
         self._withhold_until_repair(since, f"{cause}. {self._advice_if_alone}")
 
@@ -351,7 +380,10 @@ class CopyGuard:
         self._fsm.cluster_waiters.wake()
 
     def _set_condition(self, condition: Condition, text: str | None, since: Index) -> None:
-        """Record the condition. Refuse reads with `text` as the reason, or allow them if None."""
+        """Record the condition. Refuse reads with `text` as the reason, or allow them if None.
+
+        `since` is the first log index at which the copy may differ, or 0 for a usable copy.
+        """
         self._condition = condition
         self._since = since
         self._control.withhold(text)
@@ -399,7 +431,11 @@ class CopyGuard:
         return {CHECKPOINTS: encoded}
 
     def _collect_findings(self) -> dict[bytes, bytes | None]:
-        """Return what the leader has found, if it has changed, with the checkpoints as stored."""
+        """Return the log store's new value if the leader's findings have changed, or else nothing.
+
+        The findings say which copies differ, and whether this replay was refuted. The checkpoints
+        stay as they are stored, because the present copy is not fit to give a new one.
+        """
         written = Stored.decode(self._written)
         stored = msgspec.structs.replace(
             written, dispute=self.dispute, refuted_since=self._stored.refuted_since

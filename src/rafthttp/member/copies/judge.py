@@ -89,9 +89,13 @@ class Judge:
         """This maps a member to an index by which one of its results differed from the leader's.
         The member stays here until a sweep after that index has shown equal states."""
         self._warn_at: dict[ServerID, float] = {}
+        """This maps a member to the earliest time for another warning about its results."""
         self._transfer_at = -math.inf
+        """A leader with a usable copy tries no transfer of leadership before this time."""
         self._dispute = Dispute()
+        """This records which copies differ, and which voters may outvote one."""
         self._replacements = applied_reader(raft).replacements
+        """Snapshots had replaced the leader's copy this many times by the last round."""
         self._restored_index: Index = 0
         """The last restore was at this index. Members may have different commands before it."""
 
@@ -157,7 +161,7 @@ class Judge:
     async def _judge_late_entries(self, question: Question, reports: Reports) -> bool:
         """Withhold each copy on which missed commands have had another outcome than at first.
 
-        This is rule 1 for a member that has stopped before the leader, and returned with it. The
+        This concerns a member that has stopped before the leader, and returned with it. The
         former leader is the *witness*: it has run the missed commands and answered their callers.
 
         Returns:
@@ -195,13 +199,14 @@ class Judge:
         return True
 
     async def _judge_replays(self, question: Question, reports: Reports, sweep: Sweep) -> bool:
-        """Withhold each copy that a replay has changed, and confirm the others after a sweep.
+        """Withhold each copy that a replay after a restart has changed, and confirm the others.
 
-        This is rule 1. A *witness* is a member that has no unconfirmed replay itself, and that has
-        not missed the first run of the last replayed command.
+        The first run of a command counts, even against a majority. So a copy is compared with each
+        *witness*: a member that has no unconfirmed replay itself, and that has not missed the first
+        run of the last replayed command. A replay is confirmed only if `sweep`, the last comparison
+        of the whole state, came after it.
 
-        Returns:
-            False if a member has stopped answering, so that this round cannot decide.
+        Return False if a member has stopped answering, so that this round cannot decide.
         """
         usable = _select_usable(reports)
         for member_id, report in usable.items():
@@ -244,7 +249,7 @@ class Judge:
     ) -> None:
         """Withhold the copies that differ from the majority, and clear those that equal it again.
 
-        This is rule 2. `differing` has the last index at which each such copy was still the same.
+        `differing` has the last index at which each such copy was still the same.
         """
         for member_id in checksums:
             condition = Condition.DIFFERS if member_id in differing else Condition.USABLE
@@ -264,7 +269,12 @@ class Judge:
         is_confirmed: bool = False,
         first_run: tuple[Index, int] | None = None,
     ) -> None:
-        """Send a member a verdict, and note its condition. The next round repeats a lost one."""
+        """Send a member a verdict, and note its condition. The next round repeats a lost one.
+
+        The verdict tells the member whether it may use its copy, which may differ from the index
+        `since` on. `is_confirmed` says that the whole state was compared after its replay.
+        `first_run` has the index and checksum that a state must have had to replace the copy.
+        """
         report = reports[member_id]
         assert report.checksum is not None, "the verdict is about that checksum"
         verdict = Verdict(report.checksum, condition, since, is_confirmed, first_run)
@@ -296,7 +306,10 @@ class Judge:
     def _get_last_common_index(
         self, member_id: ServerID, report: StateReport, prevailing: set[ServerID]
     ) -> Index:
-        """Return the last index at which a member was known to have the prevailing state."""
+        """Return the last index at which a member was known to have the prevailing state.
+
+        `prevailing` has the members with the state of the majority, or else of the largest group.
+        """
         if report.is_withheld:
             return report.since - 1
         if member_id != self._raft.id:
@@ -307,7 +320,11 @@ class Judge:
     async def _compare_with_leader(
         self, member_id: ServerID, question: Question, reports: Reports, sweep: Sweep
     ) -> None:
-        """Record the last index at which a member had the leader's state and results."""
+        """Record the last index at which a member had the leader's state and results.
+
+        If only results differ, request a sweep, which is a comparison of the whole state. `sweep`
+        is the last one that was completed.
+        """
         leader_report = reports[self._raft.id]
         report = reports[member_id]
         if member_id in self._differing_results:
@@ -365,6 +382,8 @@ class Judge:
         """Pass on the leadership to a voter with a better copy, if ours is withheld or outvoted.
 
         Callers get their results from the leader's copy, and new members get their state from it.
+
+        `prevailing` has the members with the state of the majority, or else of the largest group.
         """
         raft = self._raft
         is_withheld = reports[raft.id].is_withheld

@@ -37,7 +37,11 @@ class OwnCopy:
         *,
         keeps_data: bool,
     ) -> OwnCopy:
-        """Create the parts, before the server has applied an entry."""
+        """Create the parts, before the server has applied an entry.
+
+        `stored` is the log store's value under `CHECKPOINTS`. `keeps_data` says whether the next
+        start finds this log. Backups of a replaced copy go below `data_dir`.
+        """
 
         async def send(member: Server, op: str, body: bytes, seconds: float) -> ForwardResponse:
             address = address_of(Leader(member.id, member.address))

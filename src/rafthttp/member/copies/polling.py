@@ -65,9 +65,13 @@ class Poller:
         self._fsm = fsm
         self._local_report = local_report
         self._rejoining: dict[ServerID, _Rejoining] = {}
+        """These servers were removed to join again. Until then, they count as silent members."""
 
     def expect_rejoin(self, server: Server) -> None:
-        """Count a removed server as a silent member for a while, so that activations wait."""
+        """Count a removed server as a silent member for a while, so that activations wait.
+
+        An activation puts a new program into effect, and the server may return with the old one.
+        """
         self._rejoining[server.id] = _Rejoining(server, time.monotonic() + _REJOIN_SECONDS)
 
     def forget_rejoin(self, server: Server) -> None:
@@ -103,7 +107,10 @@ class Poller:
         return await self.request_report(member, b"%d" % question.index)
 
     async def request_report(self, member: Server, body: bytes) -> StateReport | None:
-        """Send the operation `STATE`. Return the report, or None if the member is unavailable."""
+        """Send the operation `STATE`. Return the report, or None if the member is unavailable.
+
+        An answer that cannot be read gives a report with neither a digest nor a checksum.
+        """
         address = self._address_of(Leader(member.id, member.address))
         try:
             response = await self._layer.forward(address, STATE, body, ANSWER_SECONDS)

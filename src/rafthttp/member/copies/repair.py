@@ -108,6 +108,7 @@ class Repairs:
         self._cluster_id = cluster_id
         self._data_dir = None if data_dir is None else data_dir.absolute()
         self._repair_lock = asyncio.Lock()
+        """This lock lets only one backup or replacement of the copy run at a time."""
         self._chosen_source: ServerID | None = None
         """While an operator's repair runs, it takes the state of this member."""
 
@@ -257,7 +258,7 @@ class Repairs:
             await asyncio.sleep(_PAUSE_SECONDS)
 
     async def _find_sources(self, index: Index, causes: list[str]) -> dict[Server, int | None]:
-        """Return each member with a usable copy and no open replay, and its checksum at an index.
+        """Return each member whose copy is usable and confirmed, with its checksum at an index.
 
         Add to `causes` why each other member is left out.
         """
@@ -288,7 +289,11 @@ class Repairs:
         return []
 
     async def _take_state_automatically(self, member: Server, *, has_majority: bool) -> None:
-        """Take a member's state without an operator, unless another repair has come first."""
+        """Take a member's state without an operator, unless another repair has come first.
+
+        `has_majority` says that the member has the checksum of a majority of the voters. Raise
+        `RaftError` if it refuses, or if the transfer fails.
+        """
         async with self._repair_lock:
             if self._guard.awaits_repair:
                 run = self._guard.describe_first_run(has_majority=has_majority)
@@ -306,7 +311,12 @@ class Repairs:
     async def _take_state(
         self, member: Server, *, by_operator: bool, first_run: FirstRun | None = None
     ) -> None:
-        """Fetch a member's state piece by piece, and replace this copy with it."""
+        """Fetch a member's state piece by piece, and replace this copy with it.
+
+        With `by_operator`, the member gives even a copy that is outvoted or not yet confirmed. With
+        `first_run`, it refuses if its copy may disagree with what those commands did at first. A
+        refusal raises `SnapshotError`.
+        """
         # The state ends behind every stored checkpoint, so none of them can refute it later.
         index = max(self._raft.applied_index, self._guard.checked_index)
         wanted = Wanted(index, by_operator, first_run)

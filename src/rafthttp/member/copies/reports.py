@@ -107,11 +107,18 @@ class Start(msgspec.Struct, array_like=True, frozen=True):
     late_until: int | None = None
 
     def is_late(self, first: int, last: int) -> bool:
-        """Return whether an entry from `first` to `last` may have run late, after this start."""
+        """Return whether an entry from `first` to `last` may have run late, after this start.
+
+        An entry runs late if the member was stopped at its first run, and applies it afterwards,
+        perhaps with another release.
+        """
         return 0 < self.known < last and (self.late_until is None or first <= self.late_until)
 
     def has_missed(self, first: int, last: int) -> bool:
-        """Return whether an entry from `first` to `last` may have run late, after any start."""
+        """Return whether an entry from `first` to `last` may have run late, after any start.
+
+        An entry runs late if the member was stopped at its first run.
+        """
         was_late = any(begin <= last and first <= end for begin, end in self.missed)
         return was_late or self.is_late(first, last)
 

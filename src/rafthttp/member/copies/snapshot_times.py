@@ -56,7 +56,10 @@ class SnapshotTimes:
         self._control.stop_if_snapshot_is_refused(lambda: not fsm.history.index)
 
     def take_at_shutdown(self, seconds: float) -> None:
-        """Let the server take a snapshot behind its last entry. Call this for a clean stop."""
+        """Have the server take a last snapshot at a clean stop, to spare the next start a replay.
+
+        The snapshot may take `seconds`, or `shutdown_seconds_min` if that is longer.
+        """
         if self._guard.keeps_data:
             seconds = max(seconds, self.shutdown_seconds_min)
             self._control.take_last_snapshot(seconds, self._is_due_at_shutdown)
@@ -85,7 +88,11 @@ class SnapshotTimes:
                 await self._take_snapshot("the state has changed")
 
     def _has_past(self) -> bool:
-        """Return whether a new member would have to apply more than the first activation."""
+        """Return whether a new member would have to apply more than the first activation.
+
+        That entry puts the first program into effect. If there is more, the member gets a fresh
+        snapshot, as its code may apply old commands differently. In format 1, the answer is False.
+        """
         if not self._fsm.rules.is_format_2:
             return False
         history = self._fsm.history
@@ -105,7 +112,11 @@ class SnapshotTimes:
         return self._fsm.history.index > self._control.snapshot_index and self._may_take_snapshot()
 
     def _has_new_rules(self) -> bool:
-        """Return whether the log behind the newest snapshot has commands by earlier rules."""
+        """Return whether a snapshot is due, and possible, because a release has taken effect.
+
+        Without one, the next start would replay commands that ran under earlier rules. A differing
+        replay that an operator has accepted counts too. Each occasion gets one attempt.
+        """
         index = max(self._fsm.activated_index, self._guard.accepted_index)
         is_new = index > max(self._control.snapshot_index, self._tried_index)
         return is_new and self._may_take_snapshot() and self._guard.is_confirmed

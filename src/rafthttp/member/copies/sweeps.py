@@ -86,6 +86,7 @@ class Sweeper:
         self._idle_sweeps = 0
         """This many sweeps have run since a command last changed the state."""
         self._is_sweep_due = asyncio.Event()
+        """This event wakes `run` for a sweep, which is a comparison of the whole state."""
         self._sampled_index: Index = 0
         """This was `TypedFSM.changed_index` when this member last wrote an entry for a sample."""
 
@@ -139,7 +140,11 @@ class Sweeper:
             divider.release()
 
     async def _sweep_state(self, divider: StateDivider, pause_factor: float) -> int:
-        """Let all copies add their whole state to their checksums; return the number of entries."""
+        """Let all copies add their whole state to their checksums; return the number of entries.
+
+        Each log entry names the next parts of the state, which `divider` chooses. After each entry,
+        the leader pauses `pause_factor` times as long as it has worked, to leave time for commands.
+        """
         fsm = self._fsm
         entries = 0
         while fsm.rules.is_format_2:

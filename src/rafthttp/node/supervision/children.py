@@ -74,7 +74,10 @@ class Children:
     def start(
         self, command: Sequence[str], prepare: Callable[[], object] | None = None, **options: Any
     ) -> Child:
-        """Start a program with the options of `Popen` after `prepare`, or raise `OSError`."""
+        """Start a program with the options of `Popen`, or raise `OSError`.
+
+        The child unblocks all signals, and calls `prepare`, before it executes the program.
+        """
 
         def in_child() -> None:
             signal.pthread_sigmask(signal.SIG_SETMASK, ())

@@ -35,8 +35,10 @@ class HangUpWatcher:
         self._is_link = os.path.realpath(link) != link
         self._has_worker = has_worker
         self._directory = os.stat(os.curdir)
+        """This identifies the real directory in which the command has started."""
         self._began = time.monotonic()
         self._has_link_moved_early = False
+        """This is true if the link moved before the command handled HUP, too early to follow."""
 
     @property
     def needs_restart(self) -> bool:
@@ -57,7 +59,11 @@ class HangUpWatcher:
             self._has_link_moved_early = not self._is_start_directory(self._link)
 
     async def wait_until_safe(self, gives_up: Callable[[], bool]) -> None:
-        """Wait until HUP, or the restart, ends neither a migration nor a server's imports."""
+        """Wait until HUP, or the restart, ends neither a migration nor a server's imports.
+
+        That is so once the command handles HUP, or ignores it and needs no restart. The wait also
+        ends when `gives_up` returns True.
+        """
 
         def is_safe() -> bool:
             return gives_up() or self._is_handled() or (self.is_ignored and not self.needs_restart)
@@ -83,7 +89,7 @@ class HangUpWatcher:
 
 async def _wait_until(condition: Callable[[], bool]) -> None:
     """Wait until a condition holds twice in a row: a shell blocks all signals while it spawns."""
-    looks = 0
-    while looks < 2:
+    times_in_a_row = 0
+    while times_in_a_row < 2:
         await asyncio.sleep(_POLL_SECONDS)
-        looks = looks + 1 if condition() else 0
+        times_in_a_row = times_in_a_row + 1 if condition() else 0

@@ -82,23 +82,31 @@ class MemberKeeper:
         self.has_worker = False
         self.extra_stop_seconds = 0.0
         self._has_notice = False
+        """This is true once a worker of a server with a master has announced itself to a member."""
         self._booted_release_time = 0.0
         """`CodeRelease.time` of the latest release that the workers have had."""
         self._changed = asyncio.Event()
+        """This event is set when a member reports or ends, and when a reload is requested."""
         self._members: list[MemberChild] = []
+        """These are the member processes. During a reload, an old and a new one both run."""
         self._member: MemberChild | None = None
+        """This member serves. It is None at first, and while another process runs the member."""
         self._displaced: MemberChild | None = None
         """The last member that has stopped for a successor which then did not start."""
         self._reload_requests: list[_ReloadRequest] = []
         self._tried_modules: set[str] = set()
+        """These modules with jobs have caused a restart. They cause no other until a reload."""
         self._place: Place | None = None
+        """These are the member's directories, once its first process has reported them."""
         is_one_off = supervision.has_command and supervision.listen is None
         self._mark = Mark(supervision.target, supervision.listen, is_one_off=is_one_off)
+        """This is the content of the file that keeps web servers from starting a member."""
         self._mark_file: Starting | None = None
         """This is the open file of the mark, while this supervisor holds its lock."""
         self._is_first_mark = False
         """This is true if this supervisor has created the mark, and no member has served yet."""
         self._is_data_gone = False
+        """This is true once the loss of the data directory has been logged."""
 
     async def run(self) -> None:
         """Keep a member until cancelled.
@@ -107,7 +115,7 @@ class MemberKeeper:
             ConfigError: the first member does not start, or a dead one must not be replaced.
         """
         member = await self._start_first_member()
-        ends = deque[float](maxlen=_ENDS_MAX)
+        death_times = deque[float](maxlen=_ENDS_MAX)
         while True:
             self._member = member
             self._is_first_mark = False
@@ -116,9 +124,9 @@ class MemberKeeper:
             if member.end is not None and (member.has_stopped_itself or member is self._displaced):
                 member = await self._restart_member(member, None)
             elif member.end is not None and member.report.is_replaced:
-                member = await self._yield_to_other_supervisor(member, ends)
+                member = await self._yield_to_other_supervisor(member, death_times)
             elif member.end is not None:
-                member = await self._restart_member(member, ends)
+                member = await self._restart_member(member, death_times)
             elif self._reload_requests:
                 member = await self._reload_member(member)
             elif member.report.is_terminated and not self.is_ending:
@@ -158,7 +166,10 @@ class MemberKeeper:
         return await done
 
     def note_worker(self) -> None:
-        """Note that the command is a web server, and so no one-off command."""
+        """Note that the command has started a worker, and so is a web server.
+
+        Until then it may count as a one-off command, whose member another supervisor may take over.
+        """
         self.has_worker = True
         if self._mark.is_one_off:
             with suppress(OSError):  # the disk is full
@@ -177,7 +188,10 @@ class MemberKeeper:
         return [member.child.pid for member in self._members]
 
     def close(self) -> None:
-        """Unlock the mark, after all members have ended. Remove it if none has ever served."""
+        """Unlock the mark, after all members have ended. Remove it if none has ever served.
+
+        The mark is the file that keeps web servers from starting a member in this directory.
+        """
         if self._mark_file is not None and self._place is not None:
             if self._is_first_mark:
                 self._place.mark_file.unlink(missing_ok=True)
@@ -219,17 +233,21 @@ class MemberKeeper:
         return member
 
     async def _lock_mark(self, place: Place, seconds: float = _LOCK_SECONDS) -> bool:
-        """Lock and write the mark. Return False if another supervisor holds it for `seconds`."""
+        """Lock and write the mark. Return False if another supervisor holds it for `seconds`.
+
+        The mark is a file in the member's directory (`place`) that keeps web servers from starting
+        a member. The supervisor that locks it runs the member. A failed write raises `ConfigError`.
+        """
         deadline = time.monotonic() + seconds
         while time.monotonic() < deadline:
             place.prepare()
-            before = place.mark()
+            previous_mark = place.mark()
             try:
                 self._mark_file = Starting.lock(place.mark_file)
                 if self._mark_file is not None:
-                    self._is_first_mark = before is None
-                    self._write_mark(jobs_in_workers=(before or self._mark).jobs_in_workers)
-                    if before is None and place.data_dir is not None:
+                    self._is_first_mark = previous_mark is None
+                    self._write_mark(jobs_in_workers=(previous_mark or self._mark).jobs_in_workers)
+                    if previous_mark is None and place.data_dir is not None:
                         _log.warning(_MARKED, place.mark_file)
                     return True
             except OSError as error:
@@ -238,7 +256,10 @@ class MemberKeeper:
         return False
 
     def _write_mark(self, **changes: object) -> None:
-        """Change fields of the mark, and store it if this supervisor has locked its file."""
+        """Change fields of the mark, and store it if this supervisor has locked its file.
+
+        The mark describes this supervisor to other processes that use the member's directory.
+        """
         self._mark = replace(self._mark, **changes)
         if self._mark_file is not None:
             self._mark_file.write(self._mark)
@@ -250,6 +271,10 @@ class MemberKeeper:
 
         A service takes the member from a one-off command, and follows another service that has
         ended. A one-off command that has begun does neither: its code may be of an old release.
+
+        The mark, a file in the member's directory (`place`), says which kind the other one is.
+        Without a command, there is nothing to attach, so this raises `ConfigError` and does not
+        wait.
         """
         occupied = f"another `rafthttp member` runs {place.name_occupant()} in {place.directory}"
         has_logged = False
@@ -277,7 +302,11 @@ class MemberKeeper:
             await asyncio.sleep(_POLL_SECONDS)
 
     def _may_take_over(self, other_mark: Mark) -> bool:
-        """Return whether to run the member in place of the ended supervisor that left a mark."""
+        """Return whether to run the member in place of an ended supervisor.
+
+        `other_mark` has that supervisor's options. A one-off command that has begun, such as a
+        migration, does not take over, because its code may be of an old release.
+        """
         if not self.can_attach.is_set():  # the command cannot begin without a member
             return True
         would_lose_port = other_mark.listen is not None and self._mark.listen is None
@@ -289,7 +318,10 @@ class MemberKeeper:
         return await self._begin_serving(member)
 
     def _log_attaching(self, reason: str, other_mark: Mark) -> None:
-        """Log why the command only attaches. Warn if this supervisor's address stays unserved."""
+        """Log why the command only attaches. Warn if this supervisor's address stays unserved.
+
+        `other_mark` has the options of the supervisor that runs the member.
+        """
         lacks_port = self._mark.listen not in (None, other_mark.listen)
         _log.log(
             logging.WARNING if lacks_port else logging.INFO,
@@ -299,9 +331,13 @@ class MemberKeeper:
         )
 
     async def _yield_to_other_supervisor(
-        self, member: MemberChild, ends: deque[float]
+        self, member: MemberChild, death_times: deque[float]
     ) -> MemberChild:
-        """Leave the place to the supervisor whose member has replaced this one."""
+        """Unlock the member's directory for the supervisor whose member has replaced ours.
+
+        Return once this supervisor has a member again. If no other one takes the lock, the end of
+        `member` counts as a death, and it is restarted. `death_times` has the recent deaths.
+        """
         assert self._place is not None, "it has had a member"
         self._member = None
         if self._mark_file is not None:
@@ -310,7 +346,7 @@ class MemberKeeper:
         await asyncio.sleep(_TAKE_OVER_SECONDS)
         if self._place.expects_member() or not await self._lock_mark(self._place):
             return await self._stand_by(self._place)
-        return await self._restart_member(member, ends)
+        return await self._restart_member(member, death_times)
 
     # -- later members
 
@@ -334,19 +370,22 @@ class MemberKeeper:
             return None
         return f"the data in {data_dir} were removed or moved while their member ran"
 
-    async def _restart_member(self, member: MemberChild, ends: deque[float] | None) -> MemberChild:
+    async def _restart_member(
+        self, member: MemberChild, death_times: deque[float] | None
+    ) -> MemberChild:
         """Start the same release again, although a link may lead to the next one by now.
 
         Args:
             member: the member that has ended.
-            ends: when members have died. With None, the attempts never end.
+            death_times: Members have recently died at these times. Too many deaths raise
+                `ConfigError`. With None, the attempts never end.
         """
         reason = str(member.end)
         pause = 0.0
         failures = 0
         while True:
-            if ends is not None:
-                self._count_end(reason, ends)
+            if death_times is not None:
+                self._count_end(reason, death_times)
             _log.error("%s. Starting another one%s", reason, f" in {pause:g} s" if pause else "")
             with suppress(TimeoutError):
                 async with asyncio.timeout(pause):
@@ -362,12 +401,12 @@ class MemberKeeper:
             pause = backoff(*RESTART_PAUSES, failures)
             failures += 1
 
-    def _count_end(self, reason: str, ends: deque[float]) -> None:
+    def _count_end(self, reason: str, death_times: deque[float]) -> None:
         """Record a member's death. Raise `ConfigError` if its data are gone or it keeps dying."""
         if lost := self._describe_data_loss():
             raise ConfigError(f"{reason}, and {lost}")
-        ends.append(time.monotonic())
-        if len(ends) == _ENDS_MAX and ends[-1] - ends[0] < _ENDS_SECONDS:
+        death_times.append(time.monotonic())
+        if len(death_times) == _ENDS_MAX and death_times[-1] - death_times[0] < _ENDS_SECONDS:
             raise ConfigError(
                 f"{reason}. That is its {_ENDS_MAX}th end within {_ENDS_SECONDS:g} s, so it is"
                 " not started again"
@@ -390,7 +429,11 @@ class MemberKeeper:
         return member
 
     async def _follow_report(self, member: MemberChild) -> MemberChild:
-        """Log lost data, update the mark, and replace a member that lacks modules with jobs."""
+        """Log lost data, update the mark, and replace a member that lacks modules with jobs.
+
+        The mark is this supervisor's file in the member's directory. It keeps for the next start
+        whether the workers had a copy of the state. Return the member that serves afterwards.
+        """
         lost = None if self._is_data_gone else self._describe_data_loss()
         if lost is not None:
             self._is_data_gone = True
@@ -415,7 +458,11 @@ class MemberKeeper:
     async def _start_successor(
         self, member: MemberChild, release: CodeRelease, *, awaits_worker: bool = False
     ) -> tuple[MemberChild, str | None]:
-        """Replace a member. Return its successor and None, or the old member and the failure."""
+        """Replace a member. Return its successor and None, or the old member and the failure.
+
+        `awaits_worker` tells the successor that the web server will start new workers once it
+        serves.
+        """
         supervision = replace(
             self._supervision, awaits_worker=awaits_worker, watches_predecessor=member.end is None
         )
@@ -441,7 +488,11 @@ class MemberKeeper:
         return await self._begin_serving(await self._spawn_member(release, supervision))
 
     async def _spawn_member(self, release: CodeRelease, supervision: Supervision) -> MemberChild:
-        """Start a member process, and wait until it has imported the node."""
+        """Start a member process, and wait until it has imported the node.
+
+        It does not serve yet. Raise `ConfigError` if it ends, or if it would use other directories
+        (`place`) than the first member.
+        """
         member = MemberChild(
             self._children, supervision, release, self._watchdog_seconds, self._note_reports
         )

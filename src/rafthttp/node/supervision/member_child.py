@@ -67,6 +67,7 @@ class MemberChild:
         self._name = supervision.process_name
         self._on_change = on_change
         self._has_begun = False
+        """This is true once the child was told to serve. Only then is its silence timed."""
         self._control, child_socket = socket.socketpair()
         with child_socket:
             order = _make_order(supervision, release, child_socket.fileno())
@@ -148,6 +149,10 @@ class MemberChild:
             self._control.close()
 
     def _describe_end(self, code: int, *, is_killed: bool) -> str:
+        """Say why the child has ended.
+
+        `code` is its exit code as a shell shows it. `is_killed` means that the watchdog killed it.
+        """
         name = f"{self._name} {self.child.pid}"
         if self.report.stopped_by is not None:
             return f"{name} has stopped itself: {self.report.stopped_by}"
@@ -163,7 +168,11 @@ class MemberChild:
 
 
 def _make_order(supervision: Supervision, release: CodeRelease, control: int) -> Order:
-    """Return the child's start-up order. With no worker, `Origin` and `Hello` only stand in."""
+    """Return the start-up instructions that the child reads from its standard input.
+
+    `control` is the child's descriptor of the socket to the supervisor. `Origin` and `Hello`
+    usually describe the web worker that starts a member. Here there is none, so they are stand-ins.
+    """
     now = time.time()
     module = supervision.target.partition(":")[0]
     return Order(

@@ -31,7 +31,10 @@ class CodeRelease(NamedTuple):
 
     @classmethod
     def in_directory(cls, name: str, time: float = 0.0) -> CodeRelease:
-        """Return the release to which the name of a directory leads now."""
+        """Return the release to which the name of a directory leads now.
+
+        `time` is when the reload was requested, in seconds since 1970, or 0 for the first start.
+        """
         inherited = sys.path if sys.flags.safe_path else sys.path[1:]  # without this program's own
         path = tuple(dict.fromkeys(map(os.path.realpath, (name, *inherited))))
         return cls(path[0], path, time)

@@ -55,6 +55,7 @@ async def _keep_listening(path: Path, reload: _Reload, tasks: asyncio.TaskGroup)
 
 
 async def _answer_request(sock: socket.socket, reload: _Reload) -> None:
+    """Reload, and send the caller the reason of a failure, or else None."""
     with sock:
         failure = await reload()
         with suppress(OSError):  # the caller has not waited
@@ -63,6 +64,7 @@ async def _answer_request(sock: socket.socket, reload: _Reload) -> None:
 
 @contextmanager
 def _listening(path: Path) -> Generator[socket.socket]:
+    """Listen at a Unix socket that only this user can reach, and remove its file afterwards."""
     with socket.socket(socket.AF_UNIX) as listening:
         path.unlink(missing_ok=True)
         listening.bind(os.fspath(path))

@@ -89,7 +89,7 @@ def supervise(
     """
     logging.basicConfig(format=LOG_FORMAT)
     logging.getLogger("rafthttp").setLevel(logging.INFO)
-    name = enter_directory(directory, command)
+    unresolved_directory = enter_directory(directory, command)
     os.environ[SUPERVISOR] = str(os.getpid())
     is_asgi = bool(_ASGI_SERVERS.search(" ".join(command)))
     supervision = Supervision(
@@ -102,7 +102,7 @@ def supervise(
     )
 
     async def run() -> int:
-        return await _MemberSupervisor(supervision, command, name, watchdog).run()
+        return await _MemberSupervisor(supervision, command, unresolved_directory, watchdog).run()
 
     return asyncio.run(run())
 
@@ -111,9 +111,9 @@ class _MemberSupervisor:
     """Runs the member and then the command, and handles the signals and reloads of both."""
 
     def __init__(
-        self, supervision: Supervision, words: Sequence[str], directory: str, watchdog: float
+        self, supervision: Supervision, command_line: Sequence[str], directory: str, watchdog: float
     ) -> None:
-        self._command_line = words
+        self._command_line = command_line
         self._directory = directory
         self._systemd = Systemd()
         self._children = Children()
@@ -122,18 +122,27 @@ class _MemberSupervisor:
         )
         self._tasks = Supervisor("rafthttp member")
         self._command: Child | None = None
+        """This is the process of the operator's command, usually a web server, once it runs."""
         self._hang_up: HangUpWatcher | None = None
+        """This watcher knows when the command can get HUP without being ended by it."""
         self._was_hang_up_ignored = False
+        """This is true if the command ignored HUP at the last reload."""
         self._is_restarting = False
+        """This is true if the command was stopped, to start again in a new release's directory."""
         self._reloads_under_way = 0
         self._latest_release: CodeRelease | None = None
+        """The newest reload loads this release. Only its outcome becomes systemd's status."""
         self._passing_hang_up: asyncio.Task[None] | None = None
+        """This task sends HUP to the command. Reloads that overlap share it."""
         self._guard: Guard | None = None
+        """This small process ends the command if the supervisor dies."""
         self._shares_terminal = False
+        """If this is true, the command gets the terminal's signals without forwarding."""
         self._ignores_hang_up = signal.getsignal(signal.SIGHUP) is signal.SIG_IGN  # as by nohup
         self._had_terminal = not self._ignores_hang_up and _has_terminal(in_foreground=False)
         loop = asyncio.get_running_loop()
         self._stop_signal: asyncio.Future[int] = loop.create_future()
+        """This future gets the number of the first signal that requests a stop."""
         for number in (*_STOP_SIGNALS, *_FORWARDED_SIGNALS):
             loop.add_signal_handler(number, self._on_signal, number)
         loop.add_signal_handler(signal.SIGHUP, self._on_hang_up)
@@ -141,6 +150,10 @@ class _MemberSupervisor:
         loop.add_signal_handler(signal.SIGURG, self._keeper.note_worker)  # see `tell_supervisor`
 
     async def run(self) -> int:
+        """Start the member and then the command, wait for the end, and return the exit code.
+
+        If the member cannot be kept running, stop the command and raise that error.
+        """
         keeping = start_task(self._keeper.run())
         waiting = start_task(self._wait_for_member())
         self._tasks.start("answers requests to reload", serve_reloads(self._reload))
@@ -259,6 +272,7 @@ class _MemberSupervisor:
     # -- reloads
 
     async def _reload_for_signal(self) -> None:
+        """Reload after HUP, and tell systemd when the reload begins and ends."""
         if self._keeper.can_attach.is_set():  # else systemd still waits for the start
             self._systemd.notify("RELOADING=1", f"MONOTONIC_USEC={time.monotonic_ns() // 1000}")
         await self._reload("READY=1")
@@ -360,13 +374,14 @@ class _MemberSupervisor:
     # -- the end
 
     async def _stop_command(self) -> None:
+        """Send TERM to the command, and wait a limited time for its end. It may still run then."""
         if self._command is not None:
             self._command.send(signal.SIGTERM)
             seconds = _COMMAND_STOP_SECONDS + self._keeper.extra_stop_seconds
             await asyncio.wait([self._command.ended], timeout=seconds)
 
     async def _end_all(self) -> None:
-        """End the processes that the command has left, then the members, and unlock the mark."""
+        """End what the command has left running, then the members, and unlock their directory."""
         self._keeper.is_ending = True
         await self._tasks.close()
         if self._guard is not None and self._command is not None:

@@ -44,11 +44,11 @@ def supervise_tasks(target: str, *, directory: str | None, watchdog: float, **op
     """
     logging.basicConfig(format=LOG_FORMAT)
     logging.getLogger("rafthttp").setLevel(logging.INFO)
-    name = enter_directory(directory, ())
+    unresolved_directory = enter_directory(directory, ())
     supervision = Supervision(target, is_task_worker=True, **options)
 
     async def run() -> int:
-        return await _TaskSupervisor(supervision, name, watchdog).run()
+        return await _TaskSupervisor(supervision, unresolved_directory, watchdog).run()
 
     return asyncio.run(run())
 
@@ -63,10 +63,13 @@ class _TaskSupervisor:
         self._workers: list[MemberChild] = []
         """This holds the current task worker, and workers that start or finish their tasks."""
         self._reloads: list[asyncio.Future[str | None]] = []
+        """Each waiting request to reload gets the reason of a failure here, or else None."""
         self._member_pid = 0
-        """The latest member whose arrival was handled."""
+        """This is the process id of the member that a worker last attached to, or 0."""
         self._member_directory: int | None = None
+        """This identifies that member's working directory, if it is known."""
         self._changed = asyncio.Event()
+        """This event is set when a worker reports or ends, and when a reload is requested."""
         self._exit_code = 0
         self._keeping = start_task(self._keep_worker())
         loop = asyncio.get_running_loop()
@@ -76,6 +79,7 @@ class _TaskSupervisor:
         signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGHUP])  # see `cli.main`
 
     async def run(self) -> int:
+        """Keep a task worker until a signal, then stop all workers and return the exit code."""
         self._tasks.start("answers requests to reload", serve_reloads(self._request_reload))
         await asyncio.wait([self._keeping])
         await self._tasks.close()
@@ -117,7 +121,10 @@ class _TaskSupervisor:
                 await self._changed.wait()
 
     def _follow_member(self, worker: MemberChild) -> None:
-        """Load new code after the member has: an older copy of the state prevents an activation."""
+        """Note that the worker has a new member, and request a reload if the code has changed.
+
+        A worker with old code would keep the cluster from putting the new program into effect.
+        """
         self._member_pid = worker.report.member_pid
         directory = worker.report.member_directory
         # After a crash, the member keeps its release even if the link has moved.
@@ -149,7 +156,10 @@ class _TaskSupervisor:
         return worker
 
     async def _replace_worker(self, worker: MemberChild) -> MemberChild:
-        """Return a successor, or the same worker once a reload is requested."""
+        """Start a successor for a worker that has ended or hangs, and retry with growing pauses.
+
+        Return the successor, or the same worker if a reload is requested, which then replaces it.
+        """
         reason = worker.end or f"a task hangs in the task worker {worker.child.pid}"
         release = worker.release
         failures = 0
@@ -179,6 +189,7 @@ class _TaskSupervisor:
         return worker
 
     async def _stop_workers(self) -> None:
+        """Stop all workers, and kill those that take too long. A reported failure exits with 1."""
         running = [worker for worker in self._workers if worker.end is None]
         for worker in running:
             worker.stop()

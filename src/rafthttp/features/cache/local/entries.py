@@ -37,7 +37,10 @@ _NAMES: Final = {head_of(name): name for name in (*_TIMED, *_EMPTYING)}
 
 
 def _compile_pattern(*heads: bytes) -> re.Pattern[bytes]:
-    """Match a command that begins with one of the heads, also inside a session's envelope."""
+    """Match a command that begins with one of the heads, also inside a session's envelope.
+
+    A head is the first bytes of an encoded command, which name it. Group 1 captures the head.
+    """
     bytes_after_magic = envelope.ENVELOPE_SIZE_BYTES - len(envelope.MAGIC)
     parts = re.escape(envelope.MAGIC), bytes_after_magic, b"|".join(map(re.escape, heads))
     return re.compile(b"(?:%b.{%d})?(%b)" % parts, re.DOTALL)

@@ -71,9 +71,12 @@ class Holder:
         self._namespaces_to_share: set[str] = set()
         """Readers use these namespaces, which the next renewal asks the cluster to share."""
         self._last_read_at = -math.inf
+        """A reader last reported reads at this time. Renewals of the lease stop soon after it."""
         self._has_readers = asyncio.Event()
+        """This event wakes the task that renews the lease."""
         self._is_closed = False
         self._has_warned_of_limit = False
+        """This is true once the log has said that too many namespaces have local reads."""
 
     @property
     def _memory(self) -> table.Memory:
@@ -87,7 +90,10 @@ class Holder:
     # -- readers
 
     def fetch(self, get: Get) -> list[bytes | None] | None:
-        """Add the keys of a read to the table, and return what a reader would find there now."""
+        """Add the keys of a read to the table, and return what a reader would find there now.
+
+        A key that does not exist gives None. The whole result is None if the table cannot answer.
+        """
         self.fill(get)
         return table.find(self._memory, get.namespace, get.keys)
 
@@ -101,7 +107,10 @@ class Holder:
             return None
 
     async def serve(self, sock: socket.socket) -> None:
-        """Serve the reader of another process."""
+        """Give another process the table in shared memory, and handle its reports of reads.
+
+        Return at once if there is no table that other processes can map.
+        """
         shared_table = self._open_table()
         if shared_table is None:
             return
@@ -136,7 +145,10 @@ class Holder:
             self._has_readers.set()
 
     def _request_sharing(self, name: str) -> None:
-        """Have the next renewal share a namespace, or warn once that there is no room for it."""
+        """Have the next renewal share a namespace, or warn once that there is no room for it.
+
+        A namespace is shared once the cluster has agreed that hosts may read it locally.
+        """
         shared_count = len(self._state.shared_namespaces)
         if shared_count + len(self._namespaces_to_share) < NAMESPACES_MAX:
             self._namespaces_to_share.add(name)
@@ -148,7 +160,10 @@ class Holder:
     # -- the lease
 
     async def renew(self, member: str) -> None:
-        """Hold a lease whenever there are readers, until cancelled."""
+        """Hold a lease whenever there are readers, until cancelled.
+
+        The lease lets this host read the cache without the leader. `member` is only for the log.
+        """
         repeated_failures = 0
         last_cause = ""
         has_warned = False
@@ -181,7 +196,11 @@ class Holder:
             await asyncio.sleep(max(began + pause - time.monotonic(), 0))
 
     async def _renew_once(self) -> None:
-        """Share the requested namespaces, request a lease, and publish it to the readers."""
+        """Share the requested namespaces, request a lease, and publish it to the readers.
+
+        Hosts may read only shared namespaces locally. The lease has a horizon: a key that expires
+        by that time is not served from the table.
+        """
         state = self._state
         names = self._namespaces_to_share.difference(state.shared_namespaces)
         self._namespaces_to_share = set()

@@ -48,7 +48,9 @@ class TableKeeper:
         self._answered = answered
         self._share_index = share_index
         self._fills_left = 0
+        """This many more keys may be added to the table before `_refill_ns`."""
         self._refill_ns = 0
+        """At this time of `boot_ns`, the allowance of keys begins anew."""
         self.table: Table | None = None
         self._leases = leases_of(raft)
         self._leases.attach(self)
@@ -73,11 +75,14 @@ class TableKeeper:
         return self._share_index > 0 and not self._leases.has_applied(self._share_index)
 
     def is_in_use(self) -> bool:
-        """Return whether a namespace is shared, or will be (`TableOwner`)."""
+        """Return whether a namespace has local reads, or soon will (`TableOwner`)."""
         return bool(self._state.shared_namespaces) or self._is_share_coming()
 
     def why_no_leases(self) -> str | None:
-        """Name a member that could lead without honouring leases (`TableOwner`)."""
+        """Return why the leader must grant no leases, or None (`TableOwner`).
+
+        Any member may become the next leader, so each must be known to honour leases.
+        """
         if not self._state.shared_namespaces:
             return "no namespace has local reads"
         for server in self._raft.get_configuration().configuration:
@@ -89,7 +94,11 @@ class TableKeeper:
         return None
 
     def on_arrived(self, logs: list[Log]) -> None:
-        """Remove what new entries may change (`TableOwner`)."""
+        """Remove what new entries may change (`TableOwner`).
+
+        The entries are not applied yet. The Raft core gets the hashes of their keys (`rows`), so
+        that the old values are not added again meanwhile. Only shared namespaces have local reads.
+        """
         shared = self._state.shared_namespaces
         may_share_any = self._is_share_coming()
         for log in logs:
@@ -109,7 +118,10 @@ class TableKeeper:
                 self._leases.note(log.index, rows, time_ns)
 
     def _invalidate_keys(self, namespace: str, keys: Collection[str] | None) -> list[int] | None:
-        """Remove keys, and return their rows. With None, empty the table and end the lease."""
+        """Remove keys from the table, and return the hashes (rows) by which the core tracks them.
+
+        If `keys` is None, any key may change: empty the table, end the lease, and return None.
+        """
         if keys is None:
             self.forget()
             return None

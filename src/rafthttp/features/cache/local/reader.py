@@ -54,9 +54,13 @@ class Reader:
         self.is_used = asyncio.Event()
         self._loop = asyncio.get_running_loop()
         self._tallies: dict[str, Tally] = {}
+        """These count the reads of each namespace since the last report to the member."""
         self._lacking: list[Fetch] = []
+        """The next report asks the member to add the keys of these reads to the table."""
         self._lacking_keys = 0
+        """This is the number of keys in `_lacking`."""
         self._is_urgent = asyncio.Event()
+        """This event sends the next report without the usual pause."""
 
     def find(self, namespace: str, keys: Sequence[str]) -> list[bytes | None] | None:
         """Return each key's record and count a hit, or return None if the table cannot answer."""

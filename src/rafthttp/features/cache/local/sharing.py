@@ -27,8 +27,11 @@ class SharingLeader:
         self._state = cluster.state
         self._leases = leases
         self._last_round_at = -math.inf
+        """This member last did the leader's duties at this monotonic time."""
         self._period_began_at = -math.inf
+        """Since this time, the leader has watched whether any member requests a lease."""
         self._grants_before_period = 0
+        """The leader had granted this many leases by that time."""
 
     async def lead(self, members: Mapping[str, bool | None]) -> None:
         """Do one round of the leader's duties (`Feature.lead`).
@@ -51,9 +54,10 @@ class SharingLeader:
             await self._cluster.call_within(_CALL_SECONDS, CacheState.unshare_cache)
 
     def _review_period(self) -> bool:
-        """Return whether to end all sharing, which is decided after each period of leadership.
+        """Return whether to end the local reads (the sharing) of all namespaces.
 
-        Ending a full sharing makes room: only namespaces that are still read are shared again.
+        They end if a whole period of leadership has passed without a lease. They also end if the
+        limit of namespaces is reached then: only those that are still read are shared again.
         """
         now = time.monotonic()
         is_new_leader = now > self._last_round_at + _ROUND_GAP_SECONDS_MAX
@@ -69,5 +73,6 @@ class SharingLeader:
         return is_unused or is_full
 
     def _begin_period(self, now: float) -> None:
+        """Begin a new period in which the leader watches whether any lease is granted."""
         self._period_began_at = now
         self._grants_before_period = self._leases.granted_count

@@ -64,7 +64,11 @@ def name_of(namespace: str, key: str) -> bytes:
 
 
 def find(memory: Memory, namespace: str, keys: Iterable[str]) -> list[bytes | None] | None:
-    """Return each key's record (None if it does not exist), or None if the table cannot answer."""
+    """Return each key's record (None if it does not exist), or None if the table cannot answer.
+
+    It cannot answer if the lease has ended, if the member is rewriting the head, if it lacks a key,
+    if a key expires by `horizon_ns`, or if the records are too large together.
+    """
     head = memory[:_HEAD_BYTES]
     ends_ns, horizon_ns, epoch, end = _HEAD.unpack_from(head)
     if boot_ns() >= ends_ns or crc32(head) != _CRC_RESIDUE:
@@ -123,10 +127,13 @@ class Table:
         self.descriptor = self._sealed.descriptor
         self.memory = self._sealed.mapping
         self._ends_ns = 0
+        """The lease ends at this time of `boot_ns`. After that, readers find nothing."""
         self._horizon_ns = 0
+        """A key that expires by this time is not served."""
         self._epoch = 0
         """This seeds the checksums, so a change of it invalidates all records."""
         self._end = _RECORDS_AT
+        """The next record is written at this offset."""
 
     @property
     def used_bytes(self) -> int:
@@ -134,7 +141,10 @@ class Table:
         return self._end
 
     def publish(self, ends_ns: int, horizon_ns: int) -> None:
-        """Let the table be read until a time of `boot_ns`, for keys that outlast the horizon."""
+        """Let the table be read until `ends_ns`, a time of `boot_ns`. Zero ends the lease.
+
+        A key that expires by `horizon_ns`, a time of the cache's clock, is not served.
+        """
         self._ends_ns = ends_ns
         self._horizon_ns = min(horizon_ns, NEVER)
         self._write_head()
@@ -166,7 +176,7 @@ class Table:
         self._rewrite_bucket(name, None)
 
     def clear(self) -> None:
-        """Remove all keys."""
+        """Remove all keys at once: the epoch seeds every checksum, so old records fail theirs."""
         self._epoch = (self._epoch + 1) % _EPOCHS
         self._end = _RECORDS_AT
         self._write_head()
@@ -192,5 +202,6 @@ class Table:
         self.memory[offset : offset + _BUCKET_BYTES] = _BUCKET.pack(*new_bucket)
 
     def _write_head(self) -> None:
+        """Write the table's header, with a checksum by which readers detect a half-written one."""
         head = _HEAD.pack(self._ends_ns, self._horizon_ns, self._epoch, self._end)
         self.memory[:_HEAD_BYTES] = head + crc32(head).to_bytes(_CHECKSUM_BYTES, "little")

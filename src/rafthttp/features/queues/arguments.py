@@ -265,6 +265,9 @@ def _encode_body(
 
     The body also describes the parts of the classes in it, so that another release can detect that
     it would read different values.
+
+    `source` is the `_SOURCE_` constant for the kind of caller. With `is_tolerant`, a value is
+    written as the stand-in that a restored copy has in its place.
     """
     writer = Writer(table, ARGUMENT_DEPTH_MAX)
     writer.is_strict = True

@@ -45,7 +45,7 @@ class TopicListener:
         return self.after if self.audience is None else max(self.after, self.audience.position)
 
     def leave_audience(self) -> None:
-        """Get nothing more until another audience admits it."""
+        """Leave the group that shares a request, keep the position, and get nothing for now."""
         if self.audience is not None:
             self.after = self.position
             by_topic = self.audience.by_topic
@@ -87,7 +87,11 @@ class Audience:
             self.by_topic.setdefault(listener.topic, {})[listener] = None
 
     def pass_on(self, heard: Heard, times: Iterable[float]) -> None:
-        """Give the listeners an answer, with the `TopicListener.sent_at` of each broadcast."""
+        """Give the listeners an answer, with the `TopicListener.sent_at` of each broadcast.
+
+        Gaps are reported first. Before each broadcast, a listener's marks run, if they are due:
+        these are actions that wait for their turn among the broadcasts.
+        """
         if heard.until < self.position:
             self._report_lost_state(heard.until)
         elif heard.floor > self.position or heard.dropped:
@@ -103,7 +107,10 @@ class Audience:
         self.position = heard.until
 
     def _report_lost_state(self, index: int) -> None:
-        """Report a gap to all listeners and rewind them, because the log went back to `index`."""
+        """Report a gap to all listeners and rewind them, because the log went back to `index`.
+
+        Their marks, actions that wait for a position in the lost log, run at once.
+        """
         for listener in self.list_listeners():
             if listener.marks is not None:
                 listener.marks.run_due(math.inf)

@@ -51,7 +51,7 @@ _log: Final = logging.getLogger("rafthttp.queues")
 _bounded_log: Final = BoundedLog(_log)
 
 _BATCH_MAX: Final = 1000
-"""An update has at most this many settlements, and fetches. They on_delivery a few ms to apply."""
+"""An update has at most this many settlements, and fetches. They take a few ms to apply."""
 
 _REFUSAL_PAUSES: Final = (1.0, 60.0)
 """These are the first and the longest pause of a refused message, in seconds. Pauses double."""
@@ -162,13 +162,20 @@ class QueueConsumer:
         if self._ttl > records.LEASE_SECONDS_MAX:
             raise ConfigError(f"ttl is {ttl}; it must be at most {records.LEASE_SECONDS_MAX} s")
         self._prefetch = _NO_PREFETCH
+        """This has the wanted queues with their limits, and how many messages to hold."""
         self._concurrency = 0
+        """This many held messages run at a time. 0 means all."""
         self._takes_reports = takes_reports
         self._is_stopping = False
+        """A stopping consumer takes no more messages, but keeps those that it holds."""
         self._retry_update_at = -math.inf
+        """Until this time, the older `Work` is sent, because some member did not know `Update`."""
         self._fetches: deque[str] = deque()
+        """The next update requests one message from each of these queues."""
         self._is_leaving = False
+        """A leaving consumer gives back its messages, and ends its lease."""
         self._lease = ConsumerLease("")
+        """This is a placeholder until `run` joins the cluster."""
         self._changed = Waiters()
         """Each change that the cluster must learn of wakes these waiters."""
         self._progress = Waiters()
@@ -459,7 +466,7 @@ class QueueConsumer:
                     await self._changed.wait(changes)
 
     def _abandon_lease(self, lease: ConsumerLease) -> None:
-        """End a lease whose deliveries have stalled.
+        """End a lease that can be renewed, but whose deliveries do not reach this process.
 
         Nobody has requested this stop, so it counts as a loss for each unsettled message.
         """

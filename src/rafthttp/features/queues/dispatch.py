@@ -72,6 +72,7 @@ class Dispatcher(Locks, CacheState):
 
     @property
     def _has_side_lanes(self) -> bool:
+        """Whether the active version keeps messages with a label or losses in `side_lanes`."""
         return self._active_version >= records.ENDINGS_SINCE
 
     def _ensure_queue(self, name: str) -> Queue:
@@ -81,6 +82,7 @@ class Dispatcher(Locks, CacheState):
         return self.message_queues[name]
 
     def _delete_queue_if_unused(self, name: str) -> None:
+        """Delete a queue that has no message, consumer, dead letter or limit of its own."""
         queue = self.message_queues.get(name)
         if queue is None:
             return
@@ -200,7 +202,11 @@ class Dispatcher(Locks, CacheState):
         return message if message and time_ns == message.expires_ns else None
 
     def _fire_due_timers(self) -> None:
-        """Let messages become due or expire, by the present time in the log."""
+        """Let messages become due or expire, by the present time in the log.
+
+        One call handles a bounded number of timers. Expired messages stay in the lanes (the heaps
+        of waiting messages), so a lane that has mostly such entries is rebuilt.
+        """
         if self.undated and self.entry._time_ns <= self.clock_ns:
             self._schedule_undated()
         names: dict[str, None] = {}
@@ -247,7 +253,10 @@ class Dispatcher(Locks, CacheState):
                 queue.idle[owner] = None
 
     def _dispatch_all_lanes(self, queue: Queue) -> None:
-        """Deliver round-robin, and try every idle consumer, because each may accept other lanes."""
+        """Deliver round-robin from a queue with messages that only some consumers may have.
+
+        If one idle consumer gets nothing, the next still may, so each is tried.
+        """
         owners = deque(queue.idle)
         while owners and queue.waiting:
             owner = owners.popleft()
@@ -260,14 +269,21 @@ class Dispatcher(Locks, CacheState):
                 return
 
     def _dispatch_earlier_suspects(self, queue: Queue) -> None:
-        """Serve the two lanes that are only used before `ENDINGS_SINCE`."""
+        """Offer each idle consumer one message, if some wait whose consumers died repeatedly.
+
+        Such messages are in these two heaps only before the version `ENDINGS_SINCE`.
+        """
         if queue.lanes[SUSPECT] or queue.lanes[ALONE]:
             for owner in list(queue.idle):
                 if self.consumers[owner].has_room:
                     self._deliver_next(owner, queue)
 
     def _fill_prefetch(self, owner: str) -> None:
-        """Give a consumer all that it has room for, and let it be idle if room is left."""
+        """Give a consumer all that it has room for, and let it be idle if room is left.
+
+        `owner` is the consumer's name. The most urgent message of all its queues, which has the
+        lowest rank, comes first. If the consumer is too busy for that one, it gets no other either.
+        """
         consumer = self.consumers[owner]
         if not consumer.has_room:
             return
@@ -295,14 +311,22 @@ class Dispatcher(Locks, CacheState):
                 queue.idle[owner] = None
 
     def _choose_message(self, owner: str, queue: Queue, *, is_fetch: bool = False) -> Choice | None:
-        """Choose the next message for the consumer `owner`, by the rules of the active version."""
+        """Choose the next message for the consumer `owner`, by the rules of the active version.
+
+        None means that it may have none. With `is_fetch`, it has requested a single message.
+        """
         consumer = self.consumers[owner]
         if self._has_side_lanes:
             return lanes.choose(queue, owner, consumer, self.clock_ns, is_fetch=is_fetch)
         return lanes.choose_by_earlier_rules(queue, consumer, self.clock_ns)
 
     def _deliver_next(self, owner: str, queue: Queue, *, is_fetch: bool = False) -> bool:
-        """Give a consumer the most urgent message that it may have. Return whether it got one."""
+        """Give a consumer the most urgent message that it may have. Return whether it got one.
+
+        `owner` is the consumer's name. If it is too busy for that message, it is paused, or it
+        would stay too busy. With `is_fetch`, it has requested a single message, and is never
+        paused.
+        """
         choice = self._choose_message(owner, queue, is_fetch=is_fetch)
         if choice is None:
             return False
@@ -375,7 +399,11 @@ class Dispatcher(Locks, CacheState):
                     del idle[owner]
 
     def _upgrade_lanes(self) -> None:
-        """Sort the messages that wait or are held by the rules of `ENDINGS_SINCE`."""
+        """Sort the messages that wait or are held by the rules of `ENDINGS_SINCE`.
+
+        From that version on, waiting messages have a heap (lane) for each count of consumers that
+        died with them, and a consumer records which held messages are suspected of causing crashes.
+        """
         for queue in self.message_queues.values():
             queue.lanes = Queue().lanes
             for message in queue.waiting.values():

@@ -43,7 +43,11 @@ class Settler(Dispatcher):
         return message.queue
 
     def _remove_delivery(self, queue: Queue, consumer: Consumer, delivery: int) -> None:
-        """Take a message from its consumer. If it was a suspect, the consumer may get another."""
+        """Take a message from its consumer.
+
+        Before `ENDINGS_SINCE`, `consumer.lane` restricts a consumer while it holds a message that
+        is suspected of crashes. Removing that message lifts the restriction.
+        """
         message = consumer.held.pop(delivery)
         queue.held -= 1
         if consumer.lane != USUAL and LANE_BY_LOSSES[message.losses] != USUAL:
@@ -52,7 +56,12 @@ class Settler(Dispatcher):
     def _apply_disposition(
         self, owner: str, queue: Queue, message: Message, settlement: Settlement
     ) -> None:
-        """Ack, dead-letter or requeue a message that the consumer `owner` no longer holds."""
+        """Ack, dead-letter or requeue a message that the consumer `owner` no longer holds.
+
+        "reported" is a dead letter whose failure is stored already. "lost" means that the worker
+        ended during the run. "refused" means that this consumer cannot run the message: it gets
+        none with that label during the pause, but other consumers may have them at once.
+        """
         match settlement.event:
             case "done":
                 if not message.is_report:
@@ -82,7 +91,10 @@ class Settler(Dispatcher):
             self._requeue_message(queue, message, pause_ns)
 
     def _refuse_label(self, owner: str, queue: Queue, message: Message, pause_ns: int) -> None:
-        """Give the consumer `owner` no message with this message's label during a pause."""
+        """Give the consumer `owner` no message with this message's label during a pause.
+
+        Messages share a label if they were refused for the same reason, such as an unknown task.
+        """
         if message.queue in self.consumers[owner].queues:
             refusals.add_refusal(queue, message.label, owner, self.clock_ns, pause_ns)
 
@@ -126,7 +138,11 @@ class Settler(Dispatcher):
     def _add_dead_letter(
         self, queue: Queue, message: Message, *, is_reported: bool = False
     ) -> None:
-        """Make a message a dead letter. With `is_reported`, its failure is stored already."""
+        """Make a message a dead letter. With `is_reported`, its failure is stored already.
+
+        Otherwise, if the queue's consumers take reports, a copy is queued by which a worker marks
+        the task's result as failed. Such a report is itself only dropped.
+        """
         self._discard_message(queue, message)
         if message.is_report:  # its dead letter exists already
             return
@@ -183,7 +199,11 @@ class Settler(Dispatcher):
         self._add_message(report, self.clock_ns)
 
     def _withdraw_reports(self, queue: Queue, revived: set[int]) -> None:
-        """Drop the reports that no worker has yet, so that no error callback meets the new run."""
+        """Drop the reports that no worker has yet, so that no error callback meets the new run.
+
+        A report is a queued copy of a dead letter, by which a worker marks the task's result as
+        failed. `revived` has the numbers of the dead letters that run again.
+        """
         for messages in (queue.waiting, queue.delayed):
             reports = [message for message in messages.values() if message.dead_letter in revived]
             for report in reports:

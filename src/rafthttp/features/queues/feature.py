@@ -133,7 +133,11 @@ class QueueFeature(Feature):
         seconds: float,
         session_request: SessionRequest | None,
     ) -> bytes:
-        """Commit an operation as a command, with the present time, and return its answer."""
+        """Commit an operation as a command, with the present time, and return its answer.
+
+        `seconds` is the timeout. `session_request` identifies a client's request, so that a retry
+        is applied only once.
+        """
         fsm = self._cluster.fsm
         least_ns, seconds = await self._features[CacheFeature].clock.for_change(seconds)
         method, entry = fsm.encode(command, (least_ns, operations.encode(operation)), {})

@@ -37,7 +37,11 @@ class Choice(Struct, order=True):
 
 
 def add_to_lane(queue: Queue, message: Message) -> None:
-    """Enter a waiting message in the lane for its label and its losses."""
+    """Push a waiting message on its lane, the heap of messages that the same consumers may have.
+
+    A label marks a refused message or the report of a dead letter. `losses` counts the consumers
+    that died while they held the message.
+    """
     if message.label or message.losses:
         lane = queue.side_lanes.setdefault((message.label, message.losses), [])
     else:
@@ -49,6 +53,9 @@ def first_rank(queue: Queue, lane: list[int], now_ns: int) -> int | None:
     """Return the rank of a lane's next message, or None if the lane may deliver nothing now.
 
     Ranks of messages that no longer wait are removed from the top of the heap.
+
+    A lane is a heap of ranks, the sort keys of messages. It delivers nothing while the queue's
+    consumers hold as many messages as they may.
     """
     while lane and number_in(lane[0]) not in queue.waiting:
         heappop(lane)
@@ -91,7 +98,11 @@ def choose(
 
 
 def choose_by_earlier_rules(queue: Queue, consumer: Consumer, now_ns: int) -> Choice | None:
-    """Return the most urgent message in a consumer's open lanes, before `ENDINGS_SINCE`."""
+    """Return the most urgent message in a consumer's open lanes, before `ENDINGS_SINCE`.
+
+    A lane is a heap of waiting messages. What the consumer holds decides which are open to it, so
+    that messages suspected of crashes run apart. None means that it may have no message.
+    """
     choices = []
     for position in consumer.open_lanes:
         rank = first_rank(queue, queue.lanes[position], now_ns)
@@ -108,7 +119,10 @@ def is_all_refused(queue: Queue) -> bool:
 
 
 def _set_refused_aside(queue: Queue, now_ns: int) -> None:
-    """Move messages with a refused beginning from the front of the usual lane to side lanes."""
+    """Move the first ordinary messages to separate heaps while they name a refused task.
+
+    Their bodies begin like one that a consumer could not run. They would block the messages behind.
+    """
     lane = queue.lanes[USUAL]
     while (rank := first_rank(queue, lane, now_ns)) is not None:
         message = queue.waiting[number_in(rank)]
@@ -120,7 +134,12 @@ def _set_refused_aside(queue: Queue, now_ns: int) -> None:
 
 
 def _list_open_choices(queue: Queue, owner: str, consumer: Consumer, now_ns: int) -> list[Choice]:
-    """Return the first message of each lane that is open to a consumer. Drop empty side lanes."""
+    """Return the first message of each lane that is open to a consumer. Drop empty side lanes.
+
+    A lane is a heap of messages with the same label and count of lost consumers. It is closed if
+    the consumer `owner` refuses the label, takes no reports of dead letters and the lane has those,
+    or holds too many messages that are suspected of crashes.
+    """
     choices = []
     all_lanes = {(b"", 0): queue.lanes[USUAL], **queue.side_lanes}
     for (label, losses), lane in all_lanes.items():

@@ -57,6 +57,7 @@ class Listeners:
         self._new: dict[TopicListener, None] = {}
         """These listeners wait for a read of the present index."""
         self._marks_by_listener: dict[TopicListener, Marks] = {}
+        """A mark is an action that waits for its turn among a listener's broadcasts."""
         self._needs_index = asyncio.Event()
         self._behind = Audience()
         """These listeners start at an earlier index, and have not begun to catch up."""
@@ -75,6 +76,7 @@ class Listeners:
         self._clock_offset = -math.inf
         """The log's clock is this many seconds ahead of `read_clock`."""
         self._grace_seconds = _GRACE_SECONDS_MIN
+        """A running poll gets this long to return before another starts for new listeners."""
         self._task: asyncio.Task[None] | None = None
         self._has_ended = False
 
@@ -120,7 +122,10 @@ class Listeners:
             listener.marks.run_due(math.inf)
 
     def remove(self, listener: TopicListener) -> None:
-        """Stop delivering to a listener, and run its pending marks. This is idempotent."""
+        """Stop delivering to a listener, and end any wait for it to begin. This is idempotent.
+
+        Its marks, the actions that wait for their turn among its broadcasts, run now.
+        """
         self._listeners.pop(listener, None)
         self._new.pop(listener, None)
         listener.leave_audience()
@@ -145,6 +150,8 @@ class Listeners:
         """Read the present log index whenever new listeners or marks need it as their position.
 
         A read serves only the listeners and marks that were added before it began.
+
+        A mark is an action that must run after the broadcasts that were committed when it was made.
         """
         while True:
             self._needs_index.clear()
@@ -194,14 +201,18 @@ class Listeners:
             self._has_ready.set()
 
     def _admit_ready(self, audience: Audience) -> None:
-        """Move all listeners that have caught up and wait for a poll into an audience."""
+        """Move all listeners that have caught up and wait for a poll into an audience.
+
+        An audience is a group of listeners that share one request.
+        """
         self._has_ready.clear()
         audience.admit(self._ready.list_listeners())
 
     async def _serve_resuming(self) -> None:
         """Let the listeners that start at an earlier index catch up.
 
-        The audiences get one answer each in turn, so none waits until another has caught up.
+        Each audience, a group that shares a request, gets one answer in turn. So none waits until
+        another has caught up.
         """
         while True:
             self._has_behind.clear()
@@ -222,7 +233,11 @@ class Listeners:
             audience.admit([listener for group in topic_groups for listener in group])
 
     async def _advance_audience(self, audience: Audience) -> None:
-        """Deliver one batch of past broadcasts. Listeners that have caught up become ready."""
+        """Deliver one batch of past broadcasts. Listeners that have caught up become ready.
+
+        The audience's listeners share one request, which `AT_ONCE` keeps from waiting. The batch is
+        delivered in parts, so that the event loop can serve live listeners in between.
+        """
         target_index = self._latest_index
         listen = Listen([*audience.by_topic, AT_ONCE], audience.position)
         heard = await self._retrier.ask(QueueCall[Heard](listen, Heard))
@@ -264,7 +279,7 @@ class Listeners:
         await asyncio.sleep(self._grace_seconds)
 
     async def _poll_broadcasts(self, audience: Audience) -> None:
-        """Poll once for an audience. If it has too many topics to name, request all topics."""
+        """Poll once for a group of listeners. If it has too many topics to name, request all."""
         topics = list(audience.by_topic) if len(audience.by_topic) <= TOPICS_MAX else None
         call = QueueCall[Heard](Listen(topics, audience.position), Heard)
         self._deliver_broadcasts(
@@ -301,7 +316,7 @@ class Listeners:
         self._run_due_marks()
 
     def _run_due_marks(self) -> None:
-        """Run the action of each mark whose log index its listener has reached."""
+        """Run each action that has waited for its listener to reach a log index, if it has."""
         for listener, marks in self._marks_by_listener.items():
             marks.run_due(listener.position)
 

@@ -27,7 +27,7 @@ _MARKS_MAX: Final = 100_000
 
 @dataclass(eq=False, slots=True)
 class Mark:
-    """An action that waits for its place.
+    """An action that waits to run at a certain position among a listener's broadcasts.
 
     Attributes:
         index: The mark acts before any broadcast behind this log index.
@@ -43,7 +43,7 @@ class Mark:
     is_placed: asyncio.Event = field(default_factory=asyncio.Event)
 
     def place_by_time(self) -> None:
-        """Order the mark among the broadcasts by time, if no read has given it a log index.
+        """Order this action among the broadcasts by time, if no read has given it a log index.
 
         The middle of its wait leaves room for an error of the clocks either way.
         """
@@ -53,19 +53,20 @@ class Mark:
 
 
 class Marks:
-    """The marks of one listener. They act in the order in which they were added.
-
-    Attributes:
-        waiting: These marks have not acted.
-        unread: These waiting marks have not yet got an index from a read.
-    """
+    """The marks of one listener. They act in the order in which they were added."""
 
     def __init__(self) -> None:
         self.waiting: deque[Mark] = deque()
+        """These actions wait for their turn among the broadcasts."""
         self.unread: deque[Mark] = deque()
+        """These waiting actions still need a log index from a read."""
 
     def add(self, mark: Mark) -> None:
-        """Keep a mark, and limit its wait."""
+        """Keep a mark, an action that waits for a read to give it a position among the broadcasts.
+
+        If no read answers by its deadline, it is ordered by time. The wait is short if an earlier
+        mark has waited in vain. If there are too many marks, the oldest acts early.
+        """
         self.waiting.append(mark)
         self.unread.append(mark)
         now = read_clock()
@@ -75,7 +76,10 @@ class Marks:
             self._run_oldest_mark()
 
     def place(self, marks: list[Mark], index: int) -> None:
-        """Give the result of a read to the marks that were `unread` when it began."""
+        """Set the log index after which some waiting actions run. A read has returned that index.
+
+        `marks` were `unread` when the read began. Those that have run since are skipped.
+        """
         for mark in marks:
             if self.unread and self.unread[0] is mark:
                 self.unread.popleft()
@@ -83,11 +87,12 @@ class Marks:
                 mark.is_placed.set()
 
     def run_due(self, index: float, time: float = -math.inf) -> None:
-        """Let the marks act that lie at or before a log index, or a time."""
+        """Run the waiting actions in order, while they are due by this log index or this time."""
         while self.waiting and (self.waiting[0].index <= index or self.waiting[0].time <= time):
             self._run_oldest_mark()
 
     def _run_oldest_mark(self) -> None:
+        """Run the oldest waiting action, and wake whoever waits for it to get a position."""
         mark = self.waiting.popleft()
         if self.unread and self.unread[0] is mark:
             self.unread.popleft()

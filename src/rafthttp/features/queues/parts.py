@@ -22,7 +22,11 @@ a member of an enum to its value, and an item of a named tuple to its position."
 
 
 def parts_in(trees: list[Any], table: Table) -> Parts:
-    """Return the parts that the trees of a `Writer` use."""
+    """Return what encoded values rely on in their classes, by the name of each class.
+
+    These parts are fields that differ from their default, members of enums, and items of named
+    tuples. Another release checks them before it runs the task.
+    """
     parts: Parts = {}
     waiting: list[Any] = [trees]
     while waiting:
@@ -68,17 +72,17 @@ def drop_shared_defaults(parts: Parts, values: list[Any], table: Table) -> None:
     compared = copy.copy(table)
     compared.is_checked = True  # like the writer, it takes a `Page[int]` for a `Page`
     checksums = Checksums(compared)
-    unused: dict[tuple[type, str], int] = {}
+    default_checksums: dict[tuple[type, str], int] = {}
     for class_name, used in parts.items():
         kind = table.classes[class_name]
         if kind in table.records:
             for name in used.keys() & table.defaults[kind].keys():
                 default = load(table, table.defaults[kind][name])
                 if not table.is_constant(default):
-                    unused[kind, name] = checksums.of(default)
+                    default_checksums[kind, name] = checksums.of(default)
     waiting = list(values)
     seen: dict[int, Any] = {}
-    while waiting and unused:
+    while waiting and default_checksums:
         value = waiting.pop()
         if type(value) in SCALARS or id(value) in seen:
             continue
@@ -86,18 +90,25 @@ def drop_shared_defaults(parts: Parts, values: list[Any], table: Table) -> None:
         if record := table.record_of(type(value)):
             for name, item in record.attributes(value).items():
                 waiting.append(item)
-                place = record.kind, name
-                if place in unused and checksums.of(item) != unused[place]:
-                    del unused[place]
+                field_key = record.kind, name
+                if (
+                    field_key in default_checksums
+                    and checksums.of(item) != default_checksums[field_key]
+                ):
+                    del default_checksums[field_key]
         else:
             _, keys, items = opened(table, value)
             waiting += (*(keys or ()), *items)
-    for kind, name in unused:
+    for kind, name in default_checksums:
         del parts[table.names[kind]][name]
 
 
 def check_parts(parts: Parts, table: Table) -> None:
-    """Raise `TypeError` if the classes of a table would lose a part, or give it another meaning."""
+    """Raise `TypeError` if the classes of a table would lose a part, or give it another meaning.
+
+    `parts` has the fields, members of enums and items of named tuples that a message uses. Another
+    release may have written it. `table` has this program's classes.
+    """
     for class_name, used in parts.items():
         kind = table.class_named(class_name)
         for name, written in used.items():

@@ -111,11 +111,15 @@ class Message(PartlyCompared):
         return self.label == REPORT_LABEL
 
     def set_measure(self, measure: Measure | None) -> None:
-        """Store the measure of its body."""
+        """Store the checksum and size that count in place of the body. None clears them."""
         self.measure = None if measure is None else (measure.checksum, measure.size_bytes)
 
     def uncompared(self) -> tuple[str, ...]:
-        """Name the body if it has a measure (`PartlyCompared.uncompared`)."""
+        """Name the body if it has a measure (`PartlyCompared.uncompared`).
+
+        A command wrote such a body, so its bytes may differ between copies of the state. They
+        compare the measure, a checksum and size, instead.
+        """
         return () if self.measure is None else ("body",)
 
     @property
@@ -239,7 +243,11 @@ class Consumer:
 
     @property
     def open_lanes(self) -> range:
-        """The lanes from which it may get its next message, before `ENDINGS_SINCE`."""
+        """The lanes from which it may get its next message, before `ENDINGS_SINCE`.
+
+        A lane is a heap of waiting messages. A consumer may hold one `SUSPECT` message, which may
+        have caused crashes, and nothing beside one that must be `ALONE`.
+        """
         if not self.held:
             return LANES
         if self.lane == USUAL:

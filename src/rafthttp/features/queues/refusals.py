@@ -21,10 +21,12 @@ _DEAD_SHARE_MAX: Final = 0.5
 
 
 def label_refused(queue: Queue, message: Message, label: bytes, now_ns: int) -> None:
-    """Give a refused message its label.
+    """Label a message that a consumer cannot run. Those refused for one reason share a label.
 
     If others refuse it for another reason, it gets both labels, and stays refused by all. So two
     releases do not pass it to and fro, and it blocks no message that only one of them refuses.
+
+    If the queue has too many labels, or this one is too long, the message gets `_OTHER_LABEL`.
     """
     if not message.refused_ns:
         message.refused_ns = now_ns
@@ -48,7 +50,11 @@ def remove_label(message: Message) -> None:
 
 
 def label_by_body(queue: Queue, message: Message, now_ns: int) -> None:
-    """Give a message the refused label with which its body begins, if there is one."""
+    """Give a message the refused label with which its body begins, if there is one.
+
+    Such a label names a task that a consumer cannot run. So the message is set aside without a
+    delivery of its own.
+    """
     if message.measure is not None:  # the bytes of its body may differ between the copies
         return
     for label in queue.refusals:
@@ -59,12 +65,18 @@ def label_by_body(queue: Queue, message: Message, now_ns: int) -> None:
 
 
 def add_refusal(queue: Queue, label: bytes, owner: str, now_ns: int, pause_ns: int) -> None:
-    """Hand a consumer no message with a label during a pause, which includes its last moment."""
+    """Hand a consumer no message with a label during a pause, which includes its last moment.
+
+    The label groups messages that the consumer named `owner` cannot run.
+    """
     queue.refusals.setdefault(label, {})[owner] = (now_ns, now_ns + pause_ns)
 
 
 def is_refused(queue: Queue, label: bytes, owner: str, now_ns: int) -> bool:
-    """Return whether a consumer refuses a label now. A clock that was set back ends the pause."""
+    """Return whether a consumer refuses a label now. A clock that was set back ends the pause.
+
+    The label groups messages that the consumer named `owner` could not run.
+    """
     pause = queue.refusals.get(label, {}).get(owner)
     if pause is None:
         return False

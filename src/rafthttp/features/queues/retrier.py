@@ -47,6 +47,7 @@ class Retrier:
         self._ask_once = ask
         self._warning_prefix = warning_prefix
         self._remind_at = -math.inf
+        """No further warning is logged before this time."""
         self._last_error: Exception | None = None
 
     def build_timeout_error(self, problem: str, seconds: float) -> RaftError:

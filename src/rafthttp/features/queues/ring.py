@@ -161,7 +161,11 @@ class Ring:
         """No broadcast after this log index was evicted, except those of the cache."""
 
     def add(self, index: int, topic: str, body: bytes, time_ns: int) -> None:
-        """Keep a broadcast, and drop others beyond the limits."""
+        """Keep a broadcast, and drop others beyond the limits.
+
+        Older broadcasts move to a reserve. There, busy flows (a topic, group, channel or the cache)
+        are evicted first, so that a burst does not displace quiet ones.
+        """
         self.last = index
         kept = _KeptBroadcast(index, topic, body, time_ns, _name_flow(topic, body))
         if kept.flow_name not in self._flows:
@@ -181,7 +185,11 @@ class Ring:
             self._evict_oldest(self._choose_flow(time_ns))
 
     def _choose_flow(self, now_ns: int) -> _BroadcastBuffer:
-        """Return the flow that must make room in the reserve."""
+        """Return the flow (a topic, group, channel or the cache) that loses its oldest broadcast.
+
+        The reserve, which keeps the older broadcasts, is full. The busiest flow makes room if it
+        exceeds its share, so that quiet ones keep theirs. Otherwise the oldest broadcast goes.
+        """
         has_too_many = len(self._reserve) > BROADCASTS_MAX
         share_of = (
             _BroadcastBuffer.share_of_count if has_too_many else _BroadcastBuffer.share_of_bytes
@@ -195,7 +203,12 @@ class Ring:
         return self._flows[oldest.flow_name]
 
     def _evict_oldest(self, flow: _BroadcastBuffer) -> None:
-        """Evict a flow's oldest broadcast, and record its index so that listeners see the gap."""
+        """Evict a flow's oldest broadcast, and record its index so that listeners see the gap.
+
+        A flow has the broadcasts of a topic, group or channel, or of the whole cache. If too many
+        topics have gaps, the longest unchanged gap is merged into `_floor`, which applies to all
+        topics.
+        """
         kept = flow.pop_oldest()
         del self._reserve[kept]
         self._reserve_bytes -= len(kept.body)
@@ -238,9 +251,10 @@ class Ring:
     def _find_broadcasts(
         self, index: int, topics: Collection[str] | None
     ) -> Iterable[_KeptBroadcast]:
-        """Return the broadcasts of some topics after a log index, the oldest first.
+        """Return the broadcasts of some topics, or with None all, after a log index, oldest first.
 
-        If each topic is a flow of its own, the other topics cost no time.
+        Ordinary topics have their own buffers in `_flows`. Those of the cache and of a Channels
+        layer do not, so they need a scan of all new broadcasts.
         """
 
         def take_new(newest_first: Iterable[_KeptBroadcast]) -> list[_KeptBroadcast]:

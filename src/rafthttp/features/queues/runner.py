@@ -83,9 +83,12 @@ class TaskRunner:
         """For each run that outlasts its timeout, this maps its delivery to the timeout's time."""
         self._is_stopping = False
         self._is_stop_requested = False
+        """The stop was requested, so an interrupted run does not count against its message."""
         self._has_cancelled_runs = False
         self._has_abandoned_thread = False
+        """A task's thread has outlasted the stop, so its message must not be given back."""
         self._remind_at: dict[str, float] = {}
+        """For each queue, unfit arguments are not logged again before this time."""
 
     async def run(self, ask: calls.Ask) -> None:
         """Run tasks until cancelled. Then end the runs, and requeue the unfinished messages."""
@@ -209,7 +212,10 @@ class TaskRunner:
                     self._settle_delivery(task, delivery, job, call)
 
     def _settle_delivery(self, task: Task, delivery: Delivery, job: Job, call: JobCall) -> None:
-        """Report to the cluster how a call has ended. An interrupted call has no `ending`."""
+        """Report to the cluster how a call has ended. An interrupted call has no `ending`.
+
+        If nobody requested that interruption, it counts against the message like a crash.
+        """
         if call.ending == "done":
             self._consumer.ack(delivery.number)
         elif call.ending == "failed":

@@ -62,7 +62,11 @@ class QueueState(Settler):
 
     @command
     def change_queues(self, least_ns: int, operation: bytes) -> bytes:
-        """Apply one of `operations.Change`, and return its answer."""
+        """Apply one of `operations.Change`, and return its answer.
+
+        The log's clock advances at least to `least_ns`, the sender's lower bound of the time.
+        A full queue is reported in the answer, and raises nothing.
+        """
         change = operations.decode_change(operation)
         self.advance_clock(least_ns)
         self._fire_due_timers()
@@ -73,7 +77,11 @@ class QueueState(Settler):
 
     @command
     def consume(self, least_ns: int, operation: bytes) -> bytes:
-        """Apply a `Join`, `Work` or `Update`, and return its answer. No overload holds it up."""
+        """Apply a `Join`, `Work` or `Update`, and return its answer. No overload holds it up.
+
+        `least_ns` is the sender's lower bound of the present time. A `Join` acquires a lock as the
+        consumer's lease, and answers with its fencing token, also if it is repeated.
+        """
         change = operations.decode_work(operation)
         self.advance_clock(least_ns)
         self._fire_due_timers()
@@ -119,11 +127,11 @@ class QueueState(Settler):
 
     def _upgrade_measures(self) -> None:
         """Stop counting the bodies that commands wrote, whose bytes may differ between copies."""
-        places = [consumer.held for consumer in self.consumers.values()]
+        message_maps = [consumer.held for consumer in self.consumers.values()]
         for queue in self.message_queues.values():
-            places += (queue.waiting, queue.delayed)
+            message_maps += (queue.waiting, queue.delayed)
             self._upgrade_keys(queue)
-        for messages in places:
+        for messages in message_maps:
             for message in messages.values():
                 self._add_queued_bytes(self.message_queues[message.queue], _add_measure(message))
         for message in self.dead_letters.values():
@@ -169,7 +177,7 @@ class QueueState(Settler):
         return self.queued_bytes_max or records.TOTAL_BYTES_DEFAULT
 
     def consumer_of(self, name: str, fence: int) -> Consumer | None:
-        """Return a consumer, unless it is gone."""
+        """Return the consumer with this name and fencing token, or None if it is gone."""
         consumer = self.consumers.get(name)
         return consumer if consumer and consumer.fence == fence else None
 
@@ -199,6 +207,11 @@ class QueueState(Settler):
     # -- changes
 
     def _apply_queue_change(self, change: operations.Change) -> int | None:
+        """Apply a change, and return a message's number, a log index, a count, or None.
+
+        A full queue raises `QueueFullError`, unless a running task (`is_sequel`) has marked its
+        message as `UNLIMITED` and the active version knows that.
+        """
         match change:
             case Put():
                 if self._active_version >= CHECKED_TASKS:
@@ -221,6 +234,7 @@ class QueueState(Settler):
         return None
 
     def _broadcast(self, topic: str, body: bytes) -> None:
+        """Keep a broadcast, and wake the polls that wait for its topic or for all topics."""
         self.ring.add(self.entry.index, topic, body, self.clock_ns)
         self.last_broadcast = self.entry.index
         self.turns.wake(ANY_TOPIC)
@@ -247,22 +261,22 @@ class QueueState(Settler):
                 "self.enqueue is new, and not all members know it yet. Raise the `version` of the"
                 " state machine, and enqueue only where self.entry.version is at least that"
             )
-        compared = table()
+        class_table = table()
         is_checked = self._active_version >= CHECKED_TASKS
-        is_tolerant = is_checked and compared.is_tolerant
-        put = build_command_put(compared, task, args, kwargs, *options, is_tolerant=is_tolerant)
+        is_tolerant = is_checked and class_table.is_tolerant
+        put = build_command_put(class_table, task, args, kwargs, *options, is_tolerant=is_tolerant)
         measure = None
-        checked: tuple[Any, ...] = (put.queue,)
+        description: tuple[Any, ...] = (put.queue,)
         if is_checked:
             put.key = stored_key(put.key)
-            measure = measure_arguments(compared, args, kwargs)
-            checked += (measure.checksum, put.delay_ns, put.key, put.priority, put.expires_ns)
+            measure = measure_arguments(class_table, args, kwargs)
+            description += (measure.checksum, put.delay_ns, put.key, put.priority, put.expires_ns)
         # There is no `least_ns` of a sender. The log's clock may be old, and the leader's wrong.
         ahead_ns = (log.appended_at_ns or 0) - self.clock_ns
         now_ns = self.clock_ns + ahead_ns if 0 <= ahead_ns <= LEAP_NS else None
         put_message = partial(self._put_message, may_refuse=False, measure=measure)
         number: int = self._run(log, put_message, (put, now_ns))
-        application._enqueued.append(checked)
+        application._enqueued.append(description)
         return number
 
     def _put_message(
@@ -300,7 +314,11 @@ class QueueState(Settler):
         return message.number
 
     def _check_room(self, name: str, size_bytes: int, length_max: int = 0, factor: int = 1) -> None:
-        """Raise `QueueFullError` unless more bytes fit. `factor` multiplies the byte limits."""
+        """Raise `QueueFullError` unless more bytes fit. `factor` multiplies the byte limits.
+
+        `name` is the queue's name. A `length_max` above 0 also limits its waiting and delayed
+        messages.
+        """
         queue = self.message_queues.get(name) or Queue()
         limit = queue.size_bytes_max or records.SIZE_BYTES_DEFAULT
         remedy = "Start consumers, or raise the limit with `rafthttp queue limit`"
@@ -411,6 +429,11 @@ class QueueState(Settler):
         return consumer.last
 
     def _store_declarations(self, consumer: Consumer, update: Update) -> None:
+        """Store the settings that a consumer sends with each update.
+
+        If it takes reports, its queues begin to send a copy of each new dead letter, by which a
+        worker marks the task's result as failed.
+        """
         if update.takes_reports and not consumer.takes_reports:
             for name in consumer.queues:
                 self.message_queues[name].has_reports = True
@@ -420,7 +443,11 @@ class QueueState(Settler):
         consumer.is_stopping = update.is_stopping
 
     def _remove(self, fence: int) -> None:
-        """Remove a claim, and take back the messages of its consumer."""
+        """Remove a lock claim by fencing token. If it is a consumer's lease, end the consumer.
+
+        Its messages are taken back. They skip consumers that went silent at about the same time,
+        which may have died with the same host.
+        """
         owner = self.claims[fence].name
         ttl = self.claims[fence].ttl
         super()._remove(fence)
@@ -440,6 +467,9 @@ def _add_measure(message: Message) -> int:
     """Give an earlier message of a command an empty measure, and return the growth of its cost.
 
     To read the bodies of a full queue would block every member for longer than its watchdog allows.
+
+    The measure is the checksum and size that count in place of the body. So the growth is negative,
+    or 0 if no command wrote the message.
     """
     earlier_cost = message.cost
     if is_written_by_command(message.queue, message.body):

@@ -114,6 +114,7 @@ class _BaseSubscription(Generic[_T]):
         self._read_value = build_value_reader(kind)
         self._inbox = _SubscriberInbox()
         self._index: int | None = None
+        """This is the log index of the last broadcast or gap that the subscriber has read."""
         start = None if after is None else calls.check_number(after, "after")
         self._listener = TopicListener(
             _qualify_topic(topic), self._inbox.put, start, self._inbox.end

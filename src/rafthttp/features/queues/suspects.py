@@ -83,7 +83,11 @@ def reserve_consumer(queue: Queue, number: int, owner: str, now_ns: int) -> int 
 
 
 def needs_last_place(queue: Queue, now_ns: int) -> bool:
-    """Return whether the last place within `Queue.held_max` is kept for the drained consumer."""
+    """Return whether the queue may deliver only one more message, and must save that delivery.
+
+    `queue.drain` names a consumer that finishes its tasks so that a message can run there alone.
+    After `DRAIN_NS`, the message starts anyway, so other consumers must not use up `held_max`.
+    """
     if queue.drain is None or queue.held + 1 != queue.held_max:
         return False
     _, _, since_ns = queue.drain
@@ -91,7 +95,10 @@ def needs_last_place(queue: Queue, now_ns: int) -> bool:
 
 
 def cancel_drain(queue: Queue, owner: str) -> None:
-    """Let another consumer be reserved, because this one no longer wants the queue."""
+    """End the reservation of the consumer `owner` for a message that must run alone, if any.
+
+    The consumer no longer wants the queue, so another one may be reserved.
+    """
     if queue.drain is not None:
         _, drained_owner, _ = queue.drain
         if drained_owner == owner:
@@ -99,7 +106,12 @@ def cancel_drain(queue: Queue, owner: str) -> None:
 
 
 def note_delivery(queue: Queue, consumer: Consumer, delivery: int, now_ns: int) -> None:
-    """Record what these rules must know of a message that a consumer has just got."""
+    """Record a new delivery, so that a crash of the consumer can be traced to a message.
+
+    `losses` counts the consumers that died with the message. From `GROUP_LOSSES` on it is a
+    suspect, which limits what else the consumer gets for up to `ISOLATION_NS`. Delivering a message
+    that must run alone ends the reservation of a consumer (`drain`).
+    """
     losses = consumer.held[delivery].losses
     consumer.is_shared = len(consumer.held) > 1
     if losses >= GROUP_LOSSES:

@@ -43,6 +43,7 @@ class _PartialDecoder(ABC):
     def __init__(self) -> None:
         self._values_left = _VALUES_MAX
         self._is_cut = False
+        """Decoding has stopped, because the data has ended, is damaged, or exceeds a limit."""
 
     def read_value(self, depth: int) -> Any:
         """Return the next value, or `CUT` once the data is damaged, too deep or too long."""
@@ -60,19 +61,19 @@ class _PartialDecoder(ABC):
     def _read_next(self, depth: int) -> Any:
         """Return the next value, whose items have this depth."""
 
-    def _read_list(self, places: Iterable[object], depth: int) -> list[Any]:
-        """Read one item for each step of `places`, and stop where the data is cut off."""
+    def _read_list(self, steps: Iterable[object], depth: int) -> list[Any]:
+        """Read one item for each of `steps`, and stop where the data is cut off."""
         items = []
-        for _ in places:
+        for _ in steps:
             items.append(self.read_value(depth))
             if self._is_cut:
                 break
         return items
 
-    def _read_dict(self, places: Iterable[object], depth: int) -> dict[Any, Any]:
-        """Read a key and a value for each step of `places`, and stop where the data is cut off."""
+    def _read_dict(self, steps: Iterable[object], depth: int) -> dict[Any, Any]:
+        """Read a key and a value for each of `steps`, and stop where the data is cut off."""
         items = {}
-        for _ in places:
+        for _ in steps:
             key = self.read_value(depth)
             items[key] = self.read_value(depth)
             if self._is_cut:

@@ -63,9 +63,11 @@ class _BodyReader:
 
     def __init__(self, data: bytes, *, is_whole: bool) -> None:
         self.task: object = None
+        """This becomes the task's name. A damaged body may give any value."""
         self.secrets = Secrets()
         self._data = data
         self._is_whole = is_whole
+        """This is false if `_data` is only the beginning of the body."""
 
     def read_arguments(self) -> str:
         """Recognize the body's format by its first bytes, and return its masked arguments."""
@@ -87,6 +89,7 @@ class _BodyReader:
         return self._read_text()
 
     def _read_text(self) -> str:
+        """Return the start of the body as masked text, after searching all of it for secrets."""
         text = text_of(self._data)
         self.secrets.search_text(text)
         self.secrets.is_incomplete = not self._is_whole
@@ -154,10 +157,12 @@ class _BodyReader:
         return Formatter(self.secrets).format_value(value)
 
     def _search_value(self, value: Compound) -> None:
+        """Collect the secrets in a value, and note if some of it could not be decoded."""
         if not collect_secrets(value, self.secrets):
             self._mark_unread()
 
     def _leave_unread(self, kind: str) -> str:
+        """Return a placeholder for a body in the format `kind`, whose secrets stay unknown."""
         self._mark_unread()
         return f"<{kind[:TEXT_LENGTH_MAX]}, not decoded>"
 

@@ -76,6 +76,7 @@ def is_secret_name(name: object) -> bool:
 
 @lru_cache(maxsize=1024)
 def _has_secret_word(name: str) -> bool:
+    """Return whether a name's words suggest a secret. An amount such as `max_tokens` does not."""
     words = " ".join(_WORD_IN_NAME.findall(name)).lower()
     is_amount = words.startswith(("max ", "min ", "num "))
     return not is_amount and _SECRET_NAME.search(words) is not None
@@ -159,7 +160,11 @@ class Secrets:
         )
 
     def _is_unread(self, chunk: str, arguments: str) -> bool:
-        """Return whether some text has a word that only the unread part of the body may have."""
+        """Return whether some text has a word that only the unread part of the body may have.
+
+        That part was not searched for secrets, so the word may be one. `chunk` is a piece of an
+        error. Words in `arguments` are shown anyway.
+        """
         return any(
             (word.isdigit() and len(word) >= _DISTINCT_LENGTH)  # the body may have it in binary
             or word.encode() in self.unread
@@ -169,6 +174,7 @@ class Secrets:
         )
 
     def _find_whole_secrets(self, text: str) -> Iterator[_Span]:
+        """Yield the spans of known secrets in a text. A short one counts only as a whole word."""
         for secret in self._spellings:
             if secret in text:
                 pattern = re.escape(secret)
@@ -197,7 +203,10 @@ class Secrets:
 
 
 def _measure_overlap(text: str, secret: str) -> int:
-    """Return the length of the longest beginning of a secret with which a text ends."""
+    """Return the length of the longest beginning of a secret with which a text ends.
+
+    A piece of fewer than `_DISTINCT_LENGTH` characters counts as 0, unless it is the whole secret.
+    """
     head = secret[:_DISTINCT_LENGTH]
     start = text.find(head, -len(secret))
     while start >= 0:

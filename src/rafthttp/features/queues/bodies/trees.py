@@ -49,6 +49,7 @@ class TreeConverter:
         return self._convert_fields(name, tree)
 
     def _convert_all(self, trees: Any) -> list[Any]:
+        """Convert a list of encoded values. Anything else is unreadable, which `CUT` stands for."""
         return list(map(self.convert_tree, trees)) if isinstance(trees, list) else [CUT]
 
     def _convert_fields(self, name: str, tree: dict[Any, Any]) -> Compound:
@@ -101,6 +102,7 @@ class TreeConverter:
         return compound
 
     def _find_parts(self, name: str) -> dict[Any, Any]:
+        """Return what the body says of a class's fields, enum members or tuple items, by name."""
         parts = self._parts.get(name)
         return parts if isinstance(parts, dict) else {}
 

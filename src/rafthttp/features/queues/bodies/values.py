@@ -84,7 +84,7 @@ def walk_scalars(root: Compound) -> Iterator[tuple[Any, bool]]:
 
 
 def collect_secrets(root: Compound, secrets: Secrets) -> bool:
-    """Add the secrets in a value, and return whether the value is whole."""
+    """Add a value's secrets to `secrets`. Return False if some of the value was not decoded."""
     is_whole = True
     for value, is_secret in set(walk_scalars(root)):
         if value is CUT:
@@ -103,6 +103,7 @@ class Formatter:
         self._secrets = secrets
         self._length_left = TOTAL_LENGTH_MAX
         self._parents: list[Compound] = []
+        """These containers enclose the value that is being written. They reveal a cycle."""
 
     def format_value(self, value: Any) -> str:
         """Return a value as text. `…` stands for what is left out."""
@@ -118,6 +119,7 @@ class Formatter:
         return self._count_text(text)
 
     def _format_compound(self, compound: Compound) -> str:
+        """Return a container or object as text. `…` replaces a cycle and what exceeds a limit."""
         if compound.is_secret:
             return self._count_text(MASK)
         if compound in self._parents or len(self._parents) > _DEPTH_MAX:
@@ -135,6 +137,7 @@ class Formatter:
         return opening + ", ".join(texts) + compound.brackets[1]
 
     def _format_item(self, compound: Compound, position: int) -> str:
+        """Return one item as `value`, `name=value` or `key: value`, with a secret value masked."""
         key = compound.keys.get(position, CUT)
         if key is CUT:
             label = ""

@@ -53,7 +53,11 @@ class WorkerStep(StartStopStep):  # type: ignore[misc]
             pool.apply_async = partial(_apply_in_process, pool, pool.apply_async)
 
     def start(self, consumer: Any) -> None:
-        """Attach this step to the new channel before it consumes. Adapt control commands once."""
+        """Attach this step to the new channel before it consumes.
+
+        The first call also wraps Celery's control commands, so that the cluster learns when one
+        stops the worker or resizes its pool, and no full queue refuses the callbacks of `revoke`.
+        """
         channel = consumer.task_consumer.channel
         if not isinstance(channel, ConsumingChannel):
             return

@@ -271,7 +271,7 @@ class Inboxes:
             self._groups.pop(group, None)
 
     def _sweep_channels(self, now: float, sent_at: float) -> None:
-        """Remove the messages, memberships and exemptions that closed sockets have left behind.
+        """Remove the messages, memberships and exemptions from capacity that closed sockets left.
 
         Memberships expire as of `sent_at`, the time of the broadcast that has just arrived, because
         messages that were sent between then and now may still be on their way.
@@ -283,7 +283,7 @@ class Inboxes:
         abandoned_names = self._sweep_backlogs(now)
         unread_seconds = 2 * self._expiry  # a message's lifetime, and as long again
         for group in list(self._groups):
-            for channel in self._list_group(group, sent_at):
+            for channel in self._list_group(group, sent_at):  # this removes expired memberships
                 if abandoned_names and _non_local_name(channel) in abandoned_names:
                     log.warning(
                         "The channel %r leaves the group %r, because it has not read its messages"

@@ -399,7 +399,7 @@ class Dispatcher(Locks, CacheState):
                     del idle[owner]
 
     def _upgrade_lanes(self) -> None:
-        """Sort the messages that wait or are held by the rules of `ENDINGS_SINCE`.
+        """Sort the messages that wait or are held by the rules of version `ENDINGS_SINCE`.
 
         From that version on, waiting messages have a heap (lane) for each count of consumers that
         died with them, and a consumer records which held messages are suspected of causing crashes.

@@ -45,8 +45,8 @@ class Settler(Dispatcher):
     def _remove_delivery(self, queue: Queue, consumer: Consumer, delivery: int) -> None:
         """Take a message from its consumer.
 
-        Before `ENDINGS_SINCE`, `consumer.lane` restricts a consumer while it holds a message that
-        is suspected of crashes. Removing that message lifts the restriction.
+        Before the state version `ENDINGS_SINCE`, `consumer.lane` restricts a consumer that holds a
+        message suspected of crashes. Removing that message lifts the restriction.
         """
         message = consumer.held.pop(delivery)
         queue.held -= 1

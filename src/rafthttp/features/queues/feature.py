@@ -190,9 +190,13 @@ class QueueFeature(Feature):
         return deliveries
 
     async def _poll_broadcasts(self, listen: Listen, seconds: float) -> Heard:
-        """Wait briefly for broadcasts after `listen.after`. If that is None, return the index.
+        """Wait briefly for broadcasts after the log index `listen.after`.
 
-        This copy may be stale, so an answer without news needs a linearizable read.
+        If that is None, return only the index of the last broadcast, from which to listen. The
+        special topic `AT_ONCE` skips the wait.
+
+        This copy may be stale, so an answer without news needs a linearizable read. So does any
+        answer while the copy is withheld from use, as when it differs from the others.
         """
         cluster = self._cluster
         state = self._state

@@ -98,7 +98,7 @@ def choose(
 
 
 def choose_by_earlier_rules(queue: Queue, consumer: Consumer, now_ns: int) -> Choice | None:
-    """Return the most urgent message in a consumer's open lanes, before `ENDINGS_SINCE`.
+    """Return the most urgent message in a consumer's open lanes, before version `ENDINGS_SINCE`.
 
     A lane is a heap of waiting messages. What the consumer holds decides which are open to it, so
     that messages suspected of crashes run apart. None means that it may have no message.

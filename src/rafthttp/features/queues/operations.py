@@ -140,7 +140,7 @@ class Work(_QueueOperation):
 
 
 class Update(_QueueOperation):
-    """Do the same as `Work`, with all events, from `records.ENDINGS_SINCE` on.
+    """Do the same as `Work`, with all events, from version `records.ENDINGS_SINCE` on.
 
     The `records.Consumer` stores its `concurrency`, `takes_reports` and `is_stopping`.
     """

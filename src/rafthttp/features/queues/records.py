@@ -45,7 +45,7 @@ USUAL, SUSPECT, ALONE = LANES
 """Before `ENDINGS_SINCE`, a consumer holds only one message that is `SUSPECT`, and none beside one
 that must be `ALONE`. From then on, side lanes take the place of these two."""
 LANE_BY_LOSSES: Final = (USUAL, USUAL, SUSPECT, SUSPECT, ALONE)
-"""Before `ENDINGS_SINCE`, one more loss makes a message a dead letter."""
+"""Before the state version `ENDINGS_SINCE`, one more loss makes a message a dead letter."""
 
 REPORT_LABEL: Final = b"\0report"
 
@@ -201,7 +201,7 @@ class Consumer:
         limit: The consumer may hold this many messages (its prefetch limit).
         held: The unacknowledged messages are stored by delivery number. Those numbers rise.
         last: This is the number of the latest delivery.
-        lane: This is the highest lane among the held messages, before `ENDINGS_SINCE`.
+        lane: This is the highest lane among the held messages, before version `ENDINGS_SINCE`.
         renewed_ns: The lease was last renewed at this time, by the log's clock.
         sends_updates: The consumer has declared the next three fields in an `operations.Update`.
         concurrency: The consumer runs this many messages at a time. 0 means all that it holds.
@@ -243,7 +243,7 @@ class Consumer:
 
     @property
     def open_lanes(self) -> range:
-        """The lanes from which it may get its next message, before `ENDINGS_SINCE`.
+        """The lanes from which it may get its next message, before version `ENDINGS_SINCE`.
 
         A lane is a heap of waiting messages. A consumer may hold one `SUSPECT` message, which may
         have caused crashes, and nothing beside one that must be `ALONE`.

@@ -4,7 +4,7 @@ A consumer refuses a message with a label, and then gets no message with that la
 Other consumers still do. If a label is the beginning of a body, it stands for all messages that
 begin so. One refusal then sets aside any number of them.
 
-These rules are part of the stored format, from `records.ENDINGS_SINCE` on.
+These rules are part of the stored format, from version `records.ENDINGS_SINCE` on.
 """
 
 from __future__ import annotations

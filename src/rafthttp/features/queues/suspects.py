@@ -13,7 +13,7 @@ fill the rest of the pool.
 | 4 | 1. If it is lost and had no other message beside it, it is a dead letter. |
 | 5 | 1, and at first nothing else. If it is lost, it is a dead letter. |
 
-These rules are part of the stored format, from `records.ENDINGS_SINCE` on.
+These rules are part of the stored format, from version `records.ENDINGS_SINCE` on.
 """
 
 from __future__ import annotations

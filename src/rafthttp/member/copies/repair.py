@@ -296,6 +296,8 @@ class Repairs:
         """
         async with self._repair_lock:
             if self._guard.awaits_repair:
+                # The first run is what the commands did before a restart applied them again.
+                # The member refuses if its state may disagree with that.
                 run = self._guard.describe_first_run(has_majority=has_majority)
                 await self._take_state(member, by_operator=False, first_run=run)
 

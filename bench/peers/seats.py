@@ -22,9 +22,9 @@ from bench.peers.base import (
     MissingPeerError,
     Sample,
     free_ports,
-    wait_until,
 )
 from bench.peers.services import Client, HttpCluster
+from harness.redis_server import run_redis
 from rafthttp import form_cluster
 
 Work: TypeAlias = Callable[[dict[str, str]], Client]
@@ -116,12 +116,8 @@ def start_redis(stack: ExitStack, directory: Path) -> int:
     Raises:
         MissingPeerError: Redis is not installed.
     """
-    (port,) = free_ports(1)
-    command = [redis_program(needs_waitaof=False), "--bind", "127.0.0.1", "--port", str(port)]
-    command += ["--dir", str(directory), "--save", "", "--appendonly", "yes"]
-    stack.callback(stack.enter_context(services.quiet([*command, "--appendfsync", "always"])).kill)
-    wait_until(lambda: any(directory.glob("appendonly*")), "the start of Redis")
-    return port
+    options = ["--appendonly", "yes", "--appendfsync", "always"]
+    return stack.enter_context(run_redis(redis_program(needs_waitaof=False), directory, options))
 
 
 def redis_program(*, needs_waitaof: bool) -> str:

@@ -1,11 +1,13 @@
 """Every test here starts real processes; they are gone when it ends."""
 
+import shutil
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
+from harness.redis_server import run_redis
 from harness.servers.processes import ServeCluster, serve_cluster
 
 ClusterFactory = Callable[..., ServeCluster]
@@ -41,3 +43,13 @@ def patient_cluster(clusters: ClusterFactory) -> ServeCluster:
     made.is_patient = True
     made.start_all()
     return made
+
+
+@pytest.fixture
+def redis_url(tmp_path: Path) -> Iterator[str]:
+    """The URL of an empty Redis, without a database number."""
+    program = shutil.which("redis-server")
+    if program is None:
+        pytest.skip("THE ADAPTERS ARE NOT COMPARED WITH REDIS: redis-server is not installed")
+    with run_redis(program, tmp_path) as port:
+        yield f"redis://127.0.0.1:{port}"

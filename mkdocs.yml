@@ -67,9 +67,10 @@ nav:
       - how-to/building/run-a-task.md
       - how-to/building/broadcast.md
       - how-to/building/coming-from-redis.md
-      - how-to/building/replace-redis.md
+      - how-to/building/use-the-cache.md
       - how-to/building/use-celery.md
       - how-to/building/use-django-tasks.md
+      - how-to/building/use-channels.md
       - how-to/building/retry-safely.md
       - how-to/building/test-your-application.md
       - how-to/building/release-a-change.md
@@ -87,6 +88,7 @@ nav:
           - how-to/operating/queues.md
           - how-to/operating/restart-one-by-one.md
           - how-to/operating/upgrade.md
+          - how-to/operating/upgrade-early-releases.md
           - how-to/operating/back-up.md
           - how-to/operating/change-servers.md
           - how-to/operating/autopilot.md
@@ -116,18 +118,17 @@ nav:
       - reference/errors.md
       - reference/adapters.md
       - reference/environment.md
-      - reference/settings.md
       - Command line: reference/command-line.md
       - HTTP API: reference/key-value-api.md
       - reference/metrics-and-logs.md
       - reference/servers.md
-      - reference/roles.md
       - reference/your-process.md
       - reference/state-machines.md
       - reference/values.md
       - reference/locks-and-jobs.md
       - reference/cache.md
       - reference/queues.md
+      - reference/celery.md
       - reference/workers.md
       - reference/formats.md
       - reference/glossary.md

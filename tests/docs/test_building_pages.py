@@ -19,7 +19,7 @@ STATE = "docs/how-to/building/share-state.md"
 TASK = "docs/how-to/building/run-a-task.md"
 TESTS = "docs/how-to/building/test-your-application.md"
 WORKERS = "docs/how-to/building/use-workers.md"
-CACHE = "docs/how-to/building/replace-redis.md"
+CACHE = "docs/how-to/building/use-the-cache.md"
 
 
 def follow(directory, program, console):

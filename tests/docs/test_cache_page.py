@@ -13,7 +13,7 @@ from rafthttp.contrib.outages import Outage
 
 pytestmark = pytest.mark.usefixtures("own_adapters")
 
-PAGE = "docs/how-to/building/replace-redis.md"
+PAGE = "docs/how-to/building/use-the-cache.md"
 
 FASTAPI_APP = """
 import rafthttp.contrib.limits

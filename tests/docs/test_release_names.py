@@ -10,6 +10,7 @@ from harness.pages import Terminal, block
 from harness.releases import NUMBERS, ROOT, Library, build, name_of
 
 UPGRADE = "docs/how-to/operating/upgrade.md"
+EARLY_UPGRADE = "docs/how-to/operating/upgrade-early-releases.md"
 VERSION = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]["version"]
 
 
@@ -30,7 +31,8 @@ def test_the_changelog_has_a_section_for_each_release_and_for_this_version():
 
 def test_the_upgrade_page_and_the_security_policy_name_the_same_releases():
     numbers = list(reversed(NUMBERS.values()))
-    assert re.findall(r"(?m)^## From (\S+)", (ROOT / UPGRADE).read_text("utf-8")) == numbers
+    text = "".join((ROOT / page).read_text("utf-8") for page in (UPGRADE, EARLY_UPGRADE))
+    assert re.findall(r"(?m)^## From (\S+)", text) == numbers
     assert re.findall(r"\d+\.\d+", (ROOT / "SECURITY.md").read_text("utf-8")) == numbers[:1]
 
 

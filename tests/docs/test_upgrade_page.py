@@ -9,7 +9,7 @@ from harness.first_service import first_service
 from harness.pages import Terminal, block
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 
-UPGRADE = "docs/how-to/operating/upgrade.md"
+UPGRADE = "docs/how-to/operating/upgrade-early-releases.md"
 
 
 @pytest.mark.slow

@@ -340,9 +340,9 @@ async def test_bad_names_and_messages_are_refused_before_anything_is_sent():
 @pytest.mark.parametrize(
     ("config", "text"),
     [
-        ({"hosts": []}, "hosts of Redis"),
-        ({"members": "redis://cache"}, "hosts of Redis"),
-        ({"symmetric_encryption_keys": []}, "no option symmetric_encryption_keys"),
+        ({"hosts": [("cache", 6379)]}, "that of Redis"),
+        ({"members": "redis://cache"}, "that of Redis"),
+        ({"symmetric_encryption_keys": ["a"]}, "no option symmetric_encryption_keys"),
         ({"prefix": "a/b"}, "no slash"),
         ({"capacity": 0}, "capacity is 0"),
         ({"channel_capacity": {"a": "9"}}, "capacity is '9'"),

@@ -61,8 +61,8 @@ async def lifespan(app):
 def test_equal_arguments_share_their_clients():
     assert cluster_for("a:1, b:2", timeout=1) is cluster_for(["a:1", "b:2"], timeout=1)
     assert cluster_for("") is cluster_for(None) is not cluster_for(None, timeout=1)
-    with pytest.raises(ConfigError, match="time_out"):
-        cluster_for(None, time_out=1)
+    with pytest.raises(ConfigError, match="timeout"):
+        cluster_for(None, timeout="soon")
 
 
 def test_a_node_is_found_also_after_a_call_without_one(no_test):

@@ -381,7 +381,7 @@ async def test_an_outage_fails_the_request_and_logs_nobody_out(monkeypatch):
 @pytest.mark.parametrize(
     ("options", "text"),
     [
-        ({"MAX_ENTRIES": 5}, "no option MAX_ENTRIES; the options are namespace, size_max, stale"),
+        ({"SSL": True}, "the option tls"),
         ({"STALE": "false"}, "True or False"),
         ({"local_reads": "0"}, "LOCAL_READS is '0'; it must be True or False"),
         ({"NAMESPACE": ""}, "must be text"),

@@ -219,9 +219,8 @@ def test_options_come_from_the_query_and_from_keywords(
 @pytest.mark.parametrize(
     ("rest", "keywords", "message"),
     [
-        ("?name=a", {}, "no option name; the options are namespace, size_max, .*timeout"),
-        ("", {"socket_timeout": 3}, "no option socket_timeout"),
-        ("a:1/0", {}, "a path"),
+        ("?ssl=true", {}, "the option tls"),
+        ("a:1/0/1", {}, "where APP has"),
         (":secret@a:1", {}, "^(?!.*secret).*a password"),
         ("?timeout=soon", {}, "timeout"),
         ("?timeout=0", {}, "timeout"),

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from rafthttp.contrib import signing
 from rafthttp.contrib.clients import cluster_for, never_definite
-from rafthttp.contrib.options import refuse_unknown_options
+from rafthttp.contrib.options import qualify_name, read_settings
 from rafthttp.contrib.plans import (
     delete_keys,
     delete_matching_keys,
@@ -36,17 +36,6 @@ __all__ = ["Cache"]
 
 _log: Final = BoundedLog(logging.getLogger("rafthttp.contrib.cachelib"))
 
-_OPTIONS: Final = (
-    "secret_key",
-    "default_timeout",
-    "namespace",
-    "size_max",
-    "key_prefix",
-    "members",
-    "ignore_delete_many_errors",
-    "local_reads",
-)
-
 
 class Cache(BaseCache):
     """The keys of one namespace. A call raises `RaftError` if the cluster fails.
@@ -57,7 +46,7 @@ class Cache(BaseCache):
         namespace: `clear` empties it, so give sessions their own.
         size_max: its limit.
         key_prefix: begins each key. `clear` spares others, and keys beyond 1,024 characters.
-        members: their addresses. By default they are found as for Django's cache.
+        members: their URL or addresses. By default they are found as for Django's cache.
         ignore_delete_many_errors: that of `cachelib`.
         local_reads: whether a member's host reads shared memory; as for `node.cache.namespace`.
         options: These are the options of the connection, which all adapters share.
@@ -86,13 +75,16 @@ class Cache(BaseCache):
     ) -> None:
         if not secret_key or not isinstance(secret_key, str | bytes):
             raise ConfigError("secret_key must be text or bytes, such as Flask's app.secret_key")
-        refuse_unknown_options(options, _OPTIONS)
+        settings = read_settings("cachelib", members, options, ("local_reads",))
+        namespace = qualify_name(namespace, settings.app)
+        if not settings.options.get("local_reads", True):
+            local_reads = False
         super().__init__(default_timeout, ignore_delete_many_errors)
         secret = secret_key.encode() if isinstance(secret_key, str) else secret_key
         self._signer = signing.Signer(lambda: secret)
         self._name = namespace
         self.key_prefix = key_prefix or ""
-        self._keys = cluster_for(members, **options).blocking.namespace(
+        self._keys = cluster_for(settings.members, **settings.connection).blocking.namespace(
             namespace, size_max=size_max, local_reads=local_reads
         )
         self._internals = self._keys.internals

@@ -14,16 +14,13 @@ import logging
 import time
 from contextlib import suppress
 from typing import Any, Final, TypeVar
-from urllib.parse import parse_qsl
 
 from rafthttp.contrib.clients import cluster_for, cluster_in_memory, expect_blocked_loop
-from rafthttp.contrib.options import (
-    split_options,
-)
+from rafthttp.contrib.options import qualify_name, read_settings
 from rafthttp.features.cache.records import INTEGER_MAX
 from rafthttp.features.cache.requests import Request, Requests
 from rafthttp.features.cache.windows import MovingWindow, SlidingWindow
-from rafthttp.raft.errors import ConfigError, RaftHttpError
+from rafthttp.raft.errors import RaftHttpError
 from rafthttp.raft.support.bounded_log import BoundedLog
 from rafthttp.raft.support.inputs import parse_switch
 from rafthttp.state.expiring import TTL_SECONDS_MAX
@@ -58,14 +55,14 @@ class _Base:
     """What both storages share: their settings, and the requests for their calls."""
 
     def __init__(self, uri: str | None = None, **options: Any) -> None:
-        members, query = _split_uri(uri or "")
-        options, connection = split_options(query | options, _OPTIONS)
+        members, app, options, connection = read_settings("limits", uri, options, _OPTIONS)
         super().__init__()
         wrap_exceptions = options.get("wrap_exceptions", False)
         if isinstance(wrap_exceptions, str):
             wrap_exceptions = parse_switch(wrap_exceptions, "wrap_exceptions")
         self.wrap_exceptions = bool(wrap_exceptions)
-        self._requests = Requests.of(options.get("namespace", "limits"), options.get("size_max"))
+        namespace = qualify_name(options.get("namespace", "limits"), app)
+        self._requests = Requests.of(namespace, options.get("size_max"))
         if "+memory://" in (uri or "").lower():
             self._cluster = cluster_in_memory()
             self._checks = self._cluster
@@ -295,15 +292,3 @@ def _sliding(window: SlidingWindow, expiry: float) -> tuple[int, float, int, flo
     previous_ttl = left if window.previous else 0.0
     current_ttl = left + expiry if window.previous or window.current else 0.0
     return window.previous, previous_ttl, window.current, current_ttl
-
-
-def _split_uri(uri: str) -> tuple[str, dict[str, Any]]:
-    """Return the members in a URI, and the options in its query."""
-    location, _, query = uri.strip().partition("://")[2].partition("?")
-    members, _, path = location.partition("/")
-    if "@" in members or path:
-        raise ConfigError(
-            "the URI of the storage has a user, a password or a path. Write rafthttp:// or"
-            " rafthttp://HOST:PORT,HOST:PORT, and use the options key_file, namespace and path"
-        )
-    return members, dict(parse_qsl(query, keep_blank_values=True))

@@ -380,7 +380,7 @@ def test_each_alias_has_its_own_queues():
 @pytest.mark.parametrize(
     ("options", "text"),
     [
-        ({"URL": ""}, "no option URL"),
+        ({"SSL": True}, "the option tls"),
         ({"result_ttl": 0}, "RESULT_TTL"),
         ({"RESULT_TTL": None}, "RESULT_TTL"),
         ({"RESULT_SIZE_MAX": "much"}, "much"),

@@ -7,17 +7,11 @@ on one cluster apart, as a virtual host of RabbitMQ or a database of Redis does.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Any
 
 from rafthttp.contrib.clients import AdapterCluster, cluster_for
-from rafthttp.contrib.options import select_connection_options
-from rafthttp.http.address_lists import parse_addresses, split_list
-from rafthttp.raft.errors import ConfigError
-
-_SCHEME: Final = "rafthttp://"
-_ENTRY: Final = re.compile(r"(?P<member>[^/?#@]*)/*(?P<app>[\w.-]{0,64})/*", re.ASCII)
+from rafthttp.contrib.options import parse_location, read_settings, select_connection_options
 
 
 def cluster_of(url: str | None, options: Mapping[str, Any] | None = None) -> AdapterCluster:
@@ -30,35 +24,11 @@ def cluster_of(url: str | None, options: Mapping[str, Any] | None = None) -> Ada
     Raises:
         ConfigError: the URL or an option is not valid.
     """
-    members, _ = _parse_url(url)
-    return cluster_for(members, **select_connection_options(options or {}))
+    settings = read_settings("Celery's URL", url, select_connection_options(options or {}))
+    return cluster_for(settings.members, **settings.connection)
 
 
 def prefix_of(url: str | None) -> str:
     """Return how the names of a URL's application begin: `celery/`, or `celery/APP/`."""
-    _, app = _parse_url(url)
+    app = parse_location(url).app
     return f"celery/{app}/" if app else "celery/"
-
-
-def _parse_url(url: str | None) -> tuple[list[str], str]:
-    """Return a URL's distinct members, and the name of its application, which may be empty."""
-    members: list[str] = []
-    apps: set[str] = set()
-    for entry in split_list(url or (), "Celery's URL"):
-        parts = _ENTRY.fullmatch(entry.removeprefix(_SCHEME))
-        if parts is None:
-            # A login or a query may hold a secret, which the error must not show.
-            shown = re.sub(r"(?<=//).*@|^[^/]*@|(?<=\?).*", "...", entry)
-            raise ConfigError(
-                f"Celery's URL has {shown!r:.200}; write {_SCHEME}[HOST:PORT,...][/APP], where APP"
-                " has up to 64 letters, digits, dots, dashes and underscores. A key and TLS belong"
-                " in the transport options key_file and tls"
-            )
-        if parts["member"]:
-            members.append(parts["member"])
-        if parts["app"]:
-            apps.add(parts["app"])
-    if len(apps) > 1:
-        raise ConfigError(f"Celery's URL names several applications: {', '.join(sorted(apps))}")
-    parse_addresses(members, "Celery's URL")
-    return list(dict.fromkeys(members)), "".join(apps)

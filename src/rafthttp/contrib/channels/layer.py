@@ -24,11 +24,12 @@ from rafthttp.client.client import AsyncClient
 from rafthttp.client.features.queues import get_listener_loop
 from rafthttp.contrib.channels.encoding import decode_message, encode_dict_message, encode_message
 from rafthttp.contrib.channels.feed import LayerFeed
+from rafthttp.contrib.channels.hosts import parse_hosts
 from rafthttp.contrib.channels.inboxes import Broadcast, Inboxes, current_channel
 from rafthttp.contrib.channels.logs import log, warn_of_full_channel
 from rafthttp.contrib.channels.readers import ReaderPool
 from rafthttp.contrib.clients import cluster_for
-from rafthttp.contrib.options import is_redis_location, refuse_unknown_options
+from rafthttp.contrib.options import qualify_name, read_settings
 from rafthttp.features.cache.requests import Requests
 from rafthttp.features.cache.scans import Scanner, escaped
 from rafthttp.features.queues import calls
@@ -40,7 +41,6 @@ from rafthttp.raft.support.green_threads import thread_lock
 
 _RECEIPT_SECONDS: Final = 1.0
 """A sender waits at most this long for its broadcast to come back to its own process."""
-_OPTIONS: Final = ("members", "prefix", "expiry", "group_expiry", "capacity", "channel_capacity")
 
 
 class _ProcessState:
@@ -67,6 +67,7 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
 
     Args:
         members: The members have these addresses. By default, they are found as for the cache.
+        hosts: This list has the members' URL, as for channels_redis. It replaces `members`.
         prefix: Layers with different prefixes share no channels or groups.
         expiry: A message is dropped if it is still unread this long after it was sent.
         group_expiry: A channel stays in a group for this long after its latest `group_add`.
@@ -76,7 +77,7 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
         options: These are the options of the connection, which all adapters share.
 
     Raises:
-        ImproperlyConfigured: an argument is unknown or not valid.
+        ImproperlyConfigured: an argument is not valid.
     """
 
     extensions: ClassVar = ["groups", "flush"]
@@ -89,6 +90,7 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
         self,
         members: str | Sequence[str] | None = None,
         *,
+        hosts: str | Sequence[Any] | None = None,
         prefix: str = "asgi",
         expiry: Duration = 60,
         group_expiry: Duration = 86400,
@@ -97,15 +99,19 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
         **options: Any,
     ) -> None:
         try:
-            _check_settings(members, prefix, capacity, channel_capacity or {}, options)
+            if hosts and members:
+                raise ConfigError("CONFIG has both hosts and members. Remove one of them")
+            urls, host_options = parse_hosts(hosts or ())
+            settings = read_settings("CHANNEL_LAYERS", urls or members, host_options | options)
+            _check_settings(prefix, capacity, channel_capacity or {})
             super().__init__(_parse_lifetime(expiry, "expiry"), capacity)
             self.channel_capacity = self.compile_capacities(channel_capacity or {})
             self.group_expiry = _parse_lifetime(group_expiry, "group_expiry")
-            self._cluster = cluster_for(members, **options)
+            self._cluster = cluster_for(settings.members, **settings.connection)
         except (ConfigError, TypeError) as error:
             raise ImproperlyConfigured(f"CHANNEL_LAYERS: {error}") from error
         self.prefix = prefix
-        self._topic = LAYER_PREFIX + prefix
+        self._topic = LAYER_PREFIX + qualify_name(prefix, settings.app)
         self._memberships = self._cluster.on_loop.namespace(self._topic)
         """Each plain channel in a group has the key `GROUP/CHANNEL` in this cache."""
         self._processes: dict[int, _ProcessState] = {}
@@ -298,17 +304,8 @@ def _is_plain(channel: str) -> bool:
     return "!" not in channel
 
 
-def _check_settings(
-    members: object,
-    prefix: object,
-    capacity: object,
-    channel_capacity: object,
-    options: Mapping[str, Any],
-) -> None:
-    """Raise `ConfigError` if the layer's `CONFIG` is not valid, or is still meant for Redis."""
-    if "hosts" in options or is_redis_location(members):
-        raise ConfigError("CONFIG still names the hosts of Redis. Remove them, or list `members`")
-    refuse_unknown_options(options, _OPTIONS)
+def _check_settings(prefix: object, capacity: object, channel_capacity: object) -> None:
+    """Raise `ConfigError` if the layer's `CONFIG` is not valid."""
     if not (isinstance(prefix, str) and re.fullmatch(r"[^/]{1,100}", prefix)):
         raise ConfigError(f"prefix is {prefix!r}; it must have 1 to 100 characters, and no slash")
     if not isinstance(channel_capacity, Mapping):

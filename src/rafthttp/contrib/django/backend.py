@@ -17,10 +17,7 @@ from rafthttp.contrib.django import plans
 from rafthttp.contrib.django.calls import Calls
 from rafthttp.contrib.django.layout import Layout
 from rafthttp.contrib.django.locks import CacheLock
-from rafthttp.contrib.options import (
-    is_redis_location,
-    split_options,
-)
+from rafthttp.contrib.options import read_settings
 from rafthttp.contrib.plans import (
     Plan,
     run_plan,
@@ -40,7 +37,7 @@ class Cache(BaseCache):
 
         CACHES = {"default": {"BACKEND": "rafthttp.contrib.django.Cache"}}
 
-    `LOCATION` lists the members. Without it, they are found as `Client()` finds them.
+    `LOCATION` is the members' URL. Without it, they are found as `Client()` finds them.
 
     The keys are in four namespaces, so that one kind cannot evict another: `django/sessions`,
     `django/counters` (REST framework and django-ratelimit), `django/pages` (also fragments of
@@ -66,24 +63,22 @@ class Cache(BaseCache):
     - The options of the connection, such as `CALL_TIMEOUT`, which all adapters share.
 
     Raises:
-        ImproperlyConfigured: an option is unknown or not valid.
+        ImproperlyConfigured: an option is not valid.
     """
 
     def __init__(self, location: str | list[str] | None, params: dict[str, Any]) -> None:
         super().__init__(params)
         try:
-            options, connection = split_options(params.get("OPTIONS", {}), _OPTIONS)
+            members, app, options, connection = read_settings(
+                "CACHES", location, params.get("OPTIONS", {}), _OPTIONS
+            )
             if "LOCAL_READS" in params:
                 raise ConfigError("move LOCAL_READS into OPTIONS")
-            if is_redis_location(location):
-                raise ConfigError(
-                    "LOCATION is still that of Redis. Remove it, or list the members there"
-                )
             ignores = options.pop("ignore_exceptions", False)
             if not isinstance(ignores, bool):
                 raise ConfigError(f"IGNORE_EXCEPTIONS is {ignores!r}; it must be True or False")
-            layout = Layout(self.key_prefix, **options)
-            self._cluster = self._open(location, connection)
+            layout = Layout(self.key_prefix, app=app, **options)
+            self._cluster = self._open(members, connection)
         except (ConfigError, TypeError, OverflowError) as error:
             raise ImproperlyConfigured(f"CACHES: {error}") from error
         self._blocking = self._cluster.blocking.internals
@@ -329,7 +324,7 @@ class MemoryCache(Cache):
 
         CACHES = {"default": {"BACKEND": "rafthttp.contrib.django.MemoryCache"}}
 
-    It never asks a real member. It takes the `OPTIONS` of `Cache`, and ignores `LOCATION` and the
+    It never asks a real member. It takes the `OPTIONS` of `Cache`, and ignores addresses and the
     arguments of `Client`.
     """
 

@@ -11,6 +11,7 @@ from typing import Any, Final, NamedTuple
 from django.apps import apps
 from django.conf import settings
 
+from rafthttp.contrib.options import qualify_name
 from rafthttp.contrib.signing import hashed, storable
 from rafthttp.features.cache.requests import Requests
 from rafthttp.raft.errors import ConfigError
@@ -57,7 +58,10 @@ class Layout:
         size_max: Any = None,
         stale: Any = False,
         local_reads: Any = True,
+        *,
+        app: str = "",
     ) -> None:
+        self._app = app
         self._given_namespace = namespace
         if namespace is None:
             namespace = _default_namespace(key_prefix)
@@ -69,8 +73,13 @@ class Layout:
         sizes = size_max if isinstance(size_max, Mapping) else dict.fromkeys(_KINDS, size_max)
         if unknown := [kind for kind in sizes if kind not in _KINDS]:
             raise ConfigError(f"SIZE_MAX names {unknown[0]!r}; it may name {', '.join(_KINDS)}")
+        # The end of a name decides its pool, so one application never evicts another's keys.
         self.spaces = [
-            Requests.of(f"{namespace}/{kind}", sizes.get(kind), local_reads and kind != "counters")
+            Requests.of(
+                qualify_name(f"{namespace}/{kind}", app),
+                sizes.get(kind),
+                local_reads and kind != "counters",
+            )
             for kind in _KINDS
         ]
         self._stale = stale
@@ -80,7 +89,7 @@ class Layout:
 
     def of_prefix(self, key_prefix: str) -> Layout:
         """Return the namespaces that another `KEY_PREFIX` has. Their limits stay as they are."""
-        return Layout(key_prefix, self._given_namespace)
+        return Layout(key_prefix, self._given_namespace, app=self._app)
 
     def place(self, given: str, made: str) -> Place:
         """Return the place of a key, from its text before and after `KEY_FUNCTION`."""

@@ -29,7 +29,7 @@ from rafthttp.contrib.django.tasks_api import (
     signals,
 )
 from rafthttp.contrib.django.tasks_results import Record, ResultStore
-from rafthttp.contrib.options import split_options
+from rafthttp.contrib.options import qualify_name, read_settings
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.running import claim_room
 from rafthttp.raft.errors import ConfigError, EntryTooLargeError, RaftError
@@ -89,7 +89,7 @@ class Tasks(BaseTaskBackend):
         INSTALLED_APPS = [..., "rafthttp.contrib.django"]
         TASKS = {"default": {"BACKEND": "rafthttp.contrib.django.Tasks"}}
 
-    `LOCATION` lists the members. Without it, they are found as the cache finds them.
+    `LOCATION` is the members' URL. Without it, they are found as the cache finds them.
 
     `OPTIONS` may have these, in upper or lower case:
 
@@ -101,7 +101,7 @@ class Tasks(BaseTaskBackend):
     - The options of the connection, such as `CALL_TIMEOUT`, which all adapters share.
 
     Raises:
-        ImproperlyConfigured: an option is unknown or not valid.
+        ImproperlyConfigured: an option is not valid.
     """
 
     supports_defer = True
@@ -113,14 +113,17 @@ class Tasks(BaseTaskBackend):
         super().__init__(alias, params)
         default_namespace = "django" if alias == "default" else f"django/{alias}"
         try:
-            options, connection = split_options(self.options, _OPTIONS)
-            queue_prefix = f"{options.get('namespace', default_namespace)}/"
+            members, app, options, connection = read_settings(
+                "TASKS", params.get("LOCATION"), self.options, _OPTIONS
+            )
+            namespace = qualify_name(options.get("namespace", default_namespace), app)
+            queue_prefix = f"{namespace}/"
             ttl_seconds = seconds_of(
                 options.get("result_ttl", _DEFAULT_RESULT_TTL_SECONDS), "RESULT_TTL"
             )
             if not 0 < ttl_seconds <= TTL_SECONDS_MAX:
                 raise ConfigError(f"RESULT_TTL must be above 0, and at most {TTL_SECONDS_MAX} s")
-            cluster = cluster_for(params.get("LOCATION"), **connection)
+            cluster = cluster_for(members, **connection)
             cache = cluster.for_results.namespace(
                 f"{queue_prefix}tasks", size_max=options.get("result_size_max")
             )

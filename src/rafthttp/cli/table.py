@@ -22,7 +22,7 @@ class Command(NamedTuple):
 
 
 COMMANDS: Final = {
-    "member": Command("commands.member", "Run your application's member, and its web server."),
+    "member": Command("commands.member", "Run a member, by itself or with your application."),
     "worker": Command("commands.member", "Run your application's tasks, apart from its member."),
     "reload": Command("commands.member", "Make a running `member` or `worker` load new code."),
     "dev": Command("commands.dev", "Run your application as several processes, to try failures."),

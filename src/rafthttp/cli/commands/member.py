@@ -7,9 +7,11 @@ import signal
 from argparse import Namespace
 from ipaddress import ip_network
 
+from rafthttp.cli.member_settings import add_member_settings
 from rafthttp.cli.options import add_token_file, file_path, number_between, one_address, seconds
 from rafthttp.cli.output import CommandFailedError, ExitCode, out
 from rafthttp.cli.parser import Parser
+from rafthttp.cli.standalone import complete_options
 from rafthttp.features.jobs.task_settings import STOP_SECONDS, STOP_TIMEOUT, parse_stop_timeout
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.inputs import unquoted
@@ -17,11 +19,16 @@ from rafthttp.raft.support.inputs import unquoted
 
 def member_options(parser: Parser) -> None:
     """Add the options."""
-    parser.usage = "%(prog)s MODULE:NODE [options] [-- COMMAND ...]"
-    parser.argument("target", "MODULE:NODE", "the node, such as shop.raft:node", _target)
+    parser.usage = "%(prog)s [MODULE:NODE] [options] [-- COMMAND ...]"
+    text = (
+        "your application's node, such as shop.raft:node. Without it, the member needs --listen,"
+        " and serves the cache, locks, queues and broadcasts"
+    )
+    parser.argument("target", "MODULE:NODE", text, _target, required=False)
     parser.command("a web server or a script, which starts once the member can be attached to")
     text = "a port of the member's own, for other members, probes, metrics and the dashboard"
     parser.option("--listen", "HOST:PORT", text, one_address)
+    add_member_settings(parser)
     text = "the directory of the application. A link in it is followed again at each HUP"
     parser.option("--chdir", "DIR", text, file_path)
     text = "how long the member may be blocked before it is replaced"
@@ -38,12 +45,16 @@ def member(options: Namespace) -> int:
     _check_watchdog(options)
     if options.allow and options.listen is None:
         raise CommandFailedError("--allow needs --listen", ExitCode.USAGE)
+    announcement = complete_options(options) if options.target is None else None
+    _export_settings(options)
     signal.signal(signal.SIGTERM, _exit)  # the first process of a container would ignore it
+    from rafthttp.host.protocol.messages import STANDALONE_TARGET
     from rafthttp.node.supervision.supervisor import supervise
 
     return supervise(
-        options.target,
+        options.target or STANDALONE_TARGET,
         options.command,
+        announcement=announcement,
         directory=None if options.chdir is None else os.fspath(options.chdir),
         watchdog=options.watchdog,
         listen=options.listen,
@@ -52,6 +63,19 @@ def member(options: Namespace) -> int:
         token_file=None if options.token_file is None else os.path.abspath(options.token_file),
         allow=tuple(options.allow),
     )
+
+
+def _export_settings(options: Namespace) -> None:
+    """Put the options into the environment, from which the member and the command read them."""
+    if options.members is not None:
+        os.environ["RAFTHTTP_MEMBERS"] = options.members
+    if options.advertise is not None:
+        os.environ["RAFTHTTP_ADDRESS"] = options.advertise
+    paths = {"RAFTHTTP_DATA_DIR": options.data_dir, "RAFTHTTP_SECRET_FILE": options.secret_file}
+    for variable, path in paths.items():
+        if path is not None:
+            # An application's relative path begins in its own directory, which --chdir may name.
+            os.environ[variable] = os.fspath(path) if options.target else os.path.abspath(path)
 
 
 def worker_options(parser: Parser) -> None:

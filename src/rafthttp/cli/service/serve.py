@@ -10,13 +10,17 @@ from dataclasses import fields
 from typing import TYPE_CHECKING, Final
 
 from rafthttp import RaftHttpError
+from rafthttp.cli.member_settings import (
+    add_member_settings,
+    is_loopback,
+    list_missing_options,
+    read_advertise,
+)
 from rafthttp.cli.options import (
     add_path,
-    add_secret_file,
     add_timeout,
     add_tls,
     add_token_file,
-    file_path,
     host_and_port,
     number,
     one_address,
@@ -61,10 +65,7 @@ def _add_cluster_options(parser: Parser) -> None:
     text = "the name of this node. Never give it to another one"
     option("--id", "ID", text, word, variable="RAFTHTTP_ID", required=True)
     option("--listen", "HOST:PORT", "the address to serve on", required=True)
-    text = "the address that other nodes connect to; by default that of --listen"
-    option("--advertise", "HOST:PORT", text, variable="RAFTHTTP_ADDRESS")
-    text = "the addresses of all nodes, this one included. The same on all, at every start"
-    option("--members", "HOST:PORT,...", text, variable="RAFTHTTP_MEMBERS")
+    add_member_settings(parser)
     text = "how long a new node must be healthy before it gets its vote"
     option("--server-stabilization-time", "DURATION", text, seconds, 0.0)
     switch("--cleanup-dead-servers", "remove dead nodes from the cluster")
@@ -78,7 +79,6 @@ def _add_cluster_options(parser: Parser) -> None:
 
 def _add_data_options(parser: Parser) -> None:
     option = parser.option
-    option("--data-dir", "DIR", "where to keep the data", file_path, variable="RAFTHTTP_DATA_DIR")
     parser.switch("--in-memory", "keep nothing on disk")
     option("--snapshot-threshold", "COUNT", "take a snapshot after this many entries", number, 8192)
     text = "take a snapshot after this many bytes of writes"
@@ -92,7 +92,6 @@ def _add_data_options(parser: Parser) -> None:
 
 
 def _add_security_options(parser: Parser) -> None:
-    add_secret_file(parser, "the secret that only members have (`rafthttp secret` prints one)")
     add_token_file(parser, "the tokens to accept, one a line")
     text = "a network that may connect"
     parser.option("--allow", "CIDR", text, split_list, (), variable="RAFTHTTP_ALLOW", repeated=True)
@@ -171,7 +170,7 @@ def _checked(options: Namespace) -> ServeOptions:
     values = vars(options) | {
         "node_id": options.id,
         "listen": (host, port),
-        "advertise": listen if advertise is None else _checked_advertise(advertise),
+        "advertise": listen if advertise is None else read_advertise(advertise),
         "members": members,
         "root_path": options.root_path.rstrip("/"),
         "token": token,
@@ -212,48 +211,13 @@ def _missing_for_others(
     listen: str, host: str, advertise: str | None, *, guarded: bool, no_secret: bool
 ) -> str | None:
     """Name the options that are missing although other machines can connect."""
-    wants: list[str] = []
-    if advertise is None and _is_unspecified(host):
-        wants.append(
-            f"--listen {listen} names no host: give --advertise HOST:PORT, where the other"
-            " nodes reach this one"
-        )
-    if no_secret and not _is_loopback(host):
-        wants.append(
-            "members on other machines need the same secret: give --secret-file FILE"
-            " (`rafthttp secret` prints a secret)"
-        )
-    if not guarded and not _is_loopback(host):
+    wants = list_missing_options(listen, advertise, lacks_secret=no_secret)
+    if not guarded and not is_loopback(host):
         wants.append(
             f"{listen} can be reached from other machines: give --token-file, --allow"
             " or --tls-ca, or --insecure to accept everybody"
         )
     return "; and ".join(wants) or None
-
-
-def _checked_advertise(advertise: str) -> str:
-    advertise = one_address(advertise, "--advertise")
-    host, _ = host_and_port(advertise)
-    if _is_unspecified(host):
-        raise CommandFailedError(
-            f"--advertise {advertise} names no host: give the one at which the other nodes"
-            " reach this one"
-        )
-    return advertise
-
-
-def _is_unspecified(host: str) -> bool:
-    try:
-        return ipaddress.ip_address(host).is_unspecified
-    except ValueError:
-        return False
-
-
-def _is_loopback(host: str) -> bool:
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return host.lower() == "localhost"
 
 
 def _parse_network(text: str) -> Network:

@@ -101,6 +101,10 @@ class Welcome(msgspec.Struct, frozen=True):
     column: int = 0
 
 
+STANDALONE_TARGET: Final = "rafthttp.node.standalone:node"
+"""The `Supervision.target` of a member without an application. Another process imports it."""
+
+
 class Supervision(msgspec.Struct, frozen=True):
     """What `rafthttp member` orders of a member process, or `rafthttp worker` of a task worker.
 

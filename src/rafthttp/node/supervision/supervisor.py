@@ -73,6 +73,7 @@ def supervise(
     *,
     directory: str | None,
     watchdog: float,
+    announcement: str | None = None,
     **port: Any,
 ) -> int:
     """Run until the command has ended, or without one until a signal. Return the exit code.
@@ -82,6 +83,7 @@ def supervise(
         command: the program to run and its arguments; may be empty.
         directory: the working directory, whose links are followed again at each HUP.
         watchdog: for how many seconds the member may be blocked.
+        announcement: the text to print once the first member serves.
         port: the fields of `Supervision` about the member's own port.
 
     Raises:
@@ -102,7 +104,8 @@ def supervise(
     )
 
     async def run() -> int:
-        return await _MemberSupervisor(supervision, command, unresolved_directory, watchdog).run()
+        supervisor = _MemberSupervisor(supervision, command, unresolved_directory, watchdog)
+        return await supervisor.run(announcement)
 
     return asyncio.run(run())
 
@@ -149,7 +152,7 @@ class _MemberSupervisor:
         signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGHUP])  # see `cli.main`
         loop.add_signal_handler(signal.SIGURG, self._keeper.note_worker)  # see `tell_supervisor`
 
-    async def run(self) -> int:
+    async def run(self, announcement: str | None) -> int:
         """Start the member and then the command, wait for the end, and return the exit code.
 
         If the member cannot be kept running, stop the command and raise that error.
@@ -162,6 +165,9 @@ class _MemberSupervisor:
             if self._stop_signal.done():
                 return SIGNAL_EXIT_BASE + self._stop_signal.result() if self._command_line else 0
             if not keeping.done():
+                if announcement is not None:
+                    with suppress(OSError):  # nobody reads the output
+                        print(announcement, flush=True)  # noqa: T201 - for the operator
                 if self._command_line:
                     code = self._start_command()
                     if code != 0:

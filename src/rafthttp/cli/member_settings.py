@@ -1,0 +1,65 @@
+"""The options that `serve` and `member` share: address, members, data and secret."""
+
+from __future__ import annotations
+
+import ipaddress
+
+from rafthttp.cli.options import add_secret_file, file_path, host_and_port, one_address
+from rafthttp.cli.output import CommandFailedError
+from rafthttp.cli.parser import Parser
+
+
+def add_member_settings(parser: Parser) -> None:
+    """Add `--advertise`, `--members`, `--data-dir` and `--secret-file`."""
+    option = parser.option
+    text = "the address that other nodes connect to; by default that of --listen"
+    option("--advertise", "HOST:PORT", text, variable="RAFTHTTP_ADDRESS")
+    text = "the addresses of all nodes, this one included. The same on all, at every start"
+    option("--members", "HOST:PORT,...", text, variable="RAFTHTTP_MEMBERS")
+    option("--data-dir", "DIR", "where to keep the data", file_path, variable="RAFTHTTP_DATA_DIR")
+    add_secret_file(parser, "the secret that only members have (`rafthttp secret` prints one)")
+
+
+def list_missing_options(listen: str, advertise: str | None, *, lacks_secret: bool) -> list[str]:
+    """Return a sentence for each option without which members on other machines cannot connect."""
+    host, _ = host_and_port(listen)
+    missing: list[str] = []
+    if advertise is None and is_unspecified(host):
+        missing.append(
+            f"--listen {listen} names no host: give --advertise HOST:PORT, where the other"
+            " nodes reach this one"
+        )
+    if lacks_secret and not is_loopback(host):
+        missing.append(
+            "members on other machines need the same secret: give --secret-file FILE"
+            " (`rafthttp secret` prints a secret)"
+        )
+    return missing
+
+
+def read_advertise(text: str) -> str:
+    """Return the address of `--advertise`, or raise `CommandFailedError`."""
+    advertise = one_address(text, "--advertise")
+    host, _ = host_and_port(advertise)
+    if is_unspecified(host):
+        raise CommandFailedError(
+            f"--advertise {advertise} names no host: give the one at which the other nodes"
+            " reach this one"
+        )
+    return advertise
+
+
+def is_unspecified(host: str) -> bool:
+    """Return whether a host stands for all addresses of this machine, as 0.0.0.0 does."""
+    try:
+        return ipaddress.ip_address(host).is_unspecified
+    except ValueError:
+        return False
+
+
+def is_loopback(host: str) -> bool:
+    """Return whether only this machine can reach a host."""
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host.lower() == "localhost"

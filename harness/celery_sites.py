@@ -30,6 +30,8 @@ ALONE = ("--without-mingle", "--without-gossip", "--without-heartbeat")
 class Site:
     """Sends the tasks of `celery_tasks`, and starts its workers."""
 
+    module = "celery_tasks"
+
     def __init__(
         self, stack: ExitStack, directory: Path, addresses: list[str], cluster: Any
     ) -> None:
@@ -44,7 +46,7 @@ class Site:
         settings = {"broker_url": self.url, "result_backend": self.url} | settings
         variables = {"CELERY_SETTINGS": json.dumps(settings), "PYTHONPATH": str(APPLICATIONS)}
         process = subprocess.Popen(  # noqa: S603 - the test chooses the arguments
-            [sys.executable, "-m", "celery", "-A", "celery_tasks", *arguments],
+            [sys.executable, "-m", "celery", "-A", self.module, *arguments],
             cwd=self.directory,
             env=os.environ | variables,
             start_new_session=True,

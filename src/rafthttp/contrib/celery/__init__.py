@@ -1,10 +1,11 @@
-"""Celery's broker and result back end. Importing this package registers `rafthttp://`.
+"""Celery's broker and result back end for `rafthttp://`.
 
-    import rafthttp.contrib.celery
+    broker_transport = "rafthttp.contrib.celery:Transport"
+    broker_url = "rafthttp://127.0.0.1:8101"
+    result_backend = "rafthttp://127.0.0.1:8101"
 
-    app = Celery(broker="rafthttp://", backend="rafthttp://")
-
-The import is needed because kombu has no entry point for transports.
+kombu has no entry point for transports, so it needs the first setting, or an import of this
+package. A worker loads its transport before it sends `worker_init`, so both have the same effect.
 """
 
 from typing import Any
@@ -14,7 +15,10 @@ from kombu.transport import TRANSPORT_ALIASES
 
 from rafthttp.contrib.celery.main_process import become_main_process
 from rafthttp.contrib.celery.task_runs import connect_signals
+from rafthttp.contrib.celery.transport import Transport
 from rafthttp.contrib.clients import expect_blocked_loop
+
+__all__ = ["Transport"]
 
 TRANSPORT_ALIASES["rafthttp"] = f"{__name__}.transport:Transport"
 expect_blocked_loop()  # async views call `delay`, for which Celery has no coroutine

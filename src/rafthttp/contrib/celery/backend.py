@@ -21,6 +21,7 @@ from rafthttp.contrib.celery.chords import Chords, read_all
 from rafthttp.contrib.celery.main_process import read_in_time, store_in_background
 from rafthttp.contrib.celery.shortening import LENGTHS_MAX, Shortener, shorten_key
 from rafthttp.contrib.celery.urls import cluster_of, prefix_of
+from rafthttp.contrib.celery.value_list import ValueList
 from rafthttp.contrib.celery.watch import ResultWatch
 from rafthttp.contrib.celery.workflows import (
     choose_errbacks,
@@ -69,6 +70,11 @@ def sparing_successes() -> Generator[None]:
         yield
     finally:
         _SPARES_SUCCESSES.reset(token)
+
+
+def _to_text(key: object) -> str:
+    """Return a key or an id as text. Code that was written for Redis may pass bytes."""
+    return key.decode() if isinstance(key, bytes) else str(key)
 
 
 class _ChordPart(NamedTuple):
@@ -158,9 +164,12 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
         """Return a stored value, or None."""
         return read_in_time(partial(self._results.get, key))
 
-    def mget(self, keys: list[str]) -> dict[str, Any]:
-        """Return the values of those keys that exist."""
-        return read_all(self._results, keys)
+    def mget(self, keys: Iterable[str | bytes] | str | bytes) -> ValueList:
+        """Return a list with the value of each key, or None where a key is missing."""
+        if isinstance(keys, str | bytes):
+            keys = [keys]
+        names = [_to_text(key) for key in keys]
+        return ValueList(names, read_all(self._results, names))
 
     def set(self, key: str, value: str | bytes) -> None:
         """Store a value, and wake those who wait for it.

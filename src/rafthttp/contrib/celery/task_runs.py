@@ -72,6 +72,9 @@ def connect_signals() -> None:
     signals.worker_process_init.connect(_prepare_spawned_process)
     signals.worker_shutting_down.connect(note_stop)
     signals.task_prerun.connect(_begin_run)
+    # A run begins before the application's handlers, which may be connected already.
+    receivers = signals.task_prerun.receivers
+    receivers.insert(0, receivers.pop())
     signals.task_postrun.connect(_end_run)
 
 
@@ -80,6 +83,16 @@ def _prepare_worker(sender: Any, **_: Any) -> None:
     _stopping.renew()
     _abandoned.renew()
     _prepare_tasks(sender.app)
+    _include_package(sender.app.conf)
+
+
+def _include_package(settings: Any) -> None:
+    """Let a spawned process of the pool import this package, although it loads no transport."""
+    # A name with the application's namespace, such as CELERY_INCLUDE, hides the plain name.
+    prefix = settings.prefix or ""
+    name = prefix + ("INCLUDE" if prefix.isupper() else "include")
+    if __package__ not in settings.include:
+        settings[name] = (*settings.include, __package__)
 
 
 def _prepare_spawned_process(**_: Any) -> None:

@@ -41,7 +41,7 @@ def find_caller() -> Caller | None:
 
 def _may_block_uvicorn() -> bool:
     """Return whether an adapter's calls may block a uvicorn that could pass connections on."""
-    return (blocks_loop or _has_django_cache()) and is_run_without_tls()
+    return (blocks_loop or _has_django_cache() or _has_celery_broker()) and is_run_without_tls()
 
 
 def _find_caller() -> Caller:
@@ -67,6 +67,20 @@ def _find_caller() -> Caller:
         return Caller.WEB_SERVER if served_addresses() else Caller.UNKNOWN
     except OSError:
         return Caller.WEB_SERVER
+
+
+def _has_celery_broker() -> bool:
+    """Return whether Celery's settings name the transport, which an async view calls blocking.
+
+    Celery imports a transport only at its first use, after the node's start.
+    """
+    if "celery.app.base" not in sys.modules:
+        return False
+    try:
+        transport = sys.modules["celery"].current_app.conf.broker_transport
+    except Exception:  # noqa: BLE001 - Celery reports broken settings when it is used
+        return False
+    return str(transport).startswith("rafthttp.")
 
 
 def _has_django_cache() -> bool:

@@ -1,0 +1,81 @@
+"""Celery's commands in an application that names the transport, and imports nothing for it."""
+
+import json
+import subprocess
+import sys
+import urllib.request
+
+import pytest
+
+from harness import celery_sites
+from harness.servers.ports import free_ports
+from harness.waiting import TIMEOUT_SECONDS, wait_until
+from rafthttp.features.queues import calls
+
+pytestmark = [pytest.mark.slow, pytest.mark.process]
+
+open_site = celery_sites.open_site
+
+
+@pytest.fixture
+def site(open_site):
+    site = open_site()
+    site.module = "celery_settings_only"
+    (unused_port,) = free_ports(1)
+    site.url += f",127.0.0.1:{unused_port}"
+    return site
+
+
+@pytest.mark.parametrize(
+    ("pool", "settings"),
+    [
+        ("prefork", {}),
+        ("prefork", {"worker_pool_start_method": "spawn", "worker_proc_alive_timeout": 60}),
+        ("threads", {}),
+        ("gevent", {}),
+        ("solo", {}),
+    ],
+)
+def test_a_worker_is_adapted_although_its_results_are_elsewhere(site, pool, settings):
+    site.send("unknown")
+    site.send("note_patience")
+    site.worker(pool, result_backend="cache+memory://", **settings)
+    assert wait_until(site.runs) == ["patient"]
+    [letter] = wait_until(lambda: site.ask(calls.peek("celery/celery", dead=True)))
+    assert "'unknown'" in letter.error
+
+
+def test_a_producer_beat_inspect_and_flower_work(site):
+    site.start("worker", "-P", "threads", "-E", "-n", "first@test")
+    assert site.start("call", "note_patience").wait(TIMEOUT_SECONDS) == 0
+    wait_until(site.runs)
+    inspect = site.start("inspect", "-d", "first@test", "-t", str(TIMEOUT_SECONDS), "stats")
+    assert inspect.wait(TIMEOUT_SECONDS) == 0
+
+    (port,) = free_ports(1)
+    site.start("flower", "--address=127.0.0.1", f"--port={port}")
+    site.start("beat", beat_schedule={"often": {"task": "note_patience", "schedule": 0.5}})
+
+    def has_seen_success():
+        url = f"http://127.0.0.1:{port}/workers?json=1"
+        try:
+            with urllib.request.urlopen(url, timeout=TIMEOUT_SECONDS) as response:
+                return any(worker.get("task-succeeded") for worker in json.load(response)["data"])
+        except OSError:
+            return False
+
+    wait_until(has_seen_success)
+
+
+def test_a_starting_node_learns_from_the_settings_that_views_may_block_its_loop():
+    program = """
+import celery
+from rafthttp.host.guesses import callers
+from rafthttp.host.role import Caller, Occasion
+callers.is_run_without_tls = lambda: True
+app = celery.Celery()
+assert not callers.guess(Occasion.LIFESPAN, Caller.WEB_SERVER).blocks_loop
+app.conf.broker_transport = "rafthttp.contrib.celery:Transport"
+assert callers.guess(Occasion.LIFESPAN, Caller.WEB_SERVER).blocks_loop
+"""
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=TIMEOUT_SECONDS)

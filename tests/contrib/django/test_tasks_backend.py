@@ -392,6 +392,22 @@ def test_a_bad_option_is_named(options, text):
         Tasks("default", {"OPTIONS": options})
 
 
+@pytest.mark.parametrize("key", ["QUEUES", "OPTIONS"])
+def test_a_text_in_place_of_a_collection_is_refused(key):
+    with pytest.raises(ImproperlyConfigured, match=f"{key} .*must be a"):
+        Tasks("default", {key: "mail"})
+
+
+def test_each_unused_key_and_option_is_named_once(monkeypatch, caplog):
+    monkeypatch.setattr("rafthttp.contrib.options._warned", set())
+    entry = {"QUEUES": [], "ENQUEUE_ON_COMMIT": True, "OPTIONS": {"JOB_CLASS": "jobs.Job"}}
+    for _ in range(2):
+        Tasks("default", entry)
+    assert caplog.text.count("is ignored") == 2
+    assert "ENQUEUE_ON_COMMIT" in caplog.text
+    assert "JOB_CLASS" in caplog.text
+
+
 @pytest.mark.parametrize(
     ("argument", "text"),
     [

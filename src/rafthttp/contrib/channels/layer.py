@@ -8,9 +8,7 @@ nothing behind. A channel with a plain name is a queue, and its groups are keys 
 from __future__ import annotations
 
 import asyncio
-import math
 import os
-import re
 import weakref
 from collections.abc import Mapping, Sequence
 from typing import Any, ClassVar, Final
@@ -22,23 +20,20 @@ from django.core.exceptions import ImproperlyConfigured
 
 from rafthttp.client.client import AsyncClient
 from rafthttp.client.features.queues import get_listener_loop
-from rafthttp.contrib.channels.encoding import decode_message, encode_dict_message, encode_message
+from rafthttp.contrib.channels.config import read_config
 from rafthttp.contrib.channels.feed import LayerFeed
-from rafthttp.contrib.channels.hosts import parse_hosts
 from rafthttp.contrib.channels.inboxes import Broadcast, Inboxes, current_channel
 from rafthttp.contrib.channels.logs import log, warn_of_full_channel
 from rafthttp.contrib.channels.readers import ReaderPool
-from rafthttp.contrib.clients import cluster_for
-from rafthttp.contrib.options import qualify_name, read_settings
 from rafthttp.features.cache.requests import Requests
 from rafthttp.features.cache.scans import Scanner, escaped
 from rafthttp.features.queues import calls
-from rafthttp.features.queues.ring import LAYER_PREFIX
 from rafthttp.raft.errors import ConfigError, QueueFullError, RaftError
-from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.raft.support.generations import generation
 from rafthttp.raft.support.green_threads import thread_lock
 
+_MESSAGE_BYTES_MAX: Final = 3 << 20
+"""The specification demands 1 MB of JSON. A float can take 4 bytes there, and takes 9 here."""
 _RECEIPT_SECONDS: Final = 1.0
 """A sender waits at most this long for its broadcast to come back to its own process."""
 
@@ -65,16 +60,19 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
     layer. A method that needs the cluster can raise `RaftError`, but `receive` waits through any
     outage. Dropped messages cause warnings, up to ten a minute of each kind.
 
-    Args:
-        members: The members have these addresses. By default, they are found as for the cache.
-        hosts: This list has the members' URL, as for channels_redis. It replaces `members`.
-        prefix: Layers with different prefixes share no channels or groups.
-        expiry: A message is dropped if it is still unread this long after it was sent.
-        group_expiry: A channel stays in a group for this long after its latest `group_add`.
-        capacity: A channel may have this many unread messages.
-        channel_capacity: A channel whose name matches one of these globs or compiled regular
-            expressions has that capacity instead.
-        options: These are the options of the connection, which all adapters share.
+    The keys, and the options in the URL, mean what they do for channels_redis:
+
+    - `hosts`: This list has the members' URL. `members` may list their addresses instead. Without
+      either, they are found as for the cache.
+    - `prefix`: Layers with different prefixes share no channels or groups.
+    - `expiry`: A message is dropped if it is still unread this long after it was sent.
+    - `group_expiry`: A channel stays in a group for this long after its latest `group_add`.
+    - `capacity`: A channel may have this many unread messages.
+    - `channel_capacity`: A channel whose name matches one of these globs or compiled regular
+      expressions has that capacity instead.
+    - `serializer_format`: Messages are sent as `"msgpack"` or as `"json"`.
+    - `symmetric_encryption_keys`: The first key encrypts messages, and any of them decrypts.
+    - The options of the connection, which all adapters share.
 
     Raises:
         ImproperlyConfigured: an argument is not valid.
@@ -86,32 +84,19 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
     MAX_NAME_LENGTH = 101  # names must be shorter, and the specification demands 100
     invalid_name_error = BaseChannelLayer.invalid_name_error.replace("< 100", "<= 100")
 
-    def __init__(
-        self,
-        members: str | Sequence[str] | None = None,
-        *,
-        hosts: str | Sequence[Any] | None = None,
-        prefix: str = "asgi",
-        expiry: Duration = 60,
-        group_expiry: Duration = 86400,
-        capacity: int = 100,
-        channel_capacity: Mapping[str | re.Pattern[str], int] | None = None,
-        **options: Any,
-    ) -> None:
+    def __init__(self, members: str | Sequence[str] | None = None, **options: Any) -> None:
         try:
-            if hosts and members:
-                raise ConfigError("CONFIG has both hosts and members. Remove one of them")
-            urls, host_options = parse_hosts(hosts or ())
-            settings = read_settings("CHANNEL_LAYERS", urls or members, host_options | options)
-            _check_settings(prefix, capacity, channel_capacity or {})
-            super().__init__(_parse_lifetime(expiry, "expiry"), capacity)
-            self.channel_capacity = self.compile_capacities(channel_capacity or {})
-            self.group_expiry = _parse_lifetime(group_expiry, "group_expiry")
-            self._cluster = cluster_for(settings.members, **settings.connection)
+            config = read_config(members, options)
+            capacities = self.compile_capacities(config.channel_capacity)
         except (ConfigError, TypeError) as error:
             raise ImproperlyConfigured(f"CHANNEL_LAYERS: {error}") from error
-        self.prefix = prefix
-        self._topic = LAYER_PREFIX + qualify_name(prefix, settings.app)
+        super().__init__(config.expiry, config.capacity)
+        self.channel_capacity = capacities
+        self.group_expiry = config.group_expiry
+        self.prefix = config.prefix
+        self._topic = config.topic
+        self._codec = config.codec
+        self._cluster = config.cluster
         self._memberships = self._cluster.on_loop.namespace(self._topic)
         """Each plain channel in a group has the key `GROUP/CHANNEL` in this cache."""
         self._processes: dict[int, _ProcessState] = {}
@@ -164,12 +149,12 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
         self.require_valid_channel_name(channel)
         with self._process.inboxes.exempt_sender_from_capacity():
             if _is_plain(channel):
-                await self._enqueue_message(channel, encode_message(message))
+                await self._enqueue_message(channel, self._encode_message(message))
             elif self._process.inboxes.is_full(channel):
                 raise self.ChannelFull(channel)
             else:
                 await self._publish_broadcast(
-                    Broadcast("send", channel=channel, body=encode_dict_message(message))
+                    Broadcast("send", channel=channel, body=self._encode_message(_as_dict(message)))
                 )
 
     async def receive(self, channel: str) -> dict[str, Any]:
@@ -182,10 +167,12 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
         process = self._process
         if _is_plain(channel):
             client = self._cluster.async_client
-            return decode_message(await process.readers.receive(client, f"{self._topic}/{channel}"))
+            return self.deserialize(
+                await process.readers.receive(client, f"{self._topic}/{channel}")
+            )
         if not process.inboxes.owns_channel(channel):  # channels_redis raises this class, too
             raise AssertionError(f"{channel!r} is not from `new_channel` of this layer and process")
-        return decode_message(await process.inboxes.receive(channel))
+        return self.deserialize(await process.inboxes.receive(channel))
 
     async def group_add(self, group: str, channel: str) -> None:
         """Add a channel to a group. For a channel of this process, nothing is written."""
@@ -209,7 +196,7 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
         """Send a message to all channels of a group. A full channel drops the message."""
         self.require_valid_group_name(group)
         with self._process.inboxes.exempt_sender_from_capacity():
-            body = encode_dict_message(message)
+            body = self._encode_message(_as_dict(message))
             plain_channels = await self._list_plain_channels(group)
             await self._publish_broadcast(Broadcast("group_send", group, body=body))
             await asyncio.gather(
@@ -234,6 +221,25 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
     async def close(self) -> None:
         """End the idle consumers of channels without a `!`. The layer can still be used."""
         await self._process.readers.close()
+
+    async def close_pools(self) -> None:
+        """Call `close`, for programs that were written for channels_redis."""
+        await self.close()
+
+    def serialize(self, message: dict[str, Any]) -> bytes:
+        """Encode and encrypt a message. A subclass may override this, with `deserialize`."""
+        return self._codec.encode_message(message)
+
+    def deserialize(self, message: bytes) -> dict[str, Any]:
+        """Return the message that `serialize` has turned into these bytes."""
+        return self._codec.decode_message(message)
+
+    def _encode_message(self, message: dict[str, Any]) -> bytes:
+        """Serialize a message, or raise `MessageTooLarge`."""
+        body = self.serialize(message)
+        if len(body) > _MESSAGE_BYTES_MAX:
+            raise self.MessageTooLarge(f"{len(body)} bytes; the limit is {_MESSAGE_BYTES_MAX}")
+        return body
 
     async def _change_group_in_owner(self, change: Broadcast) -> None:
         """Apply a `group_add` or `group_discard` in the process that has made the channel.
@@ -299,25 +305,13 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
         return {key.partition("/")[2] for key in keys}
 
 
+def _as_dict(message: object) -> dict[str, Any]:
+    """Return a mapping as a `dict`. Refuse any other message, which would crash its consumers."""
+    if not isinstance(message, Mapping):
+        raise TypeError(f"a message must be a dict, not {type(message).__name__}")
+    return dict(message.items())
+
+
 def _is_plain(channel: str) -> bool:
     """Return whether any process may read a channel. A name from `new_channel` has a `!`."""
     return "!" not in channel
-
-
-def _check_settings(prefix: object, capacity: object, channel_capacity: object) -> None:
-    """Raise `ConfigError` if the layer's `CONFIG` is not valid."""
-    if not (isinstance(prefix, str) and re.fullmatch(r"[^/]{1,100}", prefix)):
-        raise ConfigError(f"prefix is {prefix!r}; it must have 1 to 100 characters, and no slash")
-    if not isinstance(channel_capacity, Mapping):
-        raise ConfigError(f"channel_capacity is {channel_capacity!r}; it must be a dict")
-    for value in (capacity, *channel_capacity.values()):
-        if type(value) is not int or value < 1:
-            raise ConfigError(f"a capacity is {value!r}; it must be a whole number from 1")
-
-
-def _parse_lifetime(value: Duration, name: str) -> float:
-    """Return the option `name` in seconds. Raise `ConfigError` unless it is above 0 and finite."""
-    seconds = seconds_of(value, name)
-    if not 0 < seconds < math.inf:
-        raise ConfigError(f"{name} is {value!r}; it must be above 0, and finite")
-    return seconds

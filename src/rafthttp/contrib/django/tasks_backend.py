@@ -11,6 +11,7 @@ import logging
 import re
 import time
 import uuid
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import datetime
@@ -29,7 +30,7 @@ from rafthttp.contrib.django.tasks_api import (
     signals,
 )
 from rafthttp.contrib.django.tasks_results import Record, ResultStore
-from rafthttp.contrib.options import qualify_name, read_settings
+from rafthttp.contrib.options import qualify_name, read_settings, warn_of_ignored_options
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.running import claim_room
 from rafthttp.raft.errors import ConfigError, EntryTooLargeError, RaftError
@@ -38,6 +39,7 @@ from rafthttp.state.expiring import TTL_SECONDS_MAX
 
 _log: Final = logging.getLogger("rafthttp.contrib.django")
 
+_ENTRY_KEYS: Final = ("BACKEND", "LOCATION", "QUEUES", "OPTIONS")
 _OPTIONS: Final = ("namespace", "result_ttl", "result_size_max")
 _MESSAGE_SIZE_BYTES_MAX: Final = 2 << 20
 """A message may fill half of a cache value, so that a result's errors fit beside its arguments."""
@@ -113,6 +115,7 @@ class Tasks(BaseTaskBackend):
         super().__init__(alias, params)
         default_namespace = "django" if alias == "default" else f"django/{alias}"
         try:
+            _check_entry(params)
             members, app, options, connection = read_settings(
                 "TASKS", params.get("LOCATION"), self.options, _OPTIONS
             )
@@ -191,6 +194,17 @@ class Tasks(BaseTaskBackend):
         if record is None:
             raise TaskResultDoesNotExist(result_id)
         return build_result(record, self.alias)
+
+
+def _check_entry(entry: Mapping[str, Any]) -> None:
+    """Raise `ConfigError` if an entry of `TASKS` has the wrong shape, and warn of unused keys."""
+    queues = entry.get("QUEUES")
+    if isinstance(queues, str) and len(queues) > 1:  # Django makes a queue of each letter
+        raise ConfigError(f"QUEUES is {queues!r}; it must be a list of names")
+    if not isinstance(entry.get("OPTIONS", {}), Mapping):
+        raise ConfigError("OPTIONS must be a dict")
+    unused_keys = [f"{key} (outside OPTIONS)" for key in entry if key not in _ENTRY_KEYS]
+    warn_of_ignored_options("TASKS", unused_keys)
 
 
 def build_result(record: Record, alias: str) -> base.TaskResult[Any]:

@@ -1,6 +1,6 @@
 """`Order`: which member a client asks next.
 
-That is the member of its own host, if it was given a node; then the one that answered last. If
+That is the member of its own host, if it looks for one; then the one that answered last. If
 the host's member fails, the client asks it last, until a probe in the background is answered.
 """
 
@@ -46,7 +46,7 @@ class Order:
 
     Args:
         addresses: of the members.
-        local: None for a client without a node.
+        local: None for a client that uses only HTTP.
         probe: returns the error of a member that could not answer the calls of this order now.
         tasks: of the client.
         home: the address of this host's member, if calls should return to it, too.

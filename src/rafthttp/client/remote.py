@@ -59,6 +59,7 @@ class Access:
     Attributes:
         http: None until `open`.
         streams: None until `open`, and if the client cannot use streams.
+        has_node: whether the client was given a node.
         key_file: set by `open`.
         lines: of that file, as far as they are in use.
     """
@@ -72,6 +73,7 @@ class Access:
     ) -> None:
         self.http: MemberClient | None = None
         self.streams: Streams | None = None
+        self.has_node = settings.node is not None
         self._settings = settings
         self._tls = tls
         self._tasks = tasks
@@ -176,6 +178,8 @@ class RemoteMember:
                 text += ". Raise the limit for bodies in the proxy or web server at that address"
             elif is_caused_by(error, ConnectionRefusedError):
                 kind = NoMemberError
+                if not access.has_node:
+                    text += f". Start it, as with `rafthttp member --listen {address}`"
             outcome = Outcome.DEFINITE if error.never_sent else Outcome.UNKNOWN
             raise kind(text, outcome=outcome) from error
         if OUTCOME_HEADER in response.headers and response.status not in (200, 400, 413):

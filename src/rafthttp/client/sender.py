@@ -9,6 +9,7 @@ import asyncio
 import os
 import re
 import socket
+import sys
 import time
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -31,7 +32,7 @@ from rafthttp.client.order import LOCAL, NoMemberError, Order
 from rafthttp.client.pool import Pool
 from rafthttp.client.remote import Access, RemoteMember
 from rafthttp.client.session import SharedNumbering
-from rafthttp.client.settings import ClientSettings
+from rafthttp.client.settings import ClientSettings, ListedMembers
 from rafthttp.client.starvation import Starvation
 from rafthttp.features.probes import CONFIRMED_READ, LOCAL_READ
 from rafthttp.features.requests import PlainRequest
@@ -46,6 +47,7 @@ from rafthttp.state.sessions.client import ClientSession
 from rafthttp.state.sessions.envelope import SessionRequest
 
 if TYPE_CHECKING:
+    from rafthttp.client.nearby_member import NearbyMember
     from rafthttp.client.own_host import OwnHost
 
 _ATTEMPT_SECONDS: Final = 2.0
@@ -71,6 +73,7 @@ class Sender:
         direct_calls: the commands that their callers send themselves, or are about to.
         tasks: owns the background tasks of the client.
         own_host: None for a client without a node.
+        local: the route to the member of this host, if the client looks for one.
 
     Raises:
         ConfigError: a setting is missing or malformed.
@@ -98,8 +101,15 @@ class Sender:
             self._starvation = Starvation(
                 settings.node, self.own_host, addresses, self.try_member, self.tasks
             )
+        self.local: OwnHost | NearbyMember | None = self.own_host
+        if isinstance(settings.members, ListedMembers) and sys.platform == "linux":
+            from rafthttp.client import nearby_member
+
+            self.local = nearby_member.NearbyMember(
+                addresses, settings.path, name, self._pools[LOCAL], self._access
+            )
         probe = partial(self._probe, _ATTEMPT_SECONDS, False)
-        self._order = self._stale_order = Order(addresses, self.own_host, probe, self.tasks)
+        self._order = self._stale_order = Order(addresses, self.local, probe, self.tasks)
         if (own := self.own_host) is not None:
             # A member that is cut off still answers the stale queries of its host.
             probe = partial(self._probe, _ATTEMPT_SECONDS, True)
@@ -125,8 +135,8 @@ class Sender:
         finally:
             for pool in self._pools.values():
                 pool.close()
-            if self.own_host is not None:
-                self.own_host.close()
+            if self.local is not None:
+                self.local.close()
             if self._access.http is not None:
                 await self._access.http.close()
 
@@ -363,8 +373,8 @@ class Sender:
     async def _request(self, address: ServerAddress, request: ClientRequest, seconds: float) -> Any:
         body = body_of(request, seconds)
         seconds += getattr(request, "wait", 0)
-        if self.own_host is not None and address == LOCAL:
-            route: Route = self.own_host.attempt
+        if self.local is not None and address == LOCAL:
+            route: Route = self.local.attempt
         elif isinstance(request, PlainRequest):  # a knock of `Starvation` must pass the web server
             route = self._members[address].request
         else:

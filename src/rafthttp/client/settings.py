@@ -23,6 +23,10 @@ if TYPE_CHECKING:
     from rafthttp.node.node import Node
 
 
+class ListedMembers(list[str]):
+    """The addresses in an adapter's settings. Its client looks for their member on this host."""
+
+
 @dataclass(frozen=True, slots=True)
 class KeyFile:
     """A file with keys of clients, or with the members' secrets from which they are derived."""
@@ -94,7 +98,7 @@ class ClientSettings:
         if not members:
             raise ConfigError(
                 "a client needs a list of members: set RAFTHTTP_MEMBERS, or write"
-                ' Client(["127.0.0.1:8000"])'
+                ' Client(["127.0.0.1:8101"]). `rafthttp member --listen 127.0.0.1:8101` starts one'
             )
         tls = self.tls or TLSFiles.from_environment(os.environ)
         if tls is None and names_tls(members, "members"):

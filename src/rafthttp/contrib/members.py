@@ -13,9 +13,12 @@ import importlib.util
 import os
 import sys
 from collections.abc import Sequence
+from contextlib import nullcontext
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
+from rafthttp.client.settings import ListedMembers
+from rafthttp.contrib.kept_logging import keep_logging
 from rafthttp.host.guesses import callers
 from rafthttp.host.guesses.runners import has_reached_member, is_test_process
 from rafthttp.host.guesses.stacks import DURING_START_UP, is_django_starting
@@ -33,11 +36,11 @@ Members: TypeAlias = "Node[Any] | Sequence[str]"
 """The first argument of `Client`."""
 
 _NO_MEMBERS: Final = (
-    "the cache has no members: this process has created no Node, and RAFTHTTP_MEMBERS is not set."
-    " Write `node = Node()` at the top of a module that this program imports, and serve"
-    " `node.wsgi(app)` or `node.mount(app)`, or run `rafthttp member`. To use the members of"
-    " another program, set RAFTHTTP_MEMBERS, or list them in Django's LOCATION or in the storage's"
-    " URI"
+    "there are no members: the settings name no address, this process has created no Node, and"
+    " RAFTHTTP_MEMBERS is not set. Run `rafthttp member --listen 127.0.0.1:8101`, and put its URL,"
+    " rafthttp://127.0.0.1:8101, into the settings. Or write `node = Node()` at the top of a module"
+    " that this program imports, and serve `node.wsgi(app)` or `node.mount(app)`. Or list the"
+    " members in RAFTHTTP_MEMBERS"
 )
 
 _stand_ins: Final[dict[int, Node[Any]]] = {}
@@ -68,7 +71,8 @@ def find_members(listed: Sequence[str], path: str | None) -> Members:
     if given_role() is Role.TEST:
         return _for_test([node for node in nodes if not node.process.is_worker])
     if listed:
-        return _for_list(listed, [node for node in nodes if not is_test or _is_real_here(node)])
+        found = _for_list(listed, [node for node in nodes if not is_test or _is_real_here(node)])
+        return ListedMembers(found) if isinstance(found, Sequence) else found
     members = os.environ.get("RAFTHTTP_MEMBERS", "").strip()
     is_host = os.environ.get("RAFTHTTP_ADDRESS") or os.environ.get("RAFTHTTP_DATA_DIR")
     may_have_node = False
@@ -201,4 +205,7 @@ def _import_django_application() -> bool:
 
 def _import_whole(name: str) -> bool:
     """Import a module that the settings name. Return False if that import is still running."""
-    return not getattr(importlib.import_module(name).__spec__, "_initializing", False)
+    settings = sys.modules["django.conf"].settings
+    with nullcontext() if name in sys.modules else keep_logging(settings):
+        module = importlib.import_module(name)
+    return not getattr(module.__spec__, "_initializing", False)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import warnings
-from contextlib import AsyncExitStack, ExitStack
+from contextlib import AsyncExitStack, ExitStack, suppress
 from dataclasses import replace
 from typing import Final
 
@@ -38,7 +38,7 @@ from rafthttp.member.given_state import GivenState, SavedInitialState, TypedStat
 from rafthttp.member.parts import NodeOfParts, NodeParts
 from rafthttp.member.serving import Serving, Standing
 from rafthttp.node.lifetime import Lifetime
-from rafthttp.raft.errors import ShutdownError
+from rafthttp.raft.errors import ConfigError, ShutdownError
 from rafthttp.raft.support.generations import generation
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import State
@@ -173,6 +173,13 @@ class Runner:
                 facts = replace(facts, guesses=facts.guesses._replace(blocks_loop=False))
             self._facts = facts
         await self.lifetime.start()
+
+    def may_be_guest(self) -> bool:
+        """Return whether a member process runs on this host, or `rafthttp member` runs one here."""
+        with suppress(ConfigError):
+            self._host.check()
+            return self._host.mark() is not None or self._host.finds_member()
+        return False
 
     def attach_without_copy(self) -> None:
         """Give the process of an ASGI application without a copy its role. Idempotent."""

@@ -130,3 +130,20 @@ def test_a_test_client_without_with_has_an_event_loop_for_each_request(is_kept, 
     with client:
         assert client.post("/up").json() == (4 if is_kept else 1)
     assert client.post("/up").json() == (5 if is_kept else 1), "also after a lifespan"
+
+
+@pytest.mark.parametrize("role", ["", "member", "worker"])
+async def test_an_event_of_runworker_starts_no_member(role, tmp_path, monkeypatch):
+    monkeypatch.setenv("RAFTHTTP_ROLE", role)
+    monkeypatch.setattr(first_request, "is_test_process", lambda: False)
+    node = Node(Count, data_dir=tmp_path / "data")
+    channels = []
+
+    async def consume(scope, receive, send):
+        channels.append(scope["channel"])
+
+    await node.mount(consume)({"type": "channel", "channel": "mails"}, None, None)
+    assert channels == ["mails"]
+    assert not (tmp_path / "data").exists()
+    with pytest.raises(ShutdownError, match="never started"):
+        await node.call(Count.up)

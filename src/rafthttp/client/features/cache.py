@@ -21,10 +21,10 @@ class CacheOfClient:
         self.reader: Reader | None = None
 
     def start(self) -> None:
-        """Wait for the first local read, if the client has a node."""
-        if (own_host := self._sender.own_host) is not None and sys.platform == "linux":
+        """Wait for the first local read, if this host may have a member."""
+        if (local := self._sender.local) is not None and sys.platform == "linux":
             self.reader = Reader()
-            follow = partial(link.follow, self.reader, partial(own_host.connect_feature, "cache"))
+            follow = partial(link.follow, self.reader, partial(local.connect_feature, "cache"))
             self._sender.tasks.keep("reports local reads", follow, is_needed=False)
 
     def close(self, background: Background) -> None:
@@ -38,9 +38,7 @@ class CacheOfClient:
 def reader_of(background_of: Callable[[], Background]) -> Reader | None:
     """Return the reader for a client's call: that of a member in this process, or else its own."""
     background = background_of()
-    if background.own_host is None:
-        return None
-    features = background.own_host.features
+    features = None if background.own_host is None else background.own_host.features
     owner: Any = background.parts[CacheOfClient] if features is None else features.by_name["cache"]
     reader: Reader | None = owner.reader
     return reader

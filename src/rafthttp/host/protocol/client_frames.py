@@ -22,11 +22,13 @@ class ClientHello(msgspec.Struct, frozen=True):
         name: the owner of its locks.
         server_id: the id that its node was given, if any.
         address: the address that its node was given, if any.
+        run_id: that of the `Signpost` which has led it here, if any.
     """
 
     name: str
     server_id: str | None = None
     address: str | None = None
+    run_id: bytes | None = None
 
 
 class ClientWelcome(msgspec.Struct, frozen=True):

@@ -27,7 +27,7 @@ class LocalClients:
 
     def __init__(self, node: ServedNode) -> None:
         self._node = node
-        self._memory = os.urandom(16)
+        self.run_id = os.urandom(16)
         budget = CallBudget(STREAMS_MAX, node.config.entry_size_bytes_max + FORWARD_EXTRA_BYTES)
         self._calls = CallServer(budget, CLIENT_OPERATIONS)
 
@@ -38,13 +38,13 @@ class LocalClients:
         hello = await receive_frame(sock, ClientHello)
         if self._calls.is_full:
             return
-        if refusal := refusal_of_other(self._node, hello.server_id, hello.address):
+        if refusal := self._find_refusal(hello):
             await asyncio.get_running_loop().sock_sendall(sock, welcome(b"", refusal))
             return
         _, stream = await asyncio.get_running_loop().connect_accepted_socket(
             TransportStream, socket.socket(fileno=sock.detach())
         )
-        stream.write(welcome(b"" if self._node._runner.keeps_data else self._memory))
+        stream.write(welcome(b"" if self._node._runner.keeps_data else self.run_id))
         answer = answer_by(self._forward, Headers(()), Principal(hello.name), hello.name)
         self._calls.serve(stream, answer, self._node.timeout)
 
@@ -54,7 +54,7 @@ class LocalClients:
             os.close(descriptor)
         name, hello = await receive_frame(sock, tuple[str, ClientHello])
         running = self._node._runner.running
-        if running is None or refusal_of_other(self._node, hello.server_id, hello.address):
+        if running is None or self._find_refusal(hello):
             return
         if running.features is not None and name in running.features.by_name:
             await running.features.by_name[name].serve(sock)
@@ -62,6 +62,12 @@ class LocalClients:
     async def close(self) -> None:
         """End all connections, each once its call is answered."""
         await self._calls.close()
+
+    def _find_refusal(self, hello: ClientHello) -> str | None:
+        """Return why a client must not use this member, if it means another one."""
+        if hello.run_id not in (None, self.run_id):
+            return "another member process has the local socket now"
+        return refusal_of_other(self._node, hello.server_id, hello.address)
 
     def _forward(self) -> ForwardHandler | None:
         handler = self._node.handler

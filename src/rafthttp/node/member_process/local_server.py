@@ -5,14 +5,13 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
-import struct
-import sys
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from typing import Final, TypeAlias
 
 from rafthttp.host.place.forks import keep_from_children
 from rafthttp.host.place.place import Place
+from rafthttp.host.place.signposts import is_own_user
 from rafthttp.raft.storage.private_files import FILE_MODE
 from rafthttp.raft.support.frames import receive_descriptors
 from rafthttp.raft.support.supervisor import Supervisor
@@ -70,7 +69,7 @@ class LocalServer:
 
     async def _serve(self, sock: socket.socket) -> None:
         with sock, suppress(ConnectionError):
-            if not _is_own_user(sock):
+            if not is_own_user(sock):
                 return
             kind, descriptors = await receive_descriptors(sock, 1)
             if (serve := self._services.get(kind)) is not None:
@@ -78,11 +77,3 @@ class LocalServer:
             else:
                 for descriptor in descriptors:
                     os.close(descriptor)
-
-
-def _is_own_user(sock: socket.socket) -> bool:
-    """Ask the kernel who has connected. Elsewhere than on Linux, the socket's mode is the guard."""
-    if sys.platform != "linux":
-        return True
-    _, user, _ = struct.unpack("iII", sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
-    return bool(user == os.geteuid())

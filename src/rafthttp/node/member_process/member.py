@@ -9,6 +9,7 @@ import asyncio
 import logging
 import os
 import socket
+import sys
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable
@@ -24,12 +25,14 @@ from rafthttp.host.launch import Order
 from rafthttp.host.place.crashes import Crashes
 from rafthttp.host.place.place import Occupation, Place
 from rafthttp.host.place.processes import Process
+from rafthttp.host.place.signposts import make_socket_name
 from rafthttp.host.place.starting import RESTART_PAUSES, SERIES_SECONDS, LastMember, Starting
 from rafthttp.host.protocol import messages
 from rafthttp.host.protocol.messages import Hello, Welcome
 from rafthttp.host.trial import try_code
 from rafthttp.http.security.identity import Identity
 from rafthttp.http.security.secret_files import read_lines, shared_secret_file
+from rafthttp.http.validation import split_address
 from rafthttp.member.data_dirs import write_link
 from rafthttp.member.hand_over import settle_and_hand_over
 from rafthttp.member.parts import HAND_OVER_SECONDS
@@ -41,6 +44,7 @@ from rafthttp.node.member_process.guarding import Guard
 from rafthttp.node.member_process.loaded_code import LoadedCode
 from rafthttp.node.member_process.local_server import LocalServer, Serve
 from rafthttp.node.member_process.passed import PassedSockets
+from rafthttp.node.member_process.signposts import make_signpost, serve_signpost
 from rafthttp.node.member_process.spare_streams import keep_spare_streams
 from rafthttp.node.served import ServedNode
 from rafthttp.raft.errors import ConfigError, DirectoryInUseError, RaftError, describe_failure
@@ -151,6 +155,7 @@ class Member(ABC):
             stack.push_async_callback(self._stop_node)  # a hand-over may need new connections
             stack.push_async_callback(self._tasks.close)
             self._note_servers()
+            self._serve_signposts(clients.run_id)
             self._tasks.keep("keeps its files", partial(self._keep_files, server), is_needed=False)
             self._tasks.keep(
                 "keeps spare streams",
@@ -211,7 +216,20 @@ class Member(ABC):
         del hello, is_attached
         self._changed.set()
 
+    def _list_addresses(self) -> list[tuple[str, int]]:
+        """Return each host and port at which the programs of this host reach the member by HTTP."""
+        return [split_address(self._settings.address)] if self._settings.address else []
+
     # -- the start
+
+    def _serve_signposts(self, run_id: bytes) -> None:
+        """Let programs find the local socket by the member's addresses."""
+        if sys.platform != "linux":
+            return
+        make = partial(make_signpost, self._node, self._place, run_id)
+        for host, port in self._list_addresses():
+            serve = partial(serve_signpost, make_socket_name(host, port, self._node.path), make)
+            self._tasks.keep("serves a signpost", serve, is_needed=False)
 
     async def _try_code(self, silent_seconds: float | None = None) -> None:
         """Raise if this program does not fit the data of a running member; see `try_code`."""

@@ -63,6 +63,10 @@ class OwnPort:
         scheme = "http" if self._tls_context() is None else "https"
         _log.info("the member listens at %s://%s", scheme, self._address)
 
+    def list_addresses(self) -> list[tuple[str, int]]:
+        """Return the IP address and the port of each listening socket."""
+        return [acceptor.listening.getsockname()[:2] for acceptor in self._acceptors]
+
     async def close(self) -> None:
         """Stop listening, and close every connection. Idempotent."""
         while self._acceptors:

@@ -160,6 +160,9 @@ class SupervisedMember(Member):
             await self._port.open()
         return {messages.NOTICE: self._serve_notice}
 
+    def _list_addresses(self) -> list[tuple[str, int]]:
+        return super()._list_addresses() if self._port is None else self._port.list_addresses()
+
     def _report_start(self, predecessor: Welcome | None) -> None:
         self._control.tell(is_serving=True)
         super()._report_start(predecessor)

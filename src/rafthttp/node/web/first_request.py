@@ -17,7 +17,8 @@ from time import monotonic
 from typing import Final
 
 from rafthttp.host.guesses.callers import find_caller
-from rafthttp.host.role import Caller
+from rafthttp.host.guesses.runners import is_test_process
+from rafthttp.host.role import Caller, Role, given_role, giving
 from rafthttp.node.runner import Runner
 from rafthttp.node.web.access_log import without_routine_requests
 from rafthttp.raft.errors import RaftHttpError
@@ -75,6 +76,19 @@ class FirstRequest:
                 start_task, self._start(find_caller()), name="starts the node"
             )
         await self._wait()
+
+    async def start_as_guest(self) -> None:
+        """Start the node for an event that no web server sends, as in Channels' `runworker`.
+
+        Outside tests, this never starts a member, which would take the web server's data directory.
+        The process gets a copy of the state if the host has a member process, and else is a client.
+        """
+        runner = self._runner
+        if is_test_process():
+            await self.start()
+        elif runner.mount_has_copy and given_role() is not Role.CLIENT and runner.may_be_guest():
+            with giving(Role.GUEST):
+                await self.start()
 
     def give_up(self) -> None:
         """Leave the node to the program from now on."""

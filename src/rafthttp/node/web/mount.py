@@ -81,7 +81,10 @@ class Front:
             await mount.lifespan.serve(self.app, scope, receive, send)
             return
         if mount.first_request.check_due():
-            await mount.first_request.start()
+            if scope["type"] in ("http", "websocket"):
+                await mount.first_request.start()
+            else:
+                await mount.first_request.start_as_guest()
         if scope.get("path", "").endswith(self._endings) and self._serves(scope):
             await mount.endpoint(scope, receive, send)
             return

@@ -58,7 +58,7 @@ class Connector:
         if _is_address(host):
             return await loop.create_connection(factory, host, port, **options)
         last = self._reached.get(host)
-        lookup = asyncio.wrap_future(self._look_up(host))
+        lookup = asyncio.wrap_future(self.look_up(host))
         attempts: dict[asyncio.Task[tuple[asyncio.Transport, _P]], str] = {}
         reached: asyncio.Task[tuple[asyncio.Transport, _P]] | None = None
         errors: list[BaseException] = []
@@ -106,7 +106,7 @@ class Connector:
         if len(self._reached) > NAMES_MAX:
             self._reached.popitem(last=False)
 
-    def _look_up(self, host: str) -> Future[list[str]]:
+    def look_up(self, host: str) -> Future[list[str]]:
         """Return the running look-up of a name, or start one."""
         under_way = self._lookups.get(host)
         if under_way is not None:

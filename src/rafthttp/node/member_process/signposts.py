@@ -1,0 +1,60 @@
+"""Show the way to the local socket to programs that know only the member's address."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import logging
+import os
+import socket
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+from rafthttp.host.place.forks import keep_from_children
+from rafthttp.host.place.place import Place
+from rafthttp.host.place.signposts import Signpost, is_own_user, sign_run_id
+from rafthttp.http.security.roles import Role, role_key
+from rafthttp.node.served import ServedNode
+from rafthttp.raft.support.frames import framed
+
+_log: Final = logging.getLogger("rafthttp.workers")
+
+_RETRY_SECONDS: Final = 1.0
+
+
+def make_signpost(node: ServedNode, place: Place, run_id: bytes) -> Signpost:
+    """Return the signpost of a member, signed with the client keys that it accepts now."""
+    identity = None if node.handler is None else node.handler.identity
+    secrets = () if identity is None else identity.secrets
+    signatures = [sign_run_id(role_key(secret, Role.CLIENT), run_id) for secret in secrets]
+    return Signpost(os.fsencode(place.directory), node._runner.settings.id, run_id, signatures)
+
+
+async def serve_signpost(name: str, make: Callable[[], Signpost]) -> None:
+    """Send a signpost to each process of this user that connects to a name, until cancelled."""
+    loop = asyncio.get_running_loop()
+    with keep_from_children(socket.socket(socket.AF_UNIX)) as listening:
+        await _bind_when_free(listening, name)
+        listening.listen()
+        listening.setblocking(False)
+        while True:
+            sock, _ = await loop.sock_accept(listening)
+            with sock, suppress(ConnectionError):
+                if is_own_user(sock):
+                    await loop.sock_sendall(sock, framed(make()))
+            await asyncio.sleep(0)  # many connections may be waiting
+
+
+async def _bind_when_free(sock: socket.socket, name: str) -> None:
+    has_warned = False
+    while True:
+        try:
+            return sock.bind(name)
+        except OSError as error:
+            if not has_warned:
+                is_taken = error.errno == errno.EADDRINUSE
+                cause = "another process of this host claims its address" if is_taken else error
+                _log.warning("programs with this member's URL get no local reads: %s", cause)
+                has_warned = True
+        await asyncio.sleep(_RETRY_SECONDS)

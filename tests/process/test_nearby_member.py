@@ -1,0 +1,128 @@
+"""With only a URL, an adapter uses the local socket and the table of the member on its host."""
+
+import os
+import signal
+import subprocess
+import sys
+
+import psutil
+import pytest
+
+from harness.servers.ports import free_ports
+from harness.waiting import wait_until
+from rafthttp import Client, RaftError
+from rafthttp.client.order import LOCAL
+from rafthttp.contrib.clients import cluster_for
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(sys.platform != "linux", reason="local reads need Linux"),
+    pytest.mark.usefixtures("own_adapters"),
+]
+
+
+def write_secret(path):
+    path.write_text(os.urandom(32).hex())
+    path.chmod(0o600)
+    return str(path)
+
+
+@pytest.fixture
+def start(tmp_path, monkeypatch):
+    monkeypatch.setenv("RAFTHTTP_SECRET_FILE", write_secret(tmp_path / "secret"))
+    (tmp_path / "shop.py").write_text("import rafthttp\nnode = rafthttp.Node()\n")
+    processes = []
+
+    def start_member(address, directory, *arguments):
+        command = [sys.executable, "-m", "rafthttp", "member", *arguments, "--listen", address]
+        variables = os.environ | {"RAFTHTTP_DATA_DIR": str(tmp_path / directory)}
+        processes.append(subprocess.Popen(command, cwd=tmp_path, env=variables))
+        wait_until((tmp_path / directory / "member.sock").exists, "the start", 60)
+        return processes[-1]
+
+    yield start_member
+    for process in processes:
+        stop(process)
+
+
+def stop(process):
+    process.terminate()
+    process.wait(60)
+
+
+def make_addresses(count):
+    return [f"127.0.0.1:{port}" for port in free_ports(count)]
+
+
+def open_pages(cluster):
+    return cluster.blocking.namespace("pages", local_reads=True)
+
+
+def wait_for_local_read(cluster, expected):
+    def is_in_table():
+        try:
+            assert open_pages(cluster).get("key") == expected
+        except RaftError:
+            return False
+        return cluster.reader().find("pages", ["key"])
+
+    wait_until(is_in_table, "a local read", 60)
+
+
+def test_a_member_is_found_after_its_start_and_after_a_restart(start):
+    (address,) = make_addresses(1)
+    cluster = cluster_for(address.replace("127.0.0.1", "localhost"), timeout=2)
+    with pytest.raises(RaftError):
+        open_pages(cluster).get("key")
+    member = start(address, "data", "shop:node")
+    with Client([address]) as client:
+        client.cache.namespace("pages").set("key", "value")
+    wait_for_local_read(cluster, "value")
+    stop(member)
+    start(address, "data", "shop:node")
+    wait_for_local_read(cluster, "value")
+
+
+def test_the_address_decides_and_not_the_directory_that_it_had(start):
+    address, other_address = make_addresses(2)
+    cluster = cluster_for(address)
+    member = start(address, "first")
+    open_pages(cluster).set("key", "of the first cluster")
+    wait_for_local_read(cluster, "of the first cluster")
+    stop(member)
+    start(other_address, "first")
+    start(address, "second")
+    wait_for_local_read(cluster, None)
+
+
+def test_a_listed_member_with_another_secret_is_passed_over(start, tmp_path):
+    foreign, own = make_addresses(2)
+    start(foreign, "foreign", "--secret-file", write_secret(tmp_path / "other"))
+    start(own, "own")
+    open_pages(cluster_for(own)).set("key", "own")
+    wait_for_local_read(cluster_for([foreign, own]), "own")
+    with pytest.raises(RaftError, match="does not accept the key"):
+        open_pages(cluster_for(foreign)).get("key")
+
+
+def test_calls_go_to_other_members_while_the_nearby_one_is_frozen(start):
+    addresses = make_addresses(3)
+    members = [
+        start(address, f"data{number}", "--members", ",".join(addresses))
+        for number, address in enumerate(addresses)
+    ]
+    cluster = cluster_for(addresses, timeout=30)
+    open_pages(cluster).set("key", "old")
+    wait_for_local_read(cluster, "old")
+    sender = cluster.client.internals.get_background().sender
+    assert set(sender.list_members()) == {LOCAL, *addresses[1:]}
+    frozen = psutil.Process(members[0].pid).children(recursive=True)
+    try:
+        for process in frozen:
+            process.send_signal(signal.SIGSTOP)
+        open_pages(cluster_for(addresses, timeout=31)).set("key", "new")
+        assert open_pages(cluster).get("key") == "new"
+    finally:
+        for process in frozen:
+            process.send_signal(signal.SIGCONT)
+    wait_for_local_read(cluster, "new")

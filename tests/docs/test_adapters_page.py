@@ -1,20 +1,21 @@
 """The reference of the adapters has the options that they accept, with their defaults."""
 
 import inspect
-import re
 from ast import literal_eval
 
 import pytest
 from django.conf import UserSettingsHolder, global_settings, settings
-from django.core.exceptions import ImproperlyConfigured
 from fastapi import FastAPI
 
 from harness.pages import rows
 from harness.pages.source import defined
 from harness.servers.in_process import address_of, loopback_listener, served
-from rafthttp import AsyncClient, ConfigError, Node
+from rafthttp import AsyncClient, Node
 from rafthttp.contrib.django import Cache
+from rafthttp.contrib.django.backend import _OPTIONS as DJANGO_OPTIONS
+from rafthttp.contrib.limits import _OPTIONS as LIMITS_OPTIONS
 from rafthttp.contrib.limits import AsyncStorage
+from rafthttp.contrib.options import CONNECTION_OPTIONS
 
 PAGE = "docs/reference/adapters.md"
 DJANGO, LIMITS, CONNECTION = (
@@ -31,21 +32,16 @@ def _project():
     settings._wrapped = before
 
 
-def known(refusal):
-    """Return the options that an adapter lists when it refuses another."""
-    return sorted(re.split("(?i)options are ", str(refusal.value))[1].split(", "))
+def test_the_page_has_exactly_the_options_of_the_connection():
+    assert sorted(CONNECTION) == sorted(CONNECTION_OPTIONS)
 
 
 def test_the_page_has_exactly_the_options_of_django():
-    with pytest.raises(ImproperlyConfigured) as refusal:
-        Cache("", {"OPTIONS": {"NONSENSE": 1}})
-    assert sorted([*map(str.lower, DJANGO), *CONNECTION]) == known(refusal)
+    assert sorted(map(str.lower, DJANGO)) == sorted(DJANGO_OPTIONS)
 
 
 def test_the_page_has_exactly_the_options_of_limits():
-    with pytest.raises(ConfigError) as refusal:
-        AsyncStorage("async+rafthttp://?nonsense=1")
-    assert sorted([*LIMITS, *CONNECTION]) == known(refusal)
+    assert sorted(LIMITS) == sorted(LIMITS_OPTIONS)
 
 
 @pytest.mark.slow

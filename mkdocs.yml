@@ -69,6 +69,7 @@ nav:
       - how-to/building/coming-from-redis.md
       - how-to/building/use-the-cache.md
       - how-to/building/use-celery.md
+      - how-to/building/run-celery-beat.md
       - how-to/building/use-django-tasks.md
       - how-to/building/use-channels.md
       - how-to/building/retry-safely.md

@@ -52,7 +52,7 @@ def used_state(activation=None):
 
 
 def test_the_schema_has_its_digest_and_its_commands():
-    assert TypedFSM(StateMachine, ClusterState).digest.hex() == "9019e45514ed7d0e6e152df2e0d22fc8"
+    assert TypedFSM(StateMachine, ClusterState).digest.hex() == "0e3c677d0deb50e4e74a91b5ab22ce82"
     names = """acquire activate begin begin_attempt change_cache change_queues compare
         confirm_lease_members consume declare end end_attempt expire expire_all find_holders
         poll_clocks release renew report_clock rewind_cache share_cache trim_cache unshare_cache
@@ -61,7 +61,7 @@ def test_the_schema_has_its_digest_and_its_commands():
 
 
 def test_a_snapshot_has_its_bytes():
-    assert crc32(snapshot_of(used_state())) == 0xD8403851
+    assert crc32(snapshot_of(used_state())) == 0xD38B9075
 
 
 def test_a_snapshot_of_version_6_is_restored():
@@ -100,6 +100,11 @@ def test_a_snapshot_of_version_6_is_restored():
         (queues.Purge("q", True), ["purge", "q", True]),
         (queues.Revive("q", [1]), ["revive", "q", [1]]),
         (queues.Limit("q", 1), ["limit", "q", 1]),
+        (queues.DeclareSchedule("s", {"e": 1}), ["declareschedule", "s", {"e": 1}]),
+        (
+            queues.SendRun("s", "e", 1, 2, [queues.Publish("t", b"b")]),
+            ["sendrun", "s", "e", 1, 2, [["publish", "t", b"b"]]],
+        ),
         (queues.Join("c", "n1", 1.0), ["join", "c", "n1", 1.0]),
         (
             queues.Work("c", 1, 2, ({"q": 3}, 4), [(5, 7, "done", 6, "e")], ["r"], False),

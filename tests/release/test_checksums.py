@@ -51,7 +51,7 @@ def test_a_rolling_upgrade_and_its_replay_find_no_difference(commits, today, run
     upgraded = run(today, "activate")
     assert upgraded[: len(mixed)] == mixed
     *checksums, refusal = run(release, "replay")
-    assert "version 11 of ClusterState is active" in refusal
+    assert "version 12 of ClusterState is active" in refusal
     assert len(checksums) == len(mixed) + 1  # it applies the activation, and stops behind it
     assert checksums[:-1] == mixed
     assert checksums[-1] != upgraded[len(mixed)]  # the new checksums begin with the activation
@@ -75,7 +75,7 @@ def test_tasks_keep_the_checksums_of_0_6_until_the_activation(today, run):
     assert run(release, "replay") == mixed
     upgraded = run(today, "activate")
     *checksums, refusal = run(release, "replay")
-    assert "version 11 of ClusterState is active" in refusal
+    assert "version 12 of ClusterState is active" in refusal
     assert checksums == upgraded[: len(mixed) + 1]
 
 
@@ -88,5 +88,5 @@ def test_equal_tasks_that_0_6_has_stored_with_other_bytes_agree_after_the_upgrad
     run_carts(release, "store")
     assert run_carts(release, "compare") == "differ"
     assert run_carts(today, "compare") == "agree"
-    with pytest.raises(AssertionError, match="version 11 of ClusterState is active"):
+    with pytest.raises(AssertionError, match="version 12 of ClusterState is active"):
         run_carts(release, "compare")

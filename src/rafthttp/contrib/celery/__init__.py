@@ -14,15 +14,26 @@ from celery.signals import worker_init
 from kombu.transport import TRANSPORT_ALIASES
 
 from rafthttp.contrib.celery.main_process import become_main_process
+from rafthttp.contrib.celery.scheduler import Scheduler
+from rafthttp.contrib.celery.scheduler_mixin import SchedulerMixin
 from rafthttp.contrib.celery.task_runs import connect_signals
 from rafthttp.contrib.celery.transport import Transport
 from rafthttp.contrib.clients import expect_blocked_loop
 
-__all__ = ["Transport"]
+__all__ = ["Scheduler", "SchedulerMixin", "Transport"]
 
 TRANSPORT_ALIASES["rafthttp"] = f"{__name__}.transport:Transport"
 expect_blocked_loop()  # async views call `delay`, for which Celery has no coroutine
 connect_signals()
+
+
+def __getattr__(name: str) -> Any:
+    """Load `DatabaseScheduler` at its first use, because it imports models of Django."""
+    if name != "DatabaseScheduler":
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    from rafthttp.contrib.celery.database_scheduler import DatabaseScheduler
+
+    return DatabaseScheduler
 
 
 @worker_init.connect

@@ -10,6 +10,7 @@ from amqp.protocol import queue_declare_ok_t
 from kombu.exceptions import EncodeError, OperationalError
 from kombu.transport import virtual
 
+from rafthttp.contrib.celery.collecting import offer_to_collector
 from rafthttp.contrib.celery.main_process import find_main_process, store_in_background
 from rafthttp.contrib.celery.messages import encode, put_options
 from rafthttp.contrib.celery.routes import (
@@ -171,6 +172,8 @@ class PublishingChannel(virtual.Channel):
             else:
                 limits = room_options(message)
                 requests.append(calls.put(self._prefix + queue, body, **options, **limits))
+        if offer_to_collector(self._cluster, exchange, requests):
+            return
         for sent_count, request in enumerate(requests):
             try:
                 self._cluster.ask(request)

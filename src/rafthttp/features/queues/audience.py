@@ -96,9 +96,11 @@ class Audience:
             self._report_lost_state(heard.until)
         elif heard.floor > self.position or heard.dropped:
             self._report_gaps(heard)
+        taken: dict[TopicListener, int] = {}  # a log entry may have several broadcasts of a topic
         for (index, topic, body), sent_at in zip(heard.broadcasts, times, strict=True):
             for listener in list(self.by_topic.get(topic, ())):
-                if index > listener.after:
+                if index > listener.after or taken.get(listener) == index:
+                    taken[listener] = index
                     if listener.marks is not None:
                         listener.marks.run_due(index - 1, sent_at)
                     listener.after = index

@@ -116,6 +116,23 @@ def publish(topic: str, body: bytes) -> QueueCall[int]:
     return QueueCall(operations.Publish(check_name(topic, "the topic"), check_body(body)), int)
 
 
+def declare_schedule(schedule: str, starts_us: dict[str, int]) -> QueueCall[dict[str, int]]:
+    """Return the call that stores a schedule's entries, and returns their last runs."""
+    schedule = check_name(schedule, "the name of the schedule")
+    return QueueCall(operations.DeclareSchedule(schedule, starts_us), dict[str, int])
+
+
+def send_run(
+    schedule: str,
+    entry: str,
+    last_run_us: int,
+    run_us: int,
+    messages: list[operations.Put | operations.Publish],
+) -> QueueCall[bool]:
+    """Return the call that sends the run after `last_run_us`, or returns False if it was sent."""
+    return QueueCall(operations.SendRun(schedule, entry, last_run_us, run_us, messages), bool)
+
+
 def purge(queue: str, *, dead: bool = False) -> QueueCall[int]:
     """Return the call that removes the messages that nobody holds, or the dead letters."""
     return QueueCall(operations.Purge(check_name(queue), bool(dead)), int)

@@ -107,6 +107,9 @@ class QueueFeature(Feature):
             case Peek():
                 await cluster.read_index(timeout=seconds)
                 return operations.answer_with(self._peek_messages(operation))
+            case operations.DeclareSchedule() | operations.SendRun():
+                if not cluster.has_version(records.SCHEDULES_SINCE):
+                    await cluster.wait_for_version(records.SCHEDULES_SINCE, "a scheduler", seconds)
             case Join() | Work() | Update():
                 if isinstance(operation, Update):
                     await self._check_knows_update(seconds)

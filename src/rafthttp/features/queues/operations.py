@@ -26,6 +26,7 @@ _Text: TypeAlias = Annotated[str, Meta(max_length=records.NAME_LENGTH_MAX)]
 _Body: TypeAlias = Annotated[bytes, Meta(max_length=records.BODY_SIZE_BYTES_MAX)]
 _Count: TypeAlias = Annotated[int, Meta(ge=0, le=(1 << 63) - 1)]
 _Ns: TypeAlias = Annotated[int, Meta(ge=0, le=TTL_SECONDS_MAX * 10**9)]
+_Time: TypeAlias = Annotated[int, Meta(ge=-(1 << 63), le=(1 << 63) - 1)]
 _Error: TypeAlias = Annotated[str, Meta(max_length=records.ERROR_LENGTH_MAX)]
 _Consumer: TypeAlias = Annotated[str, Meta(pattern=f"^{records.CLAIM_PREFIX}", max_length=64)]
 
@@ -108,6 +109,30 @@ class Limit(_QueueOperation):
 
     queue: _Text
     size_bytes: _Count
+
+
+class DeclareSchedule(_QueueOperation):
+    """Store which entries a periodic schedule has. The result maps each to its last run.
+
+    Attributes:
+        starts_us: This maps each entry to the time that counts as its last run if it is new.
+    """
+
+    schedule: _Name
+    starts_us: dict[_Name, _Time]
+
+
+class SendRun(_QueueOperation):
+    """Advance an entry's last run and add all its messages, or do nothing.
+
+    The result is false unless the stored time was `last_run_us`, and `run_us` is later.
+    """
+
+    schedule: _Name
+    entry: _Name
+    last_run_us: _Time
+    run_us: _Time
+    messages: list[Put | Publish]
 
 
 class Join(_QueueOperation):
@@ -249,7 +274,7 @@ class Received(Struct, array_like=True, frozen=True):
     refused_seconds: float = 0.0
 
 
-Change: TypeAlias = Put | Publish | Purge | Revive | Limit
+Change: TypeAlias = Put | Publish | Purge | Revive | Limit | DeclareSchedule | SendRun
 Operation: TypeAlias = Change | Join | Work | Update | Receive | Listen | Count | Find | Peek
 
 

@@ -15,6 +15,8 @@ SINCE: Final = 8
 """The version of `ClusterState` that has queues and broadcasts."""
 ENDINGS_SINCE: Final = 11
 """The version that has `operations.Update`, side lanes, reports of dead letters and `UNLIMITED`."""
+SCHEDULES_SINCE: Final = 12
+"""The version that has `operations.DeclareSchedule` and `operations.SendRun`."""
 
 NAME_LENGTH_MAX: Final = 500
 KEY_LENGTH_MAX: Final = 1024

@@ -258,11 +258,11 @@ class Ring:
         """
 
         def take_new(newest_first: Iterable[_KeptBroadcast]) -> list[_KeptBroadcast]:
-            return list(takewhile(lambda kept: kept.index > index, newest_first))
+            return list(takewhile(lambda kept: kept.index > index, newest_first))[::-1]
 
         if topics is None or _includes_prefix(topics, _CACHE_PREFIX, LAYER_PREFIX):
             new = take_new(chain(reversed(self._recent.items), reversed(self._reserve)))
-            return (kept for kept in reversed(new) if topics is None or kept.topic in topics)
+            return (kept for kept in new if topics is None or kept.topic in topics)
         flows = (self._flows[topic] for topic in topics if topic in self._flows)
         broadcasts = chain.from_iterable(take_new(reversed(flow.items)) for flow in flows)
         return sorted(broadcasts, key=attrgetter("index"))

@@ -6,6 +6,7 @@ cache, so `LogClock` writes an entry when a message is due.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, ClassVar, Final
@@ -20,12 +21,15 @@ from rafthttp.features.queues.arguments import (
 )
 from rafthttp.features.queues.calls import stored_key
 from rafthttp.features.queues.endings import Settler
+from rafthttp.features.queues.last_runs import LastRuns
 from rafthttp.features.queues.operations import (
+    DeclareSchedule,
     Limit,
     Publish,
     Purge,
     Put,
     Revive,
+    SendRun,
     Settlement,
     Update,
     Work,
@@ -50,7 +54,7 @@ _BODY_DEPENDENT_FIELDS: Final = frozenset(
 """The fields that hold the bodies of messages, or depend on their sizes."""
 
 
-class QueueState(Settler):
+class QueueState(Settler, LastRuns):
     """The queues, their consumers, and the position of the broadcasts."""
 
     __slots__ = ("_ring",)
@@ -206,8 +210,8 @@ class QueueState(Settler):
 
     # -- changes
 
-    def _apply_queue_change(self, change: operations.Change) -> int | None:
-        """Apply a change, and return a message's number, a log index, a count, or None.
+    def _apply_queue_change(self, change: operations.Change) -> int | dict[str, int] | None:
+        """Apply a change, and return the result that its class describes.
 
         A full queue raises `QueueFullError`, unless a running task (`is_sequel`) has marked its
         message as `UNLIMITED` and the active version knows that.
@@ -222,6 +226,10 @@ class QueueState(Settler):
             case Publish(topic, body):
                 self._broadcast(topic, body)
                 return self.entry.index
+            case DeclareSchedule():
+                return self._declare_schedule(change)
+            case SendRun():
+                return self._send_run(change)
             case Purge(name, is_dead):
                 return self._purge_queue(name, is_dead)
             case Revive(name, numbers):
@@ -232,6 +240,29 @@ class QueueState(Settler):
                 self._ensure_queue(name).size_bytes_max = size_bytes
                 self._delete_queue_if_unused(name)
         return None
+
+    def _send_run(self, run: SendRun) -> bool:
+        """Advance an entry's last run and add its messages. Return False if the run was sent.
+
+        If any queue is full, this raises `QueueFullError` and changes nothing. Each queue is
+        checked alone, so one run for several queues may exceed the limits of all queues together.
+        """
+        key = (run.schedule, run.entry)
+        if self.last_runs_us.get(key) != run.last_run_us or run.run_us <= run.last_run_us:
+            return False
+        added_bytes = Counter[str]()
+        for put in run.messages:
+            if isinstance(put, Put):
+                put.key = stored_key(put.key)
+                added_bytes[put.queue] += Message(0, put.queue, put.body, key=put.key).cost
+                self._check_room(put.queue, added_bytes[put.queue], put.length_max)
+        self.last_runs_us[key] = run.run_us
+        for message in run.messages:
+            if isinstance(message, Put):
+                self._put_message(message, self.clock_ns, may_refuse=False)
+            else:
+                self._broadcast(message.topic, message.body)
+        return True
 
     def _broadcast(self, topic: str, body: bytes) -> None:
         """Keep a broadcast, and wake the polls that wait for its topic or for all topics."""

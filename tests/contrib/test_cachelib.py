@@ -1,11 +1,17 @@
 """The class for cachelib, with a real member."""
 
+import json
+import random
+from datetime import timedelta
+
 import pytest
-from cachelib.serializers import JSONSerializer
+from cachelib.serializers import BaseSerializer
+from flask import Flask
 
 from rafthttp import Client, ConfigError, EntryTooLargeError, Node
 from rafthttp.contrib import clients
 from rafthttp.contrib.cachelib import Cache
+from rafthttp.contrib.signing import Signer
 
 
 @pytest.fixture
@@ -50,6 +56,13 @@ def test_a_prefix_keeps_keys_apart_also_in_clear(raw):
 
 
 def test_a_serializer_replaces_pickle(raw):
+    class JSONSerializer(BaseSerializer):  # old versions of cachelib have none
+        def dumps(self, value):
+            return None if isinstance(value, bytes) else json.dumps(value).encode()
+
+        def loads(self, data):
+            return json.loads(data)
+
     cache = Cache("secret")
     cache.serializer = JSONSerializer()
     cache.set("k", ("a", 1))
@@ -111,3 +124,34 @@ def test_calls_for_many_keys_use_the_methods_of_a_subclass(raw):
     cache.delete_many("b")
     assert cache.get_many("a", "b") == [1, None]
     assert raw.get_many(["a", "tenant/a", "tenant/b"]) == {"tenant/a": 1}
+
+
+def test_the_default_timeout_may_be_a_timedelta_with_every_cachelib():
+    assert Cache("secret", timedelta(seconds=1.5)).default_timeout == 2
+
+
+def test_exactly_the_key_and_its_fallbacks_are_accepted(raw):
+    secrets = ["a", "b", "ab", "ä"]
+    for secret in secrets:
+        Cache(secret).set(secret, "value")
+    generator = random.Random(0)
+    for _ in range(20):
+        accepted = generator.sample(secrets, generator.randint(1, 4))
+        cache = Cache(accepted[0], secret_key_fallbacks=accepted[1:])
+        assert {key for key, value in cache.get_dict(*secrets).items() if value} == set(accepted)
+    with_text = Cache("new", secret_key_fallbacks="ab")
+    assert with_text.get_many(*secrets) == [None, None, "value", None]
+
+
+def test_the_fallbacks_of_flask_apply_to_a_cache_with_the_key_of_the_application(raw):
+    Cache("old").set("session", "ada")
+    raw.set("unsigned", Signer(lambda: b"").encode("cachelib", "unsigned", "eve"))
+    app = Flask("shop")
+    app.config.update(SECRET_KEY="new", SECRET_KEY_FALLBACKS=["", b"old"])
+    cache = Cache(app.secret_key)
+    with app.app_context():
+        assert cache.get_many("session", "unsigned") == ["ada", None]
+        assert Cache("unrelated").get("session") is None
+        assert Cache("new", secret_key_fallbacks=[]).get("session") is None
+        cache.set("session", "ann")
+    assert Cache("new").get("session") == "ann"

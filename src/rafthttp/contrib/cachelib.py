@@ -1,9 +1,11 @@
-"""A cache for the package `cachelib`, and so for Flask-Caching and Flask-Session."""
+"""A cache for the package `cachelib`, and so for Flask-Session."""
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Sequence
+import math
+import sys
+from collections.abc import Callable, Iterable, Sequence
 from datetime import timedelta
 from functools import partial
 from typing import Any, Final
@@ -23,6 +25,7 @@ from rafthttp.features.cache.arguments import Value
 from rafthttp.features.cache.scans import escaped
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.bounded_log import BoundedLog
+from rafthttp.raft.support.durations import seconds_of
 
 try:
     from cachelib import BaseCache
@@ -43,9 +46,12 @@ class Cache(BaseCache):
     Args:
         secret_key: signs the pickled values. A value with another signature counts as missing.
         default_timeout: the lifetime of keys; 0 means for ever.
+        secret_key_fallbacks: These earlier keys are still accepted. By default, they are the
+            `SECRET_KEY_FALLBACKS` of the current Flask application, if it has this `secret_key`.
         namespace: `clear` empties it, so give sessions their own.
         size_max: its limit.
         key_prefix: begins each key. `clear` spares others, and keys beyond 1,024 characters.
+            It may be a function that returns the prefix.
         members: their URL or addresses. By default they are found as for Django's cache.
         ignore_delete_many_errors: that of `cachelib`.
         local_reads: whether a member's host reads shared memory; as for `node.cache.namespace`.
@@ -62,36 +68,47 @@ class Cache(BaseCache):
 
     def __init__(
         self,
-        secret_key: str | bytes,
+        secret_key: str | bytes = "",
         default_timeout: int | timedelta = 300,
         *,
+        secret_key_fallbacks: Sequence[str | bytes] | None = None,
         namespace: str = "cachelib",
         size_max: int | str | None = None,
-        key_prefix: str | None = None,
+        key_prefix: str | Callable[[], str] | None = None,
         members: str | Sequence[str] | None = None,
         ignore_delete_many_errors: bool = True,
         local_reads: bool = True,
         **options: Any,
     ) -> None:
         if not secret_key or not isinstance(secret_key, str | bytes):
-            raise ConfigError("secret_key must be text or bytes, such as Flask's app.secret_key")
+            raise ConfigError(
+                "secret_key must be text or bytes, such as Flask's app.secret_key. For"
+                " Flask-Caching, set CACHE_TYPE to rafthttp.contrib.flask_caching.Cache"
+            )
         settings = read_settings("cachelib", members, options, ("local_reads",))
         namespace = qualify_name(namespace, settings.app)
         if not settings.options.get("local_reads", True):
             local_reads = False
-        super().__init__(default_timeout, ignore_delete_many_errors)
-        secret = secret_key.encode() if isinstance(secret_key, str) else secret_key
-        self._signer = signing.Signer(lambda: secret)
+        # Before 0.17, cachelib takes no timedelta, and before 0.16 no second argument.
+        super().__init__(math.ceil(seconds_of(default_timeout or 0, "default_timeout")))
+        self.ignore_delete_many_errors = ignore_delete_many_errors
+        self._signer = _create_signer(secret_key, secret_key_fallbacks)
         self._name = namespace
         self.key_prefix = key_prefix or ""
-        self._keys = cluster_for(settings.members, **settings.connection).blocking.namespace(
+        self._cluster = cluster_for(settings.members, **settings.connection)
+        self._keys = self._cluster.blocking.namespace(
             namespace, size_max=size_max, local_reads=local_reads
         )
         self._internals = self._keys.internals
         self._space = self._internals.requests
 
-    def _make_key(self, key: str) -> str:
-        return signing.storable(self.key_prefix + key)
+    def _get_prefix(self) -> str:
+        return self.key_prefix() if callable(self.key_prefix) else self.key_prefix
+
+    def _make_key(self, key: object) -> str:
+        """Return the stored name of a key. As with Redis, a key may be a number or a UUID."""
+        text = key if isinstance(key, str) else format(key)
+        return signing.storable(self._get_prefix() + text)
 
     def _choose_ttl(self, timeout: int | timedelta | None) -> int | timedelta | None:
         """Return the cache's ttl for a timeout of cachelib, where 0 means for ever."""
@@ -187,8 +204,15 @@ class Cache(BaseCache):
         """Remove keys, and return all of them: for cachelib, a missing key counts as deleted."""
         if self._is_overridden("delete"):
             return super().delete_many(*keys)
-        run_plan(self._internals, delete_keys(self._space, map(self._make_key, keys)))
+        self._delete_keys(keys)
         return list(keys)
+
+    def _delete_keys(self, keys: Iterable[str]) -> int:
+        return run_plan(self._internals, delete_keys(self._space, map(self._make_key, keys)))
+
+    def unlink(self, *keys: str) -> list[Any]:
+        """Do the same as `delete_many`."""
+        return self.delete_many(*keys)
 
     @never_definite()
     def clear(self) -> bool:
@@ -196,7 +220,7 @@ class Cache(BaseCache):
         if not self.key_prefix:
             self._keys.clear()
             return True
-        pattern = f"{escaped(self.key_prefix)}*"
+        pattern = f"{escaped(self._get_prefix())}*"
         run_plan(self._internals, delete_matching_keys([self._space], pattern))
         return True
 
@@ -207,6 +231,33 @@ class Cache(BaseCache):
     def dec(self, key: str, delta: int = 1) -> int:
         """Subtract from an integer, as `inc` adds."""
         return self.inc(key, -delta)
+
+
+def _create_signer(
+    secret_key: str | bytes, fallbacks: Sequence[str | bytes] | None
+) -> signing.Signer:
+    """Return a signer that also accepts `fallbacks`, or else those of the Flask application."""
+    (secret,) = _encode_secrets(secret_key)
+    if fallbacks is None:
+        return signing.Signer(lambda: secret, partial(_find_flask_fallbacks, secret))
+    earlier_secrets = _encode_secrets(fallbacks)
+    return signing.Signer(lambda: secret, lambda: earlier_secrets)
+
+
+def _find_flask_fallbacks(secret: bytes) -> list[bytes]:
+    """Return the earlier keys of the current Flask application, if `secret` is its key."""
+    flask = sys.modules.get("flask")  # cachelib also serves programs without Flask
+    if flask is None or not flask.has_app_context():
+        return []
+    if _encode_secrets(flask.current_app.secret_key) != [secret]:
+        return []
+    return _encode_secrets(flask.current_app.config.get("SECRET_KEY_FALLBACKS"))
+
+
+def _encode_secrets(secrets: str | bytes | Iterable[str | bytes] | None) -> list[bytes]:
+    """Return one or several secrets as bytes. Leave out empty ones, which anybody can sign with."""
+    listed = [secrets] if isinstance(secrets, str | bytes) else secrets or []
+    return [secret.encode() if isinstance(secret, str) else secret for secret in listed if secret]
 
 
 def _serialize_value(serializer: BaseSerializer, value: object) -> bytes:

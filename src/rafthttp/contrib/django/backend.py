@@ -17,13 +17,15 @@ from rafthttp.contrib.django import plans
 from rafthttp.contrib.django.calls import Calls
 from rafthttp.contrib.django.layout import Layout
 from rafthttp.contrib.django.locks import CacheLock
-from rafthttp.contrib.options import read_settings
+from rafthttp.contrib.options import read_settings, warn_of_ignored_options
 from rafthttp.contrib.plans import (
     Plan,
     run_plan,
 )
 from rafthttp.contrib.signing import storable
+from rafthttp.contrib.start_checks import check_connection
 from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.support.durations import seconds_of
 
 _T = TypeVar("_T")
 
@@ -63,7 +65,8 @@ class Cache(BaseCache):
     - The options of the connection, such as `CALL_TIMEOUT`, which all adapters share.
 
     Raises:
-        ImproperlyConfigured: an option is not valid.
+        ImproperlyConfigured: an option is not valid. Django's checks create every cache, so
+            `manage.py check` raises it, too.
     """
 
     def __init__(self, location: str | list[str] | None, params: dict[str, Any]) -> None:
@@ -79,6 +82,7 @@ class Cache(BaseCache):
                 raise ConfigError(f"IGNORE_EXCEPTIONS is {ignores!r}; it must be True or False")
             layout = Layout(self.key_prefix, app=app, **options)
             self._cluster = self._open(members, connection)
+            check_connection(self._cluster.options)
         except (ConfigError, TypeError, OverflowError) as error:
             raise ImproperlyConfigured(f"CACHES: {error}") from error
         self._blocking = self._cluster.blocking.internals
@@ -88,6 +92,7 @@ class Cache(BaseCache):
             reverse_key = import_string(reverse_key)
         self._calls = Calls(self, layout, self._cluster, ignores=ignores, reverse_key=reverse_key)
         _warn_of_shared_keys()
+        _warn_of_django_redis_settings()
 
     def _open(self, location: str | list[str] | None, options: dict[str, Any]) -> AdapterCluster:
         return cluster_for(location, **options)
@@ -97,6 +102,11 @@ class Cache(BaseCache):
 
     async def _run_on_loop(self, plan: Plan[_T]) -> _T:
         return await plans.run_plan_on_loop(self._on_loop, plan)
+
+    def get_backend_timeout(self, timeout: Any = DEFAULT_TIMEOUT) -> float | None:
+        """Return the seconds that a key with this timeout lives, or None for ever."""
+        ttl = self._calls.choose_ttl(timeout)
+        return None if ttl is None else max(0, seconds_of(ttl, "timeout"))
 
     def get(self, key: Any, default: Any = None, version: int | None = None) -> Any:
         """Return the value of a key, or `default`."""
@@ -274,13 +284,13 @@ class Cache(BaseCache):
         del itersize
         return await self._run_on_loop(self._calls.delete_pattern(pattern, version, prefix))
 
-    def clear(self) -> None:
-        """Remove all keys of this back end's four namespaces, also the sessions."""
-        self._run(self._calls.clear())
+    def clear(self) -> Any:
+        """Remove all keys of this back end's four namespaces, also the sessions. Return True."""
+        return self._run(self._calls.clear())
 
-    async def aclear(self) -> None:
+    async def aclear(self) -> Any:
         """Do the same as `clear`."""
-        await self._run_on_loop(self._calls.clear())
+        return await self._run_on_loop(self._calls.clear())
 
     def lock(
         self,
@@ -351,3 +361,10 @@ def _warn_of_shared_keys() -> None:
                     other,
                     alias,
                 )
+
+
+@cache
+def _warn_of_django_redis_settings() -> None:
+    """Name the settings that django-redis reads outside `CACHES`, which have no effect here."""
+    names = [name for name in dir(settings) if name.startswith("DJANGO_REDIS_")]
+    warn_of_ignored_options("CACHES", names)

@@ -62,7 +62,8 @@ class Calls:
         self._backend.validate_key(made)
         return self._layout.place(str(key), str(made))
 
-    def _seconds(self, timeout: Any) -> Duration | None:
+    def choose_ttl(self, timeout: Any) -> Duration | None:
+        """Return the cache's ttl for a timeout of Django."""
         if timeout is DEFAULT_TIMEOUT:
             return self._backend.default_timeout
         return timeout if timeout is None or isinstance(timeout, timedelta) else float(timeout)
@@ -113,17 +114,17 @@ class Calls:
         if self._is_unused_copy(place):
             return self._add_fallback(None, self._copies.store(place))
         self._sessions.check_write(place)
-        return self._add_fallback(None, plans.store(place, value, self._seconds(timeout)), place)
+        return self._add_fallback(None, plans.store(place, value, self.choose_ttl(timeout)), place)
 
     def add(self, key: Any, value: object, timeout: Any, version: int | None) -> Plan[bool]:
         """Store a value if the key is missing. django-ratelimit takes None for a failure."""
         place = self.place(key, version)
-        return self._add_fallback(None, plans.add(place, value, self._seconds(timeout)), place)
+        return self._add_fallback(None, plans.add(place, value, self.choose_ttl(timeout)), place)
 
     def get_or_set(self, key: Any, default: Any, timeout: Any, version: int | None) -> Plan[Any]:
         """Read a value, or add one. A function computes it at most once."""
         place = self.place(key, version)
-        ttl = self._seconds(timeout)
+        ttl = self.choose_ttl(timeout)
         if not self._ignores or place.is_only_copy:
             return plans.get_or_set(place, default, ttl)
         once = cache(lambda: default() if callable(default) else default)
@@ -139,7 +140,7 @@ class Calls:
     def touch(self, key: Any, timeout: Any, version: int | None) -> Plan[bool]:
         """Give a key a new timeout."""
         place = self.place(key, version)
-        return self._add_fallback(False, plans.touch(place, self._seconds(timeout)), place)
+        return self._add_fallback(False, plans.touch(place, self.choose_ttl(timeout)), place)
 
     def delete(self, key: Any, version: int | None) -> Plan[bool]:
         """Remove a key."""
@@ -171,9 +172,11 @@ class Calls:
         self, data: Mapping[Any, Any], timeout: Any, version: int | None
     ) -> Plan[list[Any]]:
         """Store several values. The result lists the keys whose values were not stored."""
+        if not data:
+            return plans.just([])
         keys = {self.place(key, version): key for key in data}
         values = {place: data[key] for place, key in keys.items()}
-        ttl = self._seconds(timeout)
+        ttl = self.choose_ttl(timeout)
 
         def store_values() -> Plan[list[Any]]:
             refused = yield from plans.store_many(values, ttl)
@@ -181,12 +184,14 @@ class Calls:
 
         return self._add_fallback(list(data), store_values(), *keys)
 
-    def delete_many(self, keys: Iterable[Any], version: int | None) -> Plan[None]:
+    def delete_many(self, keys: Iterable[Any] | None, version: int | None) -> Plan[None]:
         """Remove several keys."""
+        if keys is None:
+            return plans.just(None)
         places = [self.place(key, version) for key in keys]
         return self._add_fallback(None, plans.delete_many(places), *places)
 
-    def clear(self) -> Plan[None]:
+    def clear(self) -> Plan[bool]:
         """Remove all keys."""
         return self._add_scan_fallback(None, plans.clear(self._layout.spaces), "*")
 

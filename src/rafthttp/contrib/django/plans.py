@@ -191,10 +191,11 @@ def delete_many(places: Iterable[Place]) -> Plan[None]:
         yield from delete_keys(space, keys)
 
 
-def clear(spaces: Iterable[Requests]) -> Plan[None]:
-    """Remove all keys of some namespaces."""
+def clear(spaces: Iterable[Requests]) -> Plan[bool]:
+    """Remove all keys of some namespaces, and return True, as the back end for Redis does."""
     for space in spaces:
         yield space.clear()
+    return True
 
 
 def _group_by_namespace(places: Iterable[Place]) -> dict[Requests, dict[str, Place]]:

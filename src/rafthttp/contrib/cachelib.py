@@ -68,7 +68,7 @@ class Cache(BaseCache):
 
     def __init__(
         self,
-        secret_key: str | bytes = "",
+        secret_key: str | bytes,
         default_timeout: int | timedelta = 300,
         *,
         secret_key_fallbacks: Sequence[str | bytes] | None = None,
@@ -81,10 +81,7 @@ class Cache(BaseCache):
         **options: Any,
     ) -> None:
         if not secret_key or not isinstance(secret_key, str | bytes):
-            raise ConfigError(
-                "secret_key must be text or bytes, such as Flask's app.secret_key. For"
-                " Flask-Caching, set CACHE_TYPE to rafthttp.contrib.flask_caching.Cache"
-            )
+            raise ConfigError("secret_key must be text or bytes, such as Flask's app.secret_key")
         settings = read_settings("cachelib", members, options, ("local_reads",))
         namespace = qualify_name(namespace, settings.app)
         if not settings.options.get("local_reads", True):

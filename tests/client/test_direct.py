@@ -13,9 +13,11 @@ from harness.servers.in_process import address_of, loopback_listener, served
 from harness.servers.typed_nodes import TypedNodes
 from harness.sizes import some_quick
 from harness.streaming_clients import Tally, calling
-from harness.waiting import until
+from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import AsyncClient, Client, Node, Outcome, ShutdownError, TimedOutError, query
-from rafthttp.client import pool, sender, streams
+from rafthttp.client import contacts, pool, sender, streams
+from rafthttp.client.attempts import body_of
+from rafthttp.client.connection import Connection
 from rafthttp.http import Listener
 from rafthttp.http.outgoing import requests
 
@@ -182,3 +184,35 @@ async def test_a_stale_query_needs_no_quorum_and_a_command_is_refused(kind, tmp_
             assert await caller.call_stale(Tally.get) == 1
             with pytest.raises(TypeError, match=r"Tally.add\(\) is a command"):
                 await caller.call_stale(Tally.add)
+
+
+@pytest.mark.slow
+async def test_a_first_command_does_not_wait_for_a_member_that_only_accepts(kind, monkeypatch):
+    monkeypatch.setattr(sender, "_ATTEMPT_SECONDS", 600)
+    monkeypatch.setattr(contacts, "HEAD_START_SECONDS", 0.01)
+    listener = loopback_listener()
+    node = Node(Tally, address=address_of(listener))
+    with loopback_listener() as silent:
+        silent.listen()
+        client = kind([address_of(silent), node.address], timeout=1200)
+        async with served(node.mount(FastAPI()), listener), calling(client) as caller:
+            await node.call(Tally.get)
+            monkeypatch.setattr(sender, "body_of", lambda request, _: body_of(request, 10))
+            assert await asyncio.wait_for(caller.call(Tally.add), TIMEOUT_SECONDS) == 1
+
+
+@pytest.mark.slow
+async def test_an_interrupted_first_attempt_turns_the_client_to_another_member(kind, monkeypatch):
+    class TimeLimit(BaseException):
+        pass
+
+    def interrupt(*_):
+        raise TimeLimit
+
+    async with behind_relay(kind, has_second=True) as (node, _, caller):
+        with monkeypatch.context() as patch:
+            patch.setattr(Connection, "_read", interrupt)
+            with pytest.raises(TimeLimit):
+                await caller.call(Tally.get)
+        assert await caller.call(Tally.get) == 1
+        assert caller.client.internals.get_background().sender._order.first() == node.address

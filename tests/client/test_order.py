@@ -38,6 +38,7 @@ class Members:
         node = Node(Empty, address=OWN, members=[OWN, SECOND, THIRD])
         self.sender = Sender(ClientSettings.of(node, None, None, "/raft", None, 60))
         self.sender._request = self._request
+        self.sender._needs_greeting = lambda _: False  # see test_contacts.py
         self.errors, self.asked, self.cut_off = {}, [], ()
 
     async def _request(self, address, request, _):

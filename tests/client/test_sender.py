@@ -39,6 +39,9 @@ class ScriptedMembers:
     def __init__(self, responses):
         self.responses, self.asked = list(responses), []
 
+    async def introduce(self, *_):
+        return b""
+
     async def call(self, address, *_, **__):
         self.asked.append(address)
         return self.responses.pop(0)

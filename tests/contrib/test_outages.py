@@ -2,12 +2,14 @@
 
 import asyncio
 import os
+import socket
 from contextlib import AsyncExitStack, suppress
 
 import pytest
 from fastapi import FastAPI
 
 from harness.servers.in_process import address_of, loopback_listener, served
+from harness.servers.ports import free_ports
 from harness.waiting import until
 from rafthttp import Node, Outcome, TimedOutError
 from rafthttp.contrib import clients, outages
@@ -15,6 +17,7 @@ from rafthttp.contrib.clients import AdapterCluster
 from rafthttp.contrib.options import (
     parse_connection,
 )
+from rafthttp.features.queues import calls
 
 pytestmark = pytest.mark.slow
 
@@ -56,6 +59,44 @@ async def test_a_lost_quorum_ends_calls_refuses_new_ones_and_spares_stale_reads(
             caches.blocking.set("k", 3)  # it would block the member's loop if it were sent
         assert refused.value.outcome is Outcome.DEFINITE
         assert await caches.on_loop.get("other", stale=True) == 1
+        with pytest.raises(TimedOutError, match="does not wait"):
+            await caches.ask_on_loop(calls.put("tasks", b"refused"))
+
+
+@pytest.mark.parametrize("has_node", [False, True])
+async def test_messages_wait_for_a_member_that_restarts_while_the_cache_fails(
+    monkeypatch, node_at, has_node
+):
+    [port] = free_ports(1)
+    address = f"127.0.0.1:{port}"
+
+    def run_member():
+        listener = socket.create_server(("127.0.0.1", port))
+        return served(node_at(address, [address]).mount(FastAPI()), listener)
+
+    if has_node:
+        node = node_at(address, [address])
+        node.process.stay_client("its member stands for another process")
+        monkeypatch.setattr(clients, "find_members", lambda *_: node)
+    cluster = AdapterCluster(parse_connection([address], {"timeout": 600}))
+    async with AsyncExitStack() as stack:
+        stack.push_async_callback(close, cluster)
+        async with run_member():
+            await cluster.on_loop.set("k", 1)
+        early = asyncio.create_task(asyncio.to_thread(cluster.ask, calls.put("tasks", b"early")))
+        await until(lambda: cluster.outage.is_known)
+        late = asyncio.gather(
+            cluster.ask_on_loop(calls.put("tasks", b"late")),
+            cluster.async_client.internals.ask(calls.publish("news", b"of a plain client")),
+            cluster.for_groups.get("k"),
+            asyncio.to_thread(cluster.for_routes.get, "k"),
+            asyncio.to_thread(cluster.for_results.set, "result", 1),
+        )
+        with pytest.raises(TimedOutError, match="does not wait"):
+            await cluster.on_loop.get("k")
+        async with run_member():
+            await asyncio.gather(early, late)
+            assert await cluster.ask_on_loop(calls.purge("tasks")) == 2
 
 
 async def test_a_cluster_that_starts_gets_the_timeout_and_its_leader_ends_the_outage(

@@ -20,6 +20,7 @@ from rafthttp.raft.errors import (
     ForwardError,
     Outcome,
     RaftError,
+    ShutdownError,
     TimedOutError,
     VersionError,
 )
@@ -143,20 +144,33 @@ class Rounds(Attempts):
     """The attempts of one request at one member after the other, and what each has reported.
 
     Attributes:
+        outlasts_restart: whether the request waits for its timeout while no member runs.
+        is_background: whether no caller waits for it. Its cancellation says nothing of a member.
         reasons: why each member has failed.
         has_found: whether a member of this round may exist: not every connection was refused.
         found_at: the last time that this was so.
+        finds_no_member: whether none has listened for a while, and this host is starting none.
         wrong_keys: how many addresses have refused the key in this round.
         was_unanswered: whether a member has got the request, and has not answered in time.
     """
 
     def __init__(
-        self, effect: Effect, now: float, seconds: float, *, may_be_unknown: bool = False
+        self,
+        effect: Effect,
+        now: float,
+        seconds: float,
+        *,
+        may_be_unknown: bool = False,
+        outlasts_restart: bool = False,
+        is_background: bool = False,
     ) -> None:
         final_errors = (*FINAL_ERRORS, UnknownRequestError) if may_be_unknown else FINAL_ERRORS
         super().__init__(effect, now + seconds, PACE, final_errors)
+        self.outlasts_restart = outlasts_restart
+        self.is_background = is_background
         self.reasons: dict[ServerAddress, str] = {}
         self.has_found = self.was_unanswered = False
+        self.finds_no_member = False
         self.found_at, self.wrong_keys = now, 0
         self._refusal: RaftError | None = None
         """Of a member whose release does not fit, or of its proxy. Other members may differ."""
@@ -172,6 +186,7 @@ class Rounds(Attempts):
         self.wrong_keys += isinstance(error, WrongKeyError)
         if not isinstance(error, NoMemberError):
             self.has_found, self.found_at = True, now
+            self.finds_no_member = False
         if error.outcome is Outcome.UNKNOWN and is_caused_by(error, TimeoutError):
             self.was_unanswered = True
         was_cut_short = now >= self.deadline - TIMER_ERROR_SECONDS
@@ -197,6 +212,8 @@ class Rounds(Attempts):
         """Return the error of a request for which no attempt is left."""
         if self._refusal is not None:
             return self.final(self._refusal)
+        if self.finds_no_member:
+            return self.final(ShutdownError("; ".join(self.reasons.values())))
         effect = (
             "nothing was done" if self.outcome is Outcome.DEFINITE else "it may still be applied"
         )

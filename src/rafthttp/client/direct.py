@@ -43,6 +43,9 @@ def send(background: Background, call: Sendable, guard: Guard | None = None) -> 
                     return sending.answer
             except RaftError as error:
                 sending.note(error)
+            except BaseException as error:
+                sending.note_interruption(error)
+                raise
         return background.run(partial(sending.hand_over, guard))
 
 
@@ -55,6 +58,9 @@ async def send_on_loop(background: Background, call: Sendable, guard: Guard | No
                     return sending.answer
             except RaftError as error:
                 sending.note(error)
+            except BaseException as error:
+                sending.note_interruption(error)
+                raise
         return await background.run_on_loop(partial(sending.hand_over, guard))
 
 
@@ -120,6 +126,15 @@ class _Sending:
     def note(self, error: RaftError) -> None:
         """Note that the first attempt has failed."""
         self._failed = FailedAttempt(self._address, error, self._states_lost)
+
+    def note_interruption(self, error: BaseException) -> None:
+        """Let the next call try another member, if a signal or cancellation has ended this one."""
+        if isinstance(error, CommandError):  # this is the member's answer
+            return
+        sender = self._background.sender
+        # Without the contact, the next call goes to the client's thread, behind `pass_over`.
+        sender.contacts.forget(self._address)
+        self._background.post(partial(sender.pass_over, self._address, self._call))
 
     def hand_over(self, guard: Guard | None, sender: Sender) -> Coroutine[Any, Any, bytes]:
         """Return the coroutine that makes all further attempts."""

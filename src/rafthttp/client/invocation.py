@@ -42,12 +42,16 @@ class Sendable(Protocol):
         needs_number: whether it is a command without a key, which is sent in a session.
         request_id: lets a command be applied once; None for a query.
         size_bytes: of the arguments.
+        outlasts_restart: whether it waits for its timeout while no member runs.
+        is_background: whether the client sends it on its own, so that no caller waits for it.
     """
 
     is_query: bool
     is_stale: bool
     needs_number: bool
     size_bytes: int
+    outlasts_restart: bool
+    is_background: bool
     request_id: str | SessionRequest | None
 
     def request(self, *, is_described: bool = False) -> ClientRequest:
@@ -70,6 +74,9 @@ class Invocation:
         TypeError: the function is no command or query, or the arguments do not fit.
         ConfigError: the key is empty.
     """
+
+    outlasts_restart = False
+    is_background = False
 
     def __init__(
         self,

@@ -7,7 +7,7 @@ the host's member fails, the client asks it last, until a probe in the backgroun
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Container, Iterator, Sequence
 from typing import Final, Protocol
 
 from rafthttp.raft.errors import ForwardError, RaftError, VersionError
@@ -102,6 +102,20 @@ class Order:
                 self._preferred = (position + 1) % count
         if is_last:
             yield LOCAL
+
+    def list_addresses(self, but: Container[ServerAddress]) -> list[ServerAddress]:
+        """Return the addresses that may be asked by HTTP now, except for those in `but`."""
+        return [
+            address
+            for address in self._addresses
+            if address not in but and (self._local is None or self._local.admits(address))
+        ]
+
+    def pass_over(self, address: ServerAddress) -> None:
+        """Let the next call begin with another member, because a call has stopped waiting here."""
+        if address != LOCAL and address == self._addresses[self._preferred]:
+            self._preferred = (self._preferred + 1) % len(self._addresses)
+        self.avoid(address, ForwardError("it has not answered yet"))
 
     def prefer(self, address: ServerAddress) -> None:
         """Note that a member has answered."""

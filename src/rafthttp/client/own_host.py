@@ -183,6 +183,12 @@ class OwnHost:
             return self._process.failure is not None
         return seconds >= GRACE_SECONDS and not self._is_starting()
 
+    @property
+    def can_await_restart(self) -> bool:
+        """Whether the member can come back while a call of this process waits for it."""
+        is_in_the_way = self.delays_member or self._process.role is Role.MEMBER_PROCESS
+        return not (is_in_the_way or self._socket.is_refused)
+
     def close(self) -> None:
         """Stop watching the member."""
         self._socket.close()

@@ -37,6 +37,7 @@ from rafthttp.raft.errors import (
     ForwardError,
     Outcome,
     PeerUnreachableError,
+    RaftHttpError,
 )
 from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.raft.support.supervisor import Supervisor
@@ -144,15 +145,28 @@ class RemoteMember:
             self._access.http.close_idle(self._address)
             self._pool.close_idle()
 
+    async def greet(self, seconds: float) -> RaftHttpError | None:
+        """Ask the member who it is, which a first request needs anyway. Return any error."""
+        try:
+            await self._open_http().introduce(self._address, seconds)
+        except (NoMemberError, PeerUnreachableError) as error:
+            return error
+        return None
+
+    def _open_http(self) -> MemberClient:
+        """Return the HTTP client. Read the key if that is still to do, or raise `NoMemberError`."""
+        if (http := self._access.http) is None:
+            try:
+                http = self._access.open()
+            except ConfigError as error:
+                raise NoMemberError(f"cannot ask it: {error}", outcome=Outcome.DEFINITE) from error
+            self._access.start()
+        return http
+
     async def request(self, body: bytes, seconds: float) -> Frame:
         """Send a signed request, which passes the member's web server."""
         address, access = self._address, self._access
-        if (http := access.http) is None:
-            try:
-                http = access.open()
-            except ConfigError as error:
-                raise NoMemberError(f"cannot ask it: {error}", outcome=Outcome.DEFINITE) from error
-            access.start()
+        http = self._open_http()
         lines = access.lines
         try:
             response = await http.call(

@@ -6,12 +6,13 @@ A command keeps its number in the client's session whichever member gets it, so 
 from __future__ import annotations
 
 import asyncio
+import itertools
 import os
 import re
 import socket
 import sys
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -27,6 +28,7 @@ from rafthttp.client.attempts import (
     is_caused_by,
 )
 from rafthttp.client.connection import Connection
+from rafthttp.client.contacts import Contacts
 from rafthttp.client.invocation import Invocation, Sendable
 from rafthttp.client.order import LOCAL, NoMemberError, Order
 from rafthttp.client.pool import Pool
@@ -39,7 +41,7 @@ from rafthttp.features.requests import PlainRequest
 from rafthttp.host.guesses.runners import note_real_member
 from rafthttp.member.forwarding.admission import Admission
 from rafthttp.member.operations.client_format import SECONDS_MAX, ClientRequest, Open
-from rafthttp.raft.errors import Outcome, RaftError, SessionExpiredError, ShutdownError
+from rafthttp.raft.errors import Outcome, RaftError, RaftHttpError, SessionExpiredError
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import ServerAddress
 from rafthttp.state.sessions.attempts import Effect
@@ -72,6 +74,7 @@ class Sender:
         admission: of the commands. Other threads only look at its queues.
         direct_calls: the commands that their callers send themselves, or are about to.
         tasks: owns the background tasks of the client.
+        contacts: knows which members must be greeted before they get a request.
         own_host: None for a client without a node.
         local: the route to the member of this host, if the client looks for one.
 
@@ -118,11 +121,13 @@ class Sender:
         if self.own_host is not None and len(addresses) <= 1:
             # A repetition would only make the same member work again.
             self.first_attempt_seconds = min(self.timeout, SECONDS_MAX)
+        self.contacts = Contacts(self._greet, self.tasks)
         self.numbering = SharedNumbering()
         self.admission = Admission(self.timeout)
         self.direct_calls: set[Sendable] = set()
         self._repeating = asyncio.Semaphore(_REPEATING_MAX)
         self._opening = asyncio.Lock()
+        self._patient_opening = asyncio.Lock()
 
     def start(self) -> None:
         """Begin to use changed keys and certificates."""
@@ -141,6 +146,11 @@ class Sender:
                 await self._access.http.close()
 
     @property
+    def has_sole_member(self) -> bool:
+        """Whether the client knows no second member to which it could turn."""
+        return len(self._members) <= 1
+
+    @property
     def states_lost(self) -> int:
         """How often a member of this host has ended that had its state only in memory."""
         return 0 if self.own_host is None else self.own_host.states_lost
@@ -153,9 +163,17 @@ class Sender:
         if starvation is not None and starvation.is_refusing:
             return None
         address = order.first()
-        if address is None or (connection := (pool := self._pools[address]).take()) is None:
+        if address is None or self._needs_greeting(address):
+            return None
+        pool = self._pools[address]
+        if (connection := pool.take()) is None:
             return None
         return address, pool, connection
+
+    def pass_over(self, address: ServerAddress, call: Sendable) -> None:
+        """Let calls like this one begin with another member than the one at this address."""
+        order, _ = self._rules_for(call)
+        order.pass_over(address)
 
     async def send_call(
         self,
@@ -185,10 +203,16 @@ class Sender:
 
     async def take_number(self, call: Sendable, deadline: float) -> SessionRequest:
         """Give a command the next number, for `numbering.end`. Open a session if there is none."""
-        async with self._opening:  # calls before this one have earlier deadlines
+        # Calls before this one have earlier deadlines. Those that outlast a restart have their own
+        # lock, so that they do not hold up a call that must fail fast.
+        async with self._patient_opening if call.outlasts_restart else self._opening:
             while (number := self.numbering.begin_for(call)) is None:
-                key = await self.send(Open(), deadline - time.monotonic())
-                self.numbering.session = ClientSession(key)
+                session_before = self.numbering.session
+                key = await self.send(
+                    Open(), deadline - time.monotonic(), outlasts_restart=call.outlasts_restart
+                )
+                if self.numbering.session is session_before:
+                    self.numbering.session = ClientSession(key)
         return number
 
     async def _send_call(
@@ -221,6 +245,7 @@ class Sender:
         attempt_seconds_max: float = _ATTEMPT_SECONDS,
         *,
         may_be_unknown: bool = False,
+        outlasts_restart: bool = False,
     ) -> Any:
         """Return the first answer of a member.
 
@@ -229,17 +254,25 @@ class Sender:
             seconds: for all attempts together.
             attempt_seconds_max: for the first attempt at each member.
             may_be_unknown: whether the caller has a way for members that do not know the request.
+            outlasts_restart: whether to go on for all `seconds` while no member runs.
 
         Raises:
             UnknownRequestError: only with `may_be_unknown`.
             RaftError: the outcome is unknown if any attempt may have applied a command.
             CommandError: the command was applied, but its answer cannot be sent.
         """
-        now = asyncio.get_running_loop().time()
+        rounds = Rounds(
+            Effect.HARMLESS,
+            asyncio.get_running_loop().time(),
+            seconds,
+            may_be_unknown=may_be_unknown,
+            outlasts_restart=outlasts_restart,
+            is_background=request.is_background or getattr(request, "wait", 0) > 0,
+        )
         return await self._repeat(
             lambda address, limit: self._request(address, request, limit),
             min(_ATTEMPT_SECONDS, attempt_seconds_max, self.timeout / 2),
-            Rounds(Effect.HARMLESS, now, seconds, may_be_unknown=may_be_unknown),
+            rounds,
             self._order,
             None if request.is_background else self._starvation,
         )
@@ -248,7 +281,13 @@ class Sender:
         self, call: Sendable, deadline: float, failed: FailedAttempt | None
     ) -> Any:
         effect = Effect.HARMLESS if call.is_query else Effect.ONCE
-        rounds = Rounds(effect, asyncio.get_running_loop().time(), deadline - time.monotonic())
+        rounds = Rounds(
+            effect,
+            asyncio.get_running_loop().time(),
+            deadline - time.monotonic(),
+            outlasts_restart=call.outlasts_restart,
+            is_background=call.is_background,
+        )
         attempt = partial(self._invoke, call, rounds)
         place = BudgetPlace(self._repeating)
         try:
@@ -280,15 +319,7 @@ class Sender:
         """
         loop, own = asyncio.get_running_loop(), self.own_host
         members = order.round(after=None if failed is None else failed.address)
-
-        def note(address: ServerAddress, error: RaftError) -> None:
-            if address != LOCAL and is_caused_by(error, OSError):
-                self._members[address].close_idle()
-            rounds.note(address, error, loop.time())
-            if starvation is not None:
-                starvation.suspect()
-            order.avoid(address, error)
-
+        note = partial(self._note_failure, rounds, order, starvation)
         if failed is not None:
             note(failed.address, failed.error)
         while left := rounds.seconds_left(loop.time()):
@@ -296,29 +327,90 @@ class Sender:
             if refusal is not None:
                 raise rounds.final(refusal)
             if (address := next(members, None)) is None:
-                needs_key = own is None
                 if own is None or rounds.has_found:
                     limit = min(2 * limit, max(limit, left / 2), SECONDS_MAX)
-                else:
-                    needs_key = own.is_in_vain(loop.time() - rounds.found_at)
-                    if needs_key and not rounds.wrong_keys:
-                        raise rounds.final(ShutdownError("; ".join(rounds.reasons.values())))
-                rounds.end_round(needs_key=needs_key)
+                self._end_round(rounds, loop.time())
                 await asyncio.sleep(rounds.next_pause(loop.time()))
                 if place is not None:
                     await place.take(rounds.deadline)
                 members = order.round()
                 continue
+            seconds = min(limit, left)
             try:
-                answer = await attempt(address, min(limit, left))
+                if self._needs_greeting(address):
+                    began = loop.time()
+                    chosen = await self._choose_member(address, order, rounds, seconds)
+                    if chosen == address:
+                        seconds = max(seconds - (loop.time() - began), PACE.attempt_min)
+                    else:  # the slower member is next, in case the faster one fails
+                        members = itertools.chain([address], _leave_out(chosen, members))
+                        address = chosen
+                        seconds = max(min(limit, rounds.deadline - loop.time()), PACE.attempt_min)
+                answer = await attempt(address, seconds)
             except RaftError as error:
                 note(address, error)
+            except asyncio.CancelledError:
+                if not rounds.is_background:
+                    self.contacts.forget(address)
+                    order.pass_over(address)
+                raise
             else:
                 order.prefer(address)
                 if own is None or own.is_real:
                     note_real_member()
                 return answer
         raise rounds.error()
+
+    def _note_failure(
+        self,
+        rounds: Rounds,
+        order: Order,
+        starvation: Starvation | None,
+        address: ServerAddress,
+        error: RaftError,
+    ) -> None:
+        """Learn from a failed attempt, and raise its error if no other member can do better."""
+        is_unreachable = is_caused_by(error, OSError)
+        if is_unreachable or isinstance(error, NoMemberError):
+            self.contacts.forget(address)
+        if is_unreachable and address != LOCAL:
+            self._members[address].close_idle()
+        rounds.note(address, error, asyncio.get_running_loop().time())
+        if starvation is not None:
+            starvation.suspect()
+        order.avoid(address, error)
+
+    def _end_round(self, rounds: Rounds, now: float) -> None:
+        """Note that all members have failed a request. Raise its error if waiting cannot help."""
+        own = self.own_host
+        needs_key = own is None
+        if own is not None and not rounds.has_found:
+            needs_key = own.is_in_vain(now - rounds.found_at)
+            rounds.finds_no_member = needs_key and not rounds.wrong_keys
+            if rounds.finds_no_member and not (rounds.outlasts_restart and own.can_await_restart):
+                raise rounds.error()
+        rounds.end_round(needs_key=needs_key)
+
+    def _needs_greeting(self, address: ServerAddress) -> bool:
+        """Return whether a member may be silent while another one could take its request."""
+        if self.contacts.is_known(address) or self.has_sole_member:
+            return False
+        return not (address == LOCAL and self.own_host is not None and self.own_host.runs_here)
+
+    async def _choose_member(
+        self, address: ServerAddress, order: Order, rounds: Rounds, seconds: float
+    ) -> ServerAddress:
+        """Return this member, or a faster one that has not failed the request yet."""
+        list_others = partial(order.list_addresses, but={address, *rounds.reasons})
+        chosen = await self.contacts.choose_member(address, list_others, seconds)
+        if chosen != address:
+            order.pass_over(address)
+        return chosen
+
+    async def _greet(self, address: ServerAddress, seconds: float) -> RaftHttpError | None:
+        if address == LOCAL:
+            return await self.try_member(LOCAL, LOCAL_READ, seconds)
+        return await self._members[address].greet(seconds)
 
     def list_members(self) -> list[ServerAddress]:
         """Return the members in the order in which a call would try them now."""
@@ -380,3 +472,7 @@ class Sender:
         else:
             route = self._members[address].attempt
         return answer_in(address, *await route(body, seconds))
+
+
+def _leave_out(address: ServerAddress, members: Iterator[ServerAddress]) -> Iterator[ServerAddress]:
+    return (member for member in members if member != address)

@@ -23,7 +23,7 @@ from rafthttp.contrib.reports import report_ignored
 from rafthttp.features.cache.handles import AsyncCache, Cache
 from rafthttp.features.cache.local.reader import Reader
 from rafthttp.features.cache.requests import Request
-from rafthttp.features.requests import Decoding
+from rafthttp.features.requests import Decoding, FeatureCall
 from rafthttp.host.guesses import callers
 from rafthttp.host.guesses.runners import is_test_process
 from rafthttp.raft.errors import RaftError, SessionExpiredError
@@ -67,7 +67,9 @@ class AdapterCluster:
     Attributes:
         blocking: This is the cache's namespace `default`, for threads.
         on_loop: This is the same namespace, for coroutines.
-        for_results: It is like `blocking`, but within `patiently` its calls wait out an outage.
+        for_routes: It is like `blocking`, but its calls wait while a member restarts.
+        for_results: It is like `for_routes`, but within `patiently` its calls wait out an outage.
+        for_groups: It is like `for_results`, for coroutines.
 
     Raises:
         ConfigError: An option is not valid.
@@ -79,7 +81,9 @@ class AdapterCluster:
         self._clients = _ClientPair(None, None, *self._create_clients(None), Outage())
         self._worker_reader: _WorkerReader | None = None
         self.blocking: Final = Cache(self._send, reader=self.reader)
+        self.for_routes: Final = Cache(self._send_for_routes)
         self.for_results: Final = Cache(self._send_for_results)
+        self.for_groups: Final = AsyncCache(self._send_for_groups)
         self.on_loop: Final = AsyncCache(self._send_on_loop, reader=self._find_reader_on_loop)
 
     def reader(self) -> Reader | None:
@@ -116,10 +120,24 @@ class AdapterCluster:
         _note_answer(clients.outage, request)
         return answer
 
+    def _send_for_routes(self, request: Request[Any]) -> bytes:
+        """Send a request that a task depends on. It waits while a member restarts."""
+        request.outlasts_restart = True
+        return self._send(request)
+
+    async def _send_for_groups(self, request: Request[Any]) -> bytes:
+        """Send a request that a broadcast depends on. It waits for as long as a broadcast does."""
+        with never_definite():
+            clients = self._find_clients()
+            guard = _admit_message(clients.outage, request)
+            answer = await clients.on_loop.internals.send_to_cache(request, guard)
+        _note_answer(clients.outage, request)
+        return answer
+
     def _send_for_results(self, request: Request[Any]) -> bytes:
         """Send a request for a task's result. Within `patiently`, it waits out an outage."""
         if (patience := PATIENCE.get()) is None:
-            return self._send(request)
+            return self._send_for_routes(request)
         clients = self._find_clients()
         try:
             answer = clients.blocking.internals.send_to_cache(request, patience)
@@ -158,11 +176,11 @@ class AdapterCluster:
     def ask(self, call: Decoding[_T]) -> _T:
         """Return the result of a call of a queue or a broadcast.
 
-        In an outage it fails at once, except within `patiently`.
+        In an outage it fails at once, except while a member restarts, and within `patiently`.
         """
         with never_definite():
             clients = self._find_clients()
-            result = clients.blocking.internals.ask(call, _choose_guard(clients.outage, call))
+            result = clients.blocking.internals.ask(call, _admit_message(clients.outage, call))
         clients.outage.has_answered = True
         return result
 
@@ -170,7 +188,7 @@ class AdapterCluster:
         """Return the result of a call of a queue or a broadcast, as `ask` does, to a coroutine."""
         with never_definite():
             clients = self._find_clients()
-            result = await clients.on_loop.internals.ask(call, _choose_guard(clients.outage, call))
+            result = await clients.on_loop.internals.ask(call, _admit_message(clients.outage, call))
         clients.outage.has_answered = True
         return result
 
@@ -209,9 +227,13 @@ class AdapterCluster:
         return blocking, on_loop
 
 
-def _admit_request(outage: Outage, request: Request[Any]) -> Guard:
+def _admit_request(outage: Outage, request: FeatureCall) -> Guard:
     """Raise `TimedOutError` in an outage. Else return a guard that ends the wait if one begins."""
-    call = outage.admit(is_query=request.operation.is_query, is_stale=request.is_stale)
+    call = outage.admit(
+        is_query=request.operation.is_query,
+        is_stale=request.is_stale,
+        outlasts_restart=request.outlasts_restart,
+    )
     return partial(outage.guard, call)
 
 
@@ -221,11 +243,12 @@ def _note_answer(outage: Outage, request: Request[Any]) -> None:
         outage.has_answered = True
 
 
-def _choose_guard(outage: Outage, call: Decoding[Any]) -> Guard:
-    """Return a guard that waits out an outage within `patiently`, and else fails in an outage."""
+def _admit_message(outage: Outage, call: FeatureCall) -> Guard:
+    """Let a call wait out a restart, or any outage within `patiently`, and return its guard."""
     if (patience := PATIENCE.get()) is not None:
         return patience
-    return partial(outage.guard, outage.admit(is_query=call.operation.is_query))
+    call.outlasts_restart = True
+    return _admit_request(outage, call)
 
 
 class _ClusterInMemory(AdapterCluster):

@@ -8,6 +8,9 @@
 A worker that made no call in step 1 learns of the outage from its host's member.
 Until the first answer, and while this host's member starts, step 2 takes the timeout of a call.
 Stale reads need no leader, so they go on until one of them has waited in vain, too.
+
+Tasks, their results and broadcasts outlast a restart. They wait for their timeout while this host's
+member is gone, or all members are, and until the new member has had that long to find a leader.
 """
 
 from __future__ import annotations
@@ -55,6 +58,7 @@ class Call(NamedTuple):
     began: float
     is_query: bool
     is_stale: bool
+    outlasts_restart: bool
 
 
 class Outage:
@@ -68,6 +72,8 @@ class Outage:
         self._until = -math.inf
         self._called_at = -math.inf
         self._refuses_stale = False
+        self._restart_until = -math.inf
+        """Until this monotonic time, the restart of a member may be why there is no leader."""
         self._is_of_host = False
         self._cause = ""
         # Only the thread of a sender uses its entries.
@@ -79,15 +85,22 @@ class Outage:
         """Whether calls fail at once."""
         return time.monotonic() < self._until
 
-    def admit(self, *, is_query: bool, is_stale: bool = False) -> Call:
+    def admit(
+        self, *, is_query: bool, is_stale: bool = False, outlasts_restart: bool = False
+    ) -> Call:
         """Begin a call, on any thread, or raise a definite `TimedOutError`."""
         now = time.monotonic()
         if (self._is_of_host or now > self._called_at + _QUIET_SECONDS) and now >= self._until:
             self._ask_host()
         self._called_at = now
-        if now < self._until and (self._refuses_stale or not is_stale):
+        call = Call(now, is_query, is_stale, outlasts_restart)
+        is_refused = now < self._until and (self._refuses_stale or not is_stale)
+        if is_refused and not self._awaits_restart(call, now):
             raise self._error(Outcome.DEFINITE)
-        return Call(now, is_query, is_stale)
+        return call
+
+    def _awaits_restart(self, call: Call, now: float) -> bool:
+        return call.outlasts_restart and now < self._restart_until
 
     def _ask_host(self) -> None:
         self._is_of_host = host_outage(self.node) > 0
@@ -139,6 +152,7 @@ class Outage:
                     _log.info("a leader answers again, so calls of the cache wait for it again")
                     host_outage(self.node, 0)
                 self._until = -math.inf
+                self._restart_until = -math.inf
                 self._refuses_stale = False
                 since = now
                 if all(now - call.began < _SUSPECT_SECONDS for call in waiting.values()):
@@ -147,6 +161,8 @@ class Outage:
                 continue
             if isinstance(errors.get(LOCAL), NoMemberError) and _expects_member(sender):
                 self.has_answered = False
+            if _may_be_restart(sender, errors):
+                self._restart_until = now + max(sender.timeout, _HOLDS_SECONDS)
             # A member that is silent, as during a long command, may well have a leader.
             is_busy = LOCAL in errors and is_caused_by(errors[LOCAL], TimeoutError)
             patience = 0 if self.has_answered and not is_busy else sender.timeout
@@ -165,9 +181,12 @@ class Outage:
             self._refuses_stale = False
             _log.warning("calls of the cache fail at once until a leader answers: %s", self._cause)
         self._until = now + _HOLDS_SECONDS
-        if self.has_answered:  # else another adapter may give a starting member more time
+        # Another adapter may give a starting member more time.
+        if self.has_answered and now >= self._restart_until:
             host_outage(self.node, _HOLDS_SECONDS)
         for limit, call in list(waiting.items()):
+            if self._awaits_restart(call, now):
+                continue
             if not call.is_stale or now - call.began >= _SUSPECT_SECONDS:
                 if call.is_stale:
                     self._refuses_stale = True
@@ -177,6 +196,16 @@ class Outage:
 
 def _expects_member(sender: Sender) -> bool:
     return sender.own_host is not None and not sender.own_host.is_in_vain(math.inf)
+
+
+def _may_be_restart(sender: Sender, errors: dict[ServerAddress, RaftError]) -> bool:
+    """Return whether the errors of a probe show that this host's member is gone, or all are."""
+    if sender.has_sole_member:  # it needs no other for a quorum, and a proxy may hide its end
+        return True
+    routes = set(errors)
+    if sender.own_host is not None and sender.own_host.address:
+        routes &= {LOCAL, sender.own_host.address}
+    return all(isinstance(errors[route], NoMemberError | ShutdownError) for route in routes)
 
 
 async def _probe(sender: Sender) -> dict[ServerAddress, RaftError] | None:

@@ -61,6 +61,7 @@ class FeatureCall(Protocol):
         data: the same, encoded.
         is_stale: see `Use`.
         after: see `Use`.
+        outlasts_restart: whether a client waits for its timeout while no member runs.
     """
 
     kind: ClassVar[type[Use]]
@@ -68,6 +69,7 @@ class FeatureCall(Protocol):
     data: bytes
     is_stale: bool
     after: int | None
+    outlasts_restart: bool
 
 
 class Decoding(FeatureCall, Protocol[_T_co]):

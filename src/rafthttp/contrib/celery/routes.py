@@ -68,7 +68,7 @@ class Bindings:
     def __init__(self, cluster: AdapterCluster, prefix: str) -> None:
         self._cluster = cluster
         self._prefix = prefix
-        self._cache = cluster.blocking.namespace(NAMESPACE)
+        self._cache = cluster.for_routes.namespace(NAMESPACE)
         self.declared: set[QueueBinding] = set()
         """This connection has declared these bindings, and restores any that the cluster loses."""
 

@@ -97,7 +97,7 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
         self._topic = config.topic
         self._codec = config.codec
         self._cluster = config.cluster
-        self._memberships = self._cluster.on_loop.namespace(self._topic)
+        self._memberships = self._cluster.for_groups.namespace(self._topic)
         """Each plain channel in a group has the key `GROUP/CHANNEL` in this cache."""
         self._processes: dict[int, _ProcessState] = {}
         """The key is `generation()`, so that a forked child does not use its parent's state."""

@@ -35,7 +35,7 @@ _W = TypeVar("_W", MovingWindow, SlidingWindow)
 class Request(Generic[_T]):
     """One call, whose arguments were checked and copied. It implements `FeatureCall`."""
 
-    __slots__ = ("_convert", "after", "data", "is_stale", "operation")
+    __slots__ = ("_convert", "after", "data", "is_stale", "operation", "outlasts_restart")
 
     kind: ClassVar[type[Use]] = operations.UseCache
 
@@ -46,6 +46,7 @@ class Request(Generic[_T]):
         self.data = operations.encode(operation)
         self.is_stale = is_stale
         self.after: int | None = None
+        self.outlasts_restart = False
         self._convert = convert
         arguments.check_call_size(len(self.data))
 

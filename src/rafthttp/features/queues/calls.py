@@ -36,6 +36,7 @@ class QueueCall(Generic[_T]):
         self.data = operations.encode(operation)
         self.is_stale = False
         self.after: int | None = None
+        self.outlasts_restart = isinstance(operation, (operations.Put, operations.Publish))
         self._decode = _build_decoder(result_type)
 
     def result(self, answer: bytes) -> _T:

@@ -80,6 +80,7 @@ nav:
       - Set up:
           - how-to/operating/run-the-member.md
           - how-to/operating/systemd.md
+          - how-to/operating/compose.md
           - how-to/operating/kubernetes.md
           - how-to/operating/gunicorn.md
           - how-to/operating/tls.md

@@ -19,8 +19,9 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # RAFTHTTP_TASK_STOP_TIMEOUT, 15 s for the rest of the worker's stop, and 45 s for the member.
-      terminationGracePeriodSeconds: 90
+      # The containers stop in turn, within this one period: 15 s for the worker and 50 s for the
+      # member with gunicorn. RAFTHTTP_TASK_STOP_TIMEOUT extends each of the two.
+      terminationGracePeriodSeconds: 125
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001

@@ -1,4 +1,6 @@
 # Build it from the root of the repository. For your own application, use the image that you have.
 FROM python:3.13-slim
 RUN --mount=target=/source pip install --no-cache-dir '/source[server,speed]'
+# A new volume of Docker gets the owner of this directory.
+RUN install -d -o 10001 -m 700 /data
 USER 10001

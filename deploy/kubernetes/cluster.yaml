@@ -19,6 +19,8 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
+      # 3 s for preStop, 30 s for a web server's open requests, and the rest for the member.
+      terminationGracePeriodSeconds: 50
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001

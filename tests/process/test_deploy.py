@@ -1,7 +1,7 @@
 """The files in deploy/: checked by their own tools, and run as far as one machine allows.
 
-Neither systemd nor Kubernetes runs here. The tests read commands, variables, files and probes from
-the unit and the manifests, and start them as local processes on 127.0.0.1 to 127.0.0.3.
+Neither systemd, Kubernetes nor Docker runs here. The tests read commands, variables, files and
+probes from deploy/, and start them as local processes on 127.0.0.1 to 127.0.0.3.
 """
 
 import re
@@ -18,10 +18,15 @@ import yaml
 
 from harness.pages import Terminal, block, blocks
 from harness.pages.markdown import ROOT
+from harness.pages.terminal import Server
+from harness.waiting import TIMEOUT_SECONDS
+from rafthttp.node.member_process.guard import END_SECONDS
+from rafthttp.node.supervision.supervisor import _COMMAND_STOP_SECONDS
 from rafthttp.node.supervision.task_supervisor import _END_SECONDS
 
 SYSTEMD = "docs/how-to/operating/systemd.md"
 KUBERNETES = "docs/how-to/operating/kubernetes.md"
+COMPOSE = "docs/how-to/operating/compose.md"
 HOSTS = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
 
 
@@ -37,22 +42,25 @@ def write(terminal: Terminal, tokens: Path, *, application: bool) -> int:
     return httpx.request(method, url, headers=headers, timeout=30, trust_env=False).status_code
 
 
-def start_unit(terminal: Terminal, unit: str, host: str) -> None:
+def start_unit(terminal: Terminal, unit: str, host: str, more_variables: str = "") -> Server:
     """Start the command of a unit with the variables and credentials that systemd gives it."""
     own = terminal.directory / f"host{host[-1]}"
-    own.mkdir()
+    own.mkdir(exist_ok=True)
 
     def values(key: str) -> list[str]:
         return re.findall(rf"^{key}=(.*)", re.sub("%[Sd]", str(own), unit), re.MULTILINE)
 
     for name, source in (value.split(":") for value in values("LoadCredential")):
-        shutil.copy(terminal.local(source), own / name)
+        if not (own / name).exists():  # another unit of this host may be reading it
+            shutil.copy(terminal.local(source), own / name)
     assert values("EnvironmentFile") == ["/etc/rafthttp/environment"]
     file = block(SYSTEMD, "RAFTHTTP_ID=").replace("n1", f"n{host[-1]}").replace(HOSTS[0], host, 1)
+    file += more_variables
     variables = dict(line.split("=") for line in (*values("Environment"), *file.split()))
     assert variables["RAFTHTTP_DATA_DIR"] == str(own / values("StateDirectory")[0])
     line = Template(values("ExecStart")[-1]).substitute(variables).replace("0.0.0.0", host)
-    terminal.start(f"-C {['/', *values('WorkingDirectory')][-1]} {assignments(variables)} {line}")
+    directory = ["/", *values("WorkingDirectory")][-1]
+    return terminal.start(f"-C {directory} {assignments(variables)} {line}")
 
 
 @pytest.mark.parametrize("application", [False, pytest.param(True, marks=pytest.mark.soak)])
@@ -156,7 +164,7 @@ class Pods:
         self.members = manifests()["statefulset/rafthttp"]["spec"]
         self.container = self.members["template"]["spec"]["containers"][0]
         if application:
-            self.container |= yaml.safe_load(block(KUBERNETES, "command:"))
+            self.container |= yaml.safe_load(block(KUBERNETES, "app:node"))
 
     def line(self, pod: str, command: str) -> str:
         """Return a command with the variables, volumes and DNS names that it has in a pod."""
@@ -222,9 +230,138 @@ def test_the_unit_of_the_tasks_fits_that_of_the_member(folder: str) -> None:
 
     member = read_settings("rafthttp.service", "application.conf")
     worker = read_settings("rafthttp-worker.service")
-    for name in ("User", "DynamicUser", "StateDirectory", "RAFTHTTP_DATA_DIR", "EnvironmentFile"):
+    for name in ("User", "StateDirectory", "RAFTHTTP_DATA_DIR", "EnvironmentFile"):
         assert worker[name] == member[name]
     assert worker["ExecStart"].split()[2] == member["ExecStart"].split()[2]
     assert member["RAFTHTTP_RUN_TASKS"] == "0"
     assert "rafthttp-worker.service" in member["Wants"]
     assert int(worker["TimeoutStopSec"]) >= int(worker["RAFTHTTP_TASK_STOP_TIMEOUT"]) + _END_SECONDS
+
+
+def test_all_units_run_as_the_static_user_that_the_page_creates(tmp_path):
+    if shutil.which("systemd-sysusers") is None:
+        pytest.skip("systemd is not installed")
+    (tmp_path / "deploy").symlink_to(ROOT / "deploy")
+    places = {
+        "/etc/": f"{tmp_path}/etc/",
+        "systemd-sysusers": f"systemd-sysusers --dry-run --root {tmp_path}",
+    }
+    with Terminal(tmp_path, places) as terminal:
+        assert "Creating user 'rafthttp'" in terminal.run(block(SYSTEMD, "systemd-sysusers"))
+    units = list((ROOT / "deploy").glob("*/*.service"))
+    assert units
+    for unit in units:
+        lines = set(unit.read_text().splitlines())
+        assert {"User=rafthttp", "StateDirectory=rafthttp", "ProtectSystem=strict"} <= lines, unit
+        assert not any(line.startswith("DynamicUser") for line in lines), unit
+
+
+@pytest.mark.parametrize("file", ["kubernetes/cluster.yaml", "gunicorn/kubernetes.yaml"])
+def test_the_grace_period_outlasts_the_stops_of_all_containers(file):
+    members = next(yaml.safe_load_all((ROOT / "deploy" / file).read_text()))
+    pod = members["spec"]["template"]["spec"]
+    seconds_by_name = {
+        "member": _COMMAND_STOP_SECONDS + END_SECONDS,
+        "worker": _END_SECONDS,
+        "nginx": 0,
+    }
+    stop_seconds = 0
+    for container in (*pod["containers"], *pod.get("initContainers", ())):
+        stop_seconds += seconds_by_name[container["name"]]
+        if "lifecycle" in container:
+            stop_seconds += container["lifecycle"]["preStop"]["sleep"]["seconds"]
+        for variable in container.get("env", ()):
+            if variable["name"] == "RAFTHTTP_TASK_STOP_TIMEOUT":
+                stop_seconds += int(variable["value"])
+    assert pod["terminationGracePeriodSeconds"] > stop_seconds
+
+
+@pytest.mark.parametrize("file", ["systemd/application.conf", "gunicorn/rafthttp.service"])
+def test_the_stop_timeout_outlasts_the_web_server_and_the_member(file):
+    (seconds,) = re.findall(r"(?m)^TimeoutStopSec=(.*)", (ROOT / "deploy" / file).read_text())
+    assert int(seconds) > _COMMAND_STOP_SECONDS + END_SECONDS
+
+
+CELERY_APPLICATION = """
+from celery import Celery
+
+app = Celery("tasks")
+app.conf.broker_transport = "rafthttp.contrib.celery:Transport"
+app.conf.worker_concurrency = 1
+app.conf.beat_schedule = {"tick": {"task": "tasks.tick", "schedule": 1}}
+
+
+@app.task
+def tick():
+    return "the scheduled task has run"
+"""
+
+
+def stop_main_processes(*servers):
+    """Send TERM to each main process in turn, as systemd and Docker do, and expect a clean end."""
+    for server in servers:
+        server.process.terminate()
+        assert server.process.wait(TIMEOUT_SECONDS) == 0, server.output()
+
+
+def test_the_units_for_celery_run_a_scheduled_task(tmp_path):
+    if shutil.which("systemd-analyze") is None:
+        pytest.skip("systemd is not installed")
+    (tmp_path / "deploy").symlink_to(ROOT / "deploy")
+    (tmp_path / "tasks.py").write_text(CELERY_APPLICATION)
+    places = {
+        "/etc/": f"{tmp_path}/etc/",
+        "/opt/rafthttp/app": str(tmp_path),
+        "/opt/rafthttp": sys.prefix,
+    }
+    with Terminal(tmp_path, places) as terminal:
+        terminal.run(block(SYSTEMD, "rafthttp secret"))
+        terminal.run(block(SYSTEMD, "celery-beat").replace("--now", f"--root {tmp_path}"))
+        units = {}
+        for file in (tmp_path / "etc/systemd/system").glob("*.service"):
+            units[file.stem] = file.read_text()
+            file.write_text(terminal.local(units[file.stem]))
+        verify = "$ systemd-analyze verify --recursive-errors=no /etc/systemd/system/*.service"
+        assert terminal.run(verify) == ""
+        members = [start_unit(terminal, units["rafthttp"], host) for host in HOSTS]
+        terminal.healthy(3, "/etc/rafthttp/secret")
+        urls = block(SYSTEMD, "CELERY_BROKER_URL")
+        worker = start_unit(terminal, units["celery-worker"], HOSTS[0], urls)
+        beat = start_unit(terminal, units["celery-beat"], HOSTS[1], urls)
+        worker.wait_for("the scheduled task has run")
+        stop_main_processes(beat, worker, *members)
+
+
+def test_compose_accepts_its_file_and_the_services_run_a_scheduled_task(tmp_path):
+    if shutil.which("docker-compose") is None:
+        pytest.skip("docker-compose is not installed")
+    (tmp_path / "deploy").symlink_to(ROOT / "deploy")
+    (tmp_path / "tasks.py").write_text(CELERY_APPLICATION)
+    services = yaml.safe_load((ROOT / "deploy/celery/compose.yaml").read_text())["services"]
+    in_kubernetes = yaml.safe_load(block(KUBERNETES, "member, --listen"))
+    assert in_kubernetes["command"] == services["member"]["command"]
+    places = {
+        "docker compose": "docker-compose",
+        "=/data/": "=~/data/",
+        "/run/secrets/": "~/rafthttp-secrets/",
+        "member:8101": "localhost:8101",
+        "0.0.0.0": "127.0.0.1",
+    }
+    with Terminal(tmp_path, places) as terminal:
+
+        def start_service(name):
+            service = services[name]
+            variables = assignments(service["environment"])
+            assert re.findall(r"/run/secrets/(\S+)", variables) == service["secrets"]
+            return terminal.start(f"{variables} {shlex.join(service['command'])}")
+
+        terminal.run(block(COMPOSE, "docker compose"))
+        health_check = f"$ {shlex.join(services['member']['healthcheck']['test'][1:])}"
+        terminal.run(health_check, exit_code=1)
+        member = start_service("member")
+        terminal.ready("127.0.0.1:8101")
+        terminal.run(health_check)
+        worker = start_service("worker")
+        beat = start_service("beat")
+        worker.wait_for("the scheduled task has run")
+        stop_main_processes(beat, worker, member)

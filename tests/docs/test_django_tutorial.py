@@ -67,7 +67,9 @@ def project(tmp_path: Path) -> Path:
 
 
 def test_the_commands_of_the_page_about_the_member(project: Path) -> None:
-    plain, listening, pages = blocks(MEMBER)
+    plain = block(MEMBER, "theatre.raft:node -- gunicorn")
+    listening = block(MEMBER, "theatre.raft:node --listen")
+    pages = block(MEMBER, "/metrics")
     with Terminal(project) as terminal:
         terminal.run(plain)
         terminal.ready("127.0.0.1:8000", path="/raft/healthz")

@@ -47,6 +47,7 @@ from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.transport.network import NetworkTransport
 from rafthttp.raft.types import Index, ServerAddress, ServerID
+from rafthttp.state.machine import NoState
 from rafthttp.state.replica.replay import CHECKPOINTS
 from rafthttp.state.replica.stored_log import LogLandmark, check_marks, find_marks, refuse_format_0
 from rafthttp.state.sessions.first_log import convert_first_log
@@ -216,7 +217,8 @@ class Assembly:
                 )
 
             def introduction() -> Introduction:
-                return membership.introduction(handler.first_request_at)
+                own = membership.introduction(handler.first_request_at)
+                return replace(own, has_application=not isinstance(self._state.state, NoState))
 
             handler, layer = connections.open(
                 identity,

@@ -19,7 +19,6 @@ from rafthttp.http.security.secret_files import state_directory
 from rafthttp.member.settings import NodeSettings
 from rafthttp.member.stores import SNAPSHOTS
 from rafthttp.raft.errors import ConfigError, StorageError
-from rafthttp.raft.offline.recover import get_configuration
 from rafthttp.raft.storage.private_files import make_directory
 from rafthttp.raft.storage.snapshot_files import FileSnapshotStore
 from rafthttp.raft.storage.sqlite import DATABASE_FILE, SqliteStore
@@ -118,6 +117,9 @@ def _may_be_of(directory: Path, address: str | None) -> bool:
 
     A link is not enough to know a release: pytest links its temporary directories, too.
     """
+    # This loads the consensus core, which would only cost memory in a supervisor.
+    from rafthttp.raft.offline.recover import get_configuration
+
     with suppress(StorageError), closing(SqliteStore.open(directory, None)) as store:
         stored = get_configuration(store, FileSnapshotStore(directory / SNAPSHOTS))
         return any(one.address == address for one in stored.configuration)

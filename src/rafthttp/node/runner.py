@@ -18,7 +18,7 @@ from rafthttp.features.jobs.jobs import Jobs
 from rafthttp.features.jobs.task_settings import TaskSettings
 from rafthttp.host.copy.link import Link
 from rafthttp.host.copy.worker_parts import WorkerParts
-from rafthttp.host.guesses.runners import note_real_member
+from rafthttp.host.guesses.runners import has_test_runner, note_real_member
 from rafthttp.host.host import Host
 from rafthttp.host.protocol.questions import REPORT, MemberStatus, Question, ask_blocking
 from rafthttp.host.role import (
@@ -35,6 +35,7 @@ from rafthttp.host.role import (
 from rafthttp.member.assembly import Arguments, Assembly, InMemory, MemberSetup
 from rafthttp.member.copies.snapshot_times import STOP_SECONDS
 from rafthttp.member.given_state import GivenState, SavedInitialState, TypedState
+from rafthttp.member.monitoring.memory_warning import warn_of_state_in_memory
 from rafthttp.member.parts import NodeOfParts, NodeParts
 from rafthttp.member.serving import Serving, Standing
 from rafthttp.node.lifetime import Lifetime
@@ -276,9 +277,16 @@ class Runner:
             await self._start_worker(stack, tasks)
         else:
             await self._assembly.start(stack, tasks)
+            if self._typed is not None and not (self.keeps_data or self._is_in_test()):
+                warning = warn_of_state_in_memory(tasks.owner, self._typed.cluster.state)
+                tasks.start("warns of a state in memory", warning)
         stack.push_async_callback(self._abandon_work, self.for_call().features)
         if not self.is_mounted:
             self._jobs.start()
+
+    def _is_in_test(self) -> bool:
+        has_test_settings = isinstance(self.admission, InMemory)
+        return has_test_settings or self._facts.guesses.caller is Caller.TEST or has_test_runner()
 
     def _take_role(self, stack: AsyncExitStack) -> None:
         decision, facts = decide(self._facts), self._facts

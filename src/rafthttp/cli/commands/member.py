@@ -72,6 +72,9 @@ def _export_settings(options: Namespace) -> None:
     if options.advertise is not None:
         os.environ["RAFTHTTP_ADDRESS"] = options.advertise
     paths = {"RAFTHTTP_DATA_DIR": options.data_dir, "RAFTHTTP_SECRET_FILE": options.secret_file}
+    for variable in ("RAFTHTTP_TLS_CA", "RAFTHTTP_TLS_CERT", "RAFTHTTP_TLS_KEY"):
+        if options.target is None and unquoted(os.environ.get(variable, "")):
+            paths[variable] = file_path(os.environ[variable], variable)
     for variable, path in paths.items():
         if path is not None:
             # An application's relative path begins in its own directory, which --chdir may name.

@@ -6,6 +6,7 @@ They sign with the members' secret, or with the key of administrators that is de
 from __future__ import annotations
 
 import asyncio
+import re
 from argparse import Namespace
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -227,6 +228,10 @@ def member_url(options: Namespace) -> tuple[SplitResult, TLSFiles | None]:
         raise CommandFailedError(text, ExitCode.USAGE)
     tls = read_tls(options)
     given: str = options.url
+    if match := re.match(r"(?i)rafthttp://([^/?]+)", unquoted(given)):  # as `member` prints it
+        given = match[1].rpartition("@")[2]
+        if "," in given:
+            raise CommandFailedError(f"--url takes one member of {given}", ExitCode.USAGE)
     with suppress(ValueError, ConfigError):
         (url,) = parse_urls(given, "--url", "https" if tls else "http")
         return urlsplit(str(url)), None if url.scheme == "http" else tls or TLSFiles()

@@ -154,6 +154,11 @@ class Supervision(msgspec.Struct, frozen=True):
     task_ttl: float | None = None
 
     @property
+    def is_standalone(self) -> bool:
+        """Whether the member runs without an application."""
+        return self.target == STANDALONE_TARGET
+
+    @property
     def process_name(self) -> str:
         """The supervised process, for log lines and errors."""
         return "the task worker" if self.is_task_worker else "the member process"

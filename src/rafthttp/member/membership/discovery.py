@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Sequence
 from typing import Final
 
 from rafthttp.http.layer import Layer
@@ -47,7 +47,7 @@ _ANNOUNCE_SECONDS: Final = 2.0
 
 
 async def find_cluster(
-    layer: Layer,
+    ask_server: Callable[[ServerAddress], Coroutine[None, None, Introduction | str]],
     introduction: Callable[[], Introduction],
     dialled_by: Callable[[], Iterable[ServerAddress]],
     on_wait: Callable[[str], None],
@@ -55,7 +55,7 @@ async def find_cluster(
     """Return what this server without state has to do, once that is clear.
 
     Args:
-        layer: Asks the others.
+        ask_server: Returns what the server at an address says of itself, as `ask` does.
         introduction: Returns what this server says of itself at the moment.
         dialled_by: Returns the members that have opened a stream to this server.
         on_wait: Called in every round with what this server waits for.
@@ -65,9 +65,9 @@ async def find_cluster(
         own = introduction()
         others = {*own.members, *dialled_by()} - {own.address}
         async with asyncio.TaskGroup() as group:
-            asked = {at: group.create_task(ask(layer, at)) for at in sorted(others)}
+            asked = {at: group.create_task(ask_server(at)) for at in sorted(others)}
             # Nobody else may ask this server, and it has to know that its own address is served.
-            itself = group.create_task(ask(layer, own.address))
+            itself = group.create_task(ask_server(own.address))
         answers = {at: task.result() for at, task in asked.items()}
         step = formation.next_step(introduction(), answers)
         if not isinstance(step, AskAgain):

@@ -90,6 +90,7 @@ class Introduction:
         stage: Whether it has state.
         members: The addresses it was started with, sorted.
         first: The first configuration of its cluster, if it knows one.
+        has_application: Whether its node was given a state machine. Up to release 0.6, it is None.
     """
 
     id: ServerID
@@ -98,6 +99,7 @@ class Introduction:
     stage: Stage
     members: tuple[ServerAddress, ...]
     first: FirstConfiguration | None = None
+    has_application: bool | None = None
 
     def pack(self) -> bytes:
         """Return it as JSON."""
@@ -120,6 +122,7 @@ class Introduction:
                 Stage(fields["stage"]),
                 sorted_members(fields["members"]),
                 None if first is None else _first(first),
+                fields.get("has_application"),
             )
         except (KeyError, TypeError, AttributeError, RecursionError) as error:
             raise ValueError(f"not an introduction: {error!r}") from error

@@ -20,6 +20,7 @@ from rafthttp.member.membership.discovery import (
     EMPTY_SECONDS,
     WARN_SECONDS,
     announce,
+    ask,
     find_cluster,
     wait_until_empty,
 )
@@ -327,7 +328,7 @@ class Membership:
     async def _find_cluster(self, introduction: Callable[[], Introduction]) -> None:
         """Form the cluster with the listed servers, or join it if it exists."""
         assert self._raft is not None, "`start` comes first"
-        step = await find_cluster(self._layer, introduction, self._dialled_by, self._on_wait)
+        step = await find_cluster(self._ask_server, introduction, self._dialled_by, self._on_wait)
         if isinstance(step, Join):
             # The others as well: this one may be gone when the node asks.
             await self._join((step.address, *self._members))
@@ -348,6 +349,10 @@ class Membership:
             first.cluster_id,
             ", ".join(server.id for server in first.servers if server.id != self._id) or "nobody",
         )
+
+    async def _ask_server(self, address: ServerAddress) -> Introduction | str:
+        """Return what a possible member says of itself, or in words why it says nothing."""
+        return await ask(self._layer, address)
 
     async def _begin_restored_cluster(self, raft: Raft) -> None:
         """Lead once no listed server can belong to another cluster; the others then join."""

@@ -40,6 +40,7 @@ from rafthttp.node.member_process.application import (
 from rafthttp.node.member_process.automatic import AutomaticMember
 from rafthttp.node.member_process.log_relay import LogRelay
 from rafthttp.node.member_process.member import STOP_SECONDS_MAX, Member
+from rafthttp.node.member_process.standalone import StandaloneMember
 from rafthttp.node.member_process.supervised import SupervisedMember
 from rafthttp.node.member_process.task_worker import TaskWorker
 from rafthttp.node.served import ServedNode
@@ -154,7 +155,9 @@ class _Supervisor:
             await worker.run(_end_soon)
             return
         with node._host.running_as(Decision(Role.MEMBER_PROCESS, "`rafthttp member` runs it")):
-            member = SupervisedMember(node, order, self._control)
+            assert order.supervision is not None, "a supervisor has sent the order"
+            member_class = StandaloneMember if order.supervision.is_standalone else SupervisedMember
+            member = member_class(node, order, self._control)
             _handle_signals(member)
             member.check()
             await member.supervise(_end_soon)

@@ -19,7 +19,7 @@ from typing import Any, Final
 from rafthttp.features.jobs.job import Job
 from rafthttp.host.launch import Order, has_django, import_django_urls
 from rafthttp.host.place.origin import MAIN_NAMES, all_nodes
-from rafthttp.host.protocol.messages import STANDALONE_TARGET, Supervision
+from rafthttp.host.protocol.messages import Supervision
 from rafthttp.node.member_process.django_project import SETTINGS, find_entry, find_settings
 from rafthttp.node.served import ServedNode
 from rafthttp.raft.errors import ConfigError, RaftHttpError, describe_error
@@ -72,7 +72,7 @@ def _import_origin(order: Order) -> ServedNode:
 
 def _import_target(supervision: Supervision) -> ServedNode:
     """Import `MODULE:NODE`. In a Django project, also import what a server and a request would."""
-    if supervision.target == STANDALONE_TARGET:  # it ignores a project in its directory
+    if supervision.is_standalone:  # it ignores a project in its directory
         standalone: ServedNode = pkgutil.resolve_name(supervision.target)
         return standalone
     name, _, attribute = supervision.target.partition(":")

@@ -79,6 +79,9 @@ class Member(ABC):
         began: when it did so, in seconds since 1970.
     """
 
+    _needs_guard = True
+    """Whether code of an application may block this process, so that another must end it."""
+
     def __init__(self, node: ServedNode, order: Order, began: float) -> None:
         self._node = node
         self._order = order
@@ -122,7 +125,8 @@ class Member(ABC):
             raise ConfigError(predecessor.refusal)
         if predecessor is not None and not predecessor.is_outdated:
             return
-        if os.getpgrp() == os.getpid():  # `TestCluster` guards the group of a whole host
+        # `TestCluster` guards the group of a whole host.
+        if self._needs_guard and os.getpgrp() == os.getpid():
             self._guard = Guard(os.getpid(), self._extra_stop_seconds)
             self._guard.watch(self._server_pids())
         self._feeds.begin(is_successor=predecessor is not None)

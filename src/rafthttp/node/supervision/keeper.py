@@ -105,6 +105,8 @@ class MemberKeeper:
         """This is the open file of the mark, while this supervisor holds its lock."""
         self._is_first_mark = False
         """This is true if this supervisor has created the mark, and no member has served yet."""
+        self._replaced_mark: Mark | None = None
+        """This mark of an earlier supervisor is put back unless a member of this one serves."""
         self._is_data_gone = False
         """This is true once the loss of the data directory has been logged."""
 
@@ -119,6 +121,7 @@ class MemberKeeper:
         while True:
             self._member = member
             self._is_first_mark = False
+            self._replaced_mark = None
             self.can_attach.set()
             await self._wait_until(lambda: self._needs_attention(self._member))
             if member.end is not None and (member.has_stopped_itself or member is self._displaced):
@@ -195,6 +198,9 @@ class MemberKeeper:
         if self._mark_file is not None and self._place is not None:
             if self._is_first_mark:
                 self._place.mark_file.unlink(missing_ok=True)
+            elif self._replaced_mark is not None:
+                with suppress(OSError):  # the disk is full
+                    self._mark_file.write(self._replaced_mark)
             self._mark_file.close()
             self._place.tidy()
 
@@ -246,8 +252,10 @@ class MemberKeeper:
                 self._mark_file = Starting.lock(place.mark_file)
                 if self._mark_file is not None:
                     self._is_first_mark = previous_mark is None
+                    self._replaced_mark = previous_mark
                     self._write_mark(jobs_in_workers=(previous_mark or self._mark).jobs_in_workers)
-                    if previous_mark is None and place.data_dir is not None:
+                    is_new_on_disk = previous_mark is None and place.data_dir is not None
+                    if is_new_on_disk and not self._supervision.is_standalone:
                         _log.warning(_MARKED, place.mark_file)
                     return True
             except OSError as error:
@@ -515,7 +523,8 @@ class MemberKeeper:
         await self._wait_until(lambda: member.report.is_serving or member.end is not None)
         if not member.report.is_serving:
             raise ConfigError(member.end)
-        _log.info("the member has the code of %s", member.release.directory)
+        if not self._supervision.is_standalone:
+            _log.info("the member has the code of %s", member.release.directory)
         if self.is_ending:
             member.child.send(signal.SIGTERM)
         return member

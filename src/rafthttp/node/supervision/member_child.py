@@ -59,6 +59,8 @@ class MemberChild:
         watchdog: float,
         on_change: Callable[[], None],
     ) -> None:
+        if supervision.is_standalone:
+            release = CodeRelease.of_library(release.time)
         self.release = release
         self.report = Report()
         self.has_stopped_itself = False

@@ -7,6 +7,7 @@ import re
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
+from pathlib import Path
 from typing import Final, NamedTuple
 
 from rafthttp.raft.errors import ConfigError
@@ -35,9 +36,20 @@ class CodeRelease(NamedTuple):
 
         `time` is when the reload was requested, in seconds since 1970, or 0 for the first start.
         """
-        inherited = sys.path if sys.flags.safe_path else sys.path[1:]  # without this program's own
-        path = tuple(dict.fromkeys(map(os.path.realpath, (name, *inherited))))
+        path = tuple(dict.fromkeys(map(os.path.realpath, (name, *_list_inherited_paths()))))
         return cls(path[0], path, time)
+
+    @classmethod
+    def of_library(cls, time: float) -> CodeRelease:
+        """Return the release of a member without an application. It needs no working directory."""
+        library_parent = str(Path(__file__).parents[3])
+        path = map(os.path.realpath, (*_list_inherited_paths(), library_parent))
+        return cls(os.sep, tuple(dict.fromkeys(path)), time)
+
+
+def _list_inherited_paths() -> list[str]:
+    """Return Python's path without the directory of this program."""
+    return sys.path if sys.flags.safe_path else sys.path[1:]
 
 
 def enter_directory(directory: str | None, command: Sequence[str]) -> str:

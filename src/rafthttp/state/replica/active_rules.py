@@ -25,9 +25,9 @@ from rafthttp.state.encoding.schema import (
     was_format_1,
     with_descriptions,
 )
-from rafthttp.state.machine import StateMachine
+from rafthttp.state.machine import NoState, StateMachine
 from rafthttp.state.replica.format1_rules import OldRules
-from rafthttp.state.replica.refusals import application_refusal, library_refusal
+from rafthttp.state.replica.refusals import application_refusal, bare_node_refusal, library_refusal
 from rafthttp.state.replica.rules import ACTIVATE, ExactRules, Rules
 from rafthttp.state.sessions.envelope import ENVELOPE_SIZE_BYTES
 from rafthttp.state.sessions.envelope import MAGIC as ENVELOPE_MAGIC
@@ -106,6 +106,8 @@ class ActiveRules:
         if (cause := self.of[PREFIX].why_unfit) is not None:
             return library_refusal(cause)
         for rules in self.of.values():
+            if rules.why_unfit is not None and isinstance(rules.machine, NoState):
+                return bare_node_refusal(rules.why_unfit)
             if rules.why_unfit is not None:
                 return application_refusal(rules.why_unfit)
         return None

@@ -22,3 +22,12 @@ def application_refusal(cause: str) -> str:
     if ACCEPT_DEFAULTS in cause:  # it names one way forward already
         return f"{CANNOT_GO_ON}: {cause}. Or start a release that has it as before"
     return f"{CANNOT_GO_ON}: {cause}. Start the active release, or a new one that has it as before"
+
+
+def bare_node_refusal(cause: str) -> str:
+    """Return the text for a node without a state machine, whose cluster has one."""
+    return (
+        f"{CANNOT_GO_ON}: that is an application's state, and this member runs without one"
+        f" ({cause}). Run the application's node, as with `rafthttp member MODULE:NODE`, or give"
+        " this member a data directory and a cluster of its own"
+    )

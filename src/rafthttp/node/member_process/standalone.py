@@ -1,0 +1,54 @@
+"""`StandaloneMember`: the member process of `rafthttp member` without a module."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from typing import Final
+
+from rafthttp.host.protocol.messages import Hello
+from rafthttp.member.standalone import StandaloneMembership
+from rafthttp.node.member_process.member import TICK_SECONDS
+from rafthttp.node.member_process.supervised import SupervisedMember
+from rafthttp.raft.errors import ConfigError
+
+_log: Final = logging.getLogger("rafthttp.workers")
+
+
+class StandaloneMember(SupervisedMember):
+    """Serves only the library's own state, and ends if a listed server has an application's."""
+
+    _needs_guard = False
+
+    @property
+    def _membership(self) -> StandaloneMembership:
+        membership = self._node._runner.parts().membership
+        assert isinstance(membership, StandaloneMembership), "its node has a `StandaloneSetup`"
+        return membership
+
+    async def _start_node(self, *, has_predecessor: bool) -> None:
+        """Start the node, and raise `ConfigError` if a server that runs already does not fit."""
+        await super()._start_node(has_predecessor=has_predecessor)
+        while not (self._membership.has_first_answers or self._is_stopping):  # noqa: ASYNC110
+            await asyncio.sleep(TICK_SECONDS)
+        if (refusal := self._membership.refusal) is not None:
+            await self._node.stop()
+            raise ConfigError(refusal)
+
+    async def _live(self) -> str:
+        while self._membership.is_joining and not self._is_stopping:
+            if (refusal := self._membership.refusal) is not None:  # that server has started later
+                raise ConfigError(refusal)
+            await asyncio.sleep(TICK_SECONDS)
+        return await super()._live()
+
+    def _warn_of_other_code(self, hello: Hello) -> None:
+        if hello.file not in self._other_files:
+            self._other_files.add(hello.file)
+            _log.warning(
+                "%s: process %d has the node of %s, and this member runs none of its jobs or"
+                " tasks. If it has any, run `rafthttp member MODULE:NODE`",
+                self._name,
+                hello.pid,
+                hello.file,
+            )

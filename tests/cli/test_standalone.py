@@ -1,0 +1,34 @@
+"""The options of `rafthttp member` without a module."""
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from rafthttp.cli.output import CommandFailedError
+from rafthttp.cli.standalone import complete_options
+from rafthttp.cli.table import parser_of
+
+
+@pytest.mark.parametrize(
+    ("arguments", "advice"),
+    [
+        ("", "give --listen HOST:PORT"),
+        ("--listen 0.0.0.0:8101", "add --secret-file FILE"),
+        ("--listen [::]:8101 --members a:1,b:1", "give --advertise.*give --secret-file"),
+        ("--listen 127.0.0.1:8101 --advertise 0.0.0.0:8101", "names no host"),
+    ],
+)
+def test_a_missing_option_is_named(arguments, advice):
+    with pytest.raises(CommandFailedError, match=advice):
+        complete_options(parser_of("member").read(arguments.split()))
+
+
+@settings(max_examples=20)
+@given(st.ip_addresses(v=4), st.integers(1, 65535))
+def test_the_printed_directory_depends_only_on_the_port(host, port):
+    options = parser_of("member").read(["--listen", f"{host}:{port}", "--secret-file", "secret"])
+    text = complete_options(options)
+    assert options.data_dir.is_absolute()
+    assert options.data_dir.name == f"member-{port}"
+    assert f"Data directory: {options.data_dir}\n" in text
+    assert "rafthttp://0.0.0.0" not in text

@@ -2,12 +2,12 @@
 
 import pytest
 
-from rafthttp import Node
+from rafthttp import FSM, Node
 from rafthttp.member.standalone import StandaloneSetup
 from rafthttp.raft.errors import DataDirectoryError
 
 
-class Echo:
+class Echo(FSM):
     def apply(self, log):
         return log.data
 

@@ -83,7 +83,7 @@ def test_it_grows_from_a_loopback_address_to_three_members(terminal, tmp_path):
     terminal.healthy(3, "secret")
     (member,) = psutil.Process(first.process.pid).children()
     first.stop(signal.SIGKILL)
-    wait_until(lambda: not is_running(member), "the member ends with its supervisor")
+    wait_until(lambda: not is_running(member.pid), "the member ends with its supervisor")
     assert count_visit(terminal, "10.0.0.3:8101", key_file=tmp_path / "secret") == 3
 
 

@@ -48,11 +48,10 @@ def member(options: Namespace) -> int:
     announcement = complete_options(options) if options.target is None else None
     _export_settings(options)
     signal.signal(signal.SIGTERM, _exit)  # the first process of a container would ignore it
-    from rafthttp.host.protocol.messages import STANDALONE_TARGET
     from rafthttp.node.supervision.supervisor import supervise
 
     return supervise(
-        options.target or STANDALONE_TARGET,
+        options.target,
         options.command,
         announcement=announcement,
         directory=None if options.chdir is None else os.fspath(options.chdir),

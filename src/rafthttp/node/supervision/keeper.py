@@ -99,7 +99,10 @@ class MemberKeeper:
         self._place: Place | None = None
         """These are the member's directories, once its first process has reported them."""
         is_one_off = supervision.has_command and supervision.listen is None
-        self._mark = Mark(supervision.target, supervision.listen, is_one_off=is_one_off)
+        target = supervision.target
+        if supervision.is_standalone:  # errors advise to type this behind `rafthttp member`
+            target = f"--listen {supervision.listen}"
+        self._mark = Mark(target, supervision.listen, is_one_off=is_one_off)
         """This is the content of the file that keeps web servers from starting a member."""
         self._mark_file: Starting | None = None
         """This is the open file of the mark, while this supervisor holds its lock."""

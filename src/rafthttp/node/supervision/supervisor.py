@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from rafthttp.host.log_lines import LOG_FORMAT
 from rafthttp.host.place.processes import SUPERVISOR
-from rafthttp.host.protocol.messages import Supervision
+from rafthttp.host.protocol.messages import STANDALONE_TARGET, Supervision
 from rafthttp.node.member_process.guard import END_SECONDS
 from rafthttp.node.member_process.guarding import Guard
 from rafthttp.node.supervision.children import SIGNAL_EXIT_BASE, Child, Children
@@ -68,7 +68,7 @@ _NOT_RUN: Final = 126
 
 
 def supervise(
-    target: str,
+    target: str | None,
     command: Sequence[str],
     *,
     directory: str | None,
@@ -79,7 +79,7 @@ def supervise(
     """Run until the command has ended, or without one until a signal. Return the exit code.
 
     Args:
-        target: `MODULE:NODE`.
+        target: `MODULE:NODE`, or None for a member without an application.
         command: the program to run and its arguments; may be empty.
         directory: the working directory, whose links are followed again at each HUP.
         watchdog: for how many seconds the member may be blocked.
@@ -95,7 +95,7 @@ def supervise(
     os.environ[SUPERVISOR] = str(os.getpid())
     is_asgi = bool(_ASGI_SERVERS.search(" ".join(command)))
     supervision = Supervision(
-        target,
+        target or STANDALONE_TARGET,
         has_command=bool(command),
         has_asgi_server=is_asgi,
         has_gunicorn=any("gunicorn" in word for word in command),

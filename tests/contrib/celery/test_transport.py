@@ -50,6 +50,13 @@ def test_a_task_waits_in_the_queue_until_its_eta(app, member):
     assert app.control.purge() == 1
 
 
+def test_deleting_a_queue_if_it_is_empty_spares_its_delayed_tasks(app):
+    app.send_task("later", countdown=600)
+    with app.connection_for_write() as connection:
+        connection.default_channel.queue_delete("celery", if_empty=True)
+    assert app.control.purge() == 1
+
+
 def test_exchanges_route_by_bindings_that_another_process_has_declared(app, caplog):
     topic, direct = Exchange("news", "topic"), Exchange("jobs")
     with app.connection_for_read() as other:
@@ -149,11 +156,13 @@ def test_a_full_queue_and_a_huge_task_are_refused(app, member):
         ("rafthttp:///?key=secret", {}, "key_file"),
         ("rafthttp:///a;rafthttp:///b", {}, "several applications"),
         ("rafthttp://127.0.0.1:1,127.0.0.1:2;rafthttp://127.0.0.1:3", {}, "no commas"),
+        ("amqp://ann:secret@127.0.0.1:1", {"transport": "rafthttp"}, "must begin with rafthttp"),
+        ("redis://:secret@127.0.0.1:1", {"transport": "rafthttp"}, "Redis"),
         ("rafthttp://", {"ssl": True}, "broker_use_ssl"),
         ("rafthttp://", {"transport_options": {"timeout": -1}}, "timeout"),
         ("rafthttp://", {"transport_options": {"consumer_ttl": 0}}, "consumer_ttl"),
-        ("rafthttp://", {"transport_options": {"deliveries_max": "3"}}, "deliveries_max"),
-        ("rafthttp://", {"transport_options": {"lowest_priority_first": "no"}}, "lowest_prio"),
+        ("rafthttp://", {"transport_options": {"deliveries_max": "many"}}, "deliveries_max"),
+        ("rafthttp://", {"transport_options": {"lowest_priority_first": "perhaps"}}, "lowest_prio"),
     ],
 )
 def test_a_bad_setting_is_named_before_anything_is_sent(member, url, options, cause):

@@ -13,6 +13,7 @@ from typing import Any
 from celery.signals import worker_init
 from kombu.transport import TRANSPORT_ALIASES
 
+from rafthttp.contrib.celery.censoring import adapt_url_censor
 from rafthttp.contrib.celery.main_process import become_main_process
 from rafthttp.contrib.celery.scheduler import Scheduler
 from rafthttp.contrib.celery.scheduler_mixin import SchedulerMixin
@@ -25,6 +26,7 @@ __all__ = ["Scheduler", "SchedulerMixin", "Transport"]
 TRANSPORT_ALIASES["rafthttp"] = f"{__name__}.transport:Transport"
 expect_blocked_loop()  # async views call `delay`, for which Celery has no coroutine
 connect_signals()
+adapt_url_censor()
 
 
 def __getattr__(name: str) -> Any:

@@ -14,13 +14,13 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from celery import exceptions, signature, states, uuid
 from celery.result import GroupResult
-from kombu.exceptions import EncodeError, OperationalError
+from kombu.exceptions import ContentDisallowed, DecodeError, EncodeError, OperationalError
 from kombu.utils.functional import retry_over_time
 
 from rafthttp.contrib.celery.chords import Chords, read_all
 from rafthttp.contrib.celery.main_process import read_in_time, store_in_background
+from rafthttp.contrib.celery.settings import read_backend_settings
 from rafthttp.contrib.celery.shortening import LENGTHS_MAX, Shortener, shorten_key
-from rafthttp.contrib.celery.urls import cluster_of, prefix_of
 from rafthttp.contrib.celery.value_list import ValueList
 from rafthttp.contrib.celery.watch import ResultWatch
 from rafthttp.contrib.celery.workflows import (
@@ -30,9 +30,9 @@ from rafthttp.contrib.celery.workflows import (
     later_steps,
     nested_steps,
 )
-from rafthttp.features.cache.arguments import checked_size
 from rafthttp.features.cache.records import KEY_LENGTH_MAX
 from rafthttp.raft.errors import EntryTooLargeError, QueueFullError, RaftError, VersionError
+from rafthttp.raft.support.durations import Duration
 from rafthttp.state.sessions.attempts import NoAccessError
 from rafthttp.state.sessions.patience import PATIENCE, patiently, repeat_harmless
 
@@ -43,12 +43,6 @@ else:
 
 _log: Final = logging.getLogger("rafthttp.contrib")
 
-_RETRY_POLICY: Final = {
-    "max_retries": 300,
-    "interval_start": 0,
-    "interval_step": 1,
-    "interval_max": 1,
-}
 _INTERVAL_SECONDS: Final = 0.5
 """This is Celery's default for the time between two calls of `on_interval`."""
 _CHORD_SECONDS_MIN: Final = 7 * 86400
@@ -77,6 +71,11 @@ def _to_text(key: object) -> str:
     return key.decode() if isinstance(key, bytes) else str(key)
 
 
+def _to_bytes(value: Any) -> Any:
+    """Return a text or a number as bytes, as Redis does. Bytes and None stay as they are."""
+    return str(value).encode() if isinstance(value, str | int | float) else value
+
+
 class _ChordPart(NamedTuple):
     """The outcome of one task of a chord's header. It is stored as a plain list."""
 
@@ -97,31 +96,40 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
         ConfigError: the URL or an option is not valid.
     """
 
-    key_t = str
+    key_t = staticmethod(_to_text)
+    supports_failure_expires = True
     supports_autoexpire = True
     supports_native_join = True
     supports_result_compression = True
 
     def __init__(self, app: Any, url: str | None = None, **settings: Any) -> None:
+        settings.setdefault("expires_type", float)  # a variable gives `result_expires` as text
         super().__init__(app=app, url=url or "rafthttp://", **settings)
-        options = app.conf.result_backend_transport_options or {}
-        self.retry_policy = _RETRY_POLICY | options.get("retry_policy", {})
-        self._has_own_policy = "retry_policy" in options
+        options = read_backend_settings(url, app.conf)
+        self.retry_policy = options.retry_policy
+        self._has_own_policy = options.has_own_policy
         """This is true if the user has set `retry_policy`."""
         self._chord_callbacks: dict[str, str | bytes] = {}
         """The callback of each chord, from `apply_chord` until `set_chord_size`."""
-        self._cluster = cluster_of(url, options)
-        self._prefix = prefix_of(url)
+        self._cluster = options.cluster
+        self._prefix = options.prefix
         """The names of this application's namespaces and locks begin with this text."""
         self._namespace = f"{self._prefix}results"
         self._results = self._cluster.for_results.namespace(
-            self._namespace, size_max=options.get("size_max")
+            self._namespace, size_max=options.size_max
         )
-        ttl = self.prepare_expires(app.conf.get("result_chord_expires"))
+        self._counters = self._cluster.blocking.namespace(
+            self._namespace, size_max=options.size_max
+        )
+        """This handle has the keys of `_results`, but never applies a change twice."""
+        self._failure_expires = app.conf.get("result_failure_expires")
+        if self._failure_expires is not None:
+            self._failure_expires = self.prepare_expires(self._failure_expires, type=float)
+        ttl = self.prepare_expires(app.conf.get("result_chord_expires"), type=float)
         self._chords = Chords(
             self._cluster,
             f"{self._prefix}chords",
-            checked_size(options.get("chords_size_max", "256MiB"), "chords_size_max"),
+            options.chords_size_max,
             max(ttl, _CHORD_SECONDS_MIN) if ttl else None,
         )
 
@@ -144,15 +152,16 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
         """Return a context in which calls to the cluster are repeated during an outage.
 
         A running task keeps its own limit, unless the user has set `retry_policy`. Other callers
-        give up once both the retries and the time of that policy are used up.
+        follow that policy.
         """
         if PATIENCE.get() is not None and not self._has_own_policy:
             return nullcontext()
-        if (retries := self.retry_policy["max_retries"]) is None:
-            return patiently()
-        deadline = time.monotonic() + retries * self.retry_policy["interval_max"]
-        failures = itertools.count(1)
-        return patiently(lambda: next(failures) > retries and time.monotonic() >= deadline)
+        return _retry_within(self.retry_policy)
+
+    def ensure(self, fun: Callable[..., Any], args: Iterable[Any], **policy: Any) -> Any:
+        """Call a function whose calls wait out an outage, within `retry_policy` and `policy`."""
+        with _retry_within(self.retry_policy | policy):
+            return fun(*args)
 
     # -- results
 
@@ -160,45 +169,73 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
         """Return the key of a result, for an id of any length."""
         return shorten_key(super().get_key_for_task(task_id, key), KEY_LENGTH_MAX)
 
-    def get(self, key: str) -> Any:
+    def get(self, key: str | bytes) -> Any:
         """Return a stored value, or None."""
-        return read_in_time(partial(self._results.get, key))
+        return _to_bytes(read_in_time(partial(self._results.get, _to_text(key))))
 
     def mget(self, keys: Iterable[str | bytes] | str | bytes) -> ValueList:
         """Return a list with the value of each key, or None where a key is missing."""
         if isinstance(keys, str | bytes):
             keys = [keys]
         names = [_to_text(key) for key in keys]
-        return ValueList(names, read_all(self._results, names))
+        values = read_all(self._results, names)
+        return ValueList(names, {name: _to_bytes(value) for name, value in values.items()})
 
-    def set(self, key: str, value: str | bytes) -> None:
-        """Store a value, and wake those who wait for it.
+    def set(
+        self, key: str | bytes, value: Any, expires: Duration | None = None, **retry_policy: Any
+    ) -> None:
+        """Store bytes, a text or a number, and wake those who wait for it.
 
         Within `sparing_successes`, a stored success stays. Too large a value raises `EncodeError`.
+        `expires` replaces `result_expires`, and 0 means never.
         """
-        encoded = value.encode() if isinstance(value, str) else value
+        if retry_policy:
+            self.ensure(self.set, (key, value, expires), **retry_policy)
+            return
+        key = _to_text(key)
+        ttl = (self._choose_lifetime(key, value) if expires is None else expires) or None
+        if isinstance(value, int):  # `incr` needs it as an integer
+            self._results.set(key, value, ttl)
+            return
+        encoded = _to_bytes(value)
         try:
             if _SPARES_SUCCESSES.get():
                 with suppress(VersionError):  # the results may be in an older cluster
-                    self._set_unless_succeeded(key, encoded)
+                    self._set_unless_succeeded(key, encoded, ttl)
                     return
-            self._results.internals.announce(key, encoded, self.expires or None)
+            self._results.internals.announce(key, encoded, ttl)
         except EntryTooLargeError as error:
             raise EncodeError(f"the result cannot be stored: {error}") from error  # the task fails
 
-    def _set_unless_succeeded(self, key: str, value: bytes) -> None:
+    def _choose_lifetime(self, key: str, value: Any) -> Any:
+        """Return `result_failure_expires` for a failed task's record, and else `result_expires`."""
+        if self._failure_expires is not None and key.startswith(self.task_keyprefix):
+            with suppress(DecodeError, ContentDisallowed, KeyError, TypeError):  # it is no record
+                if self.decode(value)["status"] == states.FAILURE:
+                    return self._failure_expires
+        return self.expires
+
+    def _set_unless_succeeded(self, key: str, value: bytes, ttl: Duration | None) -> None:
         """Store a task's record by compare-and-swap, unless the stored one is a success."""
         while True:
             old_value = self.get(key)
             if old_value and self.decode(old_value).get("status") == states.SUCCESS:
                 return
             with suppress(KeyError):  # another worker has written meanwhile
-                self._results.internals.exchange(key, old_value, value, self.expires or None)
+                self._results.internals.exchange(key, old_value, value, ttl)
                 return
 
-    def delete(self, key: str) -> None:
+    def delete(self, key: str | bytes) -> None:
         """Remove a value."""
-        self._results.delete(key)
+        self._results.delete(_to_text(key))
+
+    def incr(self, key: str | bytes) -> int:
+        """Add 1 to an integer, which begins at 0, and return the sum."""
+        return self._counters.incr(_to_text(key))
+
+    def expire(self, key: str | bytes, value: Duration) -> bool:
+        """Let a key expire after a duration, and return whether it exists."""
+        return self._results.touch(_to_text(key), value)
 
     def store_result(
         self,
@@ -279,11 +316,19 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
 
         store_in_background(revoke_workflow, task_id)
 
-    def mark_as_retry(self, task_id: str, *args: Any, **kwargs: Any) -> None:
+    def mark_as_retry(self, task_id: str, exc: BaseException, *args: Any, **kwargs: Any) -> Any:
         """Store that a task will run again, without blocking a worker's loop in an outage."""
-        store_in_background(partial(super().mark_as_retry, task_id, *args, **kwargs), task_id)
+        store_in_background(partial(super().mark_as_retry, task_id, exc, *args, **kwargs), task_id)
+        return self.encode_result(exc, states.RETRY)
 
     # -- waiting
+
+    def on_task_call(self, producer: Any, task_id: str) -> None:
+        """Do nothing when a task is sent, because only a caller that waits subscribes."""
+
+    def add_pending_results(self, results: Iterable[Any], weak: bool = False) -> list[Any]:
+        """Return the results as a list. The back end listens for one only while a caller waits."""
+        return [self.add_pending_result(result, weak=weak) for result in results]
 
     def get_many(
         self,
@@ -506,6 +551,26 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
             )
 
         return list(values.values()) if shape is None else list(fill_shape(self.decode(shape)))
+
+
+def _retry_within(policy: dict[str, Any]) -> AbstractContextManager[None]:
+    """Return a context in which calls to the cluster are repeated, as a retry policy allows.
+
+    They give up after its `timeout`, or once both its retries and their time are used up.
+    """
+    started = time.monotonic()
+    retries = policy["max_retries"]
+    failures = itertools.count(1)
+
+    def gives_up() -> bool:
+        seconds = time.monotonic() - started
+        if seconds >= (policy.get("timeout") or math.inf):
+            return True
+        if retries is None:
+            return False
+        return bool(next(failures) > retries and seconds >= retries * policy["interval_max"])
+
+    return patiently(gives_up)
 
 
 def _shape_of(results: Iterable[Any]) -> list[Any]:

@@ -5,9 +5,10 @@ from __future__ import annotations
 import itertools
 import logging
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
+from queue import Empty
 from typing import Any, Final, NamedTuple, Protocol
 
 from rafthttp.client.features.queues import ClientConsumer
@@ -15,13 +16,10 @@ from rafthttp.contrib.celery.main_process import find_main_process, settle_after
 from rafthttp.contrib.celery.messages import KombuMessage
 from rafthttp.contrib.celery.publishing import PublishingChannel
 from rafthttp.contrib.celery.sequels import read_task_id
-from rafthttp.features.locks.claims import TTL_SECONDS_MIN
-from rafthttp.features.queues import calls
 from rafthttp.features.queues.consumer import Delivery
-from rafthttp.features.queues.records import LEASE_SECONDS_MAX, Disposition
-from rafthttp.raft.errors import ConfigError, RaftError
+from rafthttp.features.queues.records import Disposition
+from rafthttp.raft.errors import RaftError
 from rafthttp.raft.support.bounded_log import BoundedLog
-from rafthttp.raft.support.durations import seconds_of
 
 _log: Final = BoundedLog(logging.getLogger("rafthttp.contrib.celery"))
 _PREFETCH_MAX: Final = 10_000
@@ -61,28 +59,12 @@ class ConsumingChannel(PublishingChannel):
     """A channel of kombu. It adds consuming to `PublishingChannel`.
 
     Attributes:
-        deliveries_max: a transport option; a message that is requeued so often is a dead letter.
-        consumer_ttl: a transport option; the seconds after which a silent worker loses its tasks.
         worker: the Celery worker that consumes. Other consumers, such as a monitor, have None, and
             get no reports of dead letters.
     """
 
-    from_transport_options = ("lowest_priority_first", "deliveries_max", "consumer_ttl")
-    deliveries_max = 10
-    consumer_ttl = 10.0
     do_restore = False
     worker: ChannelWorker | None = None
-
-    @classmethod
-    def check_options(cls, options: Mapping[str, Any]) -> None:
-        """Raise `ConfigError` or `TypeError` if one of these transport options is not valid."""
-        if not isinstance(options.get("lowest_priority_first", False), bool):
-            raise TypeError("lowest_priority_first must be True or False")
-        calls.check_number(options.get("deliveries_max", cls.deliveries_max), "deliveries_max", 1)
-        ttl = seconds_of(options.get("consumer_ttl", cls.consumer_ttl), "consumer_ttl")
-        if not TTL_SECONDS_MIN <= ttl <= LEASE_SECONDS_MAX:
-            bounds = f"at least {TTL_SECONDS_MIN}, and at most {LEASE_SECONDS_MAX}"
-            raise ConfigError(f"consumer_ttl is {ttl}; it must be {bounds}")
 
     def __init__(self, connection: Any, **options: Any) -> None:
         super().__init__(connection, **options)
@@ -182,7 +164,7 @@ class ConsumingChannel(PublishingChannel):
                 client,
                 on_delivery,
                 on_lost,
-                ttl=self.consumer_ttl,
+                ttl=self._settings.consumer_ttl,
                 takes_reports=self.worker is not None,
             )
         return self._consumer
@@ -190,6 +172,15 @@ class ConsumingChannel(PublishingChannel):
     def _queue_of(self, delivery: Delivery) -> str:
         """Return kombu's name of a delivery's queue, which lacks the application's prefix."""
         return delivery.queue.removeprefix(self._prefix)
+
+    def drain_events(self, timeout: float | None = None, callback: Any = None) -> None:
+        """Pass one waiting message to its consumer, or raise `Empty` at once, as with Redis."""
+        if callback is not None:
+            raise NotImplementedError("drain_events takes no callback; pass it to basic_consume")
+        if self._consumer is not None and not self._arrived:
+            self._consumer.flush()
+        if not (self.deliver_broadcast() or self.deliver()):
+            raise Empty
 
     def deliver_broadcast(self) -> bool:
         """Pass one broadcast to its callback, and return whether there was one."""
@@ -325,7 +316,8 @@ class ConsumingChannel(PublishingChannel):
         if message is None or message.delivery is None or consumer is None:
             return
         delivery = message.delivery
-        is_last_attempt = delivery.attempts + 1 >= self.deliveries_max and not delivery.is_report
+        deliveries_max = self._settings.deliveries_max
+        is_last_attempt = delivery.attempts + 1 >= deliveries_max and not delivery.is_report
         if disposition == "retry" and is_last_attempt:
             disposition = "dead"
             error = error or f"workers requeued it {delivery.attempts + 1} times"

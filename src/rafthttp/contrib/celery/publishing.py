@@ -9,6 +9,7 @@ from typing import Any, Final
 from amqp.protocol import queue_declare_ok_t
 from kombu.exceptions import EncodeError, OperationalError
 from kombu.transport import virtual
+from kombu.transport.base import to_rabbitmq_queue_arguments  # type: ignore[attr-defined]
 
 from rafthttp.contrib.celery.collecting import offer_to_collector
 from rafthttp.contrib.celery.main_process import find_main_process, store_in_background
@@ -20,6 +21,8 @@ from rafthttp.contrib.celery.routes import (
     is_control_or_event_exchange,
 )
 from rafthttp.contrib.celery.sequels import is_continuing, room_options
+from rafthttp.contrib.celery.settings import BROKER
+from rafthttp.contrib.options import warn_of_ignored_options
 from rafthttp.features.queues import calls
 from rafthttp.raft.errors import EntryTooLargeError, Outcome, QueueFullError, RaftError
 from rafthttp.raft.support.bounded_log import BoundedLog
@@ -30,17 +33,15 @@ _TRANSIENT: Final = 1
 
 
 class PublishingChannel(virtual.Channel):
-    """Declares queues and publishes. kombu keeps the exchanges, and the cluster all the rest.
+    """Declares queues and publishes. kombu keeps the exchanges, and the cluster all the rest."""
 
-    Attributes:
-        lowest_priority_first: a transport option; if True, low numbers go first, as with Redis.
-    """
-
-    lowest_priority_first = False
+    from_transport_options = ()
+    supports_fanout = True
     connection: Any
 
     def __init__(self, connection: Any, **options: Any) -> None:
         super().__init__(connection, **options)
+        self._settings = connection.settings
         self._cluster = connection.cluster
         self._prefix = connection.prefix
         self._bindings = connection.bindings
@@ -51,9 +52,17 @@ class PublishingChannel(virtual.Channel):
         self._has_sent_events = False
         """If this is true, `close` waits for the worker's unsent events."""
 
+    def prepare_queue_arguments(self, arguments: Any, **options: Any) -> Any:
+        """Add the options of a `Queue` to its arguments, so that `queue_declare` sees them."""
+        return to_rabbitmq_queue_arguments(arguments, **options)
+
     def queue_declare(self, queue: Any = None, passive: bool = False, **options: Any) -> Any:
         """Return the name and the length of a queue. Queues exist without a declaration."""
         is_ordinary = bool(queue) and not passive and not options.get("auto_delete")
+        if is_ordinary:
+            # Every queue has priorities.
+            ignored = [name for name in options.get("arguments") or () if name != "x-max-priority"]
+            warn_of_ignored_options(BROKER, ignored)
         if is_ordinary and _is_callback_of_loop():
             return queue_declare_ok_t(queue, 0, 0)  # a producer does not read the length
         declared = super().queue_declare(queue, passive, **options)
@@ -93,6 +102,18 @@ class PublishingChannel(virtual.Channel):
         else:
             self._bindings.remove(binding)
 
+    def get_table(self, exchange: str) -> list[Any]:
+        """Return the routing key, the pattern and the queue of each binding of an exchange."""
+        bindings = self._bindings.look_up(exchange)
+        for private_queue in self._private_queues.values():
+            bindings |= private_queue.bindings
+        rows = []
+        for binding in sorted(bindings):
+            if binding.exchange == exchange and binding.queue != BROADCAST:
+                key, pattern, queue = binding.make_row()
+                rows.append((key, pattern or "", queue))
+        return rows
+
     def _make_binding(self, queue: str, exchange: str | None, key: str | None) -> QueueBinding:
         exchange = exchange or "amq.direct"
         return QueueBinding(exchange, str(self.typeof(exchange).type), key or "", queue)
@@ -109,7 +130,8 @@ class PublishingChannel(virtual.Channel):
                 binding for binding in self._bindings.declared if binding.queue == queue
             ]:
                 self._bindings.remove(binding)
-            self._purge(queue)
+            if not if_empty:  # else a delayed message, or one that has just arrived, would be lost
+                self._purge(queue)
 
     def _size(self, queue: str) -> int:
         """Return how many messages wait in a queue. kombu calls this."""
@@ -120,6 +142,10 @@ class PublishingChannel(virtual.Channel):
 
     def _purge(self, queue: str) -> int:
         """Remove a queue's waiting messages, and return their number. kombu calls this."""
+        if queue in self._private_queues:
+            count = self._size(queue)
+            self._private_queues[queue].arrived.clear()
+            return count
         return int(self._cluster.ask(calls.purge(self._prefix + queue)))
 
     def basic_publish(self, message: Any, exchange: str, routing_key: str, **_: Any) -> None:
@@ -164,7 +190,7 @@ class PublishingChannel(virtual.Channel):
         queues = (
             self._find_queues(message, exchange, key, is_fanout=is_fanout) if exchange else [key]
         )
-        options = put_options(message, lowest_first=self.lowest_priority_first)
+        options = put_options(message, lowest_first=self._settings.lowest_priority_first)
         requests: list[Any] = []
         for queue in queues:
             if exchange and queue == BROADCAST:

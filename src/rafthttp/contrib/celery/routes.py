@@ -46,11 +46,14 @@ class QueueBinding(NamedTuple):
     key: str
     queue: str
 
+    def make_row(self) -> Any:
+        """Return the binding as in kombu's routing tables: its key, its pattern and its queue."""
+        return _EXCHANGE_TYPES[self.kind].prepare_bind(self.queue, self.exchange, self.key, None)
+
     def matches(self, routing_key: str) -> bool:
         """Return whether the queue gets a message with this key."""
         kind = _EXCHANGE_TYPES[self.kind]
-        row: Any = kind.prepare_bind(self.queue, self.exchange, self.key, None)
-        return bool(kind.lookup([row], self.exchange, routing_key, None))
+        return bool(kind.lookup([self.make_row()], self.exchange, routing_key, None))
 
     def is_private(self, *, auto_delete: bool) -> bool:
         """Return whether the queue belongs to one process.

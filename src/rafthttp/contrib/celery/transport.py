@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import time
 from functools import partial
+from importlib.metadata import version
 from typing import Any, Final
 
 from kombu.transport import virtual
@@ -13,7 +14,7 @@ from rafthttp.contrib.celery.bell import Bell
 from rafthttp.contrib.celery.channel import ConsumingChannel
 from rafthttp.contrib.celery.main_process import find_main_process, store_in_background
 from rafthttp.contrib.celery.routes import Bindings, PrivateQueue
-from rafthttp.contrib.celery.urls import cluster_of, prefix_of
+from rafthttp.contrib.celery.settings import read_broker_settings
 from rafthttp.features.queues import calls
 from rafthttp.raft.errors import ConfigError, RaftError
 
@@ -41,13 +42,13 @@ class Transport(virtual.Transport):
     def __init__(self, client: Any, **options: Any) -> None:
         super().__init__(client, **options)
         self._url = ";".join(client.alt) or client.hostname or "rafthttp://"
-        if client.alt and "," in self._url:  # kombu would fail at the first outage
+        if client.alt and "," in self._url:  # Celery parses each URL of a list
             raise ConfigError("a list of broker URLs must have one member in each URL, no commas")
-        if client.ssl:
-            raise ConfigError("rafthttp:// takes the transport option tls, not broker_use_ssl")
-        ConsumingChannel.check_options(client.transport_options)
-        self.cluster = cluster_of(self._url, client.transport_options)
-        self.prefix = prefix_of(self._url)
+        # The client fails over by itself, and kombu cannot switch to a URL with a query.
+        client.cycle = None
+        self.settings = read_broker_settings(self._url, client)
+        self.cluster = self.settings.cluster
+        self.prefix = self.settings.prefix
         self.bindings = Bindings(self.cluster, self.prefix)
         self.private_queues: dict[str, PrivateQueue] = {}
         """These queues exist only in this process, and receive broadcasts."""
@@ -62,6 +63,10 @@ class Transport(virtual.Transport):
     def default_connection_params(self) -> dict[str, Any]:
         """The defaults are empty, because there is no default host."""
         return {}
+
+    def driver_version(self) -> str:
+        """Return the version of this package, for `celery report`."""
+        return version("raft-http")
 
     def as_uri(self, uri: str, include_password: bool = False, mask: str = "**") -> str:
         """Return the URL, which has no secret."""

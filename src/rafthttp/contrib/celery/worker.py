@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable
 from functools import cache, partial
-from typing import Any
+from typing import Any, Final
 
 from celery.concurrency import get_implementation
 from celery.utils.imports import symbol_by_name
@@ -13,9 +14,16 @@ from celery.worker.consumer import Gossip, Mingle
 from rafthttp.contrib.celery.request import RequestMixin
 from rafthttp.contrib.celery.step import WorkerStep
 
+_log: Final = logging.getLogger("rafthttp.contrib.celery")
+
 
 def adapt_worker(worker: Any) -> None:
     """Turn on mingle and gossip, and let each message that the worker takes reach an end."""
+    if worker.app.conf.worker_deduplicate_successful_tasks:
+        _log.warning(
+            "with worker_deduplicate_successful_tasks, the chord of a worker that dies can stay"
+            " unfinished. Remove this setting"
+        )
     Mingle.compatible_transports.add("rafthttp")
     Gossip.compatible_transports.add("rafthttp")
     worker.stats = partial(_read_json_stats, worker.stats)

@@ -1,0 +1,23 @@
+"""Let `celery report` and `inspect conf` show a back end's URL that has several addresses."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from celery.app import utils
+from kombu.utils.url import maybe_sanitize_url
+
+from rafthttp.contrib.options import parse_location
+
+
+def adapt_url_censor() -> None:
+    """Replace the function that hides passwords in Celery before 5.7. It fails at a second port."""
+    if getattr(utils, "maybe_sanitize_url", None) is maybe_sanitize_url:
+        utils.maybe_sanitize_url = _censor_url  # type: ignore[attr-defined]
+
+
+def _censor_url(url: Any, mask: str = "**") -> Any:
+    if isinstance(url, str) and url.startswith("rafthttp://") and "," in url:
+        parse_location(url)  # it refuses a URL that has a secret
+        return url
+    return maybe_sanitize_url(url, mask)

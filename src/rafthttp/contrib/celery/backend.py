@@ -118,7 +118,7 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
         self._results = self._cluster.for_results.namespace(
             self._namespace, size_max=options.size_max
         )
-        self._counters = self._cluster.blocking.namespace(
+        self._counters = self._cluster.for_routes.namespace(
             self._namespace, size_max=options.size_max
         )
         """This handle has the keys of `_results`, but never applies a change twice."""

@@ -8,10 +8,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rafthttp import ClientSession, SessionRequest
+from rafthttp import ClientSession, SessionFSM, SessionRequest
 from rafthttp.http import Tokens
 from rafthttp.kv.client import KVClient
 from rafthttp.kv.idempotency import HEADER, IdempotencyKeyError, parse, render
+from rafthttp.state.sessions.envelope import MAGIC, ONCE, OPEN, REQUEST
 
 ID = bytes(range(16))
 
@@ -102,13 +103,21 @@ async def test_a_session_numbers_its_writes(services: Any, http: Any) -> None:
 
 
 @pytest.mark.slow
-async def test_the_client_opens_a_session_for_more_than_one_write(services: Any) -> None:
+async def test_the_client_opens_a_session_for_more_than_one_write(services, monkeypatch):
+    kinds = {}  # of the envelopes, by log index; the leader's own entries have none
+    apply = SessionFSM.apply
+
+    def note_kind(fsm, log):
+        if log.data.startswith(MAGIC):
+            kinds[log.index] = log.data[len(MAGIC) + 1]
+        return apply(fsm, log)
+
+    monkeypatch.setattr(SessionFSM, "apply", note_kind)
     async with services(size=2) as members, KVClient([members[1].url]) as client:
-        before = members[0].node.raft.last_index
         await client.put("a", b"1")
-        assert members[0].node.raft.last_index == before + 1  # a key, and no session
+        assert list(kinds.values()) == [ONCE]  # a key, and no session
         await asyncio.gather(*(client.put(f"k{number}", b"v") for number in range(50)))
-        assert members[0].node.raft.last_index == before + 1 + 51
+        assert list(kinds.values()) == [ONCE, OPEN, *[REQUEST] * 50]
         session = client._numbering.session
         assert session is not None
         assert session.span == 0

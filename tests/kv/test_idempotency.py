@@ -12,7 +12,7 @@ from rafthttp import ClientSession, SessionFSM, SessionRequest
 from rafthttp.http import Tokens
 from rafthttp.kv.client import KVClient
 from rafthttp.kv.idempotency import HEADER, IdempotencyKeyError, parse, render
-from rafthttp.state.sessions.envelope import MAGIC, ONCE, OPEN, REQUEST
+from rafthttp.state.sessions.envelope import MAGIC, EnvelopeKind
 
 ID = bytes(range(16))
 
@@ -109,15 +109,15 @@ async def test_the_client_opens_a_session_for_more_than_one_write(services, monk
 
     def note_kind(fsm, log):
         if log.data.startswith(MAGIC):
-            kinds[log.index] = log.data[len(MAGIC) + 1]
+            kinds[log.index] = EnvelopeKind(log.data[len(MAGIC) + 1]).name
         return apply(fsm, log)
 
     monkeypatch.setattr(SessionFSM, "apply", note_kind)
     async with services(size=2) as members, KVClient([members[1].url]) as client:
         await client.put("a", b"1")
-        assert list(kinds.values()) == [ONCE]  # a key, and no session
+        assert list(kinds.values()) == ["ONCE"]  # a key, and no session
         await asyncio.gather(*(client.put(f"k{number}", b"v") for number in range(50)))
-        assert list(kinds.values()) == [ONCE, OPEN, *[REQUEST] * 50]
+        assert list(kinds.values()) == ["ONCE", "OPEN", *["REQUEST"] * 50]
         session = client._numbering.session
         assert session is not None
         assert session.span == 0

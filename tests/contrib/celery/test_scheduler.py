@@ -232,6 +232,15 @@ def test_a_broadcast_queue_gets_all_tasks_of_a_run_in_order(beats):
     assert [message.decode()[0] for message in got] == [[0], [1]]
 
 
+@pytest.mark.slow
+def test_a_run_that_is_too_large_for_one_command_is_skipped_with_a_warning(beats, caplog):
+    beat = beats.start(options={"headers": {"padding": "x" * (7 << 20)}})
+    applied = add_task(beat, 5)
+    assert beats.tick(beat, minutes=1) == 0
+    assert applied == ["work"]
+    assert caplog.text.count("beat skips this run") == 1
+
+
 def test_a_run_that_is_routed_to_no_queue_counts(beats):
     beat = beats.start(options={"exchange": "nowhere", "routing_key": "key"})
     assert beats.tick(beat, minutes=1) == 0

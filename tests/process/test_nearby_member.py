@@ -20,6 +20,16 @@ pytestmark = [
     pytest.mark.usefixtures("own_adapters"),
 ]
 
+RUNWORKER = """
+import asyncio
+from shop import node
+
+async def consume(scope, receive, send):
+    print(node.process.role, await node.cache.incr("mails"))
+
+asyncio.run(node.mount(consume)({"type": "channel", "channel": "mails"}, None, None))
+"""
+
 
 def write_secret(path):
     path.write_text(os.urandom(32).hex())
@@ -126,3 +136,23 @@ def test_calls_go_to_other_members_while_the_nearby_one_is_frozen(start):
         for process in frozen:
             process.send_signal(signal.SIGCONT)
     wait_for_local_read(cluster, "new")
+
+
+def test_a_member_behind_a_web_server_is_found_by_its_own_address(start, tmp_path):
+    (address,) = make_addresses(1)
+    (tmp_path / "web.py").write_text("from shop import node\napplication = node.wsgi(print)\n")
+    command = [sys.executable, "-m", "gunicorn", "--bind", address, "web"]
+    variables = os.environ | {"RAFTHTTP_DATA_DIR": "data", "RAFTHTTP_ADDRESS": address}
+    server = subprocess.Popen(command, cwd=tmp_path, env=variables)
+    try:
+        wait_for_local_read(cluster_for(address), None)
+    finally:
+        stop(server)
+        wait_until(lambda: not (tmp_path / "data/member.sock").exists(), "the member's end", 60)
+
+
+def test_runworker_is_a_guest_of_the_member_process(start, tmp_path):
+    start(*make_addresses(1), "data", "shop:node")
+    variables = os.environ | {"RAFTHTTP_DATA_DIR": "data", "RAFTHTTP_ROLE": "worker"}
+    command = [sys.executable, "-c", RUNWORKER]
+    assert subprocess.check_output(command, cwd=tmp_path, env=variables, timeout=60) == b"guest 1\n"

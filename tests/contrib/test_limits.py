@@ -220,6 +220,7 @@ def test_options_come_from_the_query_and_from_keywords(
     ("rest", "keywords", "message"),
     [
         ("?ssl=true", {}, "the option tls"),
+        ("a:no-port", {}, "is not HOST:PORT"),
         ("a:1/0/1", {}, "where APP has"),
         (":secret@a:1", {}, "^(?!.*secret).*a password"),
         ("?timeout=soon", {}, "timeout"),
@@ -247,11 +248,12 @@ async def test_the_cause_of_a_failed_call_is_logged_but_not_without_end(
     scheme: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(adapter._log, "_periods", {})
-    storage = storage_at(scheme, "a:no-port")
+    monkeypatch.setenv("RAFTHTTP_ROLE", "nonsense")
+    storage = storage_at(scheme, "127.0.0.1:1")
     for _ in range(LINES_MAX + 1):
         with pytest.raises(ConfigError):
             await storage.incr("key", 1)
-    assert caplog.text.count("failed: ConfigError: members") == LINES_MAX
+    assert caplog.text.count("failed: ConfigError: RAFTHTTP_ROLE") == LINES_MAX
 
 
 def test_a_missing_extra_is_named(monkeypatch: pytest.MonkeyPatch) -> None:

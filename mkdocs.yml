@@ -63,10 +63,12 @@ nav:
       - how-to/building/take-a-lock.md
       - how-to/building/use-workers.md
       - how-to/building/use-a-client.md
+      - how-to/building/choose-background-work.md
       - how-to/building/run-a-job.md
       - how-to/building/run-a-task.md
       - how-to/building/broadcast.md
       - how-to/building/coming-from-redis.md
+      - how-to/building/move-an-application.md
       - how-to/building/use-the-cache.md
       - how-to/building/use-celery.md
       - how-to/building/run-celery-beat.md
@@ -112,6 +114,10 @@ nav:
           - Overview: reference/public-names.md
           - api/rafthttp.md
           - api/rafthttp.cache.md
+          - api/rafthttp.contrib.django.md
+          - api/rafthttp.contrib.channels.md
+          - api/rafthttp.contrib.cachelib.md
+          - api/rafthttp.contrib.limits.md
           - api/rafthttp.admin.md
           - api/rafthttp.kv.client.md
           - api/rafthttp.raft.md

@@ -35,7 +35,8 @@ _PORTS: Final = (*range(8000, 8010), *range(8100, 8110))
 # These run until they are stopped. A reader opens another terminal for the next command.
 _SERVER: Final = re.compile(
     r"(\w+=\S+\s+)*"
-    r"(uvicorn|gunicorn|python manage.py runserver|make run|rafthttp (serve|dev|cluster|member))\b"
+    r"(uvicorn|gunicorn|daphne|celery -A \w+ worker|python manage.py (runserver|rafthttp_worker)"
+    r"|make run|rafthttp (serve|dev|cluster|member))\b"
 )
 # These change the shell itself, so they are repeated before every later command.
 _SETTING: Final = re.compile(r"(export|cd|source) ")

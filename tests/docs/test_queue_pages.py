@@ -5,14 +5,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from harness.pages import ROOT, Terminal, assert_shows, block, run_python
+from harness.pages import ROOT, Terminal, block, run_python
 from harness.waiting import until, wait_until
 from rafthttp import MissedBroadcastsError, Node
 from rafthttp.features.queues import calls, records, ring
 
 BROADCAST = "docs/how-to/building/broadcast.md"
-CELERY = "docs/how-to/building/use-celery.md"
-DJANGO = "docs/how-to/building/use-django-tasks.md"
 OPERATING = "docs/how-to/operating/queues.md"
 TASK = "docs/how-to/building/run-a-task.md"
 
@@ -30,17 +28,6 @@ async def receipt(to: str, password: str) -> None:
 @app.post("/")
 async def order() -> None:
     await node.enqueue(receipt, "ada", "made-up")
-"""
-
-DJANGO_TASKS = """
-try:
-    from django.tasks import task
-except ImportError:
-    from django_tasks import task
-
-@task
-def double(number):
-    print("doubled", 2 * number, flush=True)
 """
 
 
@@ -113,49 +100,6 @@ def test_an_operator_revives_a_dead_letter_and_makes_room(tmp_path):
         terminal.run(block(OPERATING, "queue list"))
         terminal.run(block(OPERATING, "queue revive"))
         assert "134.2 MB" in terminal.run(block(OPERATING, "queue limit"))
-
-
-@pytest.mark.slow
-@pytest.mark.process
-def test_a_worker_of_a_new_django_project_runs_a_task(tmp_path):
-    with Terminal(tmp_path) as terminal:
-        terminal.run("$ django-admin startproject shop .")
-        with (tmp_path / "shop/settings.py").open("a") as file:
-            file.write(block(DJANGO, "TASKS"))
-        (tmp_path / "shop/tasks.py").write_text(DJANGO_TASKS)
-        start_member(terminal)
-        command, shown = block(DJANGO, "rafthttp_worker").split("\n", 1)
-        worker = terminal.start(command.removeprefix("$ "))
-        enqueue = "from shop.tasks import double; double.enqueue(21)"
-        terminal.run(f"$ python manage.py shell -c '{enqueue}'")
-        worker.wait_for("doubled 42")
-        assert_shows(shown, worker.output())
-        worker.stop()
-        assert worker.process.returncode == 0
-
-
-@pytest.mark.slow
-@pytest.mark.process
-def test_a_celery_worker_returns_a_result(tmp_path):
-    (tmp_path / "tasks.py").write_text(block(CELERY, "task_acks_late"))
-    command, call = block(CELERY, "$ celery").split("\n", 1)
-    with Terminal(tmp_path) as terminal:
-        for name in [one for one in terminal.environment if one.startswith("CELERY_")]:
-            del terminal.environment[name]  # they would override the page's URLs
-        start_member(terminal)
-        terminal.start(command.removeprefix("$ "))
-        assert terminal.run(call).splitlines()[-1] == "5"
-
-
-def start_member(terminal):
-    """Start a member, and name it to all later commands."""
-    (terminal.directory / "member.py").write_text("from rafthttp import Node\nnode = Node()\n")
-    terminal.environment["RAFTHTTP_MEMBERS"] = address = terminal.local("127.0.0.1:8101")
-    terminal.start(
-        f"RAFTHTTP_ADDRESS={address} RAFTHTTP_DATA_DIR=~/data"
-        f" rafthttp member member:node --listen {address}"
-    )
-    terminal.ready("127.0.0.1:8101")
 
 
 @pytest.mark.slow

@@ -114,6 +114,7 @@ nav:
           - Overview: reference/public-names.md
           - api/rafthttp.md
           - api/rafthttp.cache.md
+          - api/rafthttp.contrib.celery.md
           - api/rafthttp.contrib.django.md
           - api/rafthttp.contrib.channels.md
           - api/rafthttp.contrib.cachelib.md

@@ -74,7 +74,7 @@ def add_api_reference() -> None:
     for package in re.findall(r" api/([\w.]+)\.md", (ROOT / "mkdocs.yml").read_text("utf-8")):
         # An application begins with `Node`, and meets the errors last.
         names: list[str] = import_module(package).__all__
-        if package == "rafthttp.contrib.django":  # `import *` must work without `django.tasks`
+        if package == "rafthttp.contrib.django":  # `__all__` omits what needs `django.tasks`
             names = [*names, "Tasks"]
         names = sorted(names, key=lambda name: (name != "Node", name.endswith("Error")))
         text = "".join(f"::: {package}.{name}\n\n" for name in names)

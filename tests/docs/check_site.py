@@ -66,7 +66,8 @@ def test_every_warning_is_a_box() -> None:
     for path in (ROOT / "docs").rglob("*.md"):
         built = SITE / path.relative_to(ROOT / "docs").with_suffix("") / "index.html"
         boxes = built.read_text("utf-8").count('class="admonition warning"')
-        assert boxes == path.read_text("utf-8").count("> [!WARNING]"), path
+        warnings = re.findall(r"(?m)^ *> \[!WARNING\]", path.read_text("utf-8"))
+        assert boxes == len(warnings), path
 
 
 def test_the_home_page_shows_the_dashboard_in_light_and_dark(browser: Page) -> None:

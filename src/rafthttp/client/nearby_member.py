@@ -50,11 +50,15 @@ class NearbyMember:
         name: This is the client's name.
         pool: It keeps the connections to the local socket.
         access: It has the client's key, and must be open.
+
+    Attributes:
+        address: The member that was found last has this address, even if it has stopped since.
     """
 
     def __init__(
         self, addresses: Sequence[ServerAddress], path: str, name: str, pool: Pool, access: Access
     ) -> None:
+        self.address: ServerAddress | None = None
         self._addresses = addresses
         self._path = path
         self._name = name
@@ -115,6 +119,7 @@ class NearbyMember:
                 signpost = await self._read_signpost(address)
                 if signpost is not None and self._fits_key(signpost):
                     self._signpost = signpost
+                    self.address = address
                     return
         self._note_absence()
 

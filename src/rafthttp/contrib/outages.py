@@ -203,8 +203,8 @@ def _may_be_restart(sender: Sender, errors: dict[ServerAddress, RaftError]) -> b
     if sender.has_sole_member:  # it needs no other for a quorum, and a proxy may hide its end
         return True
     routes = set(errors)
-    if sender.own_host is not None and sender.own_host.address:
-        routes &= {LOCAL, sender.own_host.address}
+    if sender.local is not None and sender.local.address:
+        routes &= {LOCAL, sender.local.address}
     return all(isinstance(errors[route], NoMemberError | ShutdownError) for route in routes)
 
 

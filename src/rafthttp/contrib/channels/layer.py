@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import weakref
 from collections.abc import Mapping, Sequence
 from typing import Any, ClassVar, Final
@@ -17,6 +18,7 @@ import msgspec
 from channels import exceptions  # type: ignore[import-untyped]
 from channels.layers import BaseChannelLayer  # type: ignore[import-untyped]
 from django.core.exceptions import ImproperlyConfigured
+from msgspec import UNSET, UnsetType
 
 from rafthttp.client.client import AsyncClient
 from rafthttp.client.features.queues import get_listener_loop
@@ -29,6 +31,7 @@ from rafthttp.features.cache.requests import Requests
 from rafthttp.features.cache.scans import Scanner, escaped
 from rafthttp.features.queues import calls
 from rafthttp.raft.errors import ConfigError, QueueFullError, RaftError
+from rafthttp.raft.support.durations import Duration
 from rafthttp.raft.support.generations import generation
 from rafthttp.raft.support.green_threads import thread_lock
 
@@ -84,7 +87,26 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
     MAX_NAME_LENGTH = 101  # names must be shorter, and the specification demands 100
     invalid_name_error = BaseChannelLayer.invalid_name_error.replace("< 100", "<= 100")
 
-    def __init__(self, members: str | Sequence[str] | None = None, **options: Any) -> None:
+    def __init__(
+        self,
+        members: str | Sequence[str] | None = None,
+        *,
+        prefix: str | UnsetType = UNSET,
+        expiry: Duration | UnsetType = UNSET,
+        group_expiry: Duration | UnsetType = UNSET,
+        capacity: int | UnsetType = UNSET,
+        channel_capacity: Mapping[str | re.Pattern[str], int] | UnsetType | None = UNSET,
+        **options: Any,
+    ) -> None:
+        named = {
+            "prefix": prefix,
+            "expiry": expiry,
+            "group_expiry": group_expiry,
+            "capacity": capacity,
+            "channel_capacity": channel_capacity,
+        }
+        # An argument that was left out may stand in the URL.
+        options |= {name: value for name, value in named.items() if value is not UNSET}
         try:
             config = read_config(members, options)
             capacities = self.compile_capacities(config.channel_capacity)

@@ -65,6 +65,29 @@ def test_an_error_shows_no_secret(rest):
     assert "hidden" not in str(refused.value)
 
 
+@pytest.mark.parametrize("scheme", ["rafthttp://", "rafthtp://", "redis+socket://", ""])
+@pytest.mark.parametrize(
+    "rest",
+    [
+        ":hidden?x=y@a:1",
+        ":hidden,x@a:1",
+        ":hidden/x@a:1",
+        "a:1?password=hidden",
+        "a:1,password=hidden",
+        "a:1/0&password=hidden",
+        "a:1?symmetric_encryption_keys=hidden",
+    ],
+)
+def test_a_secret_is_refused_unseen_with_any_scheme(scheme, rest):
+    with pytest.raises(ConfigError, match=r"a password|of Redis") as refused:
+        parse_location(scheme + rest)
+    assert "hidden" not in str(refused.value)
+
+
+def test_a_comment_in_a_list_is_no_login():
+    assert parse_location("http://a:1  # ask ops@example.com").members == ["http://a:1"]
+
+
 def test_an_option_replaces_that_of_the_url_under_either_name():
     found = read_settings("CACHES", f"{URL}?timeout=1", {"CALL_TIMEOUT": 2})
     assert found.connection == {"call_timeout": 2}

@@ -98,3 +98,10 @@ def test_a_comment_may_name_one_address():
 def test_a_list_with_both_schemes_is_refused():
     with pytest.raises(ConfigError, match="'http://a:1' and 'https://b:1'"):
         names_tls("http://a:1, c:1, https://b:1", "members")
+
+
+@pytest.mark.parametrize("scheme", ["http://", ""])
+def test_an_error_hides_a_password_that_has_a_slash(scheme):
+    with pytest.raises(ConfigError) as refused:
+        parse_addresses(f"{scheme}user:hidden/x@a:1", "members")
+    assert "hidden" not in str(refused.value)

@@ -110,7 +110,7 @@ def _parse_url(entry: str, name: str, default_scheme: str) -> Url:
 
 def _quoted(entry: str) -> str:
     """Return an entry for a message, without a password."""
-    return repr(re.sub(r"[^/]*@", "...@", entry[:300]))
+    return repr(re.sub(r"^([\w+]+://)?.*@", r"\1...@", entry)[:300])
 
 
 def parse_addresses(texts: str | Iterable[str], name: str) -> list[ServerAddress]:

@@ -88,6 +88,15 @@ def test_a_comment_in_a_list_is_no_login():
     assert parse_location("http://a:1  # ask ops@example.com").members == ["http://a:1"]
 
 
+def test_a_storage_may_have_a_scheme_of_its_own():
+    class ShopStorage(limits.Storage):
+        STORAGE_SCHEME = ("shop",)
+
+    assert ShopStorage("shop://127.0.0.1:1?timeout=2")._cluster is cluster_for(
+        "127.0.0.1:1", timeout=2
+    )
+
+
 def test_an_option_replaces_that_of_the_url_under_either_name():
     found = read_settings("CACHES", f"{URL}?timeout=1", {"CALL_TIMEOUT": 2})
     assert found.connection == {"call_timeout": 2}

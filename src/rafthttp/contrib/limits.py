@@ -55,6 +55,9 @@ class _Base:
     """What both storages share: their settings, and the requests for their calls."""
 
     def __init__(self, uri: str | None = None, **options: Any) -> None:
+        scheme, _, rest = (uri or "").partition("://")
+        if scheme in (getattr(self, "STORAGE_SCHEME", None) or ()):  # a subclass may have its own
+            uri = f"rafthttp+memory://{rest}" if "+memory" in scheme else f"rafthttp://{rest}"
         members, app, options, connection = read_settings("limits", uri, options, _OPTIONS)
         super().__init__()
         wrap_exceptions = options.get("wrap_exceptions", False)

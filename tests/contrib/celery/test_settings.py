@@ -38,6 +38,10 @@ def open_adapters(**settings):
         ({"redis_backend_health_check_interval": 5}, "redis_backend_health_check_interval"),
         ({"result_backend_transport_options": {"master_name": "hidden"}}, "master_name"),
         ({"result_backend_transport_options": {"retry_policy": {"tries": 1}}}, "tries"),
+        ({"result_backend_transport_options": {"retry_policy": {"timeout": "x"}}}, "number"),
+        ({"redis_backend_use_ssl": {"ssl_password": "hidden"}}, "use_ssl encrypted"),
+        ({"broker_transport_options": {"ssl": True}}, "ssl encrypted"),
+        ({"result_backend_transport_options": {"ssl_password": "hidden"}}, "ssl encrypted"),
     ],
 )
 def test_an_ignored_setting_warns_once_and_renames_no_queue(settings, words, caplog):
@@ -65,17 +69,16 @@ def test_the_arguments_of_a_queue_warn_except_for_priorities(member, caplog):
     assert "x-max-priority" not in caplog.text
 
 
-@pytest.mark.parametrize(
-    ("settings", "cause"),
-    [
-        ({"redis_backend_use_ssl": {"ssl_cert_reqs": "required"}}, "option tls"),
-        ({"result_backend_transport_options": {"retry_policy": "often"}}, "must be a dict"),
-        ({"result_backend_transport_options": {"retry_policy": {"timeout": "x"}}}, "a number"),
-    ],
-)
-def test_a_setting_that_cannot_work_is_refused(settings, cause):
-    with pytest.raises(ConfigError, match=cause):
-        open_adapters(**settings)
+def test_a_retry_policy_that_is_no_dict_is_refused():
+    with pytest.raises(ConfigError, match="must be a dict"):
+        open_adapters(result_backend_transport_options={"retry_policy": "often"})
+
+
+def test_a_url_without_a_scheme_keeps_its_application():
+    transport, _ = open_adapters(
+        broker_url="127.0.0.1:1/shop", broker_transport="rafthttp.contrib.celery:Transport"
+    )
+    assert transport.prefix == "celery/shop/"
 
 
 @pytest.mark.parametrize(("timeout", "gives_up"), [(1e-12, True), (None, False)])

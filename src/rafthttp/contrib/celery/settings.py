@@ -55,7 +55,9 @@ _USE_APP: Final = (
     "Applications share their tasks and results unless their URLs end in different names:"
     " rafthttp://HOST:PORT/APP"
 )
+_USE_TLS: Final = "The connection is not encrypted unless you turn on TLS, as with the option tls"
 _ADVICE: Final = {
+    "redis_backend_use_ssl": _USE_TLS,
     "global_keyprefix": _USE_APP,
     "broker_vhost": _USE_APP,
     "redis_db": _USE_APP,
@@ -113,11 +115,13 @@ def read_broker_settings(url: str, connection: Any) -> BrokerSettings:
     scheme, separator, _ = url.partition("://")
     if separator and not scheme.lower().endswith(("rafthttp", "redis", "rediss")):
         raise ConfigError("with this broker_transport, broker_url must begin with rafthttp://")
+    if not separator:  # with `broker_transport`, kombu needs no scheme
+        url = f"rafthttp://{url}"
     if connection.ssl:
         raise ConfigError("rafthttp:// takes the transport option tls, not broker_use_ssl")
     given = {
         name: value
-        for name, value in connection.transport_options.items()
+        for name, value in _drop_ssl_options(BROKER, connection.transport_options).items()
         if name not in _KOMBU_OPTIONS
     }
     if not given.get("global_keyprefix"):
@@ -143,12 +147,10 @@ def read_backend_settings(url: str | None, configuration: Any) -> BackendSetting
         ConfigError: The URL or an option is not valid.
         TypeError: An option has the wrong type.
     """
-    given = dict(configuration.result_backend_transport_options or {})
+    given = _drop_ssl_options(BACKEND, configuration.result_backend_transport_options or {})
     given.pop("global_keyprefix", None)  # Celery puts it before each key
     settings = read_settings(BACKEND, url, given, _BACKEND_OPTIONS)
     cluster = cluster_for(settings.members, **settings.connection)
-    if configuration.get("redis_backend_use_ssl") and "tls" not in cluster.options.client_arguments:
-        raise ConfigError("rafthttp:// takes the transport option tls, not redis_backend_use_ssl")
     changed_names = [
         name
         for name in _REDIS_SETTINGS
@@ -173,6 +175,13 @@ def _make_prefix(app: str) -> str:
 def _warn_with_advice(adapter: str, names: list[str]) -> None:
     for name in names:
         warn_of_ignored_options(adapter, [name], _ADVICE.get(name, ""))
+
+
+def _drop_ssl_options(adapter: str, options: Mapping[str, Any]) -> dict[str, Any]:
+    """Warn of Redis's `ssl` options, and return the others. Release 0.6 starts with them."""
+    ssl_names = [name for name in options if str(name).lower().startswith("ssl")]
+    warn_of_ignored_options(adapter, ssl_names, _USE_TLS)
+    return {name: value for name, value in options.items() if name not in ssl_names}
 
 
 def _list_ignored_broker_settings(connection: Any) -> list[str]:
@@ -224,5 +233,5 @@ def _parse_retry_policy(given: object) -> dict[str, Any]:
         elif name == "callback" or is_unlimited or isinstance(value, int | float):
             policy[name] = value
         else:
-            raise ConfigError(f"{name} of retry_policy must be a number")
+            warn_of_ignored_options(BACKEND, [f"{name} of retry_policy"], "It must be a number")
     return policy

@@ -1,7 +1,7 @@
 """`NearbyMember`: how a client without a node reaches a listed member that runs on its host.
 
-The member must run as the same user, and accept the client's key. So the client reaches no member
-by the local socket that it could not reach by HTTP, which it uses while there is none.
+The member must run as the same user, and accept the client's key when it is found. The local socket
+skips TLS and `authorize=`. While there is no such member, the client uses HTTP.
 """
 
 from __future__ import annotations

@@ -79,3 +79,13 @@ app.conf.broker_transport = "rafthttp.contrib.celery:Transport"
 assert callers.guess(Occasion.LIFESPAN, Caller.WEB_SERVER).blocks_loop
 """
     subprocess.run([sys.executable, "-c", program], check=True, timeout=TIMEOUT_SECONDS)
+
+
+def test_a_worker_that_cannot_read_the_key_for_its_results_takes_no_task(site, monkeypatch, capfd):
+    site.send("note_patience")
+    monkeypatch.setenv("RAFTHTTP_ROLE", "client")  # tests need no key
+    worker = site.worker("solo", result_backend=f"{site.url}?key_file=missing.key")
+    wait_until(lambda: site.runs() or worker.poll() is not None, "the worker runs a task or ends")
+    assert not site.runs()
+    assert worker.returncode == 1
+    assert "missing.key" in capfd.readouterr().err

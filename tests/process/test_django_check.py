@@ -53,3 +53,16 @@ def test_a_setting_that_cannot_work_fails_the_check(tmp_path, cache, message):
     assert result.returncode == 1
     assert message in result.stderr.partition("ImproperlyConfigured: CACHES: ")[2]
     assert "hunter2" not in result.stderr
+
+
+@pytest.mark.parametrize("name", ["CHANNEL_LAYERS", "TASKS"])
+def test_an_unreadable_key_of_another_adapter_fails_the_check(tmp_path, name):
+    options = {"key_file": "missing.key"}
+    entries = {
+        "CHANNEL_LAYERS": {"BACKEND": "rafthttp.contrib.channels.Layer", "CONFIG": options},
+        "TASKS": {"BACKEND": "rafthttp.contrib.django.Tasks", "OPTIONS": options},
+    }
+    apps = ["django_tasks", "rafthttp.contrib.django"]
+    result = run_check(tmp_path, {}, INSTALLED_APPS=apps, **{name: {"default": entries[name]}})
+    assert result.returncode == 1
+    assert "missing.key" in result.stderr.partition(f"{name}: cannot read")[2]

@@ -16,13 +16,16 @@ from celery.worker import state
 from celery.worker.consumer import Control, Tasks
 from kombu.exceptions import EncodeError
 
+from rafthttp.contrib.celery.backend import Backend
 from rafthttp.contrib.celery.channel import ConsumingChannel
 from rafthttp.contrib.celery.failures import describe_unknown_task
 from rafthttp.contrib.celery.main_process import is_exit_code
 from rafthttp.contrib.celery.messages import KombuMessage
 from rafthttp.contrib.celery.reporter import DeadLetterReporter
 from rafthttp.contrib.celery.sequels import continuing
+from rafthttp.contrib.celery.settings import read_backend_settings
 from rafthttp.contrib.celery.task_runs import note_stop
+from rafthttp.contrib.start_checks import check_connection
 
 if TYPE_CHECKING:  # the stubs lack most of it
     StartStopStep = Any
@@ -39,6 +42,7 @@ class WorkerStep(StartStopStep):  # type: ignore[misc]
 
     def __init__(self, consumer: Any, **options: Any) -> None:
         super().__init__(consumer, **options)
+        _check_backend(consumer.app)
         self._consumer = consumer
         self._channel: ConsumingChannel | None = None
         self._was_asked_to_stop = False
@@ -121,6 +125,12 @@ class WorkerStep(StartStopStep):  # type: ignore[misc]
             raise
         self._update_channel()  # the pool may have a new size
         return reply
+
+
+def _check_backend(app: Any) -> None:
+    """Raise `ConfigError` if the worker would run tasks, and then lack the key to store results."""
+    if isinstance(app.backend, Backend):
+        check_connection(read_backend_settings(app.backend.url, app.conf).cluster.options)
 
 
 def _send_reply(send: Callable[..., None], reply: dict[str, Any], **route: Any) -> None:

@@ -17,6 +17,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Final
 
+from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
 from django.utils import timezone
 from django.utils.module_loading import import_string
@@ -31,6 +32,7 @@ from rafthttp.contrib.django.tasks_api import (
 )
 from rafthttp.contrib.django.tasks_results import Record, ResultStore
 from rafthttp.contrib.options import qualify_name, read_settings, warn_of_ignored_options
+from rafthttp.contrib.start_checks import check_connection
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.running import claim_room
 from rafthttp.raft.errors import ConfigError, EntryTooLargeError, RaftError
@@ -133,6 +135,14 @@ class Tasks(BaseTaskBackend):
         except (ConfigError, TypeError, OverflowError) as error:
             raise ImproperlyConfigured(f"TASKS[{alias!r}]: {error}") from error
         self.internals = TasksInternals(cluster, queue_prefix, ResultStore(cache, ttl_seconds))
+
+    def check(self, **_: Any) -> list[checks.CheckMessage]:
+        """Report a malformed address or an unreadable key file. Django's checks call this."""
+        try:
+            check_connection(self.internals.cluster.options)
+        except ConfigError as error:
+            return [checks.Error(f"TASKS: {error}", obj=self.alias, id="rafthttp.E002")]
+        return []
 
     def enqueue(self, task: base.Task[..., Any], args: Any, kwargs: Any) -> base.TaskResult[Any]:
         """Put a task into its queue at once, also within a transaction of the database.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 from celery.app import utils
@@ -17,7 +18,7 @@ def adapt_url_censor() -> None:
 
 
 def _censor_url(url: Any, mask: str = "**") -> Any:
-    if isinstance(url, str) and url.startswith("rafthttp://") and "," in url:
+    if isinstance(url, str) and url.startswith("rafthttp://") and re.search(r"[,;\s]", url):
         parse_location(url)  # it refuses a URL that has a secret
         return url
     return maybe_sanitize_url(url, mask)

@@ -1,5 +1,6 @@
 """With only a URL, an adapter uses the local socket and the table of the member on its host."""
 
+import asyncio
 import os
 import signal
 import subprocess
@@ -156,3 +157,13 @@ def test_runworker_is_a_guest_of_the_member_process(start, tmp_path):
     variables = os.environ | {"RAFTHTTP_DATA_DIR": "data", "RAFTHTTP_ROLE": "worker"}
     command = [sys.executable, "-c", RUNWORKER]
     assert subprocess.check_output(command, cwd=tmp_path, env=variables, timeout=60) == b"guest 1\n"
+
+
+async def test_many_clients_leave_the_member_descriptors_and_go_on_by_http(start):
+    (address,) = make_addresses(1)
+    (member,) = psutil.Process(start(address, "data").pid).children()
+    member.rlimit(psutil.RLIMIT_NOFILE, (256, 256))
+    for number in range(20):
+        cache = cluster_for(address, timeout=10 + number / 100).on_loop
+        assert await asyncio.gather(*(cache.get("key") for _ in range(16))) == [None] * 16
+    assert len(member.net_connections("unix")) < 128

@@ -10,6 +10,7 @@ import os
 import socket
 
 from rafthttp.host.protocol.client_frames import ClientHello, welcome
+from rafthttp.http.descriptors.accepting import descriptors_max
 from rafthttp.http.headers import Headers
 from rafthttp.http.incoming.budgets import CallBudget
 from rafthttp.http.incoming.calls import STREAMS_MAX, CallServer, answer_by
@@ -36,10 +37,13 @@ class LocalClients:
         for descriptor in descriptors:
             os.close(descriptor)
         hello = await receive_frame(sock, ClientHello)
-        if self._calls.is_full:
-            return
-        if refusal := self._find_refusal(hello):
+        refusal = self._find_refusal(hello)
+        if hello.run_id is not None and not self._has_room_for_url_client():
+            refusal = "its local socket has too many connections"
+        if refusal:
             await asyncio.get_running_loop().sock_sendall(sock, welcome(b"", refusal))
+            return
+        if self._calls.is_full:
             return
         _, stream = await asyncio.get_running_loop().connect_accepted_socket(
             TransportStream, socket.socket(fileno=sock.detach())
@@ -62,6 +66,14 @@ class LocalClients:
     async def close(self) -> None:
         """End all connections, each once its call is answered."""
         await self._calls.close()
+
+    def _has_room_for_url_client(self) -> bool:
+        """Return whether to accept a connection of a client that would otherwise use HTTP.
+
+        Half of the streams stay free for the node's own workers, which may have no other way.
+        The member's port and its files need most of the file descriptors.
+        """
+        return self._calls.count < min(STREAMS_MAX // 2, descriptors_max() // 8)
 
     def _find_refusal(self, hello: ClientHello) -> str | None:
         """Return why a client must not use this member, if it means another one."""

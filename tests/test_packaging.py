@@ -12,6 +12,8 @@ from pathlib import Path
 
 import pytest
 
+from rafthttp.version import VERSION
+
 ROOT = Path(__file__).parents[1]
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 
@@ -26,10 +28,16 @@ def run(program: str) -> subprocess.CompletedProcess[str]:
     )
 
 
+def test_members_report_the_version_of_the_package() -> None:
+    assert PROJECT["version"] == VERSION
+
+
 def test_an_application_imports_exactly_the_packages_that_are_always_installed() -> None:
     done = run(
         "import sys; before = set(sys.modules)\n"
         "from rafthttp import Node, StateMachine\n"
+        "import rafthttp.http.streams.framing\n"  # at the first WebSocket
+        "from rafthttp.features.jobs.schedules import Cron; Cron('@daily')\n"
         "print(*{name.partition('.')[0] for name in set(sys.modules) - before})"
     )
     installed = packages_distributions()

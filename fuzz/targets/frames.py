@@ -11,7 +11,8 @@ import struct
 from typing import Final
 
 from fuzz.targets.target import Target, choices, cuttings
-from rafthttp.http.streams.websocket_frames import RECEIVED_SIZE_BYTES_MAX, Framing
+from rafthttp.http.streams.framing import Framing
+from rafthttp.http.streams.websocket_frames import RECEIVED_SIZE_BYTES_MAX
 
 _MASK: Final = b"\x01\x02\x03\x04"
 

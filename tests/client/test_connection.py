@@ -12,7 +12,7 @@ import pytest
 from rafthttp.client.connection import BODY_SIZE_BYTES_MAX, Connection
 from rafthttp.client.pool import Pool
 from rafthttp.http.streams.call_frames import HEAD, NOT_DONE, frame
-from rafthttp.http.streams.websocket_frames import Framing
+from rafthttp.http.streams.framing import Framing
 from rafthttp.raft.errors import ForwardError, Outcome
 from rafthttp.raft.support.supervisor import Supervisor
 

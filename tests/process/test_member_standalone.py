@@ -161,3 +161,14 @@ def test_it_joins_the_cluster_of_a_bare_node(terminal, release_variable):
     start(terminal, f"{ALONE} --members {PAIR}")
     terminal.ready("127.0.0.1:8101")
     assert count_visit(terminal) == 2
+
+
+def test_it_imports_no_library_that_would_only_cost_memory(terminal):
+    server = start(terminal, f"PYTHONPROFILEIMPORTTIME=1 {ALONE}")
+    assert count_visit(terminal) == 1
+    terminal.ready("127.0.0.1:8101")
+    imported = [line.rpartition("|")[2].strip() for line in server.output().splitlines()]
+    assert imported.count("asyncio") == 2
+    assert imported.count("sqlite3") == 1, "the supervisor opens no store"
+    unused = {"cronsim", "importlib.metadata", "starlette", "tarfile", "uvloop", "websockets"}
+    assert unused.intersection(imported) == set()

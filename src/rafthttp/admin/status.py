@@ -9,9 +9,9 @@ from starlette.responses import Response
 
 from rafthttp import Node
 from rafthttp.admin.access import JSONLine
-from rafthttp.member.monitoring.own_report import installed_version
 from rafthttp.raft import Raft
 from rafthttp.raft.runtime.reporting.notifier import event
+from rafthttp.version import VERSION
 
 _log = logging.getLogger("rafthttp.serve")
 
@@ -23,7 +23,7 @@ def log_serving(raft: Raft, url: str) -> None:
         "servers": len(list(raft.get_configuration().configuration)),
         "last_index": raft.last_index,
         "snapshot_index": raft.metrics().snapshot_index,
-        "version": installed_version(),
+        "version": VERSION,
     }
     text = "%s serves %s: %d servers, log to %d, snapshot at %d, raft-http %s"
     _log.info(text, raft.id, *values.values(), extra=event("serving", **values))

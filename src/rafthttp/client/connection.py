@@ -22,7 +22,7 @@ from rafthttp.raft.errors import ForwardError, Outcome
 from rafthttp.raft.support import green_threads
 
 if TYPE_CHECKING:
-    from rafthttp.http.streams.websocket_frames import Framing
+    from rafthttp.http.streams.framing import Framing
 
 Frame: TypeAlias = tuple[int, bytes]
 """The code and the body of an answer."""

@@ -130,7 +130,8 @@ class Streams:
                 # A web server may ask for WebSocket, and a proxy may pass no other upgrade.
                 if refusal.status in (None, 401, 403, 503):
                     raise
-        from rafthttp.http.streams.websocket_frames import Framing, WebSocketHandshake
+        from rafthttp.http.streams.framing import Framing
+        from rafthttp.http.streams.websocket_frames import WebSocketHandshake
 
         demand.needs_websocket = True
         descriptor, tls = await _take_over(await upgrade(WebSocketHandshake))

@@ -13,12 +13,12 @@ from websockets.protocol import CLIENT, SERVER, Protocol
 
 from rafthttp.http.headers import Headers
 from rafthttp.http.messages import Request
+from rafthttp.http.streams.framing import Framing
 from rafthttp.http.streams.handshake import ClientHandshake
 from rafthttp.http.streams.websocket_frames import (
     MESSAGE_SIZE_BYTES_MAX,
     PING_SECONDS,
     RECEIVED_SIZE_BYTES_MAX,
-    Framing,
     WebSocketHandshake,
     check_websocket_upgrade,
     switching_to_websocket,

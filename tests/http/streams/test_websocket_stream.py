@@ -25,7 +25,8 @@ from harness.waiting import until
 from rafthttp.http.incoming.asgi_websocket import AsgiStream
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.security.access import PeerInfo, Principal, Refusal
-from rafthttp.http.streams.websocket_frames import MESSAGE_SIZE_BYTES_MAX, Framing
+from rafthttp.http.streams.framing import Framing
+from rafthttp.http.streams.websocket_frames import MESSAGE_SIZE_BYTES_MAX
 from rafthttp.http.streams.websocket_stream import PIECE_SIZE_BYTES_MAX, WebSocketStream
 from rafthttp.raft.errors import PeerUnreachableError
 

@@ -1,7 +1,7 @@
 """A raft stream in WebSocket frames, over a connection that this package reads and writes itself.
 
 `WebSocketStream` is a `StreamReceiver` for the connection below it and a `Stream` for its user.
-`websocket_frames.py` reads and writes the frames. `http/incoming/asgi_websocket.py` is for
+`framing.py` reads and writes the frames. `http/incoming/asgi_websocket.py` is for
 connections that the web server reads and writes.
 """
 
@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import Final
 
 from rafthttp.http.streams.handshake import printable
-from rafthttp.http.streams.websocket_frames import MESSAGE_SIZE_BYTES_MAX, PING_SECONDS, Framing
+from rafthttp.http.streams.websocket_frames import MESSAGE_SIZE_BYTES_MAX, PING_SECONDS
 from rafthttp.raft.errors import PeerUnreachableError
 from rafthttp.raft.transport.protocols import StreamReceiver
 from rafthttp.raft.transport.socket_stream import TransportStream
@@ -40,6 +40,9 @@ class WebSocketStream:
     ) -> None:
         self.peer_id = stream.peer_id
         self._stream = stream
+        # This loads `websockets`, which would only cost memory where all streams are raw.
+        from rafthttp.http.streams.framing import Framing
+
         self._framing = Framing(is_client=is_client)
         self._ping_seconds = ping_seconds
         self._receiver: StreamReceiver | None = None

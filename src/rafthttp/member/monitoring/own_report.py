@@ -6,7 +6,6 @@ import shutil
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
-from functools import cache
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -18,6 +17,7 @@ from rafthttp.member.releases.hold import Hold, ReleaseReport
 from rafthttp.raft.raft import Raft, copy_control
 from rafthttp.raft.runtime.reporting.metrics import BOUNDS
 from rafthttp.raft.types import State
+from rafthttp.version import VERSION
 
 SAMPLE_SECONDS: Final = 1.0
 _SAMPLES: Final = 5
@@ -98,7 +98,7 @@ class Reporter:
         hold: Hold | None,
     ) -> None:
         self.health = health
-        self.version = installed_version()
+        self.version = VERSION
         self._raft = raft
         self._hold = hold
         self._conflict = conflict
@@ -162,14 +162,3 @@ def _at(counts: Sequence[int], rank: float) -> float:
             return low + (high - low) * rank / count
         rank -= count
     return BOUNDS[-1]
-
-
-@cache
-def installed_version() -> str:
-    """Return the release of raft-http, as it was at the first call."""
-    from importlib import metadata
-
-    try:
-        return metadata.version("raft-http")
-    except metadata.PackageNotFoundError:  # the sources were copied, not installed
-        return "unknown"

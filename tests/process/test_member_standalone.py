@@ -85,6 +85,12 @@ def test_it_grows_from_a_loopback_address_to_three_members(terminal, tmp_path):
     first.stop(signal.SIGKILL)
     wait_until(lambda: not is_running(member.pid), "the member ends with its supervisor")
     assert count_visit(terminal, "10.0.0.3:8101", key_file=tmp_path / "secret") == 3
+    without_data = start(terminal, "rafthttp member --listen 10.0.0.2:8101 --data-dir ~/new-disk")
+    remedy = "rafthttp remove 127.0.0.1:8101"
+    without_data.wait_for(f"`{terminal.local(remedy)}`")
+    terminal.run(f"$ {remedy} --url 10.0.0.3:8101\n")
+    terminal.healthy(3, "secret")
+    assert count_visit(terminal, "10.0.0.2:8101", key_file=tmp_path / "secret") == 4
 
 
 def test_clients_need_not_reach_the_address_that_it_has_in_a_container(terminal, tmp_path):

@@ -107,6 +107,12 @@ def _hint(error: Exception, path: str) -> str:
     """Suggest what to check, if the error does not say it."""
     if isinstance(error, MembershipError) and error.status == HTTPStatus.NOT_FOUND:
         return f"; no members' endpoint is at {path} there: is the path (--path) the same on both?"
+    _, is_taken, owner = str(error).partition(" already belongs to server ")
+    if is_taken:
+        return (
+            f". If that server has lost its data, run `rafthttp remove {owner}` with the --url of"
+            " another member; this node then joins"
+        )
     return ""
 
 

@@ -178,3 +178,16 @@ def test_it_imports_no_library_that_would_only_cost_memory(terminal):
     assert imported.count("sqlite3") == 1, "the supervisor opens no store"
     unused = {"cronsim", "importlib.metadata", "starlette", "tarfile", "uvloop", "websockets"}
     assert unused.intersection(imported) == set()
+
+
+def test_the_recover_command_keeps_its_data(terminal, tmp_path):
+    first = start(terminal, f"{ALONE} --members {PAIR} --data-dir ~/data")
+    second = start(terminal, f"rafthttp member --listen 127.0.0.1:8102 --members {PAIR}")
+    terminal.ready("127.0.0.1:8101")
+    assert count_visit(terminal) == 1
+    second.stop()
+    first.stop()
+    (tmp_path / "peers.json").write_text(terminal.local('["127.0.0.1:8101"]'))
+    terminal.run("$ rafthttp recover --data-dir ~/data --servers peers.json\n")
+    start(terminal, f"{ALONE} --members {PAIR} --data-dir ~/data")
+    assert count_visit(terminal) == 2

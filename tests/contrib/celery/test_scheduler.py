@@ -265,3 +265,16 @@ def test_another_broker_is_refused_at_the_start():
 def test_the_mixin_is_refused_without_a_database():
     with app_with("disabled") as app, pytest.raises(ConfigError, match="DatabaseScheduler"):
         SchedulerMixin(app)
+
+
+def test_a_frequent_entry_does_not_make_beat_ask_the_others_as_often(beats, monkeypatch):
+    entries = {
+        "frequent": {"task": "work", "schedule": 1},
+        "rare": {"task": "work", "schedule": 60},
+    }
+    beat = beats.start(beat_schedule=entries)
+    asked = []
+    monkeypatch.setattr(beat, "is_due", lambda entry: asked.append(entry.name) or entry.is_due())
+    assert [beats.tick(beat, seconds=1) for _ in range(3)] == [1, 2, 3]
+    assert set(asked) == {"frequent"}
+    assert beats.tick(beat, seconds=57) == 5

@@ -67,6 +67,8 @@ class Scheduler(beat.Scheduler):
         """The cluster has not confirmed these runs. A retry sends the same messages."""
         self._retry_at: dict[str, float] = {}
         """These entries are left alone until these times of `time.monotonic`, as after errors."""
+        self._not_due_until: dict[str, float] = {}
+        """Until these Unix times, the entries' schedules are not asked again. Asking is slow."""
         self._cluster_error: RaftError | None = None
         """This error has ended the latest `apply_async`."""
         self._bounded_log = BoundedLog(_log)
@@ -103,13 +105,20 @@ class Scheduler(beat.Scheduler):
         entries: dict[Any, Any] = {entry.name: entry for entry in self.schedule.values()}
         if time.monotonic() >= self._declare_at or entries.keys() != self._last_runs_us.keys():
             self._declare_entries(entries)
-        wake_at: float = time.monotonic() + self.max_interval
+        began = time.monotonic()
+        unix_began = self.app.now().timestamp()
+        wake_at: float = began + self.max_interval
         for name, entry in entries.items():
-            if not self._beat_lock.is_held:
-                return 0
             check_at = self._retry_at.get(name, -math.inf)
-            if check_at <= time.monotonic():
+            seconds_left = self._not_due_until.get(name, 0) - unix_began
+            if 0 < seconds_left <= self.max_interval:  # more is left if the clock was set back
+                check_at = began + seconds_left
+            elif check_at <= time.monotonic():
+                if not self._beat_lock.is_held:
+                    return 0
                 check_at = self._try_entry(entry)
+                seconds_left = min(check_at - time.monotonic(), self.max_interval)
+                self._not_due_until[name] = unix_began + seconds_left
             wake_at = min(wake_at, check_at)
         return max(wake_at - time.monotonic(), 0)
 
@@ -123,6 +132,7 @@ class Scheduler(beat.Scheduler):
         stored_us = self._beat_lock.cluster.ask(declare)
         self._last_runs_us = {name: stored_us[_hash_name(name)] for name in entries}
         self._declare_at = time.monotonic() + _DECLARE_SECONDS
+        self._not_due_until = {}
         self._retry_at = {name: end for name, end in self._retry_at.items() if name in entries}
         self._prepared_runs = {
             name: run

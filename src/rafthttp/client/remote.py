@@ -6,7 +6,7 @@ This module knows keys, TLS and HTTP. It makes single attempts, and repeats noth
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -60,7 +60,7 @@ class Access:
     Attributes:
         http: None until `open`.
         streams: None until `open`, and if the client cannot use streams.
-        has_node: whether the client was given a node.
+        has_lone_address: whether the client was given a single address, and no node.
         key_file: set by `open`.
         lines: of that file, as far as they are in use.
     """
@@ -74,7 +74,9 @@ class Access:
     ) -> None:
         self.http: MemberClient | None = None
         self.streams: Streams | None = None
-        self.has_node = settings.node is not None
+        self.has_lone_address = (
+            isinstance(settings.members, Sequence) and len(settings.members) == 1
+        )
         self._settings = settings
         self._tls = tls
         self._tasks = tasks
@@ -192,7 +194,7 @@ class RemoteMember:
                 text += ". Raise the limit for bodies in the proxy or web server at that address"
             elif is_caused_by(error, ConnectionRefusedError):
                 kind = NoMemberError
-                if not access.has_node:
+                if access.has_lone_address:  # with other members, that would begin a second cluster
                     text += f". Start it, as with `rafthttp member --listen {address}`"
             outcome = Outcome.DEFINITE if error.never_sent else Outcome.UNKNOWN
             raise kind(text, outcome=outcome) from error

@@ -16,6 +16,7 @@ from rafthttp.features.answered import Answered
 from rafthttp.features.feature import Features
 from rafthttp.features.jobs.jobs import Jobs
 from rafthttp.features.jobs.task_settings import TaskSettings
+from rafthttp.features.memory_warning import warn_of_state_in_memory
 from rafthttp.host.copy.link import Link
 from rafthttp.host.copy.worker_parts import WorkerParts
 from rafthttp.host.guesses.runners import has_test_runner, note_real_member
@@ -35,7 +36,6 @@ from rafthttp.host.role import (
 from rafthttp.member.assembly import Arguments, Assembly, InMemory, MemberSetup
 from rafthttp.member.copies.snapshot_times import STOP_SECONDS
 from rafthttp.member.given_state import GivenState, SavedInitialState, TypedState
-from rafthttp.member.monitoring.memory_warning import warn_of_state_in_memory
 from rafthttp.member.parts import NodeOfParts, NodeParts
 from rafthttp.member.serving import Serving, Standing
 from rafthttp.node.lifetime import Lifetime

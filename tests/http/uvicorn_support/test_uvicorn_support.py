@@ -69,6 +69,7 @@ def test_no_module_outside_the_folder_uses_them():
         for path, text in sources.items()
         if SIGNS.search(text)
     }
+    found[PACKAGE / "contrib/celery/transport.py"].remove("cycle")  # of kombu's connection
     assert {path: names for path, names in found.items() if names and path.parent != HOME} == {}
     assert found[HOME / "connection.py"]
 

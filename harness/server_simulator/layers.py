@@ -13,6 +13,7 @@ from unittest import mock
 
 from rafthttp import Node
 from rafthttp.contrib.channels import Layer, inboxes, layer, logs, readers
+from rafthttp.contrib.options import ConnectionOptions
 from rafthttp.features.queues.calls import QueueCall
 from rafthttp.features.queues.consumer import Delivery, QueueConsumer
 from rafthttp.features.queues.listeners import Listeners
@@ -40,14 +41,15 @@ class Link:
         self.listener_loop = ListenerLoop(
             Listeners(self.ask_on_loop, self.tasks), self._post, call, 10.0
         )
-        self.on_loop = node.cache
+        self.for_groups = node.cache
+        self.options = ConnectionOptions((), {})
         self.async_client = self
         self.internals = SimpleNamespace(ask=self.ask_on_loop)
         self._is_closed = False
 
     def make_layer(self, **config: Any) -> Layer:
         """Return a layer that uses this link."""
-        with mock.patch.object(layer, "cluster_for", return_value=self):
+        with mock.patch("rafthttp.contrib.channels.config.cluster_for", return_value=self):
             return Layer(**config)
 
     async def ask_on_loop(self, asked: QueueCall[Any]) -> Any:

@@ -1,10 +1,11 @@
-"""Measure Celery on three members beside Celery on one Redis, and what a hand-out costs.
+"""Measure Celery on three members beside RabbitMQ and Redis, and what a hand-out costs.
 
     python -m bench.figures.queues [--quick]
 
-The members are `rafthttp serve` with disks, and Redis has `appendfsync always`. A worker has the
-pool prefork with two processes, and `acks_late`. A task only notes when it begins. The brokers take
-turns, and each ratio is from neighbouring rounds:
+The members are `rafthttp serve` with disks. RabbitMQ has a quorum queue on three nodes, and
+confirms each message. Both are used through the leader and through a follower. The one Redis has
+`appendfsync always`. A worker has the pool prefork with two processes, and `acks_late`. A task only
+notes when it begins. The brokers take turns, and each ratio is from neighbouring rounds:
 
 1. One producer enqueues tasks one by one, while no worker runs.
 2. A worker starts, and drains them. The time lasts from the first task to the last.
@@ -25,12 +26,13 @@ import tempfile
 import time
 from collections.abc import Generator, Iterator
 from contextlib import ExitStack, contextmanager, suppress
-from itertools import count, product
+from itertools import count, pairwise, product
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple, TypeAlias
 
 from bench.figures.figure import Figure, Line, main, spread, times_line
 from bench.peers.base import MissingPeerError
+from bench.peers.rabbitmq import RabbitMQ
 from bench.peers.seats import start_redis
 from harness.servers.processes import serve_cluster
 from rafthttp import Log, StateMachine
@@ -44,6 +46,39 @@ _APP: Final = "bench.peers.queue_app"
 _WAIT_SECONDS: Final = 120.0
 _SAME_MAX: Final = 1.25
 """Costs count as the same up to this ratio."""
+
+OURS: Final = "raft-http"
+_ROLES: Final = ("leader", "follower")
+
+
+class Round(NamedTuple):
+    """The results of one broker in one round."""
+
+    enqueued_a_second: float
+    enqueue_ms: float
+    drained_a_second: float
+    begin_ms: float
+
+
+Rounds: TypeAlias = dict[str, dict[str, list[Round]]]
+"""The results by system, and by the role of the server that Celery has used."""
+
+
+class _Row(NamedTuple):
+    """One field of `Round` in the tables. `goals` has the wanted ratio to each peer."""
+
+    field: str
+    what: str
+    unit: str
+    goals: dict[str, float]
+
+
+_ROWS: Final = (
+    _Row("enqueued_a_second", "one producer enqueues", "a second", {"RabbitMQ": 1, "Redis": 0.35}),
+    _Row("enqueue_ms", "one enqueue takes", "ms", {}),
+    _Row("drained_a_second", "a worker drains", "a second", {"RabbitMQ": 1.5, "Redis": 1.5}),
+    _Row("begin_ms", "a task begins after", "ms", {"Redis": 2}),
+)
 
 
 class Broker:
@@ -95,15 +130,21 @@ class Broker:
                 with suppress(ProcessLookupError):
                     os.killpg(process.pid, signal.SIGKILL)
 
-    def round(self, tasks: int) -> tuple[float, float, float]:
-        """Return the rates of enqueueing and of draining, and the milliseconds to a beginning."""
+    def round(self, tasks: int) -> Round:
+        """Enqueue tasks, drain them, and send single tasks to the idle worker."""
         self.produce(20)
         sent = self.produce(tasks)
         with self.worker():
             begun = self.begun(sent)
             single = self.produce(tasks // 20, pause=0.02)
             delays = [at - single[text] for text, at in self.begun(single).items()]
-        return _rate(sent), _rate(begun), statistics.median(delays) * 1000
+        enqueue_seconds = [later - earlier for earlier, later in pairwise(sent.values())]
+        return Round(
+            enqueued_a_second=_rate(sent),
+            enqueue_ms=statistics.median(enqueue_seconds) * 1000,
+            drained_a_second=_rate(begun),
+            begin_ms=statistics.median(delays) * 1000,
+        )
 
     def after_a_kill_ms(self) -> float:
         """Return the time from the kill of a worker until another has begun its tasks."""
@@ -120,33 +161,91 @@ def _rate(times: dict[str, float]) -> float:
     return (len(times) - 1) / (max(times.values()) - min(times.values()))
 
 
-def _redis(stack: ExitStack, directory: Path) -> Broker:
-    port = start_redis(stack, directory)
-    return Broker(stack, directory / "redis.runs", {"QUEUE_BROKER": f"redis://127.0.0.1:{port}"})
+def _start_members(stack: ExitStack, directory: Path) -> dict[str, Broker]:
+    cluster = stack.enter_context(serve_cluster(directory, 3))
+    leader = cluster.start_all()
+    nodes = sorted(cluster.nodes, key=lambda node: node is not leader)
+    brokers = {}
+    for role, order in zip(_ROLES, (nodes, nodes[::-1]), strict=True):
+        url = "rafthttp://" + ",".join(node.address for node in order)
+        variables = {"QUEUE_BROKER": url, "RAFTHTTP_SECRET_FILE": str(cluster.secret_file)}
+        brokers[role] = Broker(stack, directory / f"{role}.runs", variables)
+    return brokers
 
 
-def _against_redis(
-    ours: dict[str, Broker], redis: Broker, rounds: int, tasks: int
-) -> Iterator[Line]:
-    brokers = {**ours, "Redis": redis}
-    found = [{name: one.round(tasks) for name, one in brokers.items()} for _ in range(rounds)]
-    rows = (
-        ("one producer enqueues", "a second", 0.35, True),
-        ("a worker drains", "a second", 1.5, True),
-        ("a task begins after", "ms", 2.0, False),
-    )
-    for (position, (what, unit, goal, is_rate)), role in product(enumerate(rows), ours):
-        own, others = ([one[side][position] for one in found] for side in (role, "Redis"))
-        ratios = [one / other for one, other in zip(own, others, strict=True)]
+def _start_rabbitmq(stack: ExitStack, directory: Path) -> dict[str, Broker]:
+    cluster = RabbitMQ(stack, directory / "rabbitmq", queue="celery")
+    cluster.check_queue()
+    stack.callback(cluster.check_queue)  # a node may have failed during the rounds
+    return {
+        role: Broker(stack, directory / f"rabbitmq-{role}.runs", {"QUEUE_BROKER": url})
+        for role, url in zip(_ROLES, cluster.urls, strict=False)
+    }
+
+
+def _start_redis(stack: ExitStack, directory: Path) -> dict[str, Broker]:
+    url = f"redis://127.0.0.1:{start_redis(stack, directory)}"
+    return {"leader": Broker(stack, directory / "redis.runs", {"QUEUE_BROKER": url})}
+
+
+def _take_turns(brokers: dict[str, dict[str, Broker]], rounds: int, tasks: int) -> Rounds:
+    found: Rounds = {system: {role: [] for role in brokers[system]} for system in brokers}
+    for _, role, system in product(range(rounds), _ROLES, brokers):
+        if role in brokers[system]:
+            found[system][role].append(brokers[system][role].round(tasks))
+    return found
+
+
+def _list_values(found: Rounds, system: str, role: str, row: _Row) -> list[float]:
+    """Return a row's value in each round. The only server of Redis stands for both roles."""
+    results = found[system].get(role, found[system]["leader"])
+    return [getattr(result, row.field) for result in results]
+
+
+def _list_ratios(found: Rounds, peer: str, role: str, row: _Row) -> list[float]:
+    ours = _list_values(found, OURS, role, row)
+    theirs = _list_values(found, peer, role, row)
+    return [own / other for own, other in zip(ours, theirs, strict=True)]
+
+
+def compare_with_peers(found: Rounds) -> Iterator[Line]:
+    """Yield a line for each peer, row and role."""
+    peers = [system for system in found if system != OURS]
+    for peer, row, role in product(peers, _ROWS, _ROLES):
+        ratios = _list_ratios(found, peer, role, row)
+        ours = spread(_list_values(found, OURS, role, row), row.unit, 4)
+        theirs = spread(_list_values(found, peer, role, row), row.unit, 4)
+        what = f"{row.what}, through the {role}"
+        measured = f"{spread(ratios, f'times {peer}')}: {ours}, against {theirs}"
         median = statistics.median(ratios)
-        yield Line(
-            f"{what}, through the {role}",
-            f"{spread(ratios, 'times Redis')}: {spread(own, unit, 4)}, against"
-            f" {spread(others, unit, 4)}",
-            f"{'>=' if is_rate else '<='} {goal:g} times",
-            median >= goal if is_rate else median <= goal,
-            {"ratios": ratios},
-        )
+        goal = row.goals.get(peer)
+        if goal is None:
+            yield Line(what, measured, data={"ratios": ratios})
+        elif row.unit == "ms":
+            yield Line(what, measured, f"<= {goal:g} times", median <= goal, {"ratios": ratios})
+        else:
+            yield Line(what, measured, f">= {goal:g} times", median >= goal, {"ratios": ratios})
+
+
+def make_table(found: Rounds) -> list[list[str]]:
+    """Return the medians of all systems, and of our ratios to the peers, as `Figure.table`."""
+    peers = [system for system in found if system != OURS]
+    table = [["Celery, leader / follower", *found, *(f"times {peer}" for peer in peers)]]
+    for row in _ROWS:
+        cells = [f"{row.what} (lower is better)" if row.unit == "ms" else row.what]
+        for system, roles in found.items():
+            values = [_list_values(found, system, role, row) for role in roles]
+            cells.append(f"{_join_medians(values)} {row.unit}")
+        for peer in peers:
+            ratios = [_list_ratios(found, peer, role, row) for role in _ROLES]
+            cells.append(_join_medians(ratios))
+        table.append(cells)
+    return table
+
+
+def _join_medians(values_by_role: list[list[float]]) -> str:
+    medians = map(statistics.median, values_by_role)
+    return " / ".join(f"{median:,.0f}" if median >= 10 else f"{median:.2f}" for median in medians)
 
 
 class HandOuts:
@@ -200,29 +299,25 @@ def _hand_out(what: str, few: HandOuts, many: HandOuts, rounds: int) -> Line:
 
 
 def measure(quick: bool, directory: Path | None) -> Figure:
-    """Run all of it. Without Redis, its rows are left out."""
-    rounds, tasks, waiting = (1, 200, 10_000) if quick else (5, 2000, 100_000)
-    lines: list[Line] = []
+    """Run all of it. A peer that is not installed is named, and left out."""
+    rounds, tasks, waiting = (1, 200, 10_000) if quick else (3, 1000, 100_000)
     missing = []
     with tempfile.TemporaryDirectory(dir=directory, prefix="bench-") as name, ExitStack() as stack:
-        cluster = stack.enter_context(serve_cluster(Path(name), 3))
-        leader, ours = cluster.start_all(), {}
-        nodes = sorted(cluster.nodes, key=lambda node: node is not leader)
-        for role, order in (("leader", nodes), ("follower", nodes[::-1])):
-            url = "rafthttp://" + ",".join(node.address for node in order)
-            variables = {"QUEUE_BROKER": url, "RAFTHTTP_SECRET_FILE": str(cluster.secret_file)}
-            ours[role] = Broker(stack, Path(name, f"{role}.runs"), variables)
-        try:
-            lines += _against_redis(ours, _redis(stack, Path(name)), rounds, tasks)
-        except MissingPeerError as error:
-            missing.append(str(error))
-        kills = [ours["follower"].after_a_kill_ms() for _ in range(1 if quick else 3)]
-        lines.append(times_line("a killed worker's tasks run again", kills, 15_000))
+        brokers = {OURS: _start_members(stack, Path(name))}
+        for peer, start in (("RabbitMQ", _start_rabbitmq), ("Redis", _start_redis)):
+            try:
+                brokers[peer] = start(stack, Path(name))
+            except MissingPeerError as error:
+                missing.append(str(error))
+        found = _take_turns(brokers, rounds, tasks)
+        kill_ms = brokers[OURS]["follower"].after_a_kill_ms()
+    lines = list(compare_with_peers(found))
+    lines.append(times_line("a killed worker's tasks run again", [kill_ms], 15_000))
     what = f"a hand-out with {waiting:,} waiting messages, against 1,000"
     lines.append(_hand_out(what, HandOuts(1000, 1), HandOuts(waiting, 1), 3 * rounds))
     what = "a hand-out with 1,000 consumers, against 10"
     lines.append(_hand_out(what, HandOuts(0, 10), HandOuts(0, 1000), 3 * rounds))
-    return Figure("Queues", lines, missing)
+    return Figure("Queues", lines, missing, table=make_table(found))
 
 
 if __name__ == "__main__":

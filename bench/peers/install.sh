@@ -13,6 +13,13 @@ missing=""
 command -v etcd >/dev/null || missing="etcd-server"
 command -v redis-server >/dev/null || [ -x build/redis/bin/redis-server ] || missing="$missing redis-server"
 command -v wrk >/dev/null || missing="$missing wrk"
+# These packages start services, which the benchmark does not use.
+new_services=""
+if ! [ -x /usr/lib/rabbitmq/bin/rabbitmq-server ]; then
+    missing="$missing rabbitmq-server"
+    new_services="rabbitmq-server.service"
+    command -v epmd >/dev/null || new_services="$new_services epmd.socket epmd.service"
+fi
 [ -n "$missing" ] || exit 0
 if [ "$(id -u)" -ne 0 ] || ! command -v apt-get >/dev/null; then
     echo "not installed, and so not compared with: $missing" >&2
@@ -21,3 +28,6 @@ fi
 apt-get update >/dev/null && DEBIAN_FRONTEND=noninteractive \
     apt-get install --yes --no-install-recommends $missing >/dev/null \
     || echo "could not be installed, and so not compared with: $missing" >&2
+if [ -n "$new_services" ] && [ -d /run/systemd/system ]; then
+    systemctl disable --now $new_services || echo "could not be turned off: $new_services" >&2
+fi

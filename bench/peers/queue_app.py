@@ -13,10 +13,16 @@ import time
 
 from celery import Celery
 
-import rafthttp.contrib.celery  # noqa: F401 - kombu needs this import
+_URL = os.environ["QUEUE_BROKER"]
 
-app = Celery("bench", broker=os.environ["QUEUE_BROKER"])
+app = Celery("bench", broker=_URL)
 app.conf.update(task_acks_late=True, task_ignore_result=True)
+if _URL.startswith("rafthttp:"):
+    # Importing the transport connects handlers to each task, which would slow the other brokers.
+    app.conf.broker_transport = "rafthttp.contrib.celery:Transport"
+elif _URL.startswith("amqp:"):
+    app.conf.task_default_queue_type = "quorum"
+    app.conf.broker_transport_options = {"confirm_publish": True}
 
 
 @app.task(name="mark")

@@ -39,7 +39,9 @@ class Figure:
     Attributes:
         missing: the systems that are not installed.
         summary: the rows for `docs/performance.md`: what was measured, our median, the others'.
-        table: a table of its own for that page. The first row has the heads.
+        table: a table of its own for that page. The first row has the heads. The page joins
+            tables that have the same heads.
+        calls: the rows for that page's table of the usual calls, from `call_row`.
     """
 
     title: str
@@ -47,6 +49,7 @@ class Figure:
     missing: Sequence[str] = ()
     summary: Sequence[tuple[str, str, str]] = ()
     table: Sequence[Sequence[str]] = ()
+    calls: Sequence[Sequence[str]] = ()
 
     def markdown(self) -> str:
         """Return the table. Missed goals are marked."""
@@ -83,17 +86,29 @@ def mib(size_bytes: int) -> str:
     return f"{size_bytes / (1 << 20):,.0f} MiB"
 
 
+def format_median(values: Sequence[float]) -> str:
+    """Return the median with at least two significant digits, or "not measured" without values."""
+    if not values:
+        return "not measured"
+    median = statistics.median(values)
+    if median == 0 or median >= 10:
+        return f"{median:,.0f}"
+    return f"{median:#.2g}".removesuffix(".")
+
+
+def call_row(
+    what: str, leader_ms: Sequence[float], follower_ms: Sequence[float], redis_ms: Sequence[float]
+) -> list[str]:
+    """Return a row of `Figure.calls`, from the mean time of a call in each round."""
+    return [what, *map(format_median, (leader_ms, follower_ms, redis_ms))]
+
+
 def summary(
     what: str, unit: str, ours: Sequence[float], others: Mapping[str, Sequence[float]]
 ) -> tuple[str, str, str]:
     """Return a row of `Figure.summary`. A system without values is left out."""
-
-    def median(values: Sequence[float]) -> str:
-        value = statistics.median(values)
-        return f"{value:,.0f} {unit}" if value >= 10 else f"{value:.2g} {unit}"
-
-    named = (f"{name} {median(values)}" for name, values in others.items() if values)
-    return what, median(ours), ", ".join(named)
+    named = (f"{name} {format_median(values)} {unit}" for name, values in others.items() if values)
+    return what, f"{format_median(ours)} {unit}", ", ".join(named)
 
 
 def main(measure: Measure) -> None:

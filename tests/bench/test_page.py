@@ -27,7 +27,7 @@ def test_plain_python_stands_beside_the_compiled_package() -> None:
     text = page.markdown(rows, [killed], {})
     assert page.machine() in text
     assert "| both | 1 / 64 | 0.50 / 2.00 | 1.00 / 3.00 |\n| one | 1 | 4.00 | not built |\n" in text
-    assert "| killed | 0.5 ms | Go 1,700 ms |\n" in text
+    assert "| killed | 0.50 ms | Go 1,700 ms |\n" in text
 
 
 def test_a_follower_stands_beside_the_leader_and_a_missing_peer_is_named() -> None:

@@ -76,7 +76,7 @@ def never_raise_the_horizon(patch):
 
 
 def keep_evicted_keys(patch):
-    patch.setattr(CacheState, "watch_evictions", nothing)
+    patch.setattr(CacheState, "_report_evictions", nothing)
 
 
 def let_keys_live_ten_times_as_long(patch):

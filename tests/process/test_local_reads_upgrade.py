@@ -78,16 +78,21 @@ def test_the_tables_answer_with_fresh_values_throughout_an_upgrade_from_0_6(tmp_
     old_script = running(first, "local_script.py", "django", PYTHONPATH=str(release.source))
     new_script = running(last, "local_script.py", "django", PYTHONPATH=str(TODAY.source))
     with hosts, old_script as get_as_old_client, new_script as get_as_new_client:
-        watches = [
-            Watch(first, last, get=get_as_old_client),
-            Watch(second, first),
-            Watch(last, first, get=get_as_new_client),
+        scripts = [
+            (release, Watch(first, last, get=get_as_old_client)),
+            (TODAY, Watch(last, first, get=get_as_new_client)),
         ]
 
         def check_hits_under(leader):
             hosts.lead(leader)
-            for watch in watches:
-                watch.check_hits()
+            Watch(second, first).check_hits()
+            for library, script in scripts:
+                if library == script.host.server.library:
+                    script.check_hits()
+                else:  # the table has another layout, so the script asks the member
+                    Watch(script.host, script.writer).check_hits()
+                    script.change()
+                    script.change()
 
         check_hits_under(first)
         restart_upgraded(hosts, first)  # it stops while the others hold its leases

@@ -38,7 +38,7 @@ _OLDEST_SHARE: Final = 64
 """`oldest` is filled with this part of all keys, and at least so many."""
 
 ON_EVICTION: Final[ContextVar[Callable[[Namespace, str], None]]] = ContextVar("on_eviction")
-"""Gets each key that the running command evicts. Each command has a context of its own."""
+"""Gets each key that the running command evicts, expired or not. Each has its own context."""
 
 
 @dataclass
@@ -187,7 +187,9 @@ class Namespace:
     def _drop_one(self, now_ns: int, coming_small_bytes: int = 0) -> None:
         earliest = self.deadlines.peek()  # it may have expired before its slot has ended
         if earliest is not None and self.find(earliest, now_ns) is None:
-            self._pop(self.deadlines.take())
+            key = self.deadlines.take()
+            self._pop(key)
+            self._report_eviction(key)
             return
         if not self.classes:
             self.evict(self.oldest_of(0), now_ns)
@@ -223,9 +225,12 @@ class Namespace:
         before = self.size_bytes
         if self.remove(key) > now_ns:
             self.evictions += 1
-            if (report := ON_EVICTION.get(None)) is not None:
-                report(self, key)
+        self._report_eviction(key)
         return before - self.size_bytes
+
+    def _report_eviction(self, key: str) -> None:
+        if (report := ON_EVICTION.get(None)) is not None:
+            report(self, key)
 
     def _pop(self, key: str) -> bytes:
         record = self.records.pop(key)

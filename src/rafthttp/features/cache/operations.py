@@ -7,7 +7,7 @@ To add a call to the cache, write a class here and add it to `Change`. Raise `Cl
 and set the class's `since` to it. Then add its request to `requests.py`, and its methods to
 `handles.py`. Never change the fields or the effect of an existing class, because logs have it.
 If `keys_of` returns every key that it may change, list it in `local/entries.py`. Otherwise each
-call empties the tables of local reads.
+call removes its whole namespace from the tables of local reads.
 """
 
 from __future__ import annotations

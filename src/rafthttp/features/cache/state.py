@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Collection
 from functools import partial
+from typing import Protocol
 
 from rafthttp.features.cache import operations, pools
 from rafthttp.features.cache.namespace import ON_EVICTION, Namespace
@@ -13,6 +14,16 @@ from rafthttp.raft.errors import OverloadedError
 from rafthttp.state.builtin.feature_state import FeatureState
 from rafthttp.state.expiring import REMOVALS_MAX, Expiring, Removal
 from rafthttp.state.machine import command
+
+
+class Watcher(Protocol):
+    """Learns from running commands what happens to shared namespaces. None means all keys."""
+
+    def on_dropped(self, namespace: str, keys: Collection[str] | None) -> None:
+        """Take keys that were evicted, or removed after their deadline."""
+
+    def on_changed(self, namespace: str, keys: Collection[str] | None) -> None:
+        """Take the keys that a change has named, or a namespace that has become shared."""
 
 
 class CacheState(Expiring, FeatureState):
@@ -35,13 +46,16 @@ class CacheState(Expiring, FeatureState):
     lease_members: list[str]
     """The ids of the members that have shown a leader that they know leases."""
 
-    def watch_evictions(self, take: Callable[[str, Collection[str] | None], object] | None) -> None:
-        """Pass on each shared namespace with the keys that it loses, or with None for all."""
-        self._observer = take
+    def watch(self, watcher: Watcher | None) -> None:
+        """Set or remove the watcher of this copy."""
+        self._observer = watcher
+
+    def _watcher_of(self, name: str) -> Watcher | None:
+        return getattr(self, "_observer", None) if name in self.shared_namespaces else None
 
     def _report_evictions(self, name: str, keys: Collection[str] | None) -> None:
-        if name in self.shared_namespaces and (take := getattr(self, "_observer", None)):
-            take(name, keys)
+        if watcher := self._watcher_of(name):
+            watcher.on_dropped(name, keys)
 
     def _on_eviction(self, names: dict[int, str], space: Namespace, key: str) -> None:
         if not names:  # a namespace does not know its name
@@ -52,8 +66,10 @@ class CacheState(Expiring, FeatureState):
     def share_cache(self, names: list[str]) -> None:
         """Let tables have the keys of more namespaces, up to `NAMESPACES_MAX` in all."""
         for name in names:
-            if len(self.shared_namespaces) < NAMESPACES_MAX:
+            if name not in self.shared_namespaces and len(self.shared_namespaces) < NAMESPACES_MAX:
                 self.shared_namespaces[name] = None
+                if watcher := self._watcher_of(name):
+                    watcher.on_changed(name, None)
 
     @command
     def unshare_cache(self) -> None:
@@ -132,6 +148,8 @@ class CacheState(Expiring, FeatureState):
                 self._count(space, growth)
                 if growth > 0 and self.pool_bytes[space.pool] > space.size_bytes_max:
                     self._make_room(space, change, growth, now_ns)
+        if watcher := self._watcher_of(change.namespace):
+            watcher.on_changed(change.namespace, operations.keys_of(change))
         return with_index(answer, entry.index) if is_by_size else answer
 
     def _broadcast(self, topic: str, body: bytes) -> None:

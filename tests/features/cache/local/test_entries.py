@@ -3,6 +3,7 @@
 import random
 from contextlib import suppress
 from typing import get_args
+from unittest.mock import Mock
 
 import pytest
 
@@ -112,7 +113,7 @@ def test_what_no_effect_or_eviction_names_stays_as_it_is(seed, monkeypatch):
         kept.update(now)
         return answer
 
-    copies.state.watch_evictions(lambda *one: evictions.append(remove(*one)))
+    copies.state.watch(Mock(on_dropped=lambda *one: evictions.append(remove(*one))))
     copies._apply = apply_and_compare
     for _ in range(500):
         copies.seconds += rng.choice([0, 0, 0.5, 1500])

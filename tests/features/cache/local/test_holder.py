@@ -11,7 +11,7 @@ from harness.servers.worker_nodes import WorkerNode
 from harness.waiting import until
 from rafthttp import AsyncClient, Client, ConfigError, Node, ShutdownError
 from rafthttp.features.cache.feature import CacheFeature
-from rafthttp.features.cache.local import keeper
+from rafthttp.features.cache.local import keeper, mirror
 from rafthttp.features.cache.local.table import find
 from rafthttp.features.cache.operations import Fetch
 from rafthttp.raft.raft import copy_control, leases_of
@@ -92,12 +92,17 @@ async def test_a_burst_of_large_reads_costs_the_member_no_more_than_one(tmp_path
         await warm(node, "b")
         assert not in_table(node, "a", "b")
         added, keys = [], [str(one) for one in range(200)]
-        monkeypatch.setattr(keeper.Table, "add", lambda _, name, __: added.append(name))
+
+        def add(_table, _namespace, key, _record, *, is_read):
+            if is_read:
+                added.append(key)
+
+        monkeypatch.setattr(keeper.Table, "add", add)
         assert await local(node).get_many(map(str, range(257))) == {}
         assert added == []
         reader, holder = node._reader(), node.process.running.features[CacheFeature]._holder
-        now_ns = keeper.boot_ns() + 10**9
-        monkeypatch.setattr(keeper, "boot_ns", lambda: now_ns)
+        now_ns = mirror.boot_ns() + 10**9
+        monkeypatch.setattr(mirror, "boot_ns", lambda: now_ns)
         for _ in range(50):
             reader.ask_for(Fetch("n", keys))
         holder._handle_report(report := reader.take_report())

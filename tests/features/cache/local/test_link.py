@@ -11,7 +11,7 @@ import pytest
 from harness.waiting import until
 from rafthttp.features.cache.local import link
 from rafthttp.features.cache.local.reader import Reader, Tally
-from rafthttp.features.cache.local.table import LAYOUT, NO_TABLE, Table, name_of
+from rafthttp.features.cache.local.table import LAYOUT, NO_TABLE, Table
 from rafthttp.features.cache.operations import Fetch
 from rafthttp.features.cache.records import NEVER
 from rafthttp.raft.runtime.clock import boot_ns
@@ -26,7 +26,7 @@ async def following(serve):
     async def member(sock):
         with sock, closing(Table()) as table, suppress(ConnectionError):
             table.publish(NEVER, 0)
-            table.add(name_of("n", "k"), b"")
+            table.add("n", "k", b"")
             await serve(sock, table.descriptor)
 
     def connect():

@@ -2,31 +2,27 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Collection
-from itertools import islice
+from contextlib import suppress
 from typing import Final
-from zlib import crc32
 
 from rafthttp.features.answered import Answered
+from rafthttp.features.cache.local.copier import row_of_key, row_of_namespace
 from rafthttp.features.cache.local.entries import effect_of, is_share
-from rafthttp.features.cache.local.table import READ_KEYS_MAX, RECORD_BYTES_MAX, Table, name_of
+from rafthttp.features.cache.local.mirror import Mirror
+from rafthttp.features.cache.local.table import Table
 from rafthttp.features.cache.operations import Get
 from rafthttp.features.cache.state import CacheState
 from rafthttp.raft.raft import Raft, leases_of
-from rafthttp.raft.runtime.clock import boot_ns
 from rafthttp.raft.types import Index, Log
 
-_ROWS: Final = 1 << 14
-"""The core tracks changes by row, a hash of the key. This number of rows bounds its memory.
-
-A key is not added while another key of its row is being changed.
-"""
-_FILL_NS: Final = 20_000_000
-"""The table gets at most `READ_KEYS_MAX` keys in this time, so that misses do not slow writes."""
+_FIRST_READER_SECONDS: Final = 60.0
+"""A restarted member loads a table at once, and frees it if no reader comes within this time."""
 
 
 class TableKeeper:
-    """Fills the table, and invalidates the keys that new log entries change (`TableOwner`).
+    """Owns the table, and invalidates the keys that new log entries change (`TableOwner`).
 
     A member without readers has a keeper too, because it may lead.
 
@@ -35,9 +31,6 @@ class TableKeeper:
         state: The keeper fills the table from this copy of the cache.
         answered: This records the newest state that the host has shown to a reader.
         share_index: This is the index of the last stored entry that may share a namespace, or 0.
-
-    Attributes:
-        table: The table is None until `open`, and after `close`.
     """
 
     def __init__(
@@ -47,28 +40,37 @@ class TableKeeper:
         self._state = state
         self._answered = answered
         self._share_index = share_index
-        self._fills_left = 0
-        """This many more keys may be added to the table before `_refill_ns`."""
-        self._refill_ns = 0
-        """At this time of `boot_ns`, the allowance of keys begins anew."""
-        self.table: Table | None = None
+        self._mirror: Mirror | None = None
+        self._unread_timer: asyncio.TimerHandle | None = None
         self._leases = leases_of(raft)
         self._leases.attach(self)
+        if self.is_in_use():
+            with suppress(OSError):  # the first reader's `open` reports it
+                self.open()
+                loop = asyncio.get_running_loop()
+                self._unread_timer = loop.call_later(_FIRST_READER_SECONDS, self.close)
+
+    @property
+    def table(self) -> Table | None:
+        """The table, if there is one."""
+        return None if self._mirror is None else self._mirror.table
 
     def open(self) -> Table:
         """Return the table, which exists from now on, or raise `OSError`."""
-        if self.table is None:
-            self.table = Table()
-            self._state.watch_evictions(self._invalidate_keys)
+        if self._unread_timer is not None:
+            self._unread_timer.cancel()
+        if self._mirror is None:
+            self._mirror = Mirror(self._state, Table(), self._leases, self._answered)
             self._leases.forget()  # entries have had no rows so far
-        return self.table
+        return self._mirror.table
 
     def close(self) -> None:
         """Give up the table."""
-        if self.table is not None:
-            self.table.close()
-        self.table = None
-        self._state.watch_evictions(None)
+        if self._unread_timer is not None:
+            self._unread_timer.cancel()
+        if self._mirror is not None:
+            self._mirror.close()
+        self._mirror = None
 
     def _is_share_coming(self) -> bool:
         """Return whether the log has an entry that shares a namespace and is not applied yet."""
@@ -113,50 +115,37 @@ class TableKeeper:
                 rows: list[int] | None = []
                 if may_share_any or not namespace or namespace in shared:
                     rows = self._invalidate_keys(namespace, keys)
-                if self.table is not None:
-                    self.table.raise_horizon(time_ns)
+                if self._mirror is not None:
+                    self._mirror.table.raise_horizon(time_ns)
                 self._leases.note(log.index, rows, time_ns)
 
     def _invalidate_keys(self, namespace: str, keys: Collection[str] | None) -> list[int] | None:
         """Remove keys from the table, and return the hashes (rows) by which the core tracks them.
 
-        If `keys` is None, any key may change: empty the table, end the lease, and return None.
+        If `keys` is None, any key of the namespace may change. Without a namespace, any key at all
+        may: empty the table, end the lease, and return None.
         """
-        if keys is None:
+        if keys is None and not namespace:
             self.forget()
             return None
-        if self.table is None:
-            return [0] if keys else []  # any row shows the core that keys change
-        names = [name_of(namespace, key) for key in keys]
-        for name in names:
-            self.table.remove(name)
-        return [crc32(name) % _ROWS for name in names]
+        if self._mirror is None:
+            return [0] if keys is None or keys else []  # any row shows the core that keys change
+        if keys is None:
+            self._mirror.table.clear_namespace(namespace)
+            self._mirror.loader.load(namespace)
+            return [row_of_namespace(namespace)]
+        self._mirror.table.remove(namespace, keys)
+        return [row_of_key(namespace, key) for key in keys]
 
     def forget(self) -> None:
-        """Empty the table, and end the lease (`TableOwner`)."""
-        if self.table is not None:
-            self.table.publish(0, 0)
-            self.table.clear()
+        """Empty the table, and end the lease (`TableOwner`). The table is then loaded again."""
+        if self._mirror is not None:
+            self._mirror.table.publish(0, 0)
+            self._mirror.table.clear()
+            self._mirror.loader.load_all()
 
     def fill(self, *gets: Get) -> None:
-        """Copy keys with no pending change into the table, up to the limits of one read."""
-        now_ns = boot_ns()
-        if now_ns >= self._refill_ns:
-            self._fills_left = READ_KEYS_MAX
-            self._refill_ns = now_ns + _FILL_NS
-        state = self._state
-        added_bytes = 0
-        shared = (get for get in gets if get.namespace in state.shared_namespaces)
-        wanted = ((get.namespace, key) for get in shared for key in get.keys)
-        for namespace, key in islice(wanted, self._fills_left):
-            self._fills_left -= 1
-            name = name_of(namespace, key)
-            space = state.namespaces.get(namespace)
-            if self.table is not None and self._leases.is_settled(crc32(name) % _ROWS):
-                record = space.find(key, state.clock_ns) if space else None
-                if record is None:
-                    record = b""  # the table also records that a key is missing
-                if added_bytes + len(record) <= RECORD_BYTES_MAX:
-                    added_bytes += len(record)
-                    self._answered.note(state.cache_index)
-                    self.table.add(name, record)
+        """Copy missed keys with no pending change into the table, at a limited rate."""
+        if self._mirror is not None:
+            for get in gets:
+                self._mirror.fill(get)

@@ -1,15 +1,17 @@
 """A table of records in shared memory, which one member writes and its host's processes read.
 
-    head      end of the lease, horizon, epoch, end of the records, checksum
-    buckets   four tags, then for each the position, size and checksum of a record
-    records   each begins with `name_of` its key; nothing follows if the key is missing
+    head        end of the lease, clock, horizon, last serial number, offset of epochs, checksum
+    epochs      one for each hash of a namespace; 0 if the namespace has no records
+    tags        for each slot, a hash of its key; 0 if it is free. Eight slots form a bucket
+    locations   for each slot, the offset, size and checksum of its record
+    records     a serial number, `name_of` the key, and the record unless the key is missing
 
 It may lose any record. No process takes a lock: what is torn fails its checksum, and is a miss.
-Tags and checksums begin with the epoch, so a new epoch empties the table at once. That also happens
-when it is full.
+So is a record whose room another one has taken (`blocks.py`). Tags and checksums begin with the
+epoch, so the end of an epoch removes all keys of a namespace at once.
 
 A removal must be visible before the member acknowledges it, or publishes a lease or a value that
-follows it. The log's write lies between, with the locks of its thread. A reader computes a bucket's
+follows it. The log's write lies between, with the locks of its thread. A reader computes each
 address from the head, so even a processor with weak ordering reads the head first.
 """
 
@@ -17,45 +19,51 @@ from __future__ import annotations
 
 import mmap
 import struct
+from array import array
 from collections.abc import Iterable
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, TypeAlias
 from zlib import crc32
 
+from rafthttp.features.cache.local.blocks import BLOCK_BYTES, Blocks
 from rafthttp.features.cache.local.memory import SealedMemory
 from rafthttp.features.cache.records import NEVER, deadline_of
 from rafthttp.raft.runtime.clock import boot_ns
 
-LAYOUT: Final = 1
+LAYOUT: Final = 2
 """Raise this with any change of layout: a worker may be of another release than its member."""
 SIZE_BYTES: Final = 64 << 20
-RECORD_BYTES_MAX: Final = 1 << 20
+RECORD_BYTES_MAX: Final = BLOCK_BYTES
 """This limits the size of one record, and the total size of the records of one read."""
 READ_KEYS_MAX: Final = 256
 """The member adds this many keys within a few milliseconds, and still acknowledges in time."""
 
-_HEAD: Final = struct.Struct("<QQII")
+_SERIAL_BYTES: Final = 8
+"""A serial number is big-endian, so its bytes compare as the number does."""
+_HEAD: Final = struct.Struct(f"<QQQ{_SERIAL_BYTES}sI")
 _CHECKSUM_BYTES: Final = 4
 _HEAD_BYTES: Final = _HEAD.size + _CHECKSUM_BYTES
-_EPOCHS: Final = 1 << 32
 _CRC_RESIDUE: Final = 0x2144DF1C
 """Any bytes that are followed by their own CRC-32 have this CRC-32 as a whole."""
-_WAYS: Final = 4
-"""A bucket has this many slots. It stores their tags, then offsets, sizes and checksums."""
-_BUCKET: Final = struct.Struct(f"<{4 * _WAYS}I")
-_BUCKET_BYTES: Final = _BUCKET.size
+_WORD: Final = struct.Struct("<I")
+_WORD_BYTES: Final = _WORD.size
+_EPOCHS: Final = 1 << 14
+"""Namespaces whose hashes are equal by this modulus share an epoch, and are cleared together."""
+_EPOCH_FACTOR: Final = 2_654_435_765
+"""This gives the next epoch: never 0, and unlike a half-written one. It repeats after 2**30."""
+_WAYS: Final = 8
+_BUCKET: Final = struct.Struct(f"<{_WAYS}I")
 _BUCKETS: Final = 1 << 16
-_RECORDS_AT: Final = (1 + _BUCKETS) * _BUCKET_BYTES
+_SLOTS: Final = _BUCKETS * _WAYS
+_LOCATION: Final = struct.Struct("<III")
+_LOCATION_BYTES: Final = _LOCATION.size
+_EPOCHS_AT: Final = 64
+_TAGS_AT: Final = _EPOCHS_AT + _EPOCHS * _WORD_BYTES
+_LOCATIONS_AT: Final = _TAGS_AT + _SLOTS * _WORD_BYTES
+_RECORDS_AT: Final = _LOCATIONS_AT + _SLOTS * _LOCATION_BYTES
+_BLOCKS: Final = (SIZE_BYTES - _RECORDS_AT) // BLOCK_BYTES
 
 Memory: TypeAlias = mmap.mmap | bytes
 NO_TABLE: Final = bytes(_HEAD_BYTES)
-
-
-class _RecordLocation(NamedTuple):
-    """A bucket stores these numbers beside the tag of a record."""
-
-    offset: int
-    size: int
-    checksum: int
 
 
 def name_of(namespace: str, key: str) -> bytes:
@@ -70,13 +78,14 @@ def find(memory: Memory, namespace: str, keys: Iterable[str]) -> list[bytes | No
     if a key expires by `horizon_ns`, or if the records are too large together.
     """
     head = memory[:_HEAD_BYTES]
-    ends_ns, horizon_ns, epoch, end = _HEAD.unpack_from(head)
+    ends_ns, _, horizon_ns, serial, epochs_at = _HEAD.unpack_from(head)
     if boot_ns() >= ends_ns or crc32(head) != _CRC_RESIDUE:
         return None
+    (epoch,) = _WORD.unpack_from(memory, epochs_at + _epoch_offset(namespace))
     records: list[bytes | None] = []
     size = 0
     for key in keys:
-        record = _read_record(memory, name_of(namespace, key), epoch, end)
+        record = _read_record(memory, name_of(namespace, key), epoch, serial)
         if record is None or (record and deadline_of(record) <= horizon_ns):
             return None
         size += len(record)
@@ -91,22 +100,41 @@ def has_lease(memory: Memory) -> bool:
     return find(memory, "", ()) is not None
 
 
-def _read_record(memory: Memory, name: bytes, epoch: int, end: int) -> bytes | None:
+def clock_range(memory: Memory) -> tuple[int, int] | None:
+    """Return the least and the most that the cache's clock can show, or None without a lease."""
+    head = memory[:_HEAD_BYTES]
+    ends_ns, clock_ns, horizon_ns, _, _ = _HEAD.unpack_from(head)
+    if boot_ns() >= ends_ns or crc32(head) != _CRC_RESIDUE:
+        return None
+    return clock_ns, horizon_ns
+
+
+def _epoch_offset(namespace: str) -> int:
+    return crc32(namespace.encode()) % _EPOCHS * _WORD_BYTES
+
+
+def _look_up(memory: Memory, name: bytes, epoch: int) -> tuple[int, int, tuple[int, ...]]:
+    """Return a key's tag, the first slot of its bucket, and the tags in that bucket."""
+    tag = crc32(name, epoch) or 1
+    first_slot = tag % _BUCKETS * _WAYS
+    return tag, first_slot, _BUCKET.unpack_from(memory, _TAGS_AT + first_slot * _WORD_BYTES)
+
+
+def _read_record(memory: Memory, name: bytes, epoch: int, serial: bytes) -> bytes | None:
     """Return a key's record, no bytes if the key does not exist, or None on a miss.
 
-    `epoch` and `end` come from the head. A record that was added after the head was read is a
-    miss, so all records of one read existed at the same time.
+    `serial` comes from the head. A record that was added after the head was read is a miss, so
+    all records of one read existed at the same time.
     """
-    tag = crc32(name, epoch)
-    # The head takes the place of bucket 0. The fields of one slot lie `_WAYS` numbers apart.
-    bucket = _BUCKET.unpack_from(memory, (1 + tag % _BUCKETS) * _BUCKET_BYTES)
-    if tag not in bucket[:_WAYS]:
+    tag, first_slot, tags = _look_up(memory, name, epoch)
+    if tag not in tags:
         return None
-    offset, size, checksum = bucket[_WAYS + bucket.index(tag) :: _WAYS]
-    if offset + size > end:
-        return None
+    slot = first_slot + tags.index(tag)
+    offset, size, checksum = _LOCATION.unpack_from(memory, _LOCATIONS_AT + slot * _LOCATION_BYTES)
     data = memory[offset : offset + size]
-    return data[len(name) :] if crc32(data, epoch) == checksum and data.startswith(name) else None
+    if crc32(data, epoch) != checksum or data[:_SERIAL_BYTES] > serial:
+        return None
+    return data[_SERIAL_BYTES + len(name) :] if data.startswith(name, _SERIAL_BYTES) else None
 
 
 class Table:
@@ -128,17 +156,25 @@ class Table:
         self.memory = self._sealed.mapping
         self._ends_ns = 0
         """The lease ends at this time of `boot_ns`. After that, readers find nothing."""
+        self.clock_ns = 0
+        """The next head gets this time of the applied state. No record was written later."""
         self._horizon_ns = 0
         """A key that expires by this time is not served."""
-        self._epoch = 0
-        """This seeds the checksums, so a change of it invalidates all records."""
-        self._end = _RECORDS_AT
-        """The next record is written at this offset."""
+        self._serial = 0
+        """This counts the records that were ever added."""
+        self._last_epoch = 1
+        self._epochs: dict[int, int] = {}
+        """These are the epochs that have not ended, by `_epoch_offset`."""
+        self._slot_epochs = array("I", [0]) * _SLOTS
+        """This has the epoch of each slot's record, for `sweep`."""
+        self._unswept: dict[int, None] = {}
+        """The blocks with these numbers may have records whose epoch has ended."""
+        self._blocks = Blocks(_BLOCKS)
 
     @property
     def used_bytes(self) -> int:
-        """The size of the buckets, and of the records since the table was last emptied."""
-        return self._end
+        """The size of the slots, and of the chunks that have records."""
+        return _RECORDS_AT + self._blocks.used_bytes
 
     def publish(self, ends_ns: int, horizon_ns: int) -> None:
         """Let the table be read until `ends_ns`, a time of `boot_ns`. Zero ends the lease.
@@ -154,54 +190,112 @@ class Table:
         if time_ns > self._horizon_ns:
             self.publish(self._ends_ns, time_ns)
 
-    def add(self, name: bytes, record: bytes) -> None:
-        """Add the record of a key, or no bytes for a missing key, unless it is too large."""
-        size = len(name) + len(record)
-        if (
-            size > RECORD_BYTES_MAX
-            or _read_record(self.memory, name, self._epoch, self._end) == record
-        ):
+    def add(self, namespace: str, key: str, record: bytes, *, is_read: bool = False) -> None:
+        """Add the record of a key, or no bytes for a missing key, if there is room.
+
+        Only a key that a reader has asked for (`is_read`) evicts others.
+        """
+        name = name_of(namespace, key)
+        epoch = self._epochs.get(_epoch_offset(namespace)) or self._begin_epoch(namespace)
+        serial = (self._serial + 1).to_bytes(_SERIAL_BYTES)
+        tag, first_slot, tags = _look_up(self.memory, name, epoch)
+        if tag in tags:
+            if _read_record(self.memory, name, epoch, serial) == record:
+                return
+            slot = first_slot + tags.index(tag)
+            self._free(slot)
+        elif 0 in tags:
+            slot = first_slot + tags.index(0)
+        elif is_read:
+            slot = first_slot + self._serial % _WAYS
+            self._free(slot)
+        else:
             return
-        if self._end + size > SIZE_BYTES:
-            self.clear()
-        offset = self._end
-        data = name + record
-        self._end += size
-        self.memory[offset : self._end] = data
-        self._rewrite_bucket(name, _RecordLocation(offset, size, crc32(data, self._epoch)))
+        size = _SERIAL_BYTES + len(name) + len(record)
+        offset = self._find_room(size, slot, is_read)
+        if offset is None:
+            return
+        data = serial + name + record
+        self.memory[offset : offset + size] = data
+        self._write_slot(slot, tag, offset, size, crc32(data, epoch))
+        self._slot_epochs[slot] = epoch
+        self._serial += 1
         self._write_head()
 
-    def remove(self, name: bytes) -> None:
-        """Remove a key, if the table has it."""
-        self._rewrite_bucket(name, None)
+    def remove(self, namespace: str, keys: Iterable[str]) -> None:
+        """Remove those of some keys that the table has."""
+        epoch = self._epochs.get(_epoch_offset(namespace))
+        if epoch is None:
+            return
+        for key in keys:
+            tag, first_slot, tags = _look_up(self.memory, name_of(namespace, key), epoch)
+            if tag in tags:
+                self._free(first_slot + tags.index(tag))
+
+    def clear_namespace(self, namespace: str) -> None:
+        """Remove all keys of a namespace at once. The caller then frees their room by `sweep`."""
+        offset = _epoch_offset(namespace)
+        if self._epochs.pop(offset, None) is not None:
+            _WORD.pack_into(self.memory, _EPOCHS_AT + offset, 0)
+            self._unswept.update(dict.fromkeys(self._blocks.numbers_in_use()))
+
+    def sweep(self) -> bool:
+        """Free the room of cleared namespaces in one block, or return False if none is left."""
+        if not self._unswept:
+            return False
+        number = next(iter(self._unswept))
+        del self._unswept[number]
+        epochs = set(self._epochs.values())
+        for slot in self._blocks.slots_in(number):
+            if self._slot_epochs[slot] not in epochs:
+                self._free(slot)
+        return True
 
     def clear(self) -> None:
-        """Remove all keys at once: the epoch seeds every checksum, so old records fail theirs."""
-        self._epoch = (self._epoch + 1) % _EPOCHS
-        self._end = _RECORDS_AT
-        self._write_head()
+        """Remove all keys, and free their room."""
+        if self._blocks.used_bytes:
+            self.memory[_EPOCHS_AT:_LOCATIONS_AT] = bytes(_LOCATIONS_AT - _EPOCHS_AT)
+            self._epochs.clear()
+            self._unswept.clear()
+            self._blocks = Blocks(_BLOCKS)
 
     def close(self) -> None:
         """End the lease. Nothing may be changed afterwards."""
         self.publish(0, 0)
         self._sealed.close()
 
-    def _rewrite_bucket(self, name: bytes, location: _RecordLocation | None) -> None:
-        """Point a key to a record, or remove it with None. A full bucket evicts its oldest key."""
-        tag = crc32(name, self._epoch)
-        offset = (1 + tag % _BUCKETS) * _BUCKET_BYTES
-        old_bucket = _BUCKET.unpack_from(self.memory, offset)
-        if location is None and tag not in old_bucket[:_WAYS]:
-            return
-        slots = [old_bucket[way::_WAYS] for way in range(_WAYS) if old_bucket[way] != tag]
-        if location is not None:
-            slots.insert(0, (tag, *location))
-        new_bucket = [0] * len(old_bucket)
-        for way, slot in enumerate(slots[:_WAYS]):
-            new_bucket[way::_WAYS] = slot
-        self.memory[offset : offset + _BUCKET_BYTES] = _BUCKET.pack(*new_bucket)
+    def _begin_epoch(self, namespace: str) -> int:
+        epoch = self._last_epoch * _EPOCH_FACTOR % (1 << 32)
+        offset = _epoch_offset(namespace)
+        self._last_epoch = epoch
+        self._epochs[offset] = epoch
+        _WORD.pack_into(self.memory, _EPOCHS_AT + offset, epoch)
+        return epoch
+
+    def _find_room(self, size: int, slot: int, is_read: bool) -> int | None:
+        """Return the offset for the record of a slot, or None if it is left out."""
+        if size > RECORD_BYTES_MAX:
+            return None
+        offset = self._blocks.take(size, slot, is_read)
+        if offset is None and is_read:
+            for victim in self._blocks.choose_victims(size):
+                self._free(victim)
+            offset = self._blocks.take(size, slot, is_read)
+        return None if offset is None else _RECORDS_AT + offset
+
+    def _free(self, slot: int) -> None:
+        """Empty a slot. Its location goes too, or a reader could pair it with the next tag."""
+        offset, _, _ = _LOCATION.unpack_from(self.memory, _LOCATIONS_AT + slot * _LOCATION_BYTES)
+        self._write_slot(slot, 0, 0, 0, 0)
+        self._blocks.free(offset - _RECORDS_AT)
+
+    def _write_slot(self, slot: int, tag: int, offset: int, size: int, checksum: int) -> None:
+        location_at = _LOCATIONS_AT + slot * _LOCATION_BYTES
+        _LOCATION.pack_into(self.memory, location_at, offset, size, checksum)
+        _WORD.pack_into(self.memory, _TAGS_AT + slot * _WORD_BYTES, tag)
 
     def _write_head(self) -> None:
         """Write the table's header, with a checksum by which readers detect a half-written one."""
-        head = _HEAD.pack(self._ends_ns, self._horizon_ns, self._epoch, self._end)
+        serial = self._serial.to_bytes(_SERIAL_BYTES)
+        head = _HEAD.pack(self._ends_ns, self.clock_ns, self._horizon_ns, serial, _EPOCHS_AT)
         self.memory[:_HEAD_BYTES] = head + crc32(head).to_bytes(_CHECKSUM_BYTES, "little")

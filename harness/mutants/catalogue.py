@@ -11,6 +11,7 @@ from harness.mutants import (
     found_by_tests,
     host_leases,
     membership,
+    mirror,
     releases,
     replication,
     sessions,
@@ -41,7 +42,10 @@ MUTANTS: Final = (
         Mutant(plant.__name__, plant, expected_failure=failure, failing_test=driver.RARE.get(plant))
         for plant, failure in driver.BUGS
     ),
-    *(Mutant(plant.__name__, plant, failing_test=test) for plant, test in found_by_tests.BUGS),
+    *(
+        Mutant(plant.__name__, plant, failing_test=test)
+        for plant, test in (*found_by_tests.BUGS, *mirror.BUGS)
+    ),
     *(Mutant(plant.__name__, plant, expected_release=found) for plant, found in releases.BUGS),
     *(
         Mutant(plant.__name__, plant, expected_site=found)

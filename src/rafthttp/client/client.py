@@ -110,7 +110,9 @@ class Client(_BaseClient[ClientInternals]):
     def cache(self) -> Cache:
         """Keys that expire, which all members share."""
         reader = partial(reader_of, self.internals.get_background)
-        return Cache(self.internals.send_to_cache, reader=reader)
+        return Cache(
+            self.internals.send_to_cache, reader=reader, pending=self.internals.own_writes.pending
+        )
 
     def call(
         self, function: Callable[Concatenate[Any, P], R], /, *args: P.args, **kwargs: P.kwargs
@@ -231,7 +233,9 @@ class AsyncClient(_BaseClient[AsyncClientInternals]):
     def cache(self) -> AsyncCache:
         """Keys that expire, which all members share."""
         reader = partial(reader_of, self.internals.get_background)
-        return AsyncCache(self.internals.send_to_cache, reader=reader)
+        return AsyncCache(
+            self.internals.send_to_cache, reader=reader, pending=self.internals.own_writes.pending
+        )
 
     async def call(
         self, function: Callable[Concatenate[Any, P], R], /, *args: P.args, **kwargs: P.kwargs

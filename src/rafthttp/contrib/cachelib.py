@@ -21,11 +21,11 @@ from rafthttp.contrib.plans import (
     run_plan,
     store_keys,
 )
-from rafthttp.features.cache.arguments import Value
+from rafthttp.features.cache.arguments import Value, refresh_after_ns_of
 from rafthttp.features.cache.scans import escaped
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.bounded_log import BoundedLog
-from rafthttp.raft.support.durations import seconds_of
+from rafthttp.raft.support.durations import Duration, seconds_of
 
 try:
     from cachelib import BaseCache
@@ -55,6 +55,8 @@ class Cache(BaseCache):
         members: their URL or addresses. By default they are found as for Django's cache.
         ignore_delete_many_errors: that of `cachelib`.
         local_reads: whether a member's host reads shared memory; as for `node.cache.namespace`.
+        refresh_after: With 60, an unchanged value is written only about once a minute; as for
+            `node.cache.namespace`. Without local reads, every `set` writes.
         options: These are the options of the connection, which all adapters share.
 
     Attributes:
@@ -78,14 +80,19 @@ class Cache(BaseCache):
         members: str | Sequence[str] | None = None,
         ignore_delete_many_errors: bool = True,
         local_reads: bool = True,
+        refresh_after: Duration | None = None,
         **options: Any,
     ) -> None:
         if not secret_key or not isinstance(secret_key, str | bytes):
             raise ConfigError("secret_key must be text or bytes, such as Flask's app.secret_key")
-        settings = read_settings("cachelib", members, options, ("local_reads",))
+        settings = read_settings("cachelib", members, options, ("local_reads", "refresh_after"))
         namespace = qualify_name(namespace, settings.app)
         if not settings.options.get("local_reads", True):
             local_reads = False
+        if refresh_after is None:
+            refresh_after = settings.options.get("refresh_after")
+        if refresh_after_ns_of(refresh_after) and not local_reads:
+            refresh_after = None
         # Before 0.17, cachelib takes no timedelta, and before 0.16 no second argument.
         super().__init__(math.ceil(seconds_of(default_timeout or 0, "default_timeout")))
         self.ignore_delete_many_errors = ignore_delete_many_errors
@@ -94,7 +101,7 @@ class Cache(BaseCache):
         self.key_prefix = key_prefix or ""
         self._cluster = cluster_for(settings.members, **settings.connection)
         self._keys = self._cluster.blocking.namespace(
-            namespace, size_max=size_max, local_reads=local_reads
+            namespace, size_max=size_max, local_reads=local_reads, refresh_after=refresh_after
         )
         self._internals = self._keys.internals
         self._space = self._internals.requests

@@ -22,6 +22,7 @@ from rafthttp.contrib.outages import Outage
 from rafthttp.contrib.reports import report_ignored
 from rafthttp.features.cache.handles import AsyncCache, Cache
 from rafthttp.features.cache.local.reader import Reader
+from rafthttp.features.cache.pending_writes import PendingWrites
 from rafthttp.features.cache.requests import Request
 from rafthttp.features.requests import Decoding, FeatureCall
 from rafthttp.host.guesses import callers
@@ -80,11 +81,14 @@ class AdapterCluster:
         # These clients only check the options. The first call replaces them.
         self._clients = _ClientPair(None, None, *self._create_clients(None), Outage())
         self._worker_reader: _WorkerReader | None = None
-        self.blocking: Final = Cache(self._send, reader=self.reader)
+        pending = PendingWrites()
+        self.blocking: Final = Cache(self._send, reader=self.reader, pending=pending)
         self.for_routes: Final = Cache(self._send_for_routes)
         self.for_results: Final = Cache(self._send_for_results)
         self.for_groups: Final = AsyncCache(self._send_for_groups)
-        self.on_loop: Final = AsyncCache(self._send_on_loop, reader=self._find_reader_on_loop)
+        self.on_loop: Final = AsyncCache(
+            self._send_on_loop, reader=self._find_reader_on_loop, pending=pending
+        )
 
     def reader(self) -> Reader | None:
         """Return the reader of this host's shared memory for a blocking call, if there is one.

@@ -31,7 +31,14 @@ _T = TypeVar("_T")
 
 _log: Final = logging.getLogger("rafthttp.contrib.django")
 
-_OPTIONS: Final = ("namespace", "size_max", "stale", "local_reads", "ignore_exceptions")
+_OPTIONS: Final = (
+    "namespace",
+    "size_max",
+    "stale",
+    "local_reads",
+    "refresh_after",
+    "ignore_exceptions",
+)
 
 
 class Cache(BaseCache):
@@ -57,6 +64,9 @@ class Cache(BaseCache):
     - `SIZE_MAX`: the limit of each namespace, such as `"256MiB"`, or of some: `{"pages": "1GiB"}`.
     - `LOCAL_READS`: if false, each read asks a member. By default, a member's host reads all keys
       except counters from shared memory, which relies on the speed of clocks.
+    - `REFRESH_AFTER`: seconds, such as 60. A `set` writes nothing if a local read shows the same
+      value, and the deadline would grow by less than this and than a tenth of the timeout. That
+      makes `SESSION_SAVE_EVERY_REQUEST` cheap. Without local reads, every `set` writes.
     - `STALE`: if true, reads of pages and other keys need no quorum, and may lack recent changes.
       Those of sessions and counters never do.
     - `IGNORE_EXCEPTIONS`: if true and the cluster fails, a read is a miss and a write is dropped.
@@ -75,8 +85,9 @@ class Cache(BaseCache):
             members, app, options, connection = read_settings(
                 "CACHES", location, params.get("OPTIONS", {}), _OPTIONS
             )
-            if "LOCAL_READS" in params:
-                raise ConfigError("move LOCAL_READS into OPTIONS")
+            for name in ("LOCAL_READS", "REFRESH_AFTER"):
+                if name in params:
+                    raise ConfigError(f"move {name} into OPTIONS")
             ignores = options.pop("ignore_exceptions", False)
             if not isinstance(ignores, bool):
                 raise ConfigError(f"IGNORE_EXCEPTIONS is {ignores!r}; it must be True or False")

@@ -13,6 +13,7 @@ from django.conf import settings
 
 from rafthttp.contrib.options import qualify_name
 from rafthttp.contrib.signing import hashed, storable
+from rafthttp.features.cache.arguments import refresh_after_ns_of
 from rafthttp.features.cache.requests import Requests
 from rafthttp.raft.errors import ConfigError
 
@@ -59,6 +60,7 @@ class Layout:
         stale: Any = False,
         local_reads: Any = True,
         *,
+        refresh_after: Any = None,
         app: str = "",
     ) -> None:
         self._app = app
@@ -73,12 +75,15 @@ class Layout:
         sizes = size_max if isinstance(size_max, Mapping) else dict.fromkeys(_KINDS, size_max)
         if unknown := [kind for kind in sizes if kind not in _KINDS]:
             raise ConfigError(f"SIZE_MAX names {unknown[0]!r}; it may name {', '.join(_KINDS)}")
+        refresh_after_ns_of(refresh_after, "REFRESH_AFTER")  # check it also without local reads
+        local_kinds = [kind for kind in _KINDS if local_reads and kind != "counters"]
         # The end of a name decides its pool, so one application never evicts another's keys.
         self.spaces = [
             Requests.of(
                 qualify_name(f"{namespace}/{kind}", app),
                 sizes.get(kind),
-                local_reads and kind != "counters",
+                kind in local_kinds,
+                refresh_after if kind in local_kinds else None,
             )
             for kind in _KINDS
         ]

@@ -98,6 +98,19 @@ def ttl_ns_of(ttl: Duration | None) -> int | None:
     return math.ceil(seconds * 10**9)
 
 
+def refresh_after_ns_of(refresh_after: object, name: str = "refresh_after") -> int:
+    """Return the option in nanoseconds, or 0 if it is off; or raise `TypeError`, `ConfigError`."""
+    if refresh_after is None:
+        return 0
+    seconds = seconds_of(refresh_after, name)
+    if isinstance(refresh_after, bool) or not seconds >= 0:  # nan fails each comparison
+        raise ConfigError(
+            f"{name} is {refresh_after!r:.100}; it must be a number of seconds such as 60, or a"
+            " timedelta. With None or 0, every set writes"
+        )
+    return math.ceil(min(seconds, TTL_SECONDS_MAX) * 10**9)
+
+
 def encode_value(value: object) -> bytes:
     """Return a value as the cache keeps it.
 

@@ -9,6 +9,8 @@ from typing import Any, TypeVar, overload
 from rafthttp.features.cache.arguments import Value
 from rafthttp.features.cache.internals import AsyncCacheInternals, CacheInternals
 from rafthttp.features.cache.local.reader import Reader
+from rafthttp.features.cache.operations import Get, Scan
+from rafthttp.features.cache.pending_writes import PendingWrites
 from rafthttp.features.cache.requests import Request, Requests
 from rafthttp.raft.support.durations import Duration
 from rafthttp.raft.support.green_threads import let_others_run
@@ -42,19 +44,35 @@ class Cache:
         send: Callable[[Request[Any]], bytes],
         requests: Requests | None = None,
         reader: Callable[[], Reader | None] = lambda: None,
+        pending: PendingWrites | None = None,
     ) -> None:
         self._send = send
         self._requests = requests or Requests()
         self._reader = reader
+        self._pending = pending or PendingWrites()
 
     def _run(self, request: Request[_T]) -> _T:
-        if found := request.look_up(self._reader):
+        if found := request.look_up(self._reader, self._pending):
             let_others_run()
             return found[0]
-        return request.result(self._send(request))
+        operation = request.operation
+        if isinstance(operation, (Get, Scan)):
+            return request.result(self._send(request))
+        answer = None
+        barrier = self._pending.begin(operation)
+        try:
+            answer = self._send(request)
+        finally:
+            self._pending.end(operation, barrier, is_answered=answer is not None)
+        return request.result(answer)
 
     def namespace(
-        self, name: str, *, size_max: int | str | None = None, local_reads: bool = False
+        self,
+        name: str,
+        *,
+        size_max: int | str | None = None,
+        local_reads: bool = False,
+        refresh_after: Duration | None = None,
     ) -> Cache:
         """Return the cache with the keys of another namespace. Nothing is sent.
 
@@ -71,8 +89,13 @@ class Cache:
                 is many times as fast. They stay up to date if clocks run at about the same speed.
                 Each write to the namespace then waits for all hosts that read in this way. A
                 client must have been created with the node.
+            refresh_after: seconds, such as 60; it needs `local_reads`. `set` and `set_many` write
+                nothing if a local read shows the same values, and each deadline would grow by less
+                than this and than a tenth of the ttl. A key may so expire that much earlier, and
+                keeps its place in the order of eviction. A call that shortens a deadline writes.
         """
-        return Cache(self._send, Requests.of(name, size_max, local_reads), self._reader)
+        requests = Requests.of(name, size_max, local_reads, refresh_after)
+        return Cache(self._send, requests, self._reader, self._pending)
 
     @overload
     def get(self, key: str, *, stale: bool = False) -> Value | None: ...
@@ -168,22 +191,39 @@ class AsyncCache:
         send: Callable[[Request[Any]], Awaitable[bytes]],
         requests: Requests | None = None,
         reader: Callable[[], Reader | None] = lambda: None,
+        pending: PendingWrites | None = None,
     ) -> None:
         self._send = send
         self._requests = requests or Requests()
         self._reader = reader
+        self._pending = pending or PendingWrites()
 
     async def _run(self, request: Request[_T]) -> _T:
-        if found := request.look_up(self._reader):
+        if found := request.look_up(self._reader, self._pending):
             await asyncio.sleep(0)  # a task that polls a key must not block the one that writes it
             return found[0]
-        return request.result(await self._send(request))
+        operation = request.operation
+        if isinstance(operation, (Get, Scan)):
+            return request.result(await self._send(request))
+        answer = None
+        barrier = self._pending.begin(operation)
+        try:
+            answer = await self._send(request)
+        finally:
+            self._pending.end(operation, barrier, is_answered=answer is not None)
+        return request.result(answer)
 
     def namespace(
-        self, name: str, *, size_max: int | str | None = None, local_reads: bool = False
+        self,
+        name: str,
+        *,
+        size_max: int | str | None = None,
+        local_reads: bool = False,
+        refresh_after: Duration | None = None,
     ) -> AsyncCache:
         """Return the cache with the keys of another namespace; see `Cache.namespace`."""
-        return AsyncCache(self._send, Requests.of(name, size_max, local_reads), self._reader)
+        requests = Requests.of(name, size_max, local_reads, refresh_after)
+        return AsyncCache(self._send, requests, self._reader, self._pending)
 
     @overload
     async def get(self, key: str, *, stale: bool = False) -> Value | None: ...

@@ -7,15 +7,21 @@ from typing import Any
 
 from rafthttp.features.answered import Answered
 from rafthttp.features.cache.operations import Clear, Get, Scan, keys_of
+from rafthttp.features.cache.pending_writes import PendingWrites
 from rafthttp.features.cache.requests import Request
 from rafthttp.features.requests import split_index
 
 
 class OwnWrites:
-    """The log indexes of the changes that some clients of one cluster have made."""
+    """The log indexes of the changes that some clients of one cluster have made.
+
+    Attributes:
+        pending: These changes have no answer yet. All handles of the clients share the object.
+    """
 
     def __init__(self) -> None:
         self._answered = Answered()
+        self.pending = PendingWrites()
 
     def send(self, use: Callable[..., bytes], request: Request[Any], *args: object) -> bytes:
         """Return `use(request, *args)`."""

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from itertools import compress
 from operator import itemgetter
-from typing import Any, ClassVar, Generic, TypeVar
+from typing import Any, ClassVar, Final, Generic, TypeVar
 
 from rafthttp.features.cache import arguments, operations
 from rafthttp.features.cache.arguments import (
@@ -20,9 +20,10 @@ from rafthttp.features.cache.arguments import (
     ttl_ns_of,
 )
 from rafthttp.features.cache.local.reader import Reader
-from rafthttp.features.cache.local.table import READ_KEYS_MAX, has_lease
-from rafthttp.features.cache.operations import Change, Fetch, Get, Operation
-from rafthttp.features.cache.records import NEVER, deadline_of
+from rafthttp.features.cache.local.table import READ_KEYS_MAX, clock_range, has_lease
+from rafthttp.features.cache.operations import Change, Fetch, Get, Operation, Store
+from rafthttp.features.cache.pending_writes import PendingWrites
+from rafthttp.features.cache.records import NEVER, VALUE_AT, deadline_of
 from rafthttp.features.cache.windows import MovingWindow, SlidingWindow
 from rafthttp.features.requests import Use
 from rafthttp.raft.errors import ConfigError
@@ -30,6 +31,9 @@ from rafthttp.raft.support.durations import Duration
 
 _T = TypeVar("_T")
 _W = TypeVar("_W", MovingWindow, SlidingWindow)
+
+_REFRESHES_PER_TTL: Final = 10
+"""Whatever `refresh_after` is, a key loses less than a tenth of its ttl."""
 
 
 class Request(Generic[_T]):
@@ -50,7 +54,9 @@ class Request(Generic[_T]):
         self._convert = convert
         arguments.check_call_size(len(self.data))
 
-    def look_up(self, reader_of: Callable[[], Reader | None]) -> tuple[_T] | None:
+    def look_up(
+        self, reader_of: Callable[[], Reader | None], pending: PendingWrites
+    ) -> tuple[_T] | None:
         """Return the result, if the request need not be sent."""
         return None
 
@@ -66,7 +72,9 @@ class LocalRead(Request[_T]):
 
     operation: Get
 
-    def look_up(self, reader_of: Callable[[], Reader | None]) -> tuple[_T] | None:
+    def look_up(
+        self, reader_of: Callable[[], Reader | None], pending: PendingWrites
+    ) -> tuple[_T] | None:
         """Return the result if the table has it. Otherwise let the member add the keys."""
         if (reader := reader_of()) is not None:
             get = self.operation
@@ -79,6 +87,52 @@ class LocalRead(Request[_T]):
         return None
 
 
+class Refresh(Request[_T]):
+    """A `set` that is left out if it would only move deadlines a little further.
+
+    It then takes effect at the instant of its local read, which is linearizable. Several keys are
+    left out together or not at all, so the call stays atomic.
+    """
+
+    __slots__ = ("_refresh_after_ns",)
+
+    operation: Store
+
+    def __init__(self, store: Store, convert: Callable[[Any], _T], refresh_after_ns: int) -> None:
+        super().__init__(store, convert)
+        self._refresh_after_ns = refresh_after_ns
+
+    def look_up(
+        self, reader_of: Callable[[], Reader | None], pending: PendingWrites
+    ) -> tuple[_T] | None:
+        """Return the result of the write, if the table shows that it is not needed."""
+        values = self.operation.values
+        if pending.may_change(values) or (reader := reader_of()) is None:
+            return None
+        records = reader.peek(self.operation.namespace, values)
+        if records is None or (times_ns := clock_range(reader.memory)) is None:
+            return None
+        for record, value in zip(records, values.values(), strict=True):
+            if record is None or record[VALUE_AT:] != value:
+                return None
+            if not self._may_keep(deadline_of(record), *times_ns):
+                return None
+        return (self._convert([True] * len(values)),)
+
+    def _may_keep(self, deadline_ns: int, earliest_ns: int, latest_ns: int) -> bool:
+        """Return whether a deadline may stay, at whichever time in this range the log is.
+
+        Deadlines are times of the log, so the date of this host must not decide.
+        """
+        ttl_ns = self.operation.ttl_ns
+        if ttl_ns is None:
+            return deadline_ns == NEVER
+        may_shorten = earliest_ns + ttl_ns < deadline_ns
+        growth_ns_max = latest_ns + ttl_ns - deadline_ns
+        allowed_ns = min(self._refresh_after_ns, ttl_ns // _REFRESHES_PER_TTL)
+        return not may_shorten and growth_ns_max < allowed_ns
+
+
 @dataclass(frozen=True, slots=True)
 class Requests:
     """Makes the requests for one namespace. `Cache` documents them.
@@ -87,19 +141,33 @@ class Requests:
         name: of the namespace.
         size_bytes_max: its limit, or 0 to leave that as it is.
         local_reads: whether `get` and `get_many` make a `LocalRead`.
+        refresh_after_ns: unless it is 0, `set` and `set_many` make a `Refresh`.
     """
 
     name: str = "default"
     size_bytes_max: int = 0
     local_reads: bool = False
+    refresh_after_ns: int = 0
 
     @classmethod
-    def of(cls, name: str, size_max: int | str | None, local_reads: object = False) -> Requests:
+    def of(
+        cls,
+        name: str,
+        size_max: int | str | None,
+        local_reads: object = False,
+        refresh_after: object = None,
+    ) -> Requests:
         """Check the arguments of `Cache.namespace`."""
         size = 0 if size_max is None else arguments.checked_size(size_max)
         if not isinstance(local_reads, bool):
             raise ConfigError(f"local_reads is {local_reads!r:.100}; it must be True or False")
-        return cls(arguments.checked_name(name), size, local_reads)
+        refresh_after_ns = arguments.refresh_after_ns_of(refresh_after)
+        if refresh_after_ns and not local_reads:
+            raise ConfigError(
+                "refresh_after needs a local read to see that a value is unchanged. Add"
+                " local_reads=True, or remove refresh_after"
+            )
+        return cls(arguments.checked_name(name), size, local_reads, refresh_after_ns)
 
     def _read(self, key: str, convert: Callable[[bytes | None, int], _T]) -> Request[_T]:
         operation = Get(self.name, [checked_key(key)])
@@ -136,7 +204,7 @@ class Requests:
     def store(self, key: str, value: Value, ttl: Duration | None, replaces: bool) -> Request[bool]:
         """Return the request that stores one value."""
         values = {checked_key(key): arguments.encode_value(value)}
-        return Request(self._store(values, ttl, replaces), any)
+        return self._store(values, ttl, replaces, any)
 
     def store_many(
         self, values: Mapping[str, Value], ttl: Duration | None, replaces: bool
@@ -144,10 +212,19 @@ class Requests:
         """Return the request that stores values."""
         keys = _keys_of(values)
         encoded = dict(zip(keys, arguments.encode_values(values.values()), strict=True))
-        return Request(self._store(encoded, ttl, replaces), _selecting(keys))
+        return self._store(encoded, ttl, replaces, _selecting(keys))
 
-    def _store(self, values: dict[str, bytes], ttl: Duration | None, replaces: bool) -> Change:
-        return operations.Store(self.name, self.size_bytes_max, values, ttl_ns_of(ttl), replaces)
+    def _store(
+        self,
+        values: dict[str, bytes],
+        ttl: Duration | None,
+        replaces: bool,
+        convert: Callable[[bytes], _T],
+    ) -> Request[_T]:
+        store = Store(self.name, self.size_bytes_max, values, ttl_ns_of(ttl), replaces)
+        if self.refresh_after_ns and replaces and len(values) <= READ_KEYS_MAX:
+            return Refresh(store, convert, self.refresh_after_ns)
+        return Request(store, convert)
 
     def announce(self, key: str, value: bytes, ttl: Duration | None) -> Request[bool]:
         """Return the request that stores and broadcasts one value."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -75,6 +75,12 @@ class Reader:
             tally.keys += count
             tally.missing += missing
         return records
+
+    def peek(self, namespace: str, keys: Iterable[str]) -> list[bytes | None] | None:
+        """Do the same as `find` for a write, which counts as neither a hit nor a miss."""
+        if namespace not in self._tallies:
+            self._start_tally(namespace)
+        return table.find(self.memory, namespace, keys)
 
     def count_miss(self, namespace: str) -> None:
         """Count a read that asks a member."""

@@ -14,6 +14,8 @@ from rafthttp.features.cache.operations import Fetch
 from rafthttp.raft.support.tasks import post
 
 REPORT_SECONDS: Final = 0.5
+BUSY_READS: Final = 32
+"""This is more than a few requests read, and a busy host reaches it within milliseconds."""
 
 
 class Tally(Struct, array_like=True, gc=False):
@@ -88,6 +90,8 @@ class Reader:
         if tally is None:
             tally = self._start_tally(namespace)
         tally.misses += 1
+        if tally.misses == BUSY_READS and not table.has_lease(self.memory):
+            post(self._loop, self._is_urgent.set)  # the member may think that this host is quiet
 
     def _start_tally(self, namespace: str) -> Tally:
         """Begin to count the reads of a namespace, and wake the task that reports them."""

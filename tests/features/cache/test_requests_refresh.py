@@ -105,7 +105,7 @@ async def test_only_a_set_of_equal_values_is_left_out_and_it_counts_as_no_read(m
     assert await host.writes(host.cache.add("a", "1", 600))
     assert await host.writes(host.cache.touch("a", 600))
     assert await host.writes(host.root.namespace("n", local_reads=True).set("a", "1", 600))
-    assert host.reader.take_report().tallies == {"n": Tally()}
+    assert host.reader.take_report().tallies == {"n": Tally(peeks=4)}
 
 
 @pytest.mark.parametrize("call", [("set", "k", "other"), ("delete", "k"), ("clear",)])

@@ -26,12 +26,14 @@ class Tally(Struct, array_like=True, gc=False):
         misses: This many calls had to ask a member.
         keys: The answered calls have asked for this many keys.
         missing: This many of the requested keys did not exist.
+        peeks: This many sets have looked whether they must write. They need a lease, too.
     """
 
     hits: int = 0
     misses: int = 0
     keys: int = 0
     missing: int = 0
+    peeks: int = 0
 
 
 class Report(Struct, array_like=True):
@@ -80,8 +82,10 @@ class Reader:
 
     def peek(self, namespace: str, keys: Iterable[str]) -> list[bytes | None] | None:
         """Do the same as `find` for a write, which counts as neither a hit nor a miss."""
-        if namespace not in self._tallies:
-            self._start_tally(namespace)
+        tally = self._tallies.get(namespace)
+        if tally is None:
+            tally = self._start_tally(namespace)
+        tally.peeks += 1
         return table.find(self.memory, namespace, keys)
 
     def count_miss(self, namespace: str) -> None:

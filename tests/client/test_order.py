@@ -1,17 +1,18 @@
 """Which member `Client(node)` asks, while that of its own host comes and goes."""
 
 import random
+import sys
 import time
 
 import pytest
 
 from harness.waiting import until
 from rafthttp import Node, StateMachine, command, query
-from rafthttp.client import order
+from rafthttp.client import nearby_member, order
 from rafthttp.client.invocation import Invocation
 from rafthttp.client.order import LOCAL, NoMemberError
 from rafthttp.client.sender import Sender
-from rafthttp.client.settings import ClientSettings
+from rafthttp.client.settings import ClientSettings, ListedMembers
 from rafthttp.features.locks.requests import Look
 from rafthttp.member.operations.client_format import Invoke, Open
 from rafthttp.raft.errors import ForwardError, Outcome, SessionExpiredError
@@ -64,6 +65,32 @@ class Members:
         call = Invocation(Empty.get, (), {}, None, is_stale=True)
         await self.sender.send_call(call, time.monotonic() + 60)
         return self.asked
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux looks for a nearby member")
+@pytest.mark.parametrize(("pause_seconds", "expected"), [(3600, [OWN]), (0, [LOCAL, OWN])])
+async def test_a_client_with_a_url_tries_no_local_socket_between_two_searches(
+    monkeypatch, pause_seconds, expected
+):
+    monkeypatch.setattr(nearby_member, "_ABSENT_SECONDS", pause_seconds)
+    monkeypatch.setattr(nearby_member, "connect_to_signpost", lambda _: None)
+    monkeypatch.setenv("RAFTHTTP_SECRET", "5f" * 32)
+    sender = Sender(ClientSettings.of(ListedMembers([OWN, SECOND]), None, None, "/raft", None, 60))
+    asked = []
+
+    async def request(address, _request, seconds):
+        asked.append(address)
+        if address == LOCAL:
+            await sender.local.attempt(b"", seconds)
+
+    sender._request = request
+    sender._needs_greeting = lambda _: False
+    await sender.send(Open(), 60)
+    assert asked == [LOCAL, OWN]
+    asked.clear()
+    await sender.send(Open(), 60)
+    assert asked == expected
+    await sender.close()
 
 
 async def test_a_missing_member_is_used_again_by_the_first_call_after_its_return():

@@ -50,6 +50,7 @@ class Order:
         probe: returns the error of a member that could not answer the calls of this order now.
         tasks: of the client.
         home: the address of this host's member, if calls should return to it, too.
+        trusts_absence: whether an attempt at this host's member is in vain while it `is_absent`.
 
     Attributes:
         avoids_local: whether to ask this host's member last, because it is silent or cut off.
@@ -62,6 +63,8 @@ class Order:
         probe: Callable[[ServerAddress], Awaitable[RaftError | None]],
         tasks: Supervisor,
         home: str | None = None,
+        *,
+        trusts_absence: bool = False,
     ) -> None:
         self.avoids_local = False
         self._addresses = addresses
@@ -69,6 +72,7 @@ class Order:
         self._probe = probe
         self._tasks = tasks
         self._home = home
+        self._trusts_absence = trusts_absence
         self._preferred = 0
         self._watches: dict[ServerAddress, asyncio.Task[None]] = {}
 
@@ -92,7 +96,9 @@ class Order:
         return (address for address in self._round() if address != after)
 
     def _round(self) -> Iterator[ServerAddress]:
-        local, is_last = self._local, self.avoids_local
+        local = self._local
+        is_absent = self._trusts_absence and local is not None and local.is_absent
+        is_last = self.avoids_local or is_absent
         if local is not None and not is_last:
             yield LOCAL
         first, count = self._preferred, len(self._addresses)

@@ -112,7 +112,10 @@ class Sender:
                 addresses, settings.path, name, self._pools[LOCAL], self._access
             )
         probe = partial(self._probe, _ATTEMPT_SECONDS, False)
-        self._order = self._stale_order = Order(addresses, self.local, probe, self.tasks)
+        self._order = Order(
+            addresses, self.local, probe, self.tasks, trusts_absence=self.own_host is None
+        )
+        self._stale_order = self._order
         if (own := self.own_host) is not None:
             # A member that is cut off still answers the stale queries of its host.
             probe = partial(self._probe, _ATTEMPT_SECONDS, True)

@@ -1,11 +1,15 @@
-"""Measure how long a snapshot of 256 MiB takes to reach a new follower, compared with Go.
+"""Measure how long a snapshot of 256 MiB takes to reach a follower, compared with Go.
 
     python -m bench.figures.snapshot [--quick]
 
 A leader that is alone in its cluster takes a snapshot. Its state machine holds nothing in memory,
-and no log entries remain behind the snapshot. Then an empty, running server is added without a
-vote. The leader has to send it the snapshot, which the follower flushes to its disk and gives to
-its state machine.
+and no log entries remain behind the snapshot. Then a running server is added without a vote. The
+leader has to send it the snapshot. In both systems, the follower flushes the snapshot to its disk,
+reads it back to compare its checksum, and gives it to its state machine.
+
+There are two cases. A new member has next to no state. The other follower has a state of 256 MiB,
+but no snapshot. raft-http first saves such a state, to go back to it if the state machine cannot
+read the leader's. Go does not.
 
 The time is from the call that adds the follower until the follower has applied the snapshot's last
 entry. raft-http and Go run in turn. Extra memory is how far a process's resident memory (the
@@ -23,7 +27,7 @@ import tempfile
 import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final, Protocol
 
@@ -39,6 +43,7 @@ from bench.peers.base import (
 from bench.peers.go import BINARY
 
 SIZE_BYTES: Final = 256 << 20
+NEW_STATE_BYTES: Final = 1  # with 0, the Go node would use another state machine
 RATE_GOAL: Final = 1.0
 EXTRA_BYTES_GOAL: Final = 64 << 20
 POLL_SECONDS: Final = 0.005
@@ -73,9 +78,11 @@ class Member(Protocol):
 class OurMember:
     """A `blob_node` process (`Member`)."""
 
-    def __init__(self, server_id: str, address: str, directory: Path, bootstrap: bool) -> None:
+    def __init__(
+        self, server_id: str, address: str, directory: Path, state_bytes: int, bootstrap: bool
+    ) -> None:
         command = [sys.executable, "-m", "bench.peers.blob_node", server_id, address, "--uvloop"]
-        command += ["--data", str(directory), "--blob-bytes", str(SIZE_BYTES)]
+        command += ["--data", str(directory), "--blob-bytes", str(state_bytes)]
         self._process = LineProcess([*command, *(["--bootstrap"] if bootstrap else [])])
         self.pid = self._process.pid
 
@@ -99,11 +106,13 @@ class OurMember:
 class GoMember:
     """A Go process with boltdb and its snapshots in files (`Member`)."""
 
-    def __init__(self, server_id: str, address: str, directory: Path, bootstrap: bool) -> None:
+    def __init__(
+        self, server_id: str, address: str, directory: Path, state_bytes: int, bootstrap: bool
+    ) -> None:
         if not BINARY.exists():
             raise MissingPeerError("the Go node is not built: make interop")
         command = [str(BINARY), "-id", server_id, "-address", address, "-log-level", "ERROR"]
-        command += ["-data-dir", str(directory), "-blob-bytes", str(SIZE_BYTES)]
+        command += ["-data-dir", str(directory), "-blob-bytes", str(state_bytes)]
         command += ["-trailing-logs", "0", *(["-bootstrap"] if bootstrap else [])]
         self._process = subprocess.Popen(
             command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
@@ -152,7 +161,7 @@ class GoMember:
         return found
 
 
-Start = Callable[[str, str, Path, bool], Member]
+Start = Callable[[str, str, Path, int, bool], Member]
 
 
 class _Memory:
@@ -187,33 +196,52 @@ class Transfer:
 
 
 def measure(quick: bool, directory: Path | None) -> Figure:
-    """Measure both systems in turn."""
+    """Measure both cases."""
+    rounds = 1 if quick else 5
+    new = _case("a new member", NEW_STATE_BYTES, RATE_GOAL, rounds, directory)
+    large = _case(
+        "a member with as much state and no snapshot", SIZE_BYTES, None, rounds, directory
+    )
+    return Figure(
+        f"A snapshot of {SIZE_BYTES >> 20} MiB to a follower",
+        [*new.lines, *large.lines],
+        new.missing,
+        [*new.summary, *large.summary],
+    )
+
+
+def _case(
+    follower: str, state_bytes: int, rate_goal: float | None, rounds: int, directory: Path | None
+) -> Figure:
+    """Measure both systems in turn, with a follower that has a state of `state_bytes`."""
     ours: list[Transfer] = []
     gos: list[Transfer] = []
     missing: list[str] = []
-    for _ in range(1 if quick else 5):
-        ours.append(_transfer(OurMember, directory))
+    for _ in range(rounds):
+        ours.append(_transfer(OurMember, state_bytes, directory))
         try:
-            gos.append(_transfer(GoMember, directory))
+            gos.append(_transfer(GoMember, state_bytes, directory))
         except MissingPeerError as error:
             missing = [f"Go's snapshot: {error}"]
-    lines = [*_rate_lines(ours, gos), *_memory_lines(ours, gos)]
-    title = f"A snapshot of {SIZE_BYTES >> 20} MiB to a fresh follower"
+    lines = [
+        replace(line, what=f"to {follower}, {line.what}")
+        for line in (*_rate_lines(ours, gos, rate_goal), *_memory_lines(ours, gos))
+    ]
     rates, go_rates = ([each.mib_a_second for each in transfers] for transfers in (ours, gos))
-    what = f"a snapshot of {SIZE_BYTES >> 20} MiB to a new member"
-    return Figure(title, lines, missing, [summary(what, "MiB/s", rates, {"Go": go_rates})])
+    what = f"a snapshot of {SIZE_BYTES >> 20} MiB to {follower}"
+    return Figure(what, lines, missing, [summary(what, "MiB/s", rates, {"Go": go_rates})])
 
 
-def _transfer(start: Start, directory: Path | None) -> Transfer:
+def _transfer(start: Start, follower_state_bytes: int, directory: Path | None) -> Transfer:
     """Start a new leader and a new follower, and measure one transfer."""
     with ExitStack() as stack:
         files = Path(
             stack.enter_context(tempfile.TemporaryDirectory(dir=directory, prefix="bench-"))
         )
         one, two = (f"127.0.0.1:{port}" for port in free_ports(2))
-        leader = start("n1", one, files / "n1", True)
+        leader = start("n1", one, files / "n1", SIZE_BYTES, True)
         stack.callback(leader.stop)
-        follower = start("n2", two, files / "n2", False)
+        follower = start("n2", two, files / "n2", follower_state_bytes, False)
         stack.callback(follower.stop)
         wait_until(lambda: leader.status().get("leads", False), "an election")
         wait_until(lambda: "term" in follower.status(), "the follower's start")
@@ -253,7 +281,9 @@ def _timed(leader: Member, follower: Member, address: str, index: int) -> float:
     return took
 
 
-def _rate_lines(ours: Sequence[Transfer], gos: Sequence[Transfer]) -> Sequence[Line]:
+def _rate_lines(
+    ours: Sequence[Transfer], gos: Sequence[Transfer], goal: float | None
+) -> Sequence[Line]:
     lines: list[Line] = []
     if len(gos) == len(ours):
         ratios = [
@@ -264,8 +294,8 @@ def _rate_lines(ours: Sequence[Transfer], gos: Sequence[Transfer]) -> Sequence[L
             Line(
                 "rate / Go's",
                 spread(ratios, ""),
-                f"≥ {RATE_GOAL:g}",
-                ratio >= RATE_GOAL,
+                "" if goal is None else f"≥ {goal:g}",
+                None if goal is None else ratio >= goal,
                 {"ratios": ratios},
             )
         )

@@ -29,7 +29,7 @@ from rafthttp.raft.storage.snapshot_meta import (
     StoredMeta,
     encode_meta,
 )
-from rafthttp.raft.storage.snapshot_state import STATE_FILE, open_whole
+from rafthttp.raft.storage.snapshot_state import STATE_FILE, checking_meanwhile
 
 _logger = logging.getLogger("rafthttp.raft.storage")
 
@@ -94,8 +94,7 @@ class FileSnapshotSink:
             size = memoryview(data).nbytes
             try:
                 if size >= _DIRECT_BYTES or len(self._buffer) + size >= _BUFFER_BYTES:
-                    self._write(self._buffer)
-                    self._buffer.clear()
+                    self._write_buffer()
                 if size >= _DIRECT_BYTES:
                     self._write(data)
                 else:
@@ -105,7 +104,7 @@ class FileSnapshotSink:
             return size
 
     def read_back(self) -> BinaryIO:
-        """Flush the state, check what is on disk, and open it. No `write` may follow.
+        """Flush the state and check its file, then open it. No `write` may follow.
 
         Raises:
             StorageError: This or an earlier write failed, or the snapshot has ended.
@@ -114,8 +113,12 @@ class FileSnapshotSink:
             if self._ended:
                 raise StorageError(self._failure or f"snapshot {self.id} has ended")
             try:
-                self._finish_files()
-                return open_whole(self._partial, self._size, self._hash.hexdigest())
+                self._write_buffer()
+                # The flush waits for the disk, and the check needs a processor. The check reads
+                # the system's cache, as it would after the flush.
+                with checking_meanwhile(self._partial, self._size, self._hash.hexdigest()):
+                    self._finish_files()
+                return (self._partial / STATE_FILE).open("rb")
             except BaseException as error:  # noqa: BLE001 - raised again
                 self._fail(error)
 
@@ -148,12 +151,15 @@ class FileSnapshotSink:
     def _finish_files(self) -> None:
         """Write and flush all files, so that only a rename is left to do. Idempotent."""
         if not self._file.closed:
-            self._write(self._buffer)
-            self._buffer.clear()
+            self._write_buffer()
             flush(self._file.fileno())
             self._file.close()
             self._write_meta()
             sync_directory(self._partial)
+
+    def _write_buffer(self) -> None:
+        self._write(self._buffer)
+        self._buffer.clear()
 
     def _write(self, data: bytes | bytearray) -> None:
         with memoryview(data) as view, view.cast("B") as left:

@@ -9,13 +9,14 @@ from __future__ import annotations
 import errno
 import hashlib
 import io
-from collections.abc import Callable
-from contextlib import AbstractContextManager
+from collections.abc import Callable, Generator
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import BinaryIO, Final, cast
 
 from rafthttp.raft.errors import CorruptSnapshotError, StorageError
 from rafthttp.raft.storage.snapshot_meta import StoredMeta
+from rafthttp.raft.support.threads import run_on_thread
 
 STATE_FILE: Final = "state.bin"
 
@@ -47,6 +48,34 @@ def open_whole(directory: Path, size: int, sha256: str) -> BinaryIO:
         file.close()
         raise
     return file
+
+
+@contextmanager
+def checking_meanwhile(directory: Path, size: int, sha256: str) -> Generator[None]:
+    """Check a state as `open_whole` does, on another thread while the block runs.
+
+    The end of the block waits for the check. If both fail, the error of the block is raised.
+
+    Raises:
+        CorruptSnapshotError: The state is not as it was written.
+        OSError: The file cannot be read.
+    """
+    failure: BaseException | None = None
+
+    def check() -> None:
+        nonlocal failure
+        try:
+            open_whole(directory, size, sha256).close()
+        except BaseException as error:  # noqa: BLE001 - raised on the caller's thread
+            failure = error
+
+    wait_for_check = run_on_thread(check, "rafthttp-check")
+    try:
+        yield
+    finally:
+        wait_for_check()
+    if failure is not None:
+        raise failure
 
 
 class CheckedFile(io.RawIOBase):

@@ -20,6 +20,7 @@ from rafthttp.raft.config import Config
 from rafthttp.raft.errors import PeerUnreachableError, RemoteError, StorageError, TransportError
 from rafthttp.raft.offline.bootstrap import bootstrap_cluster
 from rafthttp.raft.raft import Raft
+from rafthttp.raft.storage import snapshot_sink, snapshot_state
 from rafthttp.raft.storage.memory import MemoryStore
 from rafthttp.raft.storage.snapshot_files import FileSnapshotStore
 from rafthttp.raft.storage.snapshot_sink import PARTIAL_SUFFIX, FileSnapshotSink
@@ -516,3 +517,75 @@ async def test_a_shutdown_during_a_restore_ends_it(tmp_path: Path) -> None:
         await here.nothing_partial()
         assert not here.kept
         assert fsm.data == []
+
+
+class HeldStep:
+    """Makes a function of the snapshot store wait until it is let go."""
+
+    def __init__(self, patch: pytest.MonkeyPatch, module: object, name: str) -> None:
+        self._function = getattr(module, name)
+        self.begun = threading.Event()
+        self.go = threading.Event()
+        self.ended = threading.Event()
+        self.error: Exception | None = None
+        patch.setattr(module, name, self)
+
+    def __call__(self, *arguments: object) -> object:
+        self.begun.set()
+        assert self.go.wait(30)
+        if self.error is not None:
+            raise self.error
+        result = self._function(*arguments)
+        self.ended.set()
+        return result
+
+
+@pytest.fixture(params=["the check is slower", "the flush is slower"])
+def steps(
+    request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
+) -> tuple[HeldStep, HeldStep]:
+    """Return the faster and the slower of the flush and the check. Only the slower one waits."""
+    flush = HeldStep(monkeypatch, snapshot_sink, "flush")
+    check = HeldStep(monkeypatch, snapshot_state, "open_whole")
+    faster, slower = (flush, check) if request.param == "the check is slower" else (check, flush)
+    faster.go.set()
+    return faster, slower
+
+
+@pytest.mark.parametrize("fails", [False, True])
+async def test_a_snapshot_is_used_only_after_both_its_flush_and_its_check_have_succeeded(
+    tmp_path: Path, steps: tuple[HeldStep, HeldStep], fails: bool
+) -> None:
+    faster, slower = steps
+    async with follower(tmp_path) as (here, leader, _):
+        sending = leader.install(40, 2, state_of(b"x"))
+        await until(lambda: faster.ended.is_set() and slower.begun.is_set())
+        assert (await leader.heartbeat()).success
+        assert not sending.done()
+        assert here.fsm.data == []
+        slower.error = OSError("the disk has failed") if fails else None
+        slower.go.set()
+        assert (await sending).success is not fails
+        await here.nothing_partial()
+        assert (here.kept, here.fsm.data) == (([], []) if fails else ([40], [b"x"]))
+        slower.error = None
+        assert (await leader.install(50, 2, state_of(b"y"))).success
+        assert here.fsm.data == [b"y"]
+
+
+async def test_a_shutdown_during_the_flush_or_the_check_leaves_nothing_behind(
+    tmp_path: Path, steps: tuple[HeldStep, HeldStep]
+) -> None:
+    _, slower = steps
+    async with follower(tmp_path) as (here, leader, _):
+        sending = leader.install(40, 2, state_of(b"x"))
+        await until(slower.begun.is_set)
+        stopping = asyncio.create_task(here.raft.shutdown())
+        await until(lambda: here.raft.stats()["snapshot_receiving_bytes"] is None)
+        slower.go.set()
+        await stopping
+        with pytest.raises(TransportError):
+            await sending
+        assert not list(here.files.iterdir())
+        assert here.fsm.data == []
+        assert "rafthttp-check" not in [thread.name for thread in threading.enumerate()]

@@ -19,6 +19,7 @@ from rafthttp.raft.core.consensus import Consensus
 from rafthttp.raft.core.host_leases import HostLeases
 from rafthttp.raft.core.leadership import Leadership
 from rafthttp.raft.core.lease import ReadLease, ReadRounds
+from rafthttp.raft.core.lease_delays import Delays
 from rafthttp.raft.core.ready import CoreConfig, Ready, SoftState
 from rafthttp.raft.core.requests import RequestHandlers
 from rafthttp.raft.core.responses import Responses
@@ -60,15 +61,12 @@ _TIMERS: Final[Mapping[str, object]] = {
 # Not part of the value; `thaw` makes new ones.
 _REBUILT: Final = frozenset(
     {
-        "_bars",
-        "_credit",
         "_peers",
-        "_quorum_indexes",
-        "_quorum_ns",
         "_server",
         "_soft_state",
         "clients",
         "config",
+        "delays",
         "leases",
         "out",
         "requests",
@@ -188,8 +186,7 @@ def _attach(leadership: Leadership, server: ServerState) -> None:
     holders = leadership.holders
     if holders is not None:
         holders._server, holders._peers = server, leadership.peers
-        holders._bars, holders._credit = {}, {}
-        holders._quorum_ns, holders._quorum_indexes = [NOW_NS], [server.commit_index]
+        holders.delays = Delays(leadership.peers, server.commit_index, NOW_NS)
 
 
 def freeze_leases(core: Consensus, config: CoreConfig) -> tuple[object, ...]:

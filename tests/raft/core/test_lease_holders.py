@@ -2,101 +2,17 @@
 
 from __future__ import annotations
 
-import random
-
 import pytest
 
-from rafthttp.raft.core.consensus import Consensus
+from harness.cores.lease_leader import HORIZON_NS, MS, NEVER_MS, A, B, C, D, Leader, voters
 from rafthttp.raft.core.lease_holders import Refusal
-from rafthttp.raft.core.messages import HardState, Send
-from rafthttp.raft.core.ready import CoreConfig, InitialState
-from rafthttp.raft.types import Configuration, Server, ServerAddress, ServerID
+from rafthttp.raft.types import ServerID
 
-A, B, C, D = map(ServerID, "abcd")
-MS = 1_000_000
-NEVER_MS = 1 << 30
-HORIZON_NS = 1000
 LEASE_MS = 100
 HOLD_MS = LEASE_MS + LEASE_MS // 10
 """The leader waits this long for a lease to end, because its clock may be a tenth faster."""
 BEHIND_MS = 25
 """A holder can renew its lease until it is this far behind the quorum."""
-
-
-def voters(*ids: ServerID) -> Configuration:
-    return Configuration(tuple(Server(i, ServerAddress(f"{i}:1")) for i in ids))
-
-
-class Leader:
-    """Server `a`, in steps of a millisecond. It has led for 200 ms.
-
-    Attributes:
-        delay_ms: how long each peer takes to acknowledge entries.
-        readers: the members that request a lease every 33 ms.
-        answers: to those requests.
-    """
-
-    def __init__(self, *readers: ServerID, b_ms: int = 1, c_ms: int = 1) -> None:
-        state = InitialState(
-            HardState(1, None),
-            last_index=1,
-            term_runs=((1, 1),),
-            configurations=((1, voters(A, B, C)),),
-        )
-        self.core = Consensus(CoreConfig(A, batch_interval_ns=2 * MS), state, random.Random(1), 0)
-        self.now = self.core.deadline_ns // MS * MS
-        self.delay_ms = {B: b_ms, C: c_ms, D: 1}
-        self.readers = readers
-        self.answers: list[Refusal | None] = []
-        self.sent: list[tuple[int, Send]] = []
-        self.wait(200)
-
-    def turn(self) -> None:
-        core, now = self.core, self.now
-        while ready := core.ready():
-            if ready.noop is not None and self.readers:
-                core.leases.on_elected(now)
-            self.sent += [(now, send) for send in ready.sends]
-            if ready.persist is not None:
-                core.on_persisted(ready.persist.seq, now)
-            for vote in ready.votes:
-                core.responses.on_vote(vote, vote.term, granted=True, now_ns=now)
-            for beat in ready.heartbeats:
-                core.responses.on_heartbeat(beat, beat.term, success=True, now_ns=now)
-
-    def wait(self, time_ms: int) -> None:
-        core = self.core
-        for _ in range(time_ms):
-            self.turn()
-            self.now += MS
-            if core.deadline_ns <= self.now:
-                core.tick(self.now)
-            for at, send in list(self.sent):
-                if at + self.delay_ms[send.peer] * MS <= self.now:
-                    self.sent.remove((at, send))
-                    core.responses.on_append_entries(send, send.term, True, 0, False, self.now)
-            if self.now // MS % 33 == 0:
-                self.answers += [self.ask(member) for member in self.readers]
-            self.turn()
-
-    def ask(self, member: ServerID, horizon_ns: int = HORIZON_NS) -> Refusal | None:
-        return self.core.leases.grant(member, horizon_ns, self.now)
-
-    def propose(self, rows: tuple[int, ...] | None = (1,), time_ns: int = 0) -> None:
-        index = self.core.clients.propose([10], self.now)
-        self.core.leases.on_entry(index, rows, time_ns, self.core.commit_index)
-
-    def commit_ms(self) -> int:
-        """Return how long it takes until the whole log is committed."""
-        for time_ms in range(1000):
-            if self.core.commit_index == self.core.last_index:
-                return time_ms
-            self.wait(1)
-        raise AssertionError("the log is not committed within a second")
-
-    def write_ms(self, rows: tuple[int, ...] | None = (1,), time_ns: int = 0) -> int:
-        self.propose(rows, time_ns)
-        return self.commit_ms()
 
 
 def with_silent_holder() -> Leader:
@@ -163,12 +79,10 @@ def test_a_holder_that_becomes_slow_is_refused_until_it_recovers() -> None:
     assert leader.ask(C) is Refusal.SLOW
     leader.wait(50)
     leader.delay_ms[C] = 1
-    answers = []
-    for _ in range(3):
-        leader.write_ms()
-        leader.wait(5)
-        answers.append(leader.ask(C))
-    assert answers == [Refusal.SLOW, Refusal.SLOW, None]
+    assert leader.ask(C) is Refusal.SLOW  # only an entry shows its speed
+    leader.write_ms()
+    leader.wait(5)
+    assert leader.ask(C) is None
 
 
 def test_members_that_are_all_slow_keep_their_leases() -> None:
@@ -178,7 +92,7 @@ def test_members_that_are_all_slow_keep_their_leases() -> None:
     assert set(leader.answers) == {None}
 
 
-def test_a_bar_doubles_with_each_stall_until_the_member_is_forgiven() -> None:
+def test_a_bar_doubles_with_each_stall_until_the_debt_is_repaid() -> None:
     leader = Leader(C)
 
     def bar_ms() -> int:
@@ -192,9 +106,11 @@ def test_a_bar_doubles_with_each_stall_until_the_member_is_forgiven() -> None:
             leader.wait(10)
         return (leader.now - began) // MS
 
-    assert [bar_ms() for _ in range(3)] == [500, 1000, 2000]
-    leader.wait(10_000)
-    assert bar_ms() == 500
+    assert [bar_ms() for _ in range(4)] == [0, 1000, 2000, 4000]
+    for _ in range(160):
+        leader.wait(50)
+        leader.write_ms()
+    assert [bar_ms() for _ in range(2)] == [0, 1000]
 
 
 def test_a_horizon_below_an_unheld_entry_is_refused_until_its_commit() -> None:

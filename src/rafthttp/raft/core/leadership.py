@@ -475,7 +475,7 @@ class Leadership:
             self.notify_due = True
         if self.transfer_target is not None and now >= self.transfer_ns:
             self.end_transfer()
-        if self.holders is not None and self.holders.expire():
+        if self.holders is not None and self.holders.tick():
             self.commit_due = True
 
     def deadline_ns(self) -> int:
@@ -488,8 +488,8 @@ class Leadership:
             deadline = self.notify_ns
         if self.transfer_target is not None and self.transfer_ns < deadline:
             deadline = self.transfer_ns
-        if self.holders is not None and self.holders.until_ns:
-            deadline = min(deadline, *self.holders.until_ns.values())
+        if self.holders is not None:
+            deadline = self.holders.deadline_ns(deadline)
         oldest = server.disk.oldest_ns
         if oldest is not None and not self.escapes_disk:
             late = oldest + server.config.disk_timeout_ns + 1

@@ -49,6 +49,11 @@ class Site(DefaultHosts):
         await self.until(lambda: all(map(self.has_lease, self.reading)), "all readers have hits")
         return self.loop.now - began
 
+    async def reason(self, asked, host):
+        """Return why a host has no lease, as the overview of another says."""
+        overview = await asked.spawn(asked.node.overview())
+        return next(shown.reason for shown in overview.cache.local_reads if shown.id == host.id)
+
     async def seconds_of(self, host, call):
         began = self.loop.now
         await host.spawn(call(host.node))
@@ -139,6 +144,71 @@ def test_a_slow_member_has_no_lease_until_it_is_mended(run, caplog, fault, is_id
         assert "Check its disk and network" in warning
         assert is_idle or await site.stalls(leader, 0.2) == []
         assert await site.wait_for_leases() < (8.5 if is_idle else 2.5)
+
+    run(scenario)
+
+
+async def throttle(site, host, pauses):
+    for _ in range(pauses):
+        site.loop.pause(host.process)
+        await asyncio.sleep(0.05)
+        site.loop.resume(host.process)
+        await asyncio.sleep(0.15)
+
+
+@pytest.mark.slow
+def test_a_throttled_follower_has_no_lease_until_it_recovers(run):
+    async def scenario(site, leader, follower):
+        stalls, _ = await asyncio.gather(site.stalls(leader, 6), throttle(site, follower, 30))
+        assert 0 < len(stalls) <= 8
+        assert "delayed writes repeatedly" in await site.reason(leader, follower)
+        assert [host for host in site.all if not site.has_lease(host)] == [follower]
+        assert await site.wait_for_leases() < 3.5
+
+    run(scenario)
+
+
+@pytest.mark.slow
+def test_a_throttled_leader_bars_no_follower(run):
+    async def scenario(site, leader, follower):
+        throttling = asyncio.create_task(throttle(site, leader, 15))
+        while not throttling.done():
+            await site.seconds_of(follower, write)
+        assert all(map(site.has_lease, site.all))
+
+    run(scenario)
+
+
+@pytest.mark.slow
+def test_a_restarted_holder_soon_has_its_lease_again(run):
+    async def scenario(site, leader, follower):
+        follower.crash()
+        assert await site.stalls(leader, 0.2)
+        follower.start()
+        assert await site.wait_for_leases() < 1
+
+    run(scenario)
+
+
+@pytest.mark.slow
+def test_a_host_with_rare_reads_has_no_lease_until_it_becomes_busy(run):
+    async def scenario(site, leader, follower):
+        cache = follower.node.cache.namespace("sessions", local_reads=True)
+        leases = leases_of(leader.raft)
+        site.reading = []
+        grants = []
+        for _ in range(5):
+            before = leases.granted_count
+            for _ in range(3):
+                await follower.spawn(cache.get("read"))
+            await asyncio.sleep(7)
+            grants.append(leases.granted_count - before)
+        assert grants[2:] == [0, 0, 0]
+        assert "too rarely" in await site.reason(leader, follower)
+        began = site.loop.now
+        while not site.has_lease(follower):
+            await follower.spawn(cache.get("read"))
+        assert site.loop.now - began < 0.6
 
     run(scenario)
 

@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from msgspec.structs import asdict
 from playwright.sync_api import Locator, Page, expect, sync_playwright
 
 from harness.chaos.faulty_server import ServerFaults, command_with_faults, write_faults
@@ -21,6 +22,8 @@ from harness.servers.load import writing
 from harness.servers.ports import free_ports
 from harness.servers.processes import ServeCluster, ServeProcess
 from harness.waiting import TIMEOUT_SECONDS
+from rafthttp.features.cache.report import local_reads_of
+from rafthttp.raft.core.lease_holders import Refusal
 
 TOKEN = "a-token-for-the-dashboard"
 PICTURES = os.environ.get("RAFTHTTP_PICTURES")
@@ -261,7 +264,7 @@ def assert_fits(page: Page, directory: Path, name: str) -> None:
         page.emulate_media(color_scheme=scheme)
         page.screenshot(path=directory / f"{name}-{width}.png", full_page=True)
         assert page.evaluate("document.documentElement.scrollWidth") == width
-        for card in ("#jobs", "#locks", "#cache", "#queues"):
+        for card in ("#jobs", "#locks", "#cache", "#local-reads", "#queues"):
             assert page.locator(card).evaluate("card => card.scrollWidth <= card.clientWidth")
 
 
@@ -338,3 +341,62 @@ def test_the_page_shows_jobs_and_locks_and_their_names_as_text(page: Page, tmp_p
         expect(page.locator("#stale")).to_be_visible()
         expect(jobs.first.get_by_text(shown, exact=True)).to_have_count(3)
         expect(page.locator("img")).to_have_count(0)
+
+
+LOCAL_READS = """
+import asyncio
+from fastapi import FastAPI
+from harness.servers.typed_nodes import Empty
+from rafthttp import Node
+
+node = Node(Empty, id="n1", data_dir="data")
+app = node.mount(FastAPI())
+tasks = []
+
+async def keep_reading():
+    while True:
+        await node.cache.namespace("sessions", local_reads=True).get("ada")
+        await asyncio.sleep(0.01)
+
+@app.post("/read")
+async def read():
+    tasks.append(asyncio.create_task(keep_reading()))
+"""
+
+
+def test_the_page_shows_who_has_a_lease_and_why_not(page: Page, tmp_path: Path) -> None:
+    mount = block("docs/how-to/operating/monitor.md", "admin_app(")
+    (tmp_path / "app.py").write_text(LOCAL_READS + mount)
+    card = page.locator("#local-reads")
+    rows = card.locator("tbody tr")
+    with Terminal(tmp_path) as terminal:
+        (port,) = free_ports(1)
+        server = terminal.start(f"DASHBOARD_TOKEN={TOKEN} uvicorn app:app --port {port}")
+        server.wait_for("Uvicorn running")
+        page.goto(f"http://127.0.0.1:{port}/cluster")
+        expect(page.locator("#members")).to_contain_text("leader")
+        expect(card).to_be_hidden()
+        page.request.post(f"http://127.0.0.1:{port}/read")
+        expect(rows.locator("span")).to_have_text(
+            ["n1", "held", re.compile(r"^[1-9]"), re.compile(r"^[1-9]\d %$")]
+        )
+
+        overview = page.evaluate("fetch('servers').then(answer => answer.json())")
+        overview["cache"]["local_reads"] = [
+            asdict(local_reads_of("n1", {"hits": 9, "misses": 1, "reason": None})),
+            asdict(local_reads_of("n2", {"hits": 0, "misses": 7, "reason": Refusal.STALLED.value})),
+            asdict(local_reads_of("<img src=x>", {"hits": 0, "misses": 0, "reason": "<img>"})),
+            asdict(local_reads_of("n4", None)),
+        ]
+        page.route("**/servers", lambda route: route.fulfill(json=overview))
+        expect(card.locator("h2")).to_contain_text("1 of 4 members with a lease")
+        expect(rows.nth(1).locator("span")).to_have_text(["n2", "none", "7", "0 %"])
+        expect(rows.last).to_contain_text("not known")
+        expect(rows.locator("small")).to_have_text(
+            [Refusal.STALLED.value, "<img>", "it does not answer"]
+        )
+        expect(page.locator("img")).to_have_count(0)
+        assert_fits(page, tmp_path, "local-reads")
+
+        del overview["cache"]["local_reads"]  # as release 0.6 sends it
+        expect(card).to_be_hidden()

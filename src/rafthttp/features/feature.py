@@ -130,6 +130,17 @@ class Feature:
         """
         raise NotImplementedError
 
+    def member_status(self) -> dict[str, Any]:
+        """Return what operators should see of this member in particular, as JSON has it."""
+        return {}
+
+    def with_members(self, summary: Any, statuses: Mapping[str, object], /) -> Any:
+        """Return the summary with the current `member_status` of each member, by its id.
+
+        A member that does not answer has None. One that sends no status has an empty one.
+        """
+        return summary
+
     def metrics(self) -> Iterable[Family]:
         """Return the metrics of this member. Those without samples are left out."""
         raise NotImplementedError

@@ -148,17 +148,18 @@ const cards = [];
 //   layout: classes of dashboard.css.
 //   row(item, now): returns the row of one item.
 //   totals(summary): returns how many items there are in all, and then texts for the heading.
-function addCard({ name, title, layout, columns, row, totals }) {
+//   summaryOf(overview): returns the summary for a further card of a feature, which has another name.
+function addCard({ name, title, layout, columns, row, totals, summaryOf }) {
   const head = html("thead", {}, html("tr", {}, ...columns.map((column) => html("th", {}, column))));
   const parts = [html("h2", {}, `${title} `, html("small")), html("table", {}, head, html("tbody"))];
   find("#cards").append(html("section", { id: name, class: `card ${layout}`, hidden: "" }, ...parts));
-  cards.push({ name, row, totals });
+  cards.push({ name, row, totals, summaryOf });
 }
 
 // Shows the rows of each card with its totals, or hides the card if it has no rows.
 function showCards(overview) {
-  for (const { name, row, totals } of cards) {
-    const summary = overview[name] ?? overview.features?.[name];
+  for (const { name, row, totals, summaryOf } of cards) {
+    const summary = summaryOf?.(overview) ?? overview[name] ?? overview.features?.[name];
     const rows = summary?.listed.map((item) => row(item, overview.time)) ?? [];
     const [total, ...texts] = summary ? totals(summary) : [];
     find(`#${name}`).hidden = !rows.length;

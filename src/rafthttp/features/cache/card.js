@@ -17,3 +17,23 @@ addCard({
     );
   },
 });
+
+addCard({
+  name: "local-reads",
+  title: "Local reads",
+  layout: "reasons",
+  columns: ["Member", "Lease", "Reads", "Hits"],
+  summaryOf: ({ cache }) => ({ listed: cache?.local_reads ?? [] }),
+  totals: ({ listed }) => [listed.length, `${count(listed.filter(({ has_lease }) => has_lease).length)} of ${counted(listed.length, "member")} with a lease`],
+  row({ id, has_lease, hits, misses, reason }) {
+    const reads = hits == null ? null : hits + misses;
+    return html(
+      "tr",
+      { class: has_lease ? "good" : "unknown" },
+      html("th", { scope: "row" }, ...lines(visible(id))),
+      html("td", { class: "health" }, ...lines(has_lease == null ? "not known" : has_lease ? "held" : "none", reason && visible(reason))),
+      cell("Reads", count(reads)),
+      cell("Hits", reads ? `${Math.floor((100 * hits) / reads)} %` : NONE),
+    );
+  },
+});

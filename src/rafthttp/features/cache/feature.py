@@ -7,7 +7,9 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from itertools import compress
-from typing import Final
+from typing import Any, Final
+
+from msgspec.structs import asdict, replace
 
 from rafthttp.features.cache import operations, report
 from rafthttp.features.cache.clock import CacheClock
@@ -226,6 +228,19 @@ class CacheFeature(Feature):
         """Return the `CacheSummary`, with the reads of all members (`Feature.summarize`)."""
         figures = report.figures_of(self.state.namespaces, [self.counts(), *others])
         return report.summarize_cache(figures), "the cache" if figures else None
+
+    def member_status(self) -> dict[str, Any]:
+        """Return the `LeaseStatus` (`Feature.member_status`)."""
+        return {} if self._holder is None else asdict(self._holder.status())
+
+    def with_members(
+        self, summary: report.CacheSummary, statuses: Mapping[str, object]
+    ) -> report.CacheSummary:
+        """Add each member's local reads, if the cluster has any (`Feature.with_members`)."""
+        members = [report.local_reads_of(member, status) for member, status in statuses.items()]
+        if self.state.shared_namespaces or any(member.hits or member.misses for member in members):
+            return replace(summary, local_reads=members)
+        return summary
 
     def metrics(self) -> Iterable[Family]:
         """Return the figures of each namespace, and of local reads."""

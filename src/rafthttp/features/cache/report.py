@@ -9,10 +9,10 @@ import heapq
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
-from msgspec import Struct
+from msgspec import Struct, ValidationError, convert
 
 from rafthttp.features.cache.namespace import Namespace
-from rafthttp.features.feature import Counts, Family
+from rafthttp.features.feature import Counts, Family, shortened
 
 LISTED_MAX: Final = 100
 """These take less than 140 kB of JSON, which fits beside the jobs."""
@@ -39,6 +39,34 @@ class NamespaceFigures(Struct, frozen=True):
     evictions: int
 
 
+class LeaseStatus(Struct, frozen=True):
+    """What a member reports of its local reads. `LocalReads` describes the fields."""
+
+    hits: int
+    misses: int
+    reason: str | None
+
+
+class LocalReads(Struct, frozen=True):
+    """The local reads on one member's host. What the member has not reported is None.
+
+    Attributes:
+        id: of the member.
+        has_lease: whether it holds a lease now.
+        hits: how many reads shared memory has answered, since the member started.
+        misses: how many had to ask a member.
+        hit_share: the hits among both, from 0 to 1; None before the first read.
+        reason: why it has no lease, or why that is not known.
+    """
+
+    id: str
+    has_lease: bool | None = None
+    hits: int | None = None
+    misses: int | None = None
+    hit_share: float | None = None
+    reason: str | None = None
+
+
 class CacheSummary(Struct, frozen=True):
     """The namespaces that were written or read.
 
@@ -48,6 +76,7 @@ class CacheSummary(Struct, frozen=True):
         size_bytes: likewise.
         evictions: likewise.
         listed: the first 100: those with evictions, then the others, each the largest first.
+        local_reads: of each member; empty if the cluster has none.
     """
 
     total: int
@@ -55,6 +84,22 @@ class CacheSummary(Struct, frozen=True):
     size_bytes: int
     evictions: int
     listed: list[NamespaceFigures]
+    local_reads: list[LocalReads] = []
+
+
+def local_reads_of(member: str, sent: object) -> LocalReads:
+    """Return the local reads of a member, given its status (`Feature.with_members`)."""
+    name = shortened(member)
+    if sent is None:
+        return LocalReads(name, reason="it does not answer")
+    try:
+        status = convert(sent, LeaseStatus)
+    except ValidationError:
+        return LocalReads(name, reason="it runs a release or program that does not report leases")
+    reads = status.hits + status.misses
+    hit_share = status.hits / reads if reads else None
+    has_lease = status.reason is None
+    return LocalReads(name, has_lease, status.hits, status.misses, hit_share, status.reason)
 
 
 def figures_of(spaces: Mapping[str, Namespace], reads: Iterable[Counts]) -> list[NamespaceFigures]:

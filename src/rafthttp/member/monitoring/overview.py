@@ -120,6 +120,7 @@ class Heard:
         time: when that report arrived.
         error: why there is no current report.
         counts: of its features, as they came with `report`.
+        statuses: each `Feature.member_status` that came with it, by the name of the feature.
     """
 
     report: Report | None = None
@@ -127,6 +128,7 @@ class Heard:
     time: float = 0.0
     error: str | None = None
     counts: dict[str, Counts] = field(default_factory=dict)
+    statuses: dict[str, Any] = field(default_factory=dict)
 
 
 def make_overview(

@@ -59,6 +59,7 @@ class _ReportAnswer(msgspec.Struct):
     health: ClusterHealth | None
     clock: float
     terms: list[LeaderTerm]
+    statuses: dict[str, Any] = {}
 
 
 class Monitor:
@@ -127,6 +128,9 @@ class Monitor:
         """Answer a member that requests a report."""
         now, reporter = time.monotonic(), self.reporter
         answer = _ReportAnswer(reporter.report(), reporter.health(), now, self._history.terms(now))
+        if self._features is not None:
+            features = self._features.by_name
+            answer.statuses = {name: feature.member_status() for name, feature in features.items()}
         counts = no_counts() if self._features is None else self._features.counts()
         # msgspec's own encoders refuse the surrogates that the id of a member in Go may have.
         return ForwardResponse(200, json.dumps(msgspec.to_builtins(answer) | counts).encode())
@@ -150,10 +154,15 @@ class Monitor:
     def _summaries(self, features: Features, overview: Overview) -> dict[str, Any]:
         """Summarize each feature. A member that does not answer counts with its last report."""
         heard = [one.counts for one in self._heard.values()]
-        return {
-            name: one.summarize(overview.time, [counts.get(one.counts_key, {}) for counts in heard])
-            for name, one in features.by_name.items()
-        }
+        summaries = {}
+        for name, feature in features.by_name.items():
+            others = [counts.get(feature.counts_key, {}) for counts in heard]
+            summary, title = feature.summarize(overview.time, others)
+            known = {member: _status(last, name) for member, last in self._heard.items()}
+            known[overview.asked] = feature.member_status()
+            statuses = {server.id: known[server.id] for server in overview.servers}
+            summaries[name] = feature.with_members(summary, statuses), title
+        return summaries
 
     async def _make(self, wait: float, obstacle: str | None) -> Overview:
         raft = self._raft
@@ -213,7 +222,9 @@ class Monitor:
             return None
         if answer.report.id != member.id:
             return f"another server, {answer.report.id}, answers at its address"
-        self._heard[member.id] = Heard(answer.report, answer.health, now, counts=counts)
+        self._heard[member.id] = Heard(
+            answer.report, answer.health, now, counts=counts, statuses=answer.statuses
+        )
         # By `sent_at`, the times are a little early. Otherwise the end of a term would move
         # forward each time that two servers pass it to each other.
         self._history.merge(answer.terms, sent_at - answer.clock)
@@ -221,3 +232,10 @@ class Monitor:
 
     def _unreachable(self, why: str) -> str:
         return f"{self._raft.id} cannot reach it: {why}"
+
+
+def _status(heard: Heard, feature: str) -> object:
+    """Return another member's current `Feature.member_status`; None if it does not answer."""
+    if heard.error is not None or time.monotonic() - heard.time > _CURRENT_SECONDS:
+        return None
+    return heard.statuses.get(feature, {})

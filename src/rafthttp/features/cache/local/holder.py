@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import math
 import socket
 import time
 from collections.abc import Callable, Iterator
@@ -12,12 +11,14 @@ from typing import Final
 
 from rafthttp.features.cache.clock import CacheClock
 from rafthttp.features.cache.local import link, table
+from rafthttp.features.cache.local.demand import Demand
 from rafthttp.features.cache.local.keeper import TableKeeper
 from rafthttp.features.cache.local.reader import Reader, Report
 from rafthttp.features.cache.operations import Get
 from rafthttp.features.cache.records import LOCAL_READS, NAMESPACES_MAX
+from rafthttp.features.cache.report import LeaseStatus
 from rafthttp.features.cache.state import CacheState
-from rafthttp.features.feature import Family
+from rafthttp.features.feature import Family, shortened
 from rafthttp.raft.core.lease_holders import LEASE_NS
 from rafthttp.raft.errors import CommandError, OverloadedError, RaftError
 from rafthttp.raft.leasing import Leases
@@ -29,8 +30,6 @@ _log: Final = logging.getLogger("rafthttp.node")
 _RENEW_SECONDS: Final = LEASE_NS / 3e9
 """The member renews its lease three times within the duration of a lease."""
 _PAUSE_SECONDS_MAX: Final = 2.0
-_IDLE_SECONDS: Final = 5.0
-"""The renewals end this long after the last report of a read."""
 _HORIZON_NS: Final = 10**9
 """The table serves no key that expires within this time, which covers a lease and clock skew."""
 _CALL_SECONDS: Final = 1.0
@@ -41,7 +40,7 @@ _REMINDER_REFUSALS: Final = 1800
 
 
 class Holder:
-    """Serves the readers on a member's host, and holds a lease for as long as they read.
+    """Serves the readers on a member's host, and holds a lease while they read often enough.
 
     Args:
         cluster: This client has the member's copy of the state, and sends its commands.
@@ -70,8 +69,9 @@ class Holder:
         self._misses = 0
         self._namespaces_to_share: set[str] = set()
         """Readers use these namespaces, which the next renewal asks the cluster to share."""
-        self._last_read_at = -math.inf
-        """A reader last reported reads at this time. Renewals of the lease stop soon after it."""
+        self._demand = Demand()
+        self._last_failure = ""
+        """This says why the last request for a lease failed. It is empty after a success."""
         self._has_readers = asyncio.Event()
         """This event wakes the task that renews the lease."""
         self._is_closed = False
@@ -141,8 +141,12 @@ class Holder:
                 self._request_sharing(name)
         self.fill(*report.lacking)
         if self._cluster.has_version(LOCAL_READS):
-            self._last_read_at = time.monotonic()
+            reads = sum(tally.hits + tally.misses for tally in report.tallies.values())
+            self._demand.count_report(reads, time.monotonic())
             self._has_readers.set()
+
+    def _wants_lease(self) -> bool:
+        return not self._is_closed and self._demand.wants_lease(time.monotonic())
 
     def _request_sharing(self, name: str) -> None:
         """Have the next renewal share a namespace, or warn once that there is no room for it.
@@ -160,26 +164,25 @@ class Holder:
     # -- the lease
 
     async def renew(self, member: str) -> None:
-        """Hold a lease whenever there are readers, until cancelled.
+        """Hold a lease whenever the host reads often enough, until cancelled.
 
         The lease lets this host read the cache without the leader. `member` is only for the log.
         """
         repeated_failures = 0
-        last_cause = ""
         has_warned = False
         while True:
-            while self._is_closed or time.monotonic() > self._last_read_at + _IDLE_SECONDS:
+            while not self._wants_lease():
                 self._has_readers.clear()
                 await self._has_readers.wait()
             began = time.monotonic()
             try:
                 await self._renew_once()
             except (RaftError, CommandError) as error:
-                if str(error) == last_cause:
+                if str(error) == self._last_failure:
                     repeated_failures += 1
                 else:
                     repeated_failures = 0
-                last_cause = str(error)
+                self._last_failure = str(error)
                 is_warning_due = repeated_failures % _REMINDER_REFUSALS == _WARNING_REFUSALS
                 if is_warning_due and isinstance(error, OverloadedError):
                     # Any other error means an outage, which the member reports elsewhere.
@@ -190,7 +193,7 @@ class Holder:
                 if has_warned:
                     _log.warning("%s has a lease for local reads of the cache again", member)
                 repeated_failures = 0
-                last_cause = ""
+                self._last_failure = ""
                 has_warned = False
             pause = backoff(_RENEW_SECONDS, _PAUSE_SECONDS_MAX, repeated_failures)
             await asyncio.sleep(max(began + pause - time.monotonic(), 0))
@@ -210,6 +213,25 @@ class Holder:
         lease = await self._leases.request(now_ns + _HORIZON_NS)
         if lease is not None and state.shared_namespaces and self._keeper.table is not None:
             self._keeper.table.publish(lease.ends_ns, max(lease.horizon_ns, state.clock_ns))
+
+    # -- for operators
+
+    def status(self) -> LeaseStatus:
+        """Return the counts of local reads, and why this member has no lease."""
+        return LeaseStatus(self._hits, self._misses, self._why_no_lease())
+
+    def _why_no_lease(self) -> str | None:
+        if table.has_lease(self._memory):
+            return None
+        if self._is_closed:
+            return "it is stopping, or has no memory for the table. See its log"
+        if not self._hits + self._misses:
+            return "no process on its host has tried a local read"
+        if not self._cluster.has_version(LOCAL_READS):
+            return "not all members run a release with local reads"
+        if not self._wants_lease():
+            return "its host reads too rarely to gain from a lease"
+        return shortened(self._last_failure) or "it is waiting for the leader's answer"
 
     def metrics(self) -> Iterator[Family]:
         """Yield the figures of the table."""

@@ -52,9 +52,9 @@ def test_pauses_of_any_rhythm_delay_writes_for_a_fiftieth_of_the_time(pauses_ms,
 def test_a_follower_that_delays_many_of_few_writes_is_barred():
     leader = Leader(C)
     leader.pauses_ms[C] = 300, 500
-    write_for(leader, 60, gap_ms=1500)
-    delays_ms = write_for(leader, 120, gap_ms=1500)
-    assert sum(delays_ms) <= len(delays_ms)  # a millisecond on average
+    delays_ms = write_for(leader, 200, gap_ms=1500)
+    assert 0 < sum(map(bool, delays_ms)) <= 12  # until the bar outlasts the gaps between writes
+    assert not any(write_for(leader, 100, gap_ms=1500))
     assert leader.ask(C) is Refusal.STALLED
 
 

@@ -208,7 +208,7 @@ def test_a_host_with_rare_reads_has_no_lease_until_it_becomes_busy(run):
         began = site.loop.now
         while not site.has_lease(follower):
             await follower.spawn(cache.get("read"))
-        assert site.loop.now - began < 0.6
+        assert site.loop.now - began < 0.2
 
     run(scenario)
 

@@ -14,14 +14,12 @@ from __future__ import annotations
 import math
 from typing import Final
 
-from rafthttp.features.cache.local.reader import REPORT_SECONDS
+from rafthttp.features.cache.local.reader import BUSY_READS, REPORT_SECONDS
 
 _IDLE_SECONDS: Final = 5.0
 _VISIT_SECONDS: Final = 1.5 * REPORT_SECONDS
 """A process reports the first read of a request at once, and the others in its next report."""
 _LONG_SERIES_VISITS: Final = 3
-_BUSY_READS: Final = 32
-"""This is more than a few requests read, and a busy host reaches it within milliseconds."""
 _BUSY_SECONDS: Final = 2 * REPORT_SECONDS
 
 
@@ -36,6 +34,11 @@ class Demand:
         self._visits_needed = 1
         self._reported_reads = 0
         """The processes have reported this many reads in the present series."""
+
+    @property
+    def has_had_reads(self) -> bool:
+        """Whether any process has reported since the start."""
+        return self._reported_at > -math.inf
 
     def count_report(self, reads: int, now: float) -> None:
         """Count the reads that a process reports."""
@@ -53,5 +56,5 @@ class Demand:
         """Return whether further reads are likely to come while a lease is kept."""
         if self._visits >= self._visits_needed:
             return now <= self._reported_at + _IDLE_SECONDS
-        is_busy = self._reported_reads >= _BUSY_READS
+        is_busy = self._reported_reads >= BUSY_READS
         return is_busy and now <= self._reported_at + _BUSY_SECONDS

@@ -141,7 +141,8 @@ class Holder:
                 self._request_sharing(name)
         self.fill(*report.lacking)
         if self._cluster.has_version(LOCAL_READS):
-            reads = sum(tally.hits + tally.misses for tally in report.tallies.values())
+            tallies = report.tallies.values()
+            reads = sum(tally.hits + tally.misses + tally.peeks for tally in tallies)
             self._demand.count_report(reads, time.monotonic())
             self._has_readers.set()
 
@@ -225,10 +226,10 @@ class Holder:
             return None
         if self._is_closed:
             return "it is stopping, or has no memory for the table. See its log"
-        if not self._hits + self._misses:
-            return "no process on its host has tried a local read"
         if not self._cluster.has_version(LOCAL_READS):
             return "not all members run a release with local reads"
+        if not self._demand.has_had_reads:
+            return "no process on its host has tried a local read"
         if not self._wants_lease():
             return "its host reads too rarely to gain from a lease"
         return shortened(self._last_failure) or "it is waiting for the leader's answer"

@@ -5,24 +5,25 @@
 For each row, the peer and both builds of raft-http get a load in turn. The measurements of
 `bench/figures` follow. The results are written to `build/bench`: all details as `results.json` and
 `results.md`, and for `docs` the tables as `performance.md` and the picture as `performance.svg`.
+A part that fails is named there, and fails the run once the other parts are measured.
 """
 
 from __future__ import annotations
 
 import argparse
 import importlib
+import sys
 import time
-from collections.abc import Callable, Iterator
+import traceback
+from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
 from bench import report
-from bench.figures import failover, flush, idle, snapshot
-from bench.figures.figure import Figure, Measure
 from bench.pairs import compare
 from bench.peers import go, ours, pysyncobj_cluster, seats, services
-from bench.peers.base import FailedSampleError, Load, Make, MissingPeerError
+from bench.peers.base import Load, Make, MissingPeerError
 
 Goals = dict[int, float | None]
 
@@ -34,12 +35,13 @@ FIGURES = (
     "exact_values",
     "releases",
     "locks_and_jobs",
-    "workers",
     "local_reads",
+    "queues",
     "member_kill",
     "lease_faults",
     "snapshot",
     "large_state",
+    "workers",
     "expiry",
     "failover",
     "stalls",
@@ -50,24 +52,25 @@ FIGURES = (
     "busy_loop",
     "wide_area",
     "overload",
-    "queues",
 )
 RESULTS = Path(__file__).parents[1] / "build" / "bench"
-
-
-def _measure(name: str, quick: bool, directory: Path | None) -> Figure:
-    """Import a figure only to run it: some need packages that the quick tests do not have."""
-    return importlib.import_module(f"bench.figures.{name}").measure(quick, directory)
-
-
-MAIN_FIGURES: dict[str, Measure] = {
-    "flush": flush.measure,
-    "local_reads": partial(_measure, "local_reads"),
-    "snapshot": snapshot.measure,
-    "failover": failover.measure_briefly,
-    "idle": lambda _, directory: idle.measure(True, directory),
-}
+MAIN_FIGURES = (
+    "flush",
+    "local_reads",
+    "idle",
+    "failover",
+    "member_kill",
+    "lease_faults",
+    "snapshot",
+    "queues",
+    "large_state",
+    "workers",
+    "expiry",
+    "overload",
+)
 NOT_QUICK = ("growth", "locks_and_jobs")
+_PAIRS = 3
+"""With this many samples of most rows, the main run stays below half an hour."""
 
 MEMORY = "commits in memory, against Go"
 FSYNC = "commits to disk, against Go with boltdb"
@@ -82,6 +85,8 @@ class Table(NamedTuple):
         follower_goals: the same on a follower; without them, no follower is measured.
         p99_goal: if given, the p99 with the most clients is compared, too.
         seconds: of each sample.
+        pairs: how many samples each system gets under each load.
+        is_usual_call: whether the page also shows its time in milliseconds.
     """
 
     title: str
@@ -92,6 +97,8 @@ class Table(NamedTuple):
     follower_goals: Goals | None = None
     p99_goal: float | None = None
     seconds: float = 1.0
+    pairs: int = _PAIRS
+    is_usual_call: bool = False
 
     def loads(self) -> list[tuple[Load, float | None]]:
         """Return each load with its goal."""
@@ -110,6 +117,7 @@ def _view(
     *,
     replicas: int = 0,
     p99_goal: float | None = None,
+    pairs: int = _PAIRS,
 ) -> Table:
     """Compare a call of a view with Redis. Each goal is for the leader and for a follower."""
     return Table(
@@ -119,18 +127,24 @@ def _view(
         {clients: leader for clients, (leader, _) in goals.items()},
         follower_goals={clients: follower for clients, (_, follower) in goals.items()},
         p99_goal=p99_goal,
+        pairs=pairs,
     )
+
+
+def _call(title: str, work: seats.Work, goals: tuple[float | None, float | None]) -> Table:
+    """Compare a usual call of one client with Redis."""
+    return _view(title, work, {1: goals})._replace(seconds=0.5, is_usual_call=True)
 
 
 def _adapter(title: str, kind: str, goal: float | None = None) -> Table:
     """Compare a call of Django's cache or of `limits` with the same call of its Redis back end."""
-    return _view(title, seats.calls(kind), {1: (goal, goal)})._replace(seconds=0.5)
+    return _call(title, seats.calls(kind), (goal, goal))
 
 
 def _without_persistence(title: str, kind: str) -> Table:
     """Do the same with a Redis that keeps its keys only in memory. Only writes differ there."""
     peer = seats.redis("Redis without persistence", seats.calls(kind), persistent=False)
-    return _adapter(f"{title}, against {peer.name}", kind)._replace(peer=peer)
+    return _adapter(f"{title}, against {peer.name}", kind)._replace(peer=peer, is_usual_call=False)
 
 
 _memory = partial(ours.make, fsync=False)
@@ -144,7 +158,8 @@ MAIN_TABLES = (
         "PUT /kv, against etcd",
         partial(services.serve, script="kv_put.lua"),
         services.etcd("etcd", "etcd_put.lua"),
-        {1: 1.3, 64: 2.0, 256: 2.0},
+        {1: 1.5, 64: 2.5, 256: 2.5},
+        pairs=5,
     ),
     Table(
         "linearizable GET /kv, against etcd",
@@ -152,10 +167,10 @@ MAIN_TABLES = (
         services.etcd("etcd", "etcd_get.lua"),
         {1: 2.5, 64: 2.5},
     ),
-    _view("`Client`, a command", seats.calls("command"), {1: (None, None)}),
-    _view("`Client`, a linearizable query", seats.calls("query"), {1: (0.2, 0.15)}),
-    _view("`Client`, a stale query", seats.calls("stale"), {1: (0.7, 0.7)}),
-    _view("a route adds an item", _book, {1: (0.6, 0.5), 64: (1.1, 1.0)}, p99_goal=1.15),
+    _call("`Client`, a command", seats.calls("command"), (None, None)),
+    _call("`Client`, a linearizable query", seats.calls("query"), (0.2, 0.15)),
+    _call("`Client`, a stale query", seats.calls("stale"), (0.7, 0.7)),
+    _view("a route adds an item", _book, {1: (0.6, 0.5), 64: (1.1, 1.0)}, p99_goal=1.15, pairs=5),
     _view(
         "a route replaces an item",
         seats.requests("seat_assign.lua"),
@@ -169,7 +184,7 @@ MAIN_TABLES = (
         replicas=2,
     ),
     _view("a route reads an item", seats.requests("seat_read.lua"), {1: (1.0, 0.65)}),
-    _view("a route takes and releases a lock", seats.locks, {1: (0.8, None)}),
+    _call("a route takes and releases a lock", seats.locks, (0.8, None)),
     _adapter("Django's cache, `set`", "set"),
     _adapter("Django's cache, `get` without local reads", "get", 0.3),
     _adapter("Django's cache, a stale `get` without local reads", "stale_get", 1.0),
@@ -217,57 +232,68 @@ TABLES = (
 )
 
 
-def figures() -> Iterator[tuple[str, Measure]]:
-    """Yield the other measurements with the names of their modules."""
-    for name in FIGURES:
-        yield name, partial(_measure, name)
+def _compare_table(table: Table, arguments: argparse.Namespace) -> report.Section:
+    """Compare a rate of commits or requests with that of the peer."""
+    pairs = 1 if arguments.quick else arguments.pairs or table.pairs
+    builds = ours.builds(table.maker)
+    rows = compare(table.title, builds, table.peer, table.loads(), pairs, arguments.directory)
+    tail_goal = 3.0 if table.title == FSYNC else None
+    return report.rates(
+        table.title, rows, tail_goal, table.p99_goal, is_usual_call=table.is_usual_call
+    )
 
 
-def compare_all(arguments: argparse.Namespace, sections: report.Sections) -> None:
-    """Compare the rates of commits and requests with those of each peer."""
-    pairs = 1 if arguments.quick else arguments.pairs
-    for table in MAIN_TABLES if arguments.main else TABLES:
-        title = table.title
-        if arguments.only not in title:
-            continue
+def _measure_figure(name: str, arguments: argparse.Namespace) -> report.Section:
+    """Import a figure only to run it: some need packages that the quick tests do not have."""
+    if arguments.quick and name in NOT_QUICK:
+        return report.missing(name, "not in a quick run")
+    module = importlib.import_module(f"bench.figures.{name}")
+    measure = module.measure
+    if arguments.main:
+        measure = getattr(module, "measure_briefly", measure)
+    return report.figure(name, measure(arguments.quick, arguments.directory))
+
+
+def run_parts(
+    parts: Mapping[str, Callable[[], report.Section]], sections: report.Sections
+) -> list[str]:
+    """Run each part, write the report after each, and return the titles of those that failed."""
+    failed: list[str] = []
+    for title, run in parts.items():
         print(title, flush=True)
-        builds, loads = ours.builds(table.maker), table.loads()
+        began = time.monotonic()
         try:
-            found = compare(title, builds, table.peer, loads, pairs, arguments.directory)
-        except (MissingPeerError, FailedSampleError, TimeoutError) as error:
-            sections.add(report.missing(title, str(error)))
-        else:
-            sections.add(
-                report.rates(title, found, 3.0 if title == FSYNC else None, table.p99_goal)
-            )
-
-
-def measure_all(arguments: argparse.Namespace, sections: report.Sections) -> None:
-    """Make the measurements of `bench/figures`."""
-    for name, measure in MAIN_FIGURES.items() if arguments.main else figures():
-        if arguments.only not in name:
-            continue
-        print(name, flush=True)
-        if arguments.quick and name in NOT_QUICK:
-            sections.add(report.missing(name, "not in a quick run"))
-            continue
-        try:
-            sections.add(report.figure(name, measure(arguments.quick, arguments.directory)))
+            section = run()
         except MissingPeerError as error:
-            sections.add(report.missing(name, str(error)))
+            section = report.missing(title, str(error))
+        except Exception as error:  # noqa: BLE001 - the other parts are still worth measuring
+            traceback.print_exc()
+            failed.append(title)
+            section = report.missing(title, f"It failed with {error!r}")
+        sections.add(section)
+        sections.write()
+        print(f"Took {time.monotonic() - began:.0f} s: {title}\n", flush=True)
+    return failed
 
 
 def main(arguments: argparse.Namespace) -> None:
-    """Measure what the options select, and write the results."""
+    """Measure what the options select, and write the results. Exit with 1 if a part failed."""
+    parts: dict[str, Callable[[], report.Section]] = {}
+    for table in MAIN_TABLES if arguments.main else TABLES:
+        parts[table.title] = partial(_compare_table, table, arguments)
+    for name in MAIN_FIGURES if arguments.main else FIGURES:
+        parts[name] = partial(_measure_figure, name, arguments)
+    chosen = {title: run for title, run in parts.items() if arguments.only in title}
+    if not chosen:
+        sys.exit(f"No title contains {arguments.only!r}. The titles are: {'; '.join(parts)}")
     titles = [table.title for table in TABLES] + list(FIGURES)
     sections = report.Sections(RESULTS, titles, keep=bool(arguments.only))
-    begin = time.monotonic()
-    try:
-        compare_all(arguments, sections)
-        measure_all(arguments, sections)
-    finally:
-        sections.write()
-        print(f"The run took {(time.monotonic() - begin) / 60:.1f} minutes.")
+    began = time.monotonic()
+    failed = run_parts(chosen, sections)
+    sections.plot()
+    print(f"The run took {(time.monotonic() - began) / 60:.1f} minutes.")
+    if failed:
+        sys.exit(f"These parts failed, and --only repeats one of them: {'; '.join(failed)}")
 
 
 if __name__ == "__main__":
@@ -283,6 +309,6 @@ if __name__ == "__main__":
         default="",
         help="measure only what has this text in its title, and keep the other results",
     )
-    parser.add_argument("--pairs", type=int, default=5, help="runs of each system under each load")
+    parser.add_argument("--pairs", type=int, help="runs of each system under each load")
     parser.add_argument("--directory", type=Path, help="directory for the files of the clusters")
     main(parser.parse_args())

@@ -17,8 +17,12 @@ from typing import Any, Final, TypeAlias
 
 Row: TypeAlias = Mapping[str, Any]
 """A `Comparison` as JSON."""
+Table: TypeAlias = Sequence[Sequence[str]]
+"""The heads, and then the rows."""
 
 _BUILDS: Final = {"interpreted": "plain Python", "compiled": "compiled"}
+_CALL_HEADS: Final = ("one call at a time, ms", "on the leader", "on a follower", "Redis")
+_BEFORE_RATES: Final = ("idle", "failover", "member_kill", "lease_faults")
 _COLORS: Final = ("#4477aa", "#ee9944")
 
 
@@ -29,28 +33,46 @@ def machine() -> str:
     return f"{len(os.sched_getaffinity(0))} cores of {processor}, {platform.system()}"
 
 
-def markdown(
-    rows: Sequence[Row],
-    summaries: Iterable[Sequence[str]],
-    missing: Mapping[str, str],
-    tables: Iterable[Sequence[Sequence[str]]] = (),
-) -> str:
-    """Return the machine, the tables of rates and of the figures, and what is missing."""
+def markdown(sections: Mapping[str, Mapping[str, Any]]) -> str:
+    """Return the machine, the tables in the page's order, and what is missing.
+
+    Args:
+        sections: the data of each section of the report, by its title.
+    """
+
+    def collect(field: str) -> list[Any]:
+        return [item for data in sections.values() for item in data.get(field, ())]
+
+    figures = {title: data["table"] for title, data in sections.items() if data.get("table")}
+    tables = [
+        [_CALL_HEADS, *collect("calls")],
+        *(figures[name] for name in _BEFORE_RATES if name in figures),
+        *_rate_tables(collect("rows")),
+        [("median", "raft-http, plain Python", "others"), *collect("summary")],
+        *(table for name, table in figures.items() if name not in _BEFORE_RATES),
+    ]
+    rows_by_heads: dict[tuple[str, ...], list[Sequence[str]]] = {}
+    for heads, *rows in tables:
+        rows_by_heads.setdefault(tuple(heads), []).extend(rows)
     date, python = time.strftime("%B %Y"), platform.python_version()
     parts = [f"Measured in {date} on {machine()}, with CPython {python} and uvloop.\n"]
+    parts += (_table(heads, rows) for heads, rows in rows_by_heads.items() if rows)
+    for title, data in sections.items():
+        if "why" in data:
+            parts.append(f"Not measured: {title}. {data['why']}.\n")
+        parts += (f"Not measured in {title}: {what}.\n" for what in data.get("missing", ()))
+    return "\n".join(parts)
+
+
+def _rate_tables(rows: Sequence[Row]) -> Iterator[Table]:
     of_views = {row["title"] for row in rows if row["load"]["on_follower"]}
     if views := [row for row in rows if row["title"] in of_views]:
         heads = ["as a multiple of Redis, leader / follower", "clients", *_BUILDS.values()]
-        parts.append(_table(heads, _views(views)))
+        yield [heads, *_views(views)]
     if others := [row for row in rows if row["title"] not in of_views]:
         heads = ["rate, as a multiple of the other system's", "clients", *_BUILDS.values()]
         titles = dict.fromkeys(row["title"] for row in others)
-        parts.append(_table(heads, (_rates(title, others) for title in titles)))
-    if medians := list(summaries):
-        parts.append(_table(["median", "raft-http, plain Python", "others"], medians))
-    parts += (_table(table[0], table[1:]) for table in tables if table)
-    parts += (f"Not measured: {title}. {why}.\n" for title, why in missing.items())
-    return "\n".join(parts)
+        yield [heads, *(_rates(title, others) for title in titles)]
 
 
 def _views(rows: Sequence[Row]) -> Iterator[list[str]]:

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from bench import page
-from bench.figures.figure import Figure
+from bench.figures.figure import Figure, call_row
 from bench.pairs import Comparison, Run, median
 
 
@@ -42,11 +42,14 @@ def rates(
     rows: Sequence[Comparison],
     tail_goal: float | None = None,
     p99_goal: float | None = None,
+    *,
+    is_usual_call: bool = False,
 ) -> Section:
     """Make the table of one comparison. Ratios below their goal are marked.
 
     `tail_goal` is the highest allowed ratio of p99 to p50, with 64 clients. `p99_goal` is the
-    highest allowed ratio to the peer's p99, with the most clients.
+    highest allowed ratio to the peer's p99, with the most clients. The page also shows the time of
+    a usual call, which has one client on the leader and then one on a follower.
     """
     builds = {row.ours: [each for each in rows if each.ours == row.ours] for row in rows}
     heads = ["clients", *builds, "goal", *(f"{name} /s" for name in (*builds, rows[0].peer))]
@@ -68,7 +71,16 @@ def rates(
                 f"\np99 as a multiple of the peer's, {row.ours}, {_clients(row)}:"
                 f" **{row.p99_ratio:.2f}**, goal ≤ {p99_goal:g}{short}."
             )
-    return Section(title, "\n".join(lines) + "\n", {"rows": data})
+    calls = [_usual_call(*builds["interpreted"])] if is_usual_call else []
+    return Section(title, "\n".join(lines) + "\n", {"rows": data, "calls": calls})
+
+
+def _usual_call(leader: Comparison, follower: Comparison) -> list[str]:
+    def mean_ms(runs: Sequence[Run]) -> list[float]:
+        return [1e3 / run.sample.commits_a_second for run in runs]
+
+    redis_ms = mean_ms(leader.runs_peer + follower.runs_peer)
+    return call_row(leader.title, mean_ms(leader.runs_ours), mean_ms(follower.runs_ours), redis_ms)
 
 
 def figure(name: str, found: Figure) -> Section:
@@ -173,20 +185,23 @@ class Sections:
         self._found[section.title] = section
         print(section.markdown, flush=True)
 
+    def _in_order(self) -> list[Section]:
+        return [self._found[title] for title in self._titles if title in self._found]
+
     def write(self) -> None:
-        """Write `results.json` and `results.md`, and `performance.md` and `performance.svg`."""
-        found = [self._found[title] for title in self._titles if title in self._found]
+        """Write `results.json`, `results.md` and `performance.md`."""
+        found = self._in_order()
         data = {"environment": environment(), "sections": [asdict(each) for each in found]}
         self._directory.mkdir(parents=True, exist_ok=True)
         (self._directory / "results.json").write_text(json.dumps(data, indent=1) + "\n")
         text = "\n".join(each.markdown for each in found)
         (self._directory / "results.md").write_text(f"{_environment_line()}\n\n{text}")
-        rows = [row for each in found for row in each.data.get("rows", ())]
-        summaries = [line for each in found for line in each.data.get("summary", ())]
-        missed = {each.title: each.data["why"] for each in found if "why" in each.data}
-        tables = [each.data.get("table", ()) for each in found]
-        text = page.markdown(rows, summaries, missed, tables)
+        text = page.markdown({section.title: section.data for section in found})
         (self._directory / "performance.md").write_text(text)
+
+    def plot(self) -> None:
+        """Write `performance.svg`."""
+        rows = [row for section in self._in_order() for row in section.data.get("rows", ())]
         try:
             if rows:
                 page.plot(rows, self._directory / "performance.svg")

@@ -177,7 +177,17 @@ def measure(quick: bool, directory: Path | None) -> Figure:
     for phase in ("fill", "snapshot", "restart", "clear"):
         lines += _pause_lines(phase, kept[phase])
     lines.append(Line("memory afterwards", _memory(kept, "clear"), data=kept))
-    return Figure(f"{count:,} keys in the cache", lines)
+    return Figure(f"{count:,} keys in the cache", lines, table=_table(expired, count))
+
+
+def _table(phases: Phases, count: int) -> list[list[str]]:
+    table = [[f"{count:,} keys", "duration", "longest pause of a member", "more memory afterwards"]]
+    for phase, what in (("fill", "are written"), ("expiry", "expire in the same second")):
+        members = phases[phase]
+        duration = f"{members[0]['seconds']:.1f} s"
+        pause = f"{max(member['pause_ms'] for member in members):,.0f} ms"
+        table.append([what, duration, pause, mib(max(_growth(phases, phase)))])
+    return table
 
 
 def _pause_lines(phase: str, members: list[Found], goal_ms: float | None = None) -> Iterator[Line]:

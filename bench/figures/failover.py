@@ -21,7 +21,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from bench.figures.figure import Figure, Line, main, spread, summary
+from bench.figures.figure import Figure, Line, format_median, main, spread
 from bench.peers import members
 from bench.peers.base import MissingPeerError
 from bench.peers.members import COUNT, Members, Service
@@ -32,6 +32,8 @@ CALM_SECONDS = (0.2, 0.4)
 WRITE_SECONDS = 0.5
 # Far longer than any outage. A cluster that takes longer has failed.
 LIMIT_SECONDS = 30.0
+
+HEADS = ("how long writes wait, ms", "median", "longest", "Go, median", "etcd, median")
 
 MEDIAN_GOAL_MS = 150.0
 WORST_GOAL_MS = 2000.0
@@ -242,13 +244,22 @@ def _measure(
     for subject in (ours, *peers):
         lines += lines_of(subject, has_goal=subject is ours)
     lines += ratios(ours, peers)
-    killed = {peer.name: peer.killed_ms for peer in peers}
-    stopped = {peer.name: peer.stopped_ms for peer in peers}
-    rows = [
-        summary("leader killed, until the next commit", "ms", ours.killed_ms, killed),
-        summary("leader frozen, until the next commit", "ms", ours.stopped_ms, stopped),
+    go, etcd = peers
+    table = [
+        HEADS,
+        outage_row("the leader killed", ours.killed_ms, go.killed_ms, etcd.killed_ms),
+        outage_row("the leader frozen", ours.stopped_ms, go.stopped_ms, etcd.stopped_ms),
     ]
-    return Figure("Failover: the leader dies under writes", lines, list(missing.values()), rows)
+    title = "Failover: the leader dies under writes"
+    return Figure(title, lines, list(missing.values()), table=table)
+
+
+def outage_row(
+    what: str, ours_ms: Sequence[float], go_ms: Sequence[float] = (), etcd_ms: Sequence[float] = ()
+) -> list[str]:
+    """Return a row under `HEADS`. All figures of faults share that table."""
+    peers = [format_median(times) if times else "" for times in (go_ms, etcd_ms)]
+    return [what, format_median(ours_ms), f"{max(ours_ms):,.0f}", *peers]
 
 
 def ratios(ours: Subject, peers: Sequence[Subject]) -> list[Line]:

@@ -1,16 +1,18 @@
-"""Measure the processor time and memory of an idle cluster of three.
+"""Measure the processor time, memory and disk writes of an idle cluster of three.
 
     python -m bench.figures.idle [--quick] [--directory DIR]
 
-`rafthttp serve`, a `Node` with a `Listener` and without a web framework, and Go's hashicorp/raft,
-each with a disk and default settings. The measurement begins some time after all members have
-joined. It counts the processor time of all threads over 20 s, and the resident memory at the end.
-No requests are sent meanwhile, not even for the status.
+The subjects are the member processes of a Django site with 100 sessions, `rafthttp serve`, a `Node`
+with a `Listener` and without a web framework, and Go's hashicorp/raft. Each has a disk and default
+settings. The measurement begins some time after all members have joined. It counts the processor
+time of all threads, the bytes that the kernel charges them as written to the disk, and the resident
+memory at the end. No requests are sent meanwhile, except the reads that keep a site's leases.
 """
 
 from __future__ import annotations
 
 import statistics
+import threading
 import time
 from collections.abc import Callable, Generator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -18,18 +20,30 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
+import psutil
+
 from bench import pairs
-from bench.figures.figure import Figure, Line, main, spread, summary
+from bench.figures.figure import Figure, Line, format_median, main, spread
 from bench.peers import go, members, ours
-from bench.peers.base import rss_bytes
+from bench.peers.base import rss_bytes, wait_until
+from bench.peers.session_site import has_lease, site, take_leases, time_steps
+from harness.hosts import Host, Hosts
 
 CPU_GOAL_PERCENT = 1.5
 RSS_GOAL_MIB = 60.0
+READS_A_SECOND = 5
+"""Each host of a site with leases reads a session this often."""
+HEADS = (
+    "an idle process, leader / follower",
+    "resident memory, MiB",
+    "processor, % of a core",
+    "disk writes, KiB a minute",
+)
 
 
 @dataclass
 class Subject:
-    """One system, and what it used in each round."""
+    """One system, and what each of its processes used. The leader's values come first."""
 
     name: str
     pids: Callable[[Path | None], Generator[Sequence[int]]]
@@ -38,12 +52,57 @@ class Subject:
     leader_percent: list[float] = field(default_factory=list[float])
     follower_percent: list[float] = field(default_factory=list[float])
     rss_mib: list[float] = field(default_factory=list[float])
+    written_kib_a_minute: list[float] = field(default_factory=list[float])
 
-    def add(self, percents: Sequence[float], rss: Sequence[float]) -> None:
-        """Add a round: each process's memory, and its processor time in percent of a core."""
-        self.leader_percent.append(percents[0])
-        self.follower_percent += percents[1:]
-        self.rss_mib += rss
+    def row(self) -> list[str]:
+        """Return a row under `HEADS`."""
+        percents = self.leader_percent + self.follower_percent
+        cells = [
+            f"{format_median(values[:1])} / {format_median(values[1:])}"
+            for values in (self.rss_mib, percents, self.written_kib_a_minute)
+        ]
+        return [self.name, *cells]
+
+
+def _leader_first(hosts: Hosts) -> list[Host]:
+    leader = hosts.leader()
+    return [leader, *hosts.others(leader)]
+
+
+def site_members(directory: Path | None) -> Generator[Sequence[int]]:
+    """Start a site that nobody visits, and yield its member processes."""
+    with site(directory) as hosts:
+        yield [host.member() for host in _leader_first(hosts)]
+
+
+def site_supervisors(directory: Path | None) -> Generator[Sequence[int]]:
+    """Start such a site, and yield the processes that supervise its members and web servers."""
+    with site(directory) as hosts:
+        yield [host.master for host in _leader_first(hosts)]
+
+
+def lease_holders(directory: Path | None) -> Generator[Sequence[int]]:
+    """Start a site whose hosts keep reading a session, and yield its member processes.
+
+    Raises:
+        TimeoutError: these reads did not keep the leases.
+    """
+    has_ended = threading.Event()
+
+    def keep_reading() -> None:
+        while not has_ended.wait(1 / READS_A_SECOND):
+            for host in hosts:
+                time_steps(host, [("get", 0)])
+
+    with site(directory) as hosts, ThreadPoolExecutor(1) as pool:
+        take_leases(hosts)
+        reading = pool.submit(keep_reading)
+        try:
+            yield [host.member() for host in _leader_first(hosts)]
+            wait_until(lambda: all(map(has_lease, hosts)), "a lease for every member", 2)
+        finally:
+            has_ended.set()
+            reading.result()
 
 
 def serve(directory: Path | None) -> Generator[Sequence[int]]:
@@ -75,6 +134,10 @@ def cpu_ns(pid: int) -> int:
     return total
 
 
+def _written_bytes(pid: int) -> int:
+    return psutil.Process(pid).io_counters().write_bytes
+
+
 def observe(
     subjects: Sequence[Subject], settle: float, window: float, directory: Path | None
 ) -> None:
@@ -83,26 +146,28 @@ def observe(
     Raises:
         MissingPeerError: one of them is not installed.
     """
-    with ExitStack() as stack, ThreadPoolExecutor(len(subjects)) as pool:
-        begun = [pool.submit(_begin, stack, each, directory) for each in subjects]
-        clusters = [future.result() for future in begun]
+    with ExitStack() as stack:
+        clusters = [
+            stack.enter_context(contextmanager(subject.pids)(directory)) for subject in subjects
+        ]
         time.sleep(settle)
-        before = [[cpu_ns(pid) for pid in pids] for pids in clusters]
+        cpu_before = {pid: cpu_ns(pid) for pids in clusters for pid in pids}
+        written_before = {pid: _written_bytes(pid) for pid in cpu_before}
         began = time.perf_counter()
         time.sleep(window)
-        after = [[cpu_ns(pid) for pid in pids] for pids in clusters]
-        took_ns = (time.perf_counter() - began) * 1e9
-        for subject, pids, starts, ends in zip(subjects, clusters, before, after, strict=True):
-            used = [(end - start) / took_ns * 100 for start, end in zip(starts, ends, strict=True)]
-            subject.add(used, [rss_bytes(pid) / (1 << 20) for pid in pids])
-
-
-def _begin(stack: ExitStack, subject: Subject, directory: Path | None) -> Sequence[int]:
-    return stack.enter_context(contextmanager(subject.pids)(directory))
+        seconds = time.perf_counter() - began
+        for subject, pids in zip(subjects, clusters, strict=True):
+            percents = [(cpu_ns(pid) - cpu_before[pid]) / 1e9 / seconds * 100 for pid in pids]
+            subject.leader_percent = percents[:1]
+            subject.follower_percent = percents[1:]
+            subject.rss_mib = [rss_bytes(pid) / (1 << 20) for pid in pids]
+            subject.written_kib_a_minute = [
+                (_written_bytes(pid) - written_before[pid]) / 1024 / seconds * 60 for pid in pids
+            ]
 
 
 def lines_of(subject: Subject) -> list[Line]:
-    """Return the processor time and memory of one system as lines of the table."""
+    """Return the costs of one system as lines of the table."""
     cpu, rss = statistics.median(subject.leader_percent), max(subject.rss_mib)
     goal = subject.has_goal
     return [
@@ -125,33 +190,35 @@ def lines_of(subject: Subject) -> list[Line]:
             rss <= RSS_GOAL_MIB if goal else None,
             {"rss_mib": subject.rss_mib},
         ),
+        Line(
+            f"{subject.name}: disk writes of a node",
+            spread(subject.written_kib_a_minute, "KiB a minute"),
+            data={"written_kib_a_minute": subject.written_kib_a_minute},
+        ),
     ]
 
 
 def measure(quick: bool, directory: Path | None) -> Figure:
-    """Measure each system in turn. A quick run measures all at once, and briefly."""
+    """Measure all systems at the same time."""
     subjects = [
-        Subject("rafthttp serve", serve),
-        Subject("Node without a web framework", node),
+        Subject("a Django site's member, without a lease", site_members),
+        Subject(
+            f"a Django site's member, with a lease and {READS_A_SECOND} reads a second",
+            lease_holders,
+            has_goal=False,
+        ),
+        Subject("its supervisor, `rafthttp member`", site_supervisors, has_goal=False),
+        Subject("`rafthttp serve`", serve),
+        Subject("`Node` without a web framework", node),
         Subject("Go", hashicorp, has_goal=False),
     ]
     missing: list[str] = []
     if not go.BINARY.exists():
         missing.append(f"{subjects.pop().name}: the Go node is not built: make interop")
-    if quick:
-        observe(subjects, 1.5, 4.0, directory)
-    else:
-        for subject in subjects:
-            observe([subject], 3.0, 15.0, directory)
+    observe(subjects, settle=3.0, window=3.0 if quick else 30.0, directory=directory)
     lines = [line for subject in subjects for line in lines_of(subject)]
-    served, _, *peers = subjects
-    cpu = {peer.name: peer.leader_percent for peer in peers}
-    memory = {peer.name: peer.rss_mib for peer in peers}
-    rows = [
-        summary("an idle leader (`rafthttp serve`)", "% of a core", served.leader_percent, cpu),
-        summary("memory of an idle member", "MiB", served.rss_mib, memory),
-    ]
-    return Figure("An idle cluster of three", lines, missing, rows)
+    table = [HEADS, *(subject.row() for subject in subjects)]
+    return Figure("An idle cluster of three", lines, missing, table=table)
 
 
 if __name__ == "__main__":

@@ -45,7 +45,41 @@ def measure(quick: bool, directory: Path | None) -> Figure:
     models = [_run(directory, "models", count) for count in counts]
     flat = {kind: _run(directory, kind, counts[-1]) for kind in KINDS[:-1]} | {"models": models[-1]}
     lines = [*_pause_lines(nested, models), *_cost_lines(flat, counts[-1])]
-    return Figure(f"A state of {' / '.join(f'{count:,}' for count in counts)} items", lines)
+    title = f"A state of {' / '.join(f'{count:,}' for count in counts)} items"
+    return Figure(title, lines, table=_table(flat, counts[-1]))
+
+
+def measure_briefly(quick: bool, directory: Path | None) -> Figure:
+    """Measure only the largest size, and no nested state."""
+    count = max(QUICK_COUNTS if quick else COUNTS)
+    runs = {kind: _run(directory, kind, count) for kind in KINDS}
+    lines = list(_cost_lines(runs, count))
+    return Figure(f"A state of {count:,} items", lines, table=_table(runs, count))
+
+
+def _table(runs: dict[str, Run], count: int) -> list[list[str]]:
+    heads = [
+        f"{count:,} items",
+        "memory",
+        "restart",
+        "more memory during a snapshot, with / without a fork",
+        "longest command then",
+        "longest garbage collection",
+    ]
+    table = [heads]
+    for kind, run in runs.items():
+        snapshots = (run["forked"], run["own"])
+        collection_ms = max(phase["collection_ms"] for phase in (*snapshots, run["restart"]))
+        row = [
+            kind,
+            mib(run["state_bytes"]),
+            f"{run['restart']['seconds']:.2g} s",
+            " / ".join(mib(snapshot["extra_bytes"]) for snapshot in snapshots),
+            " / ".join(f"{snapshot['wait_ms']:,.0f} ms" for snapshot in snapshots),
+            f"{collection_ms:,.0f} ms",
+        ]
+        table.append(row)
+    return table
 
 
 def _pause_lines(nested: dict[str, list[Run]], models: Sequence[Run]) -> Iterator[Line]:

@@ -12,10 +12,11 @@ import os
 import signal
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
+from bench.figures.failover import HEADS, outage_row
 from bench.figures.figure import Figure, Line, main, times_line
 from harness.hosts import Host, Hosts, gunicorn, supervised
 
@@ -59,24 +60,35 @@ def next_write_ms(
 
 
 def _lines(name: str, hosts: Hosts, rounds: int) -> Iterator[Line]:
-    pairs = [
-        [next_write_ms(hosts, is_whole_host=is_whole) for is_whole in (False, True)]
-        for _ in range(rounds)
-    ]
-    yield times_line(f"{name}: the member process", [pair[0] for pair in pairs], GOAL_MS)
-    yield times_line(f"{name}: the whole host", [pair[1] for pair in pairs])
+    member_ms: list[float] = []
+    host_ms: list[float] = []
+    for _ in range(rounds):
+        member_ms.append(next_write_ms(hosts))
+        host_ms.append(next_write_ms(hosts, is_whole_host=True))
+    yield times_line(f"the leader's member process killed, with {name}", member_ms, GOAL_MS)
+    yield times_line(f"the leader's whole host killed, with {name}", host_ms)
 
 
 def measure(quick: bool, directory: Path | None) -> Figure:
     """Run one cluster after the other."""
+    return _measure(SERVERS, 2 if quick else 7, directory)
+
+
+def measure_briefly(quick: bool, directory: Path | None) -> Figure:
+    """Measure only the hosts under `rafthttp member`."""
+    return _measure(["`rafthttp member`"], 1 if quick else 3, directory)
+
+
+def _measure(servers: Iterable[str], rounds: int, directory: Path | None) -> Figure:
     lines: list[Line] = []
-    for name, server in SERVERS.items():
+    for name in servers:
         with (
             tempfile.TemporaryDirectory(dir=directory) as scratch,
-            Hosts(Path(scratch), server) as hosts,
+            Hosts(Path(scratch), SERVERS[name]) as hosts,
         ):
-            lines += _lines(name, hosts, 2 if quick else 7)
-    return Figure("The next write after a kill at the leader", lines)
+            lines += _lines(name, hosts, rounds)
+    rows = [outage_row(line.what, line.data["values_ms"]) for line in lines]
+    return Figure("The next write after a kill at the leader", lines, table=[HEADS, *rows])
 
 
 if __name__ == "__main__":

@@ -63,6 +63,13 @@ CASES: Final = {
     "1 MiB from 300 threads": Case("Client", 1 << 20, 8, 0, threads=300),
     "128 KiB from 200 clients": Case("Client", 128 << 10, 8, 1 << 20, threads=200, clients=200),
 }
+HEADS: Final = (
+    "stored, of the best rate",
+    "rest refused within 1 s",
+    "small commands failed / locks lost / new terms",
+    "memory beyond the state",
+    "normal after",
+)
 
 
 async def _pump(link: int, source: asyncio.StreamReader, sink: asyncio.StreamWriter) -> None:
@@ -181,13 +188,32 @@ def lines_of(case: str, found: dict[str, Any]) -> list[Line]:
     ]
 
 
+def _row(case: str, found: dict[str, Any]) -> list[str]:
+    """Return a row under `HEADS`. It has less detail about the rates than the case's lines."""
+    _, *other_lines = lines_of(case, found)
+    stored = f"{found['rate'] / found['best_rate']:.0%}"
+    return [case, stored, *(line.measured for line in other_lines)]
+
+
 def measure(quick: bool, directory: Path | None) -> Figure:
     """Measure small and large values, through `Node` and through a client."""
+    return _measure(4 if quick else 30, directory)
+
+
+def measure_briefly(quick: bool, directory: Path | None) -> Figure:
+    """Measure the same cases with a shorter overload."""
+    return _measure(4 if quick else 10, directory)
+
+
+def _measure(seconds: float, directory: Path | None) -> Figure:
     lines: list[Line] = []
+    table = [[f"{seconds:g} s of overload", *HEADS]]
     for name, case in CASES.items():
         with tempfile.TemporaryDirectory(prefix="bench-", dir=directory) as root:
-            lines += lines_of(name, asyncio.run(run_case(Path(root), case, 4 if quick else 30)))
-    return Figure("Ten times the load that can be stored", lines)
+            found = asyncio.run(run_case(Path(root), case, seconds))
+        lines += lines_of(name, found)
+        table.append(_row(name, found))
+    return Figure("Ten times the load that can be stored", lines, table=table)
 
 
 if __name__ == "__main__":

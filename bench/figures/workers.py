@@ -27,7 +27,7 @@ from typing import Final, NamedTuple
 
 import psutil
 
-from bench.figures.figure import Figure, Line, main, spread
+from bench.figures.figure import Figure, Line, format_median, main, spread
 from harness.hosts import DJANGO, Host, Hosts, gunicorn, single, uvicorn
 
 SINGLE: Final = "a single process"
@@ -108,6 +108,18 @@ def time_line(case: Case, name: str, ms: Sequence[float], single_ms: Sequence[fl
     )
 
 
+def _table(rounds: Mapping[tuple[Case, str], Sequence[float]]) -> list[list[str]]:
+    def cell(name: str, call: str, is_request: bool) -> str:
+        cases = (Case(call, role, is_request) for role in ("the leader", "a follower"))
+        return " / ".join(format_median(rounds[case, name]) for case in cases)
+
+    table = [["ms, leader / follower", "write", "linearizable read"]]
+    for is_request, name in itertools.product((False, True), SERVERS):
+        what = f"an HTTP request to {name}" if is_request else f"a call in {name}"
+        table.append([what, cell(name, "write", is_request), cell(name, "read", is_request)])
+    return table
+
+
 def _memory_line(what: str, pids: Sequence[int], goal: float | None = None) -> Line:
     """Report the largest of some processes."""
     sizes = [psutil.Process(pid).memory_full_info() for pid in pids]
@@ -166,7 +178,7 @@ def measure(quick: bool, directory: Path | None) -> Figure:
         time_line(case, name, rounds[case, name], rounds[case, SINGLE])
         for name, case in itertools.product((ASGI, WSGI), CASES)
     ]
-    return Figure("Workers against a single process", times + memory)
+    return Figure("Workers against a single process", times + memory, table=_table(rounds))
 
 
 if __name__ == "__main__":

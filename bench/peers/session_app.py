@@ -1,130 +1,180 @@
-"""A Django site whose views time calls of the cache inside the worker. `session_site` serves it.
+"""A Django site whose worker times the steps of a load. `session_site` serves it.
 
-The alias `members` reads locally unless `LOCAL_READS` in the environment is 0. The alias `redis`
-uses `REDIS_PORT`.
+Each step gets the alias of the cache first. A step that reads fails unless it finds its value.
+The member process imports this module, too. So the steps import other frameworks only when they
+need them, and `bench.figures.idle` measures the member of a plain Django site.
 """
 
 from __future__ import annotations
 
+import functools
 import io
-import os
+import json
 import time
 from collections.abc import Callable
-from typing import Any, Final
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, Any, Final
 
 from django.conf import settings
-from django.core.cache import caches
+from django.core.cache import BaseCache, caches
 from django.core.wsgi import get_wsgi_application
 from django.http import HttpRequest, HttpResponse, JsonResponse
 from django.urls import path
 from django.views.decorators.csrf import csrf_exempt
 from shared import hold_the_gil, node
 
+if TYPE_CHECKING:
+    from flask.testing import FlaskClient
+
+_USER: Final = "1042"
 _SESSION: Final = {
-    "_auth_user_id": "1042",
+    "_auth_user_id": _USER,
     "_auth_user_backend": "django.contrib.auth.backends.ModelBackend",
     "_auth_user_hash": "0123456789abcdef" * 4,
 }
-_CALLS_PER_WRITE: Final = 20
-_WARM_UP_WRITES: Final = 5
-_SESSIONS: Final = 101
-"""A prime, so that the mixed load reads each session that it has written."""
-_IDS: Final = [f"{number:032x}" for number in range(_SESSIONS)]
-_KEYS: Final = [f"django.contrib.sessions.cache{one}" for one in _IDS]
+_LIFETIME_SECONDS: Final = 86_400
 
-settings.configure(
-    ALLOWED_HOSTS=["127.0.0.1"],
-    CACHES={
-        "default": {"BACKEND": "django.core.cache.backends.dummy.DummyCache"},
-        "members": {
-            "BACKEND": "rafthttp.contrib.django.Cache",
-            "OPTIONS": {"LOCAL_READS": False} if os.environ["LOCAL_READS"] == "0" else {},
-        },
-        "redis": {
-            "BACKEND": "django.core.cache.backends.redis.RedisCache",
-            "LOCATION": f"redis://127.0.0.1:{os.environ['REDIS_PORT']}",
-        },
-    },
-    # Those of `startproject`, without the two that need a database or templates.
-    MIDDLEWARE=[
-        "django.middleware.security.SecurityMiddleware",
-        "django.contrib.sessions.middleware.SessionMiddleware",
-        "django.middleware.common.CommonMiddleware",
-        "django.middleware.csrf.CsrfViewMiddleware",
-        "django.middleware.clickjacking.XFrameOptionsMiddleware",
-    ],
-    ROOT_URLCONF=__name__,
-    SECRET_KEY="bench",
-    SESSION_ENGINE="django.contrib.sessions.backends.cache",
-)
 _django = get_wsgi_application()
 application = node.wsgi(_django)
 
 
-def _call_of(kind: str, alias: str) -> Callable[[int], None]:
-    """Return a call, which takes its own number. A read fails unless it finds the session."""
-    cache = caches[alias]
+@functools.cache
+def _cache(alias: str) -> BaseCache:
+    """Look a cache up only once, because Django's lookup is no part of a call to it."""
+    return caches[alias]
+
+
+def _session_key(number: int) -> str:
+    return f"django.contrib.sessions.cache{number:032x}"
+
+
+def _page_key(number: int, size_bytes: int) -> str:
+    return f"views.decorators.cache.cache_page..GET.{size_bytes}.{number}"
+
+
+def _get_session(alias: str, number: int) -> None:
+    assert _cache(alias).get(_session_key(number)) == _SESSION
+
+
+def _set_session(alias: str, number: int) -> None:
+    _cache(alias).set(_session_key(number), _SESSION, _LIFETIME_SECONDS)
+
+
+def _set_sessions(alias: str, first: int, count: int) -> None:
+    keys = map(_session_key, range(first, first + count))
+    _cache(alias).set_many(dict.fromkeys(keys, _SESSION), _LIFETIME_SECONDS)
+
+
+def _get_page(alias: str, number: int, size_bytes: int) -> None:
+    assert len(_cache(alias).get(_page_key(number, size_bytes)).content) == size_bytes
+
+
+def _set_page(alias: str, number: int, size_bytes: int) -> None:
+    page = HttpResponse(b"x" * size_bytes)
+    _cache(alias).set(_page_key(number, size_bytes), page, _LIFETIME_SECONDS)
+
+
+def _request_from_django(alias: str, saves: bool) -> None:
+    """Pass a request with a session through Django's handler, its middleware and a view."""
     settings.SESSION_CACHE_ALIAS = alias
+    settings.SESSION_SAVE_EVERY_REQUEST = saves
+    environ = {
+        "HTTP_COOKIE": f"sessionid={0:032x}",
+        "HTTP_HOST": "127.0.0.1",
+        "PATH_INFO": "/user",
+        "REQUEST_METHOD": "GET",
+        "wsgi.input": io.BytesIO(),
+        "wsgi.url_scheme": "http",
+    }
     site = _django if alias == "redis" else application
+    response = site(environ, lambda *_: None)
+    assert b"".join(response).decode() == _USER
+    response.close()
 
-    def read(number: int) -> None:
-        assert cache.get(_KEYS[number % _SESSIONS]) == _SESSION
 
-    def write(number: int) -> None:
-        cache.set(_KEYS[number % _SESSIONS], _SESSION, 3600)
+@functools.cache
+def _flask_visitor(alias: str, refreshes: bool) -> FlaskClient:
+    """Return a logged-in client of a Flask application, whose store is set up like the alias."""
+    import flask
+    import flask_session
+    import redis
 
-    def mixed(number: int) -> None:
-        (read if number % _CALLS_PER_WRITE else write)(number)
+    from rafthttp.contrib.cachelib import Cache
 
-    def request(number: int) -> None:
-        environ = {
-            "HTTP_COOKIE": f"sessionid={_IDS[number % _SESSIONS]}",
-            "HTTP_HOST": "127.0.0.1",
-            "PATH_INFO": "/user",
-            "REQUEST_METHOD": "GET",
-            "wsgi.input": io.BytesIO(),
-            "wsgi.url_scheme": "http",
-        }
-        response = site(environ, lambda *_: None)
-        assert b"".join(response).decode() == _SESSION["_auth_user_id"]
-        response.close()
+    app = flask.Flask(__name__)
+    app.config.update(SECRET_KEY=settings.SECRET_KEY, SESSION_REFRESH_EACH_REQUEST=refreshes)
+    store = settings.CACHES[alias]
+    if alias == "redis":
+        app.config.update(SESSION_TYPE="redis", SESSION_REDIS=redis.from_url(store["LOCATION"]))
+    else:
+        options = {name.lower(): value for name, value in store["OPTIONS"].items()}
+        cache = Cache(settings.SECRET_KEY, namespace="sessions", **options)
+        app.config.update(SESSION_TYPE="cachelib", SESSION_CACHELIB=cache)
+    flask_session.Session(app)
 
-    return {"get": read, "set": write, "mixed": mixed, "request": request}[kind]
+    @app.post("/login")
+    def log_in() -> str:
+        flask.session.update(_SESSION)
+        return "welcome"
+
+    @app.get("/user")
+    def user() -> str:
+        return flask.session["_auth_user_id"]
+
+    visitor = app.test_client()
+    visitor.post("/login")
+    return visitor
+
+
+def _request_from_flask(alias: str, refreshes: bool) -> None:
+    assert _flask_visitor(alias, refreshes).get("/user").text == _USER
+
+
+@functools.cache
+def _throttle_class(alias: str) -> type:
+    from rest_framework.throttling import UserRateThrottle
+
+    class HourlyThrottle(UserRateThrottle):
+        rate = "1000/hour"
+        cache = _cache(alias)
+
+    return HourlyThrottle
+
+
+def _pass_throttle(alias: str, user_id: int) -> None:
+    throttle = _throttle_class(alias)()
+    user = SimpleNamespace(pk=user_id, is_authenticated=True)
+    assert throttle.allow_request(SimpleNamespace(user=user), None)
+
+
+_STEPS: Final[dict[str, Callable[..., None]]] = {
+    "get": _get_session,
+    "set": _set_session,
+    "set_many": _set_sessions,
+    "get_page": _get_page,
+    "set_page": _set_page,
+    "django": _request_from_django,
+    "flask": _request_from_flask,
+    "throttle": _pass_throttle,
+}
+
+
+@csrf_exempt
+def time_steps(request: HttpRequest, alias: str) -> JsonResponse:
+    """Take the steps of the request's body, and return their seconds."""
+    steps = [
+        functools.partial(_STEPS[name], alias, *arguments)
+        for name, *arguments in json.loads(request.body)
+    ]
+    began = time.perf_counter()
+    for step in steps:
+        step()
+    return JsonResponse(time.perf_counter() - began, safe=False)
 
 
 def user(request: Any) -> HttpResponse:
     """Return the user of the session."""
     return HttpResponse(request.session["_auth_user_id"])
-
-
-def fill(_: HttpRequest, alias: str) -> JsonResponse:
-    """Store all sessions."""
-    return JsonResponse(caches[alias].set_many(dict.fromkeys(_KEYS, _SESSION), 3600), safe=False)
-
-
-def once(_: HttpRequest, kind: str) -> JsonResponse:
-    """Make one call, and return its seconds."""
-    call = _call_of(kind, "members")
-    began = time.perf_counter()
-    call(0)
-    return JsonResponse(time.perf_counter() - began, safe=False)
-
-
-def mean(request: HttpRequest, kind: str, alias: str) -> JsonResponse:
-    """Warm up, for reads with each session, and return the mean seconds of further calls."""
-    call, pause = _call_of(kind, alias), float(request.GET["pause"])
-    for number in range(_WARM_UP_WRITES if kind == "set" else _SESSIONS):
-        call(number)
-    count, total = 0, 0.0
-    end = time.perf_counter() + float(request.GET["seconds"])
-    while not count or count % _CALLS_PER_WRITE or time.perf_counter() < end:
-        if pause:
-            time.sleep(pause)
-        began = time.perf_counter()
-        call(_SESSIONS + count)
-        total += time.perf_counter() - began
-        count += 1
-    return JsonResponse(total / count, safe=False)
 
 
 def metrics(_: HttpRequest) -> JsonResponse:
@@ -141,9 +191,7 @@ def block(_: HttpRequest, seconds: str) -> JsonResponse:
 
 urlpatterns = [
     path("user", user),
-    path("fill/<alias>", fill),
-    path("once/<kind>", once),
-    path("mean/<kind>/<alias>", mean),
+    path("steps/<alias>", time_steps),
     path("metrics", metrics),
     path("block/<seconds>", block),
 ]

@@ -1,30 +1,43 @@
-"""Three gunicorn hosts that serve `session_app`, with disks and default settings."""
+"""Three hosts that serve `session_app` with `rafthttp member -- gunicorn`, and have disks."""
 
 from __future__ import annotations
 
+import json
 import tempfile
-from collections.abc import Generator
+from collections.abc import Generator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Final, TypeAlias
 
 from bench.peers.base import wait_until
 from bench.peers.delay_relay import DelayRelay
-from harness.hosts import Host, Hosts, gunicorn
+from harness.hosts import Host, Hosts, gunicorn, supervised
 from rafthttp import form_cluster
+
+Step: TypeAlias = tuple[str, *tuple[int, ...]]
+"""The name of a step of `session_app`, and its arguments."""
+
+_SESSIONS_PER_CALL: Final = 1000
 
 
 @contextmanager
 def site(
     directory: Path | None,
     *,
-    local_reads: bool,
+    local_reads: bool = True,
+    sessions: int = 100,
     workers: int = 1,
     redis_port: int = 0,
     relay: DelayRelay | None = None,
 ) -> Generator[Hosts]:
-    """Run the hosts, and store all sessions. The members reach each other through `relay`."""
-    server = gunicorn(app="bench.peers.session_app:application", workers=workers)
-    variables = {"LOCAL_READS": str(int(local_reads)), "REDIS_PORT": str(redis_port)}
+    """Run the hosts, and store the sessions. The members reach each other through `relay`."""
+    web_server = gunicorn(app="bench.peers.session_app:application", workers=workers)
+    server = supervised(web_server, listens=True)
+    variables = {
+        "DJANGO_SETTINGS_MODULE": "bench.peers.session_settings",
+        "LOCAL_READS": str(int(local_reads)),
+        "REDIS_PORT": str(redis_port),
+    }
     with tempfile.TemporaryDirectory(dir=directory, prefix="bench-") as scratch:
         hosts = Hosts(Path(scratch), server, variables=variables, is_formed=False)
         addresses = [
@@ -36,32 +49,38 @@ def site(
         form_cluster(hosts.directory, addresses)
         with hosts:
             for alias in ("members", "redis") if redis_port else ("members",):
-                hosts[0].request("GET", f"/fill/{alias}").value()
+                for first in range(0, sessions, _SESSIONS_PER_CALL):
+                    count = min(_SESSIONS_PER_CALL, sessions - first)
+                    time_steps(hosts[0], [("set_many", first, count)], alias)
             yield hosts
 
 
-def mean_us(host: Host, kind: str, alias: str, seconds: float, pause: float = 0) -> float:
-    """Let a worker repeat a call, and return its mean time without the pauses."""
-    path = f"/mean/{kind}/{alias}?seconds={seconds}&pause={pause}"
-    return host.request("GET", path).value() * 1e6
+def time_steps(host: Host, steps: Sequence[Step], alias: str = "members") -> float:
+    """Let a worker take the steps with one of its caches, and return their seconds."""
+    return host.request("POST", f"/steps/{alias}", json.dumps(steps).encode()).value()
 
 
 def write_ms(host: Host) -> float:
     """Let a worker write one session, and return the time of that call."""
-    return host.request("GET", "/once/set").value() * 1e3
+    return time_steps(host, [("set", 0)]) * 1e3
 
 
-def have_leases(hosts: Hosts) -> bool:
-    """Return whether every member holds a lease."""
-    return all(host.request("GET", "/metrics").value().get("raft_cache_lease") for host in hosts)
+def read_metrics(host: Host) -> dict[str, float]:
+    """Return the metrics of the host's member that have no labels."""
+    return host.request("GET", "/metrics").value()
+
+
+def has_lease(host: Host) -> bool:
+    """Return whether the host's member holds a lease."""
+    return bool(read_metrics(host).get("raft_cache_lease"))
 
 
 def take_leases(hosts: Hosts) -> None:
-    """Read on every host until all members hold leases. They keep them for some seconds."""
+    """Read one session on every host until all members hold leases, which last some seconds."""
 
     def read_and_check() -> bool:
         for host in hosts:
-            host.request("GET", "/once/get").value()
-        return have_leases(hosts)
+            time_steps(host, [("get", 0)] * 10)
+        return all(map(has_lease, hosts))
 
     wait_until(read_and_check, "a lease for every member")

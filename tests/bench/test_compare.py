@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+from argparse import Namespace
 from collections.abc import Sequence
+from unittest.mock import Mock
 
 import pytest
 
+from bench import compare
+from bench.figures import failover, flush, snapshot
+from bench.figures.figure import Figure
 from bench.figures.stalls import chance
-from bench.peers.base import TRIES_MAX, FailedSampleError, Load, Sample, sample
+from bench.peers.base import TRIES_MAX, FailedSampleError, Load, MissingPeerError, Sample, sample
 
 LOAD = Load(clients=1, seconds=0.1, size=64)
 
@@ -38,6 +43,24 @@ def test_fishers_exact_test_tells_chance_from_a_difference() -> None:
     assert chance(3, 1, 4) == pytest.approx(17 / 70)
     assert chance(4, 0, 4) == pytest.approx(1 / 70)
     assert chance(0, 4, 4) == 1
+
+
+def test_a_figure_that_crashes_is_named_and_fails_the_run_after_the_others(tmp_path, monkeypatch):
+    monkeypatch.setattr(compare, "RESULTS", tmp_path)
+    monkeypatch.setattr(compare, "MAIN_TABLES", ())
+    monkeypatch.setattr(compare, "MAIN_FIGURES", ("flush", "snapshot", "failover"))
+    for module, outcome in (
+        (flush, KeyError("rate")),
+        (snapshot, MissingPeerError("Go is not installed")),
+        (failover, Figure("Failover", [], table=[["fault"], ["killed"]])),
+    ):
+        monkeypatch.setattr(module, "measure_briefly", Mock(side_effect=[outcome]), raising=False)
+    with pytest.raises(SystemExit, match=r"parts failed.*: flush$"):
+        compare.main(Namespace(main=True, quick=True, only="", directory=None))
+    text = (tmp_path / "performance.md").read_text()
+    assert "| killed |" in text
+    assert "Not measured: flush. It failed with KeyError('rate')." in text
+    assert "Not measured: snapshot. Go is not installed." in text
 
 
 def test_a_sample_in_which_leadership_was_lost_is_taken_again_and_named() -> None:

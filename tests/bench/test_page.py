@@ -6,6 +6,8 @@ from pathlib import Path
 
 from bench import compare, page, report
 from bench.figures.figure import Figure, summary
+from bench.pairs import Comparison, Run
+from bench.peers.base import Load, Sample
 
 PAGE = Path(__file__).parents[2] / "docs" / "performance.md"
 
@@ -24,7 +26,7 @@ def test_plain_python_stands_beside_the_compiled_package() -> None:
         row("one", "interpreted", 1, 4),
     ]
     killed = summary("killed", "ms", [0.25, 0.5, 90], {"Go": [1700.4], "etcd": []})
-    text = page.markdown(rows, [killed], {})
+    text = page.markdown({"rates": {"rows": rows}, "figure": {"summary": [killed]}})
     assert page.machine() in text
     assert "| both | 1 / 64 | 0.50 / 2.00 | 1.00 / 3.00 |\n| one | 1 | 4.00 | not built |\n" in text
     assert "| killed | 0.50 ms | Go 1,700 ms |\n" in text
@@ -37,7 +39,7 @@ def test_a_follower_stands_beside_the_leader_and_a_missing_peer_is_named() -> No
         {**row("route", "interpreted", 64, 2), "p99_ratio": 1.1},
         {**row("route", "interpreted", 64, 1, on_follower=True), "p99_ratio": 1.2},
     ]
-    text = page.markdown(rows, [], {"replicas": "Redis is too old"})
+    text = page.markdown({"route": {"rows": rows}, "replicas": {"why": "Redis is too old"}})
     assert (
         "| route | 1 | 0.50 / 0.25 | not built |\n| route | 64 | 2.00 / 1.00 | not built |\n"
         "| its p99 (lower is better) | 64 | 1.10 / 1.20 | not built |\n"
@@ -61,6 +63,36 @@ def test_a_figure_can_have_a_table_of_its_own(tmp_path) -> None:
     sections.add(report.figure("figure", Figure("A figure", [], table=[["a", "b"], ["1", "2"]])))
     sections.write()
     assert "| a | b |\n|---|---|\n| 1 | 2 |\n" in (tmp_path / "performance.md").read_text()
+
+
+def test_the_page_begins_with_calls_and_idle_costs_and_has_one_table_of_failovers() -> None:
+    sections = {
+        "queues": {"table": [["queue"], ["drain"]], "calls": [["enqueue"]], "missing": ["a peer"]},
+        "lease_faults": {"table": [["fault"], ["holder"]]},
+        "failover": {"table": [["fault"], ["leader"]]},
+        "idle": {"table": [["idle"], ["member"]]},
+    }
+    lines = page.markdown(sections).splitlines()
+    rows = [line.strip("| ") for line in lines if line.startswith("| ")]
+    assert rows[1:] == ["enqueue", "idle", "member", "fault", "leader", "holder", "queue", "drain"]
+    assert lines[-1] == "Not measured in queues: a peer."
+
+
+def test_a_usual_call_has_the_milliseconds_of_plain_python() -> None:
+    def runs(rate: float) -> list[Run]:
+        return [Run(Sample(rate, 1, 2), (), (), 0)]
+
+    rows = [
+        Comparison("set", build, "Redis", Load(1, 1, 64, on_follower), 1, runs(rate), runs(8000))
+        for build, on_follower, rate in (
+            ("interpreted", False, 2000),
+            ("compiled", False, 4000),
+            ("interpreted", True, 500),
+            ("compiled", True, 1000),
+        )
+    ]
+    text = page.markdown({"set": report.rates("set", rows, is_usual_call=True).data})
+    assert "| set | 0.50 | 2.0 | 0.12 |\n" in text
 
 
 def test_the_page_has_each_main_row() -> None:

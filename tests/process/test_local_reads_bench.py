@@ -5,17 +5,30 @@ from pathlib import Path
 import pytest
 
 from bench.figures import lease_faults, local_reads
+from bench.figures.local_reads import Batch, Lookups, Round
+from bench.peers import session_loads
 from bench.peers.base import MissingPeerError
 
 pytestmark = pytest.mark.process
 
 
-def test_a_ratio_compares_the_rates_of_the_same_round() -> None:
-    rounds = local_reads.Rounds([10, 20, 100], [60, 80, 500], disturbed=1)
-    line = rounds.line("get", 5)
+@pytest.mark.parametrize(("goal", "is_met"), [(4.9, True), (5.1, False), (None, None)])
+def test_a_ratio_compares_the_total_times_of_the_same_round(goal, is_met) -> None:
+    rounds = [
+        Round("get", goal, [Batch(1, 10e-6, 60e-6)], hit_share=1),
+        Round("get", goal, [Batch(1, 50e-6, 80e-6), Batch(2, 10e-6, 160e-6)], hit_share=0.9),
+        Round("get", goal, [Batch(1, 100e-6, 500e-6)], hit_share=0),
+    ]
+    line, row = local_reads.summarize(rounds)
     assert line.measured.startswith("5 times (4-6, n=3)")
-    assert "a lease was missing" in line.measured
-    assert (line.met, rounds.line("get", 6).met) == (True, False)
+    assert line.met is is_met
+    assert row == ["get", "90 %", "20", "80", "5.00"]
+
+
+def test_a_read_that_bypasses_shared_memory_is_no_hit_and_a_second_look_counts() -> None:
+    before = Lookups(hits=100, misses=10)
+    assert Lookups(105, 10).share_since(before, reads=10) == 0.5
+    assert Lookups(115, 15).share_since(before, reads=10) == 0.75
 
 
 def test_a_second_stall_misses_the_goal_even_if_it_is_short() -> None:
@@ -30,7 +43,16 @@ def test_a_quick_run_has_every_row(tmp_path: Path) -> None:
         table = local_reads.measure(True, tmp_path).table
     except MissingPeerError as error:
         pytest.skip(str(error))
-    assert [row[0] for row in table[1:-1]] == [row.title for row in local_reads.ROWS.values()]
+    loads = (
+        *session_loads.SESSION_LOADS,
+        *session_loads.FRAMEWORK_LOADS,
+        session_loads.AFTER_RESTART,
+        session_loads.WRITES,
+    )
+    titles = {row[0] for row in table}
+    assert titles >= {load.title for load in loads}
+    assert sum("ms apart" in title for title in titles) == len(session_loads.DISTANT_LOADS)
+    assert "a quiet host, one read every second" in titles
 
 
 @pytest.mark.soak

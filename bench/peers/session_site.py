@@ -18,6 +18,8 @@ Step: TypeAlias = tuple[str, *tuple[int, ...]]
 """The name of a step of `session_app`, and its arguments."""
 
 _SESSIONS_PER_CALL: Final = 1000
+_LEASE_WAIT_SECONDS: Final = 60.0
+"""A member that has delayed writes may get no lease for half of this time."""
 
 
 @contextmanager
@@ -83,4 +85,4 @@ def take_leases(hosts: Hosts) -> None:
             time_steps(host, [("get", 0)] * 10)
         return all(map(has_lease, hosts))
 
-    wait_until(read_and_check, "a lease for every member")
+    wait_until(read_and_check, "a lease for every member", _LEASE_WAIT_SECONDS)

@@ -3,6 +3,7 @@
 import asyncio
 import subprocess
 import sys
+import weakref
 from concurrent.futures import ThreadPoolExecutor
 
 import httpx
@@ -24,8 +25,9 @@ from rafthttp.contrib.options import (
 )
 from rafthttp.host.protocol.messages import Supervision
 from rafthttp.node.member_process.own_port import OwnPort
-from rafthttp.node.web.failed_requests import Visit, visiting
+from rafthttp.node.web.failed_requests import Visit
 from rafthttp.node.web.wsgi_errors import WsgiErrorAnswers
+from rafthttp.raft.support.effects import note_effect
 
 SECRET = "postgres://shop:password@db"
 BROWSER = {"Accept": "text/html,application/xhtml+xml,*/*;q=0.8"}
@@ -146,11 +148,22 @@ async def test_a_handler_of_all_exceptions_gets_no_details_to_show():
 
 async def test_a_task_that_outlives_its_request_keeps_nothing_for_each_command():
     async with Node(Bank) as node:
-        with visiting(visit := Visit()):
+        with (visit := Visit()):
             for _ in range(3):
                 await node.call(Bank.pay)
     assert visit.are_possible
     assert not visit._under_way
+
+
+def test_a_request_counts_for_the_one_around_it_and_does_not_keep_it_alive():
+    outer = Visit()
+    inner = Visit()
+    with outer, inner:
+        note_effect()
+    assert outer.are_possible
+    reference = weakref.ref(outer)
+    del outer
+    assert reference() is None
 
 
 async def test_a_command_of_middleware_after_the_error_counts():

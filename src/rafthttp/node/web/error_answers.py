@@ -17,7 +17,6 @@ from rafthttp.node.web.failed_requests import (
     Answer,
     Visit,
     current_visit,
-    visiting,
     wants_page,
     watch_frameworks,
 )
@@ -98,39 +97,55 @@ class ErrorAnswers:
             await self.app(scope, receive, send)
             return
         visit = Visit()
-        has_begun = is_replaced = False
-
-        async def send_or_replace(message: MutableMapping[str, Any]) -> None:
-            nonlocal has_begun, is_replaced
-            if message["type"] == "http.response.start":
-                has_begun = True
-                if (answer := visit.correction(message["status"])) is not None:
-                    is_page = _wants_page(scope)
-                    keeps_body = is_page and message["status"] == 500
-                    is_replaced = not keeps_body
-                    await _begin(answer, message.get("headers", ()), is_page, keeps_body, send)
-                    return
-            if not is_replaced:
-                await send(message)
-
+        reply = _Reply(visit, scope, send)
         scope[_VISIT] = True
         try:
-            with visiting(visit):
-                await self.app(scope, receive, send_or_replace)
+            with visit:
+                await self.app(scope, receive, reply.send_or_replace)
         except (RaftError, RuntimeError) as raised:
             error = raised.__cause__ if raised.args == (_WRAPPED,) else raised
-            if has_begun or not isinstance(error, RaftError):
+            if reply.has_begun or not isinstance(error, RaftError):
                 raise
             if self._site is None or not _wants_page(scope):
                 await _begin(visit.answer(error), (), _wants_page(scope), False, send)
             else:
                 from starlette.requests import Request
 
-                with visiting(visit):
+                with visit:
                     page = await answer_error((self._site,), Request(scope, receive), error)
                 await page(scope, receive, send)
         finally:
             scope.pop(_VISIT, None)
+
+
+class _Reply:
+    """The response to one request.
+
+    A closure would be five more objects that the garbage collector scans while the request waits.
+
+    Attributes:
+        has_begun: whether the application has sent the head of a response.
+    """
+
+    def __init__(self, visit: Visit, scope: Scope, send: Send) -> None:
+        self.has_begun = False
+        self._is_replaced = False
+        self._visit = visit
+        self._scope = scope
+        self._send = send
+
+    async def send_or_replace(self, message: MutableMapping[str, Any]) -> None:
+        """Send a message of the application, unless the answer to an error replaces it."""
+        if message["type"] == "http.response.start":
+            self.has_begun = True
+            if (answer := self._visit.correction(message["status"])) is not None:
+                is_page = _wants_page(self._scope)
+                keeps_body = is_page and message["status"] == 500
+                self._is_replaced = not keeps_body
+                await _begin(answer, message.get("headers", ()), is_page, keeps_body, self._send)
+                return
+        if not self._is_replaced:
+            await self._send(message)
 
 
 def _wants_page(scope: Scope) -> bool:

@@ -9,9 +9,6 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
-from contextvars import ContextVar
 from typing import Final, NamedTuple
 
 from rafthttp.http.details import ERROR_ID_HEADER, logged_id
@@ -67,6 +64,9 @@ class Answer(NamedTuple):
 class Visit(Effects):
     """One request to the application.
 
+    The commands of a `with` block count for the request, and for one that it is a part of. A
+    request may have several such blocks, one after the other.
+
     Attributes:
         errors: the exceptions that Django or Flask has caught.
     """
@@ -75,6 +75,17 @@ class Visit(Effects):
         super().__init__()
         self.errors: list[BaseException | None] = []
         self._answered: tuple[RaftError, Answer] | None = None
+
+    def __enter__(self) -> None:
+        self._token = current_effects.set(self)
+        self.is_served = True
+
+    def __exit__(self, *_: object) -> None:
+        self.is_served = False
+        current_effects.reset(self._token)
+        del self._token  # it refers to the request whose context this one has inherited
+        if (outer := current_effects.get()) is not None and self.are_possible:
+            outer.note()
 
     def answer(self, error: RaftError) -> Answer:
         """Return the answer as of now, and log the error."""
@@ -99,28 +110,9 @@ class Visit(Effects):
         return None
 
 
-_current: Final[ContextVar[Visit | None]] = ContextVar("rafthttp_visit", default=None)
-
-
-@contextmanager
-def visiting(visit: Visit) -> Iterator[None]:
-    """Count the commands of a block for a request, and for one that it is a part of."""
-    outer = current_effects.get()
-    token, effects_token = _current.set(visit), current_effects.set(visit)
-    visit.is_served = True
-    try:
-        yield
-    finally:
-        visit.is_served = False
-        current_effects.reset(effects_token)
-        _current.reset(token)
-        if outer is not None and visit.are_possible:
-            outer.note()
-
-
 def current_visit() -> Visit:
     """Return the current request. If nothing has counted its commands, it may have had some."""
-    if (visit := _current.get()) is None:
+    if not isinstance(visit := current_effects.get(), Visit):
         visit = Visit()
         visit.note()
     return visit

@@ -14,7 +14,6 @@ from rafthttp.http.details import ERROR_ID_HEADER
 from rafthttp.node.web.failed_requests import (
     Visit,
     current_visit,
-    visiting,
     wants_page,
     watch_frameworks,
 )
@@ -65,7 +64,7 @@ class WsgiErrorAnswers:
         def answering(pieces: Generator[bytes]) -> Iterable[bytes]:
             try:
                 while True:
-                    with visiting(visit):  # the web server's own code runs between two pieces
+                    with visit:  # the web server's own code runs between two pieces
                         piece = next(pieces, None)
                     if piece is None or replacement:
                         break
@@ -77,7 +76,7 @@ class WsgiErrorAnswers:
                 pieces.close()
 
         try:
-            with visiting(visit):
+            with visit:
                 response = self._app(environ, start_or_replace)
         except RaftError as error:
             return [answer_raised(error)]

@@ -124,8 +124,10 @@ class Broker:
         ) as process:
             try:
                 yield process.pid
-                process.terminate()
-                process.wait(_WAIT_SECONDS)
+                # A warm shutdown takes seconds. Only our members give tasks to a killed worker.
+                if self._variables["QUEUE_BROKER"].startswith("rafthttp:"):
+                    process.terminate()
+                    process.wait(_WAIT_SECONDS)
             finally:
                 with suppress(ProcessLookupError):
                     os.killpg(process.pid, signal.SIGKILL)
@@ -136,7 +138,7 @@ class Broker:
         sent = self.produce(tasks)
         with self.worker():
             begun = self.begun(sent)
-            single = self.produce(tasks // 20, pause=0.02)
+            single = self.produce(tasks // 40, pause=0.02)
             delays = [at - single[text] for text, at in self.begun(single).items()]
         enqueue_seconds = [later - earlier for earlier, later in pairwise(sent.values())]
         return Round(
@@ -300,7 +302,7 @@ def _hand_out(what: str, few: HandOuts, many: HandOuts, rounds: int) -> Line:
 
 def measure(quick: bool, directory: Path | None) -> Figure:
     """Run all of it. A peer that is not installed is named, and left out."""
-    rounds, tasks, waiting = (1, 200, 10_000) if quick else (3, 1000, 100_000)
+    rounds, tasks, waiting = (1, 200, 10_000) if quick else (3, 800, 100_000)
     missing = []
     with tempfile.TemporaryDirectory(dir=directory, prefix="bench-") as name, ExitStack() as stack:
         brokers = {OURS: _start_members(stack, Path(name))}

@@ -35,6 +35,7 @@ def table():
 def small_table(monkeypatch):
     """Return a table with 16 blocks of 2 KiB, in which a record over 256 bytes is large."""
     monkeypatch.setattr(tables, "_BLOCKS", 16)
+    monkeypatch.setattr(tables, "_SWEEP_RECORDS_MAX", 2)
     monkeypatch.setattr(tables, "RECORD_BYTES_MAX", 2048)
     monkeypatch.setattr(blocks, "BLOCK_BYTES", 2048)
     monkeypatch.setattr(blocks, "_SMALL_BYTES_MAX", 256)

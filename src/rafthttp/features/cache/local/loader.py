@@ -16,7 +16,7 @@ _KEYS_MAX: Final = 1 << 18
 """Only so many of a namespace's newest keys are loaded. That is more sessions than the table
 holds, and listing them takes a few milliseconds."""
 _STEP_COST: Final = 256
-"""A step ends at this cost (`cost_of`), after about a millisecond."""
+"""A step ends at this cost (`cost_of`), after one or two milliseconds."""
 _PAUSE_SECONDS: Final = 0.001
 _RETRY_SECONDS: Final = 0.02
 """The loader waits this long if all its work depends on entries that are not applied."""

@@ -17,8 +17,11 @@ from rafthttp.raft.leasing import Leases
 from rafthttp.raft.runtime.clock import boot_ns
 
 _PERIOD_NS: Final = 20_000_000
-_WRITES_COST: Final = 128
+_WRITES_COST: Final = 100
 """Writes may have this cost (`cost_of`) in a period, which is a few percent of its time."""
+_BULK_KEYS_MIN: Final = 16
+_BULK_PERIOD_NS: Final = 200_000_000
+"""Writes of many keys have their own, longer period: copying would double their work per key."""
 _MISSES_COST: Final = READ_KEYS_MAX
 """Misses may have this cost in a period: that of one read with the most keys, or the most bytes."""
 
@@ -26,9 +29,10 @@ _MISSES_COST: Final = READ_KEYS_MAX
 class _Allowance:
     """Copies keys up to a cost in each period, so that the table does not slow writes."""
 
-    def __init__(self, copier: Copier, cost: int, *, is_read: bool) -> None:
+    def __init__(self, copier: Copier, cost: int, period_ns: int, *, is_read: bool) -> None:
         self._copier = copier
         self._cost = cost
+        self._period_ns = period_ns
         self._is_read = is_read
         self._left = 0
         self._renewal_ns = 0
@@ -38,7 +42,7 @@ class _Allowance:
         now_ns = boot_ns()
         if now_ns >= self._renewal_ns:
             self._left = self._cost
-            self._renewal_ns = now_ns + _PERIOD_NS
+            self._renewal_ns = now_ns + self._period_ns
         copier = self._copier
         if self._left <= 0 or not copier.is_ready(namespace):
             return False
@@ -67,8 +71,9 @@ class Mirror:
         self.table = table
         self.loader = Loader(state, table, copier)
         self._state = state
-        self._writes = _Allowance(copier, _WRITES_COST, is_read=False)
-        self._misses = _Allowance(copier, _MISSES_COST, is_read=True)
+        self._writes = _Allowance(copier, _WRITES_COST, _PERIOD_NS, is_read=False)
+        self._bulk_writes = _Allowance(copier, _WRITES_COST, _BULK_PERIOD_NS, is_read=False)
+        self._misses = _Allowance(copier, _MISSES_COST, _PERIOD_NS, is_read=True)
         self._changes: list[tuple[str, Collection[str] | None]] = []
         """These calls of `on_changed` wait for the end of the applier's batch."""
         self._loop = asyncio.get_running_loop()
@@ -109,5 +114,6 @@ class Mirror:
             if keys is None:
                 self.loader.load(namespace)
             else:
-                is_copied = self._writes.copy(namespace, keys)
+                allowance = self._writes if len(keys) < _BULK_KEYS_MIN else self._bulk_writes
+                is_copied = allowance.copy(namespace, keys)
                 self.loader.note_write(namespace, len(keys), is_copied)

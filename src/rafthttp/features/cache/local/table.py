@@ -61,6 +61,8 @@ _TAGS_AT: Final = _EPOCHS_AT + _EPOCHS * _WORD_BYTES
 _LOCATIONS_AT: Final = _TAGS_AT + _SLOTS * _WORD_BYTES
 _RECORDS_AT: Final = _LOCATIONS_AT + _SLOTS * _LOCATION_BYTES
 _BLOCKS: Final = (SIZE_BYTES - _RECORDS_AT) // BLOCK_BYTES
+_SWEEP_RECORDS_MAX: Final = 1024
+"""Freeing this many records takes one or two milliseconds."""
 
 Memory: TypeAlias = mmap.mmap | bytes
 NO_TABLE: Final = bytes(_HEAD_BYTES)
@@ -240,15 +242,17 @@ class Table:
             self._unswept.update(dict.fromkeys(self._blocks.numbers_in_use()))
 
     def sweep(self) -> bool:
-        """Free the room of cleared namespaces in one block, or return False if none is left."""
+        """Free some room of cleared namespaces, or return False if none is left."""
         if not self._unswept:
             return False
         number = next(iter(self._unswept))
-        del self._unswept[number]
         epochs = set(self._epochs.values())
-        for slot in self._blocks.slots_in(number):
-            if self._slot_epochs[slot] not in epochs:
-                self._free(slot)
+        slots = self._blocks.slots_in(number)
+        cleared = [slot for slot in slots if self._slot_epochs[slot] not in epochs]
+        for slot in cleared[:_SWEEP_RECORDS_MAX]:
+            self._free(slot)
+        if len(cleared) <= _SWEEP_RECORDS_MAX:
+            del self._unswept[number]
         return True
 
     def clear(self) -> None:

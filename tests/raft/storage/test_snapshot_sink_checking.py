@@ -88,3 +88,12 @@ def test_a_snapshot_is_given_up_if_no_thread_can_check_it(sink, tmp_path, monkey
     with pytest.raises(StorageError, match="no new thread"):
         sink.read_back()
     assert_is_given_up(sink, tmp_path)
+
+
+def test_a_check_that_fails_after_the_flush_has_ended_still_counts(sink, tmp_path, monkeypatch):
+    """The check runs as late as it can: when the sink waits for it."""
+    monkeypatch.setattr(snapshot_state, "run_on_thread", lambda check, _: check)
+    monkeypatch.setattr(snapshot_state, "open_whole", raising(OSError(errno.EIO, "unreadable")))
+    with pytest.raises(StorageError, match="unreadable"):
+        sink.read_back().close()
+    assert_is_given_up(sink, tmp_path)

@@ -30,7 +30,7 @@ from itertools import count, pairwise, product
 from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeAlias
 
-from bench.figures.figure import Figure, Line, main, spread, times_line
+from bench.figures.figure import Figure, Line, call_row, main, spread, times_line
 from bench.peers.base import MissingPeerError
 from bench.peers.rabbitmq import RabbitMQ
 from bench.peers.seats import start_redis
@@ -75,7 +75,7 @@ class _Row(NamedTuple):
 
 _ROWS: Final = (
     _Row("enqueued_a_second", "one producer enqueues", "a second", {"RabbitMQ": 1, "Redis": 0.35}),
-    _Row("enqueue_ms", "one enqueue takes", "ms", {}),
+    _Row("enqueue_ms", "the median enqueue takes", "ms", {}),
     _Row("drained_a_second", "a worker drains", "a second", {"RabbitMQ": 1.5, "Redis": 1.5}),
     _Row("begin_ms", "a task begins after", "ms", {"Redis": 2}),
 )
@@ -245,6 +245,20 @@ def make_table(found: Rounds) -> list[list[str]]:
     return table
 
 
+def make_call_row(found: Rounds) -> list[str]:
+    """Return the mean times of an enqueue, as a row of `Figure.calls`."""
+
+    def times_ms(results: list[Round]) -> list[float]:
+        return [1000 / result.enqueued_a_second for result in results]
+
+    return call_row(
+        "Celery enqueues a task",
+        leader_ms=times_ms(found[OURS]["leader"]),
+        follower_ms=times_ms(found[OURS]["follower"]),
+        redis_ms=times_ms(found["Redis"]["leader"]) if "Redis" in found else [],
+    )
+
+
 def _join_medians(values_by_role: list[list[float]]) -> str:
     medians = map(statistics.median, values_by_role)
     return " / ".join(f"{median:,.0f}" if median >= 10 else f"{median:.2f}" for median in medians)
@@ -319,7 +333,7 @@ def measure(quick: bool, directory: Path | None) -> Figure:
     lines.append(_hand_out(what, HandOuts(1000, 1), HandOuts(waiting, 1), 3 * rounds))
     what = "a hand-out with 1,000 consumers, against 10"
     lines.append(_hand_out(what, HandOuts(0, 10), HandOuts(0, 1000), 3 * rounds))
-    return Figure("Queues", lines, missing, table=make_table(found))
+    return Figure("Queues", lines, missing, table=make_table(found), calls=[make_call_row(found)])
 
 
 if __name__ == "__main__":

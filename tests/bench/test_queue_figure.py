@@ -43,6 +43,12 @@ def test_the_table_compares_each_role_with_the_same_role_of_a_peer():
     }
 
 
+def test_the_time_of_an_enqueue_is_reported_with_and_without_peers():
+    row = queues.make_call_row(_ROUNDS)
+    assert [float(cell) for cell in row[1:]] == [1, 2, 0.5]
+    assert queues.make_call_row({queues.OURS: _ROUNDS[queues.OURS]})[:3] == row[:3]
+
+
 def test_a_low_rate_and_a_long_time_miss_their_goals():
     missed = [line for line in queues.compare_with_peers(_ROUNDS) if line.met is False]
     assert [(line.goal, *line.data["ratios"]) for line in missed] == [

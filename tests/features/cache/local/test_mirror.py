@@ -11,6 +11,7 @@ from rafthttp import Node
 from rafthttp.features.cache.feature import CacheFeature
 from rafthttp.features.cache.local import keeper, loader, mirror
 from rafthttp.features.cache.local.table import Table, find
+from rafthttp.features.cache.operations import Fetch
 from rafthttp.features.cache.records import NEVER
 from rafthttp.features.cache.state import CacheState
 
@@ -155,3 +156,15 @@ async def test_a_table_without_a_reader_is_freed_until_one_comes(tmp_path, monke
         await until(lambda: keeper_of(node).table is None)
         table = keeper_of(node).open()
         await until(lambda: has(table, "n", "k"))
+
+
+@pytest.mark.parametrize(("count", "size"), [(200, 5000), (100, 10_000), (1, 1_000_000)])
+async def test_one_miss_adds_a_whole_read_of_a_megabyte(tmp_path, monkeypatch, count, size):
+    monkeypatch.setattr(mirror, "boot_ns", lambda: 0)
+    async with Node(Empty, data_dir=tmp_path) as node:
+        table = await load(node, "n")
+        keys = KEYS[:count]
+        await node.cache.namespace("n").set_many(dict.fromkeys(keys, bytes(size)))
+        table.clear()
+        keeper_of(node).fill(Fetch("n", KEYS[-20:]), Fetch("n", keys))
+        assert has(table, "n", keys)

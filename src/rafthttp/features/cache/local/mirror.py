@@ -23,7 +23,7 @@ _BULK_KEYS_MIN: Final = 16
 _BULK_PERIOD_NS: Final = 200_000_000
 """Writes of many keys have their own, longer period: copying would double their work per key."""
 _MISSES_COST: Final = READ_KEYS_MAX
-"""Misses may have this cost in a period: that of one read with the most keys, or the most bytes."""
+"""Misses may have this many keys in a period, and this cost for their bytes: the largest read."""
 
 
 class _Allowance:
@@ -35,6 +35,7 @@ class _Allowance:
         self._period_ns = period_ns
         self._is_read = is_read
         self._left = 0
+        self._keys_left = 0
         self._renewal_ns = 0
 
     def copy(self, namespace: str, keys: Iterable[str]) -> bool:
@@ -42,6 +43,7 @@ class _Allowance:
         now_ns = boot_ns()
         if now_ns >= self._renewal_ns:
             self._left = self._cost
+            self._keys_left = self._cost
             self._renewal_ns = now_ns + self._period_ns
         copier = self._copier
         if self._left <= 0 or not copier.is_ready(namespace):
@@ -50,9 +52,12 @@ class _Allowance:
         for key in keys:
             record = copier.record_of(namespace, key)
             cost = min(cost_of(record), self._cost)
-            if cost > self._left:
+            if self._is_read:
+                cost -= 1  # only the bytes count, or a large read would never get all its keys
+            if cost > self._left or self._keys_left == 0:
                 return False
             self._left -= cost
+            self._keys_left -= 1
             if not copier.copy(namespace, key, record, is_read=self._is_read):
                 is_complete = False
         return is_complete

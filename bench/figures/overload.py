@@ -20,6 +20,7 @@ import json
 import subprocess
 import tempfile
 import urllib.request
+from collections.abc import Iterable
 from contextlib import AsyncExitStack, closing, suppress
 from functools import partial
 from pathlib import Path
@@ -63,6 +64,12 @@ CASES: Final = {
     "1 MiB from 300 threads": Case("Client", 1 << 20, 8, 0, threads=300),
     "128 KiB from 200 clients": Case("Client", 128 << 10, 8, 1 << 20, threads=200, clients=200),
 }
+_MAIN_CASES: Final = (
+    "1 KiB through `Node`",
+    "128 KiB through `Client`",
+    "1 MiB from 300 threads",
+    "128 KiB from 200 clients",
+)
 HEADS: Final = (
     "stored, of the best rate",
     "rest refused within 1 s",
@@ -197,20 +204,20 @@ def _row(case: str, found: dict[str, Any]) -> list[str]:
 
 def measure(quick: bool, directory: Path | None) -> Figure:
     """Measure small and large values, through `Node` and through a client."""
-    return _measure(4 if quick else 30, directory)
+    return _measure(CASES, 4 if quick else 30, directory)
 
 
 def measure_briefly(quick: bool, directory: Path | None) -> Figure:
-    """Measure the same cases with a shorter overload."""
-    return _measure(4 if quick else 10, directory)
+    """Measure fewer cases, among them the hardest, with a shorter overload."""
+    return _measure(_MAIN_CASES, 4 if quick else 10, directory)
 
 
-def _measure(seconds: float, directory: Path | None) -> Figure:
+def _measure(names: Iterable[str], seconds: float, directory: Path | None) -> Figure:
     lines: list[Line] = []
     table = [[f"{seconds:g} s of overload", *HEADS]]
-    for name, case in CASES.items():
+    for name in names:
         with tempfile.TemporaryDirectory(prefix="bench-", dir=directory) as root:
-            found = asyncio.run(run_case(Path(root), case, seconds))
+            found = asyncio.run(run_case(Path(root), CASES[name], seconds))
         lines += lines_of(name, found)
         table.append(_row(name, found))
     return Figure("Ten times the load that can be stored", lines, table=table)

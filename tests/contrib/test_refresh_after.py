@@ -119,13 +119,22 @@ def test_each_form_of_set_is_left_out_and_returns_the_usual_result(writes):
     assert writes(lambda: of_django.set("a", LOGIN))
 
 
+def test_blocking_and_async_calls_know_the_same_pending_writes():
+    cluster = cachelib.Cache("secret")._cluster
+    assert cluster.blocking._pending is cluster.on_loop._pending
+
+
 def test_without_local_reads_every_set_writes(writes):
     options = {"local_reads": False, "refresh_after": timedelta(minutes=1)}
     of_django = django.Cache("", {"OPTIONS": options})
     of_flask = cachelib.Cache("secret", **options)
-    for _ in range(3):
-        assert writes(lambda: of_django.set("a", 1))
-        assert writes(lambda: of_flask.set("a", 1))
+    local_django = django.Cache("", {"OPTIONS": {"REFRESH_AFTER": 60}})
+    local_flask = cachelib.Cache("secret", refresh_after=60)
+    # The table must show the value under a lease, or any set would write.
+    wait_until(lambda: not writes(lambda: local_django.set("a", 1)), "a set is left out")
+    assert writes(lambda: of_django.set("a", 1))
+    wait_until(lambda: not writes(lambda: local_flask.set("a", 1)), "a set is left out")
+    assert writes(lambda: of_flask.set("a", 1))
 
 
 @pytest.mark.parametrize("local_reads", [True, False])

@@ -134,6 +134,13 @@ async def test_a_set_follows_a_write_of_unknown_outcome(monkeypatch, error):
     assert not await host.writes(host.cache.set("k", "same"))
 
 
+async def test_all_handles_of_a_client_know_the_same_pending_writes():
+    async with Node(Empty) as node, AsyncClient(node) as on_loop:
+        with Client(node) as blocking:
+            for client in (on_loop, blocking):
+                assert refreshing(client.cache)._pending is client.internals.own_writes.pending
+
+
 def test_the_option_is_read_as_people_type_it():
     def read(given):
         return requests.Requests.of("n", None, True, given).refresh_after_ns

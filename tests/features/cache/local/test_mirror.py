@@ -103,6 +103,8 @@ async def test_the_rest_of_a_burst_of_writes_is_loaded_afterwards(tmp_path, adde
         await node.cache.namespace("n").set_many(dict.fromkeys("abc", 1))
         await until(lambda: has(table, "n", [*KEYS, *"abc"]))
         assert added.count("k") == 1
+        # A write adds its keys in their order, and the loader begins with the newest.
+        assert added.index(KEYS[0]) < added.index(KEYS[-1]) < added.index(KEYS[-2])
 
 
 async def test_a_clear_spares_other_namespaces_and_frees_its_room(tmp_path, added):

@@ -131,7 +131,7 @@ class Feature:
         raise NotImplementedError
 
     def member_status(self) -> dict[str, Any]:
-        """Return what operators should see of this member in particular, as JSON has it."""
+        """Return this member's own status for operators. Its values must be encodable as JSON."""
         return {}
 
     def with_members(self, summary: Any, statuses: Mapping[str, object], /) -> Any:

@@ -24,7 +24,10 @@ class PendingWrites:
         self._latest: dict[str, Change] = {}
         """For each key of any namespace, this is the last change that began, until it ends."""
         self._barrier: Change | None = None
-        """This `Clear` or failed change counts for all keys, until a later one is answered."""
+        """This `Clear` or failed change may affect any key, so no `set` is left out.
+
+        It is reset by the answer to that `Clear`, or to any change that began later.
+        """
 
     def may_change(self, keys: Iterable[str]) -> bool:
         """Return whether an earlier write may still change one of these keys."""

@@ -76,7 +76,7 @@ class CacheSummary(Struct, frozen=True):
         size_bytes: likewise.
         evictions: likewise.
         listed: the first 100: those with evictions, then the others, each the largest first.
-        local_reads: of each member; empty if the cluster has none.
+        local_reads: one item for each member; empty if the cluster uses no local reads.
     """
 
     total: int

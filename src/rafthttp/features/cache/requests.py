@@ -120,7 +120,7 @@ class Refresh(Request[_T]):
         return (self._convert([True] * len(values)),)
 
     def _may_keep(self, deadline_ns: int, earliest_ns: int, latest_ns: int) -> bool:
-        """Return whether a deadline may stay, at whichever time in this range the log is.
+        """Return whether a deadline may stay, for every time of the log in the given range.
 
         Deadlines are times of the log, so the date of this host must not decide.
         """

@@ -17,13 +17,16 @@ from rafthttp.state.machine import command
 
 
 class Watcher(Protocol):
-    """Learns from running commands what happens to shared namespaces. None means all keys."""
+    """Receives the changes of shared namespaces, while the command that makes them still runs.
+
+    If `keys` is None, the call concerns the whole namespace.
+    """
 
     def on_dropped(self, namespace: str, keys: Collection[str] | None) -> None:
-        """Take keys that were evicted, or removed after their deadline."""
+        """Handle the removal of keys that were evicted, or have expired."""
 
     def on_changed(self, namespace: str, keys: Collection[str] | None) -> None:
-        """Take the keys that a change has named, or a namespace that has become shared."""
+        """Handle the keys that a change has named, or a namespace that has just become shared."""
 
 
 class CacheState(Expiring, FeatureState):

@@ -20,7 +20,7 @@ from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.types import Index, ServerID
 
 _FREE_NS: Final = 10_000_000
-"""An acknowledgement is timely until so long after the quorum's. Batches alone take 2 ms."""
+"""An acknowledgement is timely if it follows the quorum's within this time. Batching takes 2 ms."""
 _TOLERATED_NS: Final = 15_000_000
 """With the free time before it and the last lease after it, a write waits at most 135 ms."""
 _STALL_NS_MAX: Final = 100_000_000
@@ -98,7 +98,7 @@ class Delays:
         self._accounts: dict[ServerID, _Account] = {}
         self._quorum_ns: list[int] = [now_ns]
         self._quorum_indexes: list[Index] = [commit_index]
-        """What a quorum has had since each of those times."""
+        """A quorum reached each index at the time that has the same position in `_quorum_ns`."""
         self._paused_ns = 0
         self.tick_ns: int | None = None
 

@@ -1,4 +1,4 @@
-"""`Copier`: the only path from the state into the table, open to keys with no pending change."""
+"""`Copier`: copies keys with no pending change from the state. Nothing else adds to the table."""
 
 from __future__ import annotations
 
@@ -60,8 +60,9 @@ class Copier:
     def copy(self, namespace: str, key: str, record: bytes, *, is_read: bool = False) -> bool:
         """Offer a key to the table, or return False if a pending entry may change the key.
 
-        If a reader has asked for the key (`is_read`), the table makes room for it, and also
-        records that it is missing.
+        True does not mean that the table has the key, because the table may be full. If a reader
+        has asked for the key (`is_read`), the table makes room for it. Only then does the table
+        also record that a key does not exist.
         """
         if not self._leases.is_settled(row_of_key(namespace, key)):
             return False

@@ -5,8 +5,9 @@ A lease serves only later reads, and every write waits for its holder. So the me
 - Reads that come together, as those of one request do, are one *visit*.
 - Visits with at most `_IDLE_SECONDS` between them are a *series*, which one lease can serve.
 - After a long series, and after a start, the first visit gets a lease. After a short series, the
-  next one gets a lease only when it has become longer than that.
-- Very many reads get a lease at once, which ends soon after them.
+  next series gets a lease only once it has more visits than the short one had.
+- A series with `BUSY_READS` reads gets a lease even before that, until `_BUSY_SECONDS` after its
+  last report.
 """
 
 from __future__ import annotations

@@ -15,7 +15,7 @@ from rafthttp.raft.support.tasks import post
 
 REPORT_SECONDS: Final = 0.5
 BUSY_READS: Final = 32
-"""This is more than a few requests read, and a busy host reaches it within milliseconds."""
+"""After this many reads, a host counts as busy (`demand.py`). A few requests stay below it."""
 
 
 class Tally(Struct, array_like=True, gc=False):
@@ -26,7 +26,7 @@ class Tally(Struct, array_like=True, gc=False):
         misses: This many calls had to ask a member.
         keys: The answered calls have asked for this many keys.
         missing: This many of the requested keys did not exist.
-        peeks: This many sets have looked whether they must write. They need a lease, too.
+        peeks: This many calls of `set` have checked for an unchanged value, which needs a lease.
     """
 
     hits: int = 0

@@ -7,8 +7,8 @@
     records     a serial number, `name_of` the key, and the record unless the key is missing
 
 It may lose any record. No process takes a lock: what is torn fails its checksum, and is a miss.
-So is a record whose room another one has taken (`blocks.py`). Tags and checksums begin with the
-epoch, so the end of an epoch removes all keys of a namespace at once.
+So is a record whose room another one has taken (`blocks.py`). An *epoch* is a number that seeds
+the tags and checksums of a namespace. So resetting the epoch removes all its keys at once.
 
 A removal must be visible before the member acknowledges it, or publishes a lease or a value that
 follows it. The log's write lies between, with the locks of its thread. A reader computes each
@@ -242,7 +242,7 @@ class Table:
             self._unswept.update(dict.fromkeys(self._blocks.numbers_in_use()))
 
     def sweep(self) -> bool:
-        """Free some room of cleared namespaces, or return False if none is left."""
+        """Free some records of cleared namespaces, or return False if all are freed already."""
         if not self._unswept:
             return False
         number = next(iter(self._unswept))

@@ -5,6 +5,9 @@ history, and a value that is stale for a millisecond fails the check.
 
 A reader that misses waits for its member, and so sees nothing while that is stopped. Therefore each
 host also has a reader of the *quiet key*, which only the test changes, directly after a fault.
+
+Writers also repeat the last `set` of a key, which `REFRESH_AFTER` may leave out. In the history,
+such a call is a write like any other.
 """
 
 from __future__ import annotations
@@ -36,7 +39,7 @@ from harness.waiting import wait_until
 _READS: Final = 40
 """In one request."""
 _READ_PAUSE_SECONDS: Final = 0.004
-_WRITE_PAUSE_SECONDS: Final = 0.025
+_WRITE_PAUSE_SECONDS: Final = 0.015
 """Between the writes of the whole cluster."""
 
 _Calls = Sequence[tuple[Any, ...]]
@@ -47,7 +50,8 @@ class CacheLoad:
 
     Attributes:
         history: one operation for each key of each call. A `delete` writes None.
-        counts: the calls that have succeeded, by method; and those that have `failed`.
+        counts: the calls that have succeeded, by method; those that have `failed`; and the sets
+            that were `left out`.
     """
 
     def __init__(self, hosts: Hosts) -> None:
@@ -62,6 +66,8 @@ class CacheLoad:
         self._clients: list[Future[None]] = []
         self._succeeded: dict[tuple[Host, object], float] = {}
         """When the last successful request of each client began."""
+        self._last_values: dict[str, str] = {}
+        """The value of the last `set` of each key, which a later call may have removed."""
 
     def __enter__(self) -> Self:
         self.change_quiet_key(self._hosts[0])
@@ -106,7 +112,9 @@ class CacheLoad:
 
     def _write(self) -> _Calls:
         key = self._random.choice(self._busy)
-        return self._random.choices([("set", key, _unique()), ("delete", key)], (3, 1))
+        repetition = ("set", key, self._last_values.get(key, _unique()))
+        calls = [("set", key, _unique()), ("delete", key), repetition]
+        return self._random.choices(calls, (3, 1, 4))
 
     def _run(self, host: Host, choose: Callable[[], _Calls], pause: float) -> None:
         while not self._ended.is_set():
@@ -134,6 +142,9 @@ class CacheLoad:
         method, key, *_ = call
         self.counts["failed" if returned is None else method] += 1
         operation = partial(Operation, called=called, returned=returned)
+        if method == "set":
+            self._last_values[key] = call[2]
+            self.counts["left out"] += result is False
         if method in ("set", "delete"):
             value = call[2] if method == "set" else None
             self.history.append(operation(key, Kind.WRITE, value, None))

@@ -12,6 +12,7 @@ from harness.mutants import (
     host_leases,
     membership,
     mirror,
+    refreshes,
     releases,
     replication,
     sessions,
@@ -44,7 +45,7 @@ MUTANTS: Final = (
     ),
     *(
         Mutant(plant.__name__, plant, failing_test=test)
-        for plant, test in (*found_by_tests.BUGS, *mirror.BUGS)
+        for plant, test in (*found_by_tests.BUGS, *mirror.BUGS, *refreshes.BUGS)
     ),
     *(Mutant(plant.__name__, plant, expected_release=found) for plant, found in releases.BUGS),
     *(

@@ -23,7 +23,17 @@ from unittest import mock
 
 from harness.server_simulator.application import Host, Hosts
 from harness.server_simulator.cache import CLOCKS, cluster_state
-from harness.server_simulator.local_reads_ledger import BUSY, CALM, KEYS, NAMESPACES, SMALL, Ledger
+from harness.server_simulator.local_reads_ledger import (
+    BUSY,
+    CALM,
+    KEYS,
+    NAMESPACES,
+    REFRESH_AFTER_SECONDS,
+    SESSIONS,
+    SMALL,
+    Ledger,
+)
+from harness.server_simulator.local_reads_sessions import Sessions
 from harness.server_simulator.loop import PROCESS, VirtualLoop
 from harness.server_simulator.runs import simulated
 from harness.server_simulator.work import CALL_ERRORS, Work
@@ -109,7 +119,9 @@ def has_hit(loop: VirtualLoop, host: Host, name: str, keys: tuple[str, ...]) -> 
 
 def _cache(node: Node, name: str) -> AsyncCache:
     size_max = _SMALL_BYTES_MAX if name == SMALL else None
-    return node.cache.namespace(name, size_max=size_max, local_reads=True)
+    return node.cache.namespace(
+        name, size_max=size_max, local_reads=True, refresh_after=REFRESH_AFTER_SECONDS
+    )
 
 
 async def _call(node: Node, function: Callable[..., None], *args: object) -> None:
@@ -124,6 +136,7 @@ class LocalReads(Work):
         super().__init__(hosts)
         self.ledger = Ledger(hosts.loop, hosts.seen)
         self._numbers = count(1)
+        self._sessions = Sessions(hosts, self._rng, self.ledger, self._numbers)
 
     @contextmanager
     def observe(self) -> Generator[None]:
@@ -184,7 +197,10 @@ class LocalReads(Work):
         assert reader is not None
         self.ledger.readers[PROCESS.get()] = reader
         await asyncio.gather(
-            repeat(self._read, 0.04), repeat(self._read, 0.04), repeat(self._write, 0.2)
+            repeat(self._read, 0.04),
+            repeat(self._read, 0.04),
+            repeat(self._write, 0.2),
+            repeat(self._save_session, 0.1),
         )
 
     async def _read(self, node: Node) -> None:
@@ -213,6 +229,10 @@ class LocalReads(Work):
         if self.is_busy:
             await rng.choices(list(steps), list(steps.values()))[0]()
             self.hosts.seen["write"] += 1
+
+    async def _save_session(self, node: Node) -> None:
+        if self.is_busy:
+            await self._sessions.visit(_cache(node, SESSIONS))
 
     async def _store(self, node: Node, name: str, keys: Any, ttl: float | None = None) -> None:
         values = {key: next(self._numbers) for key in keys}

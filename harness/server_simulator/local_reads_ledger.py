@@ -9,6 +9,8 @@ see it from that instant on, so all tables are read then, also those of dead and
 | back | The same, if the wrong value is one that has expired by the time in the log. |
 | evicted | A table may keep an evicted key, but only until its member has applied the eviction. |
 | late | No read finds a value over `SLACK_SECONDS` after its ttl. |
+| lost | A version that was the newest during a `set` has its values, also if it was left out. |
+| deadline | They end no later than the ttl says, and earlier only as `refresh_after` allows. |
 """
 
 from __future__ import annotations
@@ -28,7 +30,7 @@ from rafthttp import Node
 from rafthttp.features.cache.arguments import decode_value
 from rafthttp.features.cache.local import table
 from rafthttp.features.cache.local.reader import Reader
-from rafthttp.features.cache.records import deadline_of
+from rafthttp.features.cache.records import NEVER, deadline_of
 
 BUSY: Final = "busy"
 """The namespace that all processes write all the time."""
@@ -37,6 +39,9 @@ CALM: Final = "calm"
 SMALL: Final = "small"
 """It has no room for all keys, and loses them only by evictions."""
 NAMESPACES: Final = (BUSY, CALM, SMALL)
+SESSIONS: Final = "sessions"
+"""Processes save its keys again and again, mostly unchanged."""
+REFRESH_AFTER_SECONDS: Final = 3
 KEYS: Final = ("x", "y", "z")
 
 
@@ -44,6 +49,7 @@ class _Version(NamedTuple):
     log_index: int
     clock_ns: int
     values: dict[tuple[str, str], object]
+    deadlines_ns: dict[tuple[str, str], int]
 
 
 class Ledger:
@@ -64,7 +70,7 @@ class Ledger:
         self.failure: InvariantError | None = None
         self.nodes: dict[Process, Node] = {}
         self.readers: dict[Process, Reader] = {}
-        self.versions = [_Version(0, 0, {})]
+        self.versions = [_Version(0, 0, {}, {})]
         self.ends: dict[object, float] = {}
 
     def on_applied(self, index: int) -> None:
@@ -74,12 +80,13 @@ class Ledger:
         if index <= self.versions[-1].log_index:
             return
         state = cluster_state(self.nodes[process])
-        version = _Version(index, state.clock_ns, {})
-        for name in filter(state.namespaces.__contains__, NAMESPACES):
+        version = _Version(index, state.clock_ns, {}, {})
+        for name in filter(state.namespaces.__contains__, (*NAMESPACES, SESSIONS)):
             for key, record in state.namespaces[name].records.items():
                 if deadline_of(record) > state.clock_ns:
                     version.values[name, key] = value = decode_value(record)
                     self._deadlines_ns[value] = deadline_of(record)
+                    version.deadlines_ns[name, key] = deadline_of(record)
         self.versions.append(version)
         self.read_tables()
 
@@ -105,6 +112,27 @@ class Ledger:
                     self._seen[f"hit beside a {kind} member"] += 1
                     value = found[0] and decode_value(found[0])
                     self.check(process, name, {key: value}, len(self.versions), self._loop.now)
+
+    def check_saved(self, values: Mapping[str, object], ttl: float | None, known: int) -> None:
+        """Check a `set` in `SESSIONS` that ends now, and began when there were `known` versions."""
+        during = self.versions[known - 1 :]
+        if ttl is None:
+            allowed_ns = range(NEVER, NEVER + 1)
+        else:
+            shortest = ttl - min(REFRESH_AFTER_SECONDS, ttl / 10)
+            first_ns = min(version.clock_ns for version in during) + int(shortest * 1e9)
+            last_ns = max(version.clock_ns for version in during) + math.ceil(ttl * 1e9)
+            allowed_ns = range(first_ns, last_ns + 1)
+        rule = "lost"
+        for version in during:
+            if all(version.values.get((SESSIONS, key)) == values[key] for key in values):
+                if all(version.deadlines_ns[SESSIONS, key] in allowed_ns for key in values):
+                    return
+                rule = "deadline"
+        self.failure = self.failure or InvariantError(
+            f"{rule}: {self._loop.running_process.name} has set {values} with the ttl {ttl} at"
+            f" {self._loop.now:.4f}; the newest is {during[-1]}"
+        )
 
     def check(
         self, process: Process, name: str, found: Mapping[str, object], known: int, began: float

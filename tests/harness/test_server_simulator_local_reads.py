@@ -5,6 +5,7 @@ import pytest
 from harness.invariants import InvariantError
 from harness.server_simulator.cache import CLOCKS
 from harness.server_simulator.local_reads import simulate_local_reads
+from harness.server_simulator.local_reads_ledger import Ledger
 from rafthttp.features.cache import operations
 from rafthttp.features.cache.local import entries, keeper
 from rafthttp.features.cache.local.table import Table
@@ -23,9 +24,16 @@ def test_no_fault_lets_a_host_read_an_old_value():
     seen = simulate_local_reads(0, "jumping")
     assert seen["local read"] > 1000
     assert seen["hit beside a running member"] > 5000
+    assert seen["set left out"] > 50
     hits = ("hit beside a dead member", "hit beside a paused member", "hit of an evicted key")
     events = ("repaired", "removed", "restored", "not restored")
     assert [name for name in (*hits, *events) if not seen[name]] == []
+
+
+def test_a_set_is_left_out_only_if_it_changes_nothing():
+    seen = simulate_local_reads(0, "jumping", ("faults", "leap", "transfer") * 3)
+    assert seen["set left out"] > 50
+    assert seen["set written"] > 50
 
 
 @pytest.mark.soak
@@ -82,6 +90,7 @@ def keep_evicted_keys(patch):
 def let_keys_live_ten_times_as_long(patch):
     deadline = operations._deadline
     patch.setattr(operations, "_deadline", lambda ttl, now: deadline(ttl and 10 * ttl, now))
+    patch.setattr(Ledger, "check_saved", nothing)  # it would find the bug before the rule "late"
 
 
 def overlook(patch, command):

@@ -157,4 +157,4 @@ def test_no_read_is_stale_under_kills_stops_and_splits(tmp_path, size, workers, 
             print(time.strftime("%X"), f"a {role} is {fault.__name__}")
             counts += run_fault(hosts, relays, fault, role)
             print(dict(counts))
-    assert all(counts[method] for method in ("set", "delete", "get", "get_many"))
+    assert all(counts[method] for method in ("set", "delete", "get", "get_many", "left out"))

@@ -5,12 +5,13 @@ Each web application has these routes:
     POST /calls/CACHE  makes the calls in the body; see `perform`
     GET  /metrics      those of the host's member
 
-With LOCAL_READS=0, the adapters get their switch. Otherwise they have their defaults.
+With LOCAL_READS=0, the adapters get their switch. All caches have `refresh_after`.
 """
 
 import functools
 import json
 import os
+import threading
 import time
 
 from django.conf import settings
@@ -19,10 +20,12 @@ from shared import node
 
 from rafthttp import Client, RaftError
 from rafthttp.contrib.cachelib import Cache
+from rafthttp.features.cache.pending_writes import PendingWrites
 
 SECRET_KEY = "only for tests"
 SWITCH = {"local_reads": False} if os.environ.get("LOCAL_READS") == "0" else {}
-OPTIONS = {name.upper(): value for name, value in SWITCH.items()}
+ARGUMENTS = {"refresh_after": 60, **SWITCH}
+OPTIONS = {name.upper(): value for name, value in ARGUMENTS.items()}
 
 settings.configure(
     ALLOWED_HOSTS=["127.0.0.1"],
@@ -36,13 +39,34 @@ settings.configure(
     ROOT_URLCONF="local_urls",
     SECRET_KEY=SECRET_KEY,
     SESSION_ENGINE="django.contrib.sessions.backends.cache",
+    SESSION_SAVE_EVERY_REQUEST=True,
 )
 
 CACHES = {
     "django": lambda: cache,
-    "cachelib": functools.cache(lambda: Cache(SECRET_KEY, **SWITCH)),
-    "client": functools.cache(lambda: Client(node).cache.namespace("own", local_reads=True)),
+    "cachelib": functools.cache(lambda: Cache(SECRET_KEY, **ARGUMENTS)),
+    "client": functools.cache(
+        lambda: Client(node).cache.namespace("own", local_reads=True, refresh_after=60)
+    ),
 }
+
+this_thread = threading.local()
+begin_write = PendingWrites.begin
+
+
+def note_write(pending, change):
+    this_thread.has_written = True
+    return begin_write(pending, change)
+
+
+PendingWrites.begin = note_write
+
+
+def call(target, method, arguments):
+    """Return the result of a call. That of `set` is whether it has sent a write."""
+    this_thread.has_written = False
+    result = getattr(target, method)(*arguments)
+    return this_thread.has_written if method == "set" else result
 
 
 def perform(name, body):
@@ -57,7 +81,7 @@ def perform(name, body):
         time.sleep(pause)
         called = time.monotonic()  # one clock for all processes of a machine
         try:
-            outcomes.append((getattr(target, method)(*arguments), called, time.monotonic()))
+            outcomes.append((call(target, method, arguments), called, time.monotonic()))
         except RaftError as error:
             return [*outcomes, (repr(error), called, None)]
     return outcomes

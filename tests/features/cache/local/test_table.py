@@ -125,6 +125,20 @@ def test_hot_keys_get_into_a_full_table_and_most_others_stay(small_table, cold_s
     assert count_before * 3 / 4 < len(present(small_table, "n", cold)) < count_before
 
 
+@pytest.mark.parametrize(("cold_size", "hot_size"), [(200, 50), (50, 200)])
+def test_sessions_win_room_from_cold_keys_while_pages_keep_missing(
+    small_table, cold_size, hot_size
+):
+    for number in range(300):
+        small_table.add("cold", str(number), record(bytes(cold_size)))
+    sessions = [str(number) for number in range(30)]
+    for number, key in enumerate(sessions * 2):
+        for page in "abcd":
+            small_table.add("pages", f"{page}{number}", record(bytes(1900)), is_read=True)
+        small_table.add("sessions", key, record(bytes(hot_size)), is_read=True)
+    assert present(small_table, "sessions", sessions) == sessions
+
+
 class Interrupted(bytearray):
     """Memory whose member acts after a reader has found a record, and before it copies it."""
 

@@ -19,7 +19,7 @@ _CHUNK_SIZES: Final = [factor << shift for shift in range(6, 20) for factor in (
 _SMALL_BYTES_MAX: Final = 4096
 """Sessions fit into chunks up to this size, and most pages do not."""
 _SMALL_SHARE: Final = 3 / 4
-"""Small records are only evicted while they have more than this share of the blocks."""
+"""Small records only yield to large ones while they have more than this share of the blocks."""
 _UNREAD_LARGE_SHARE: Final = 1 / 2
 """Beyond this share of the blocks, large records get a further one only for a reader."""
 _FREE: Final = -1
@@ -134,19 +134,29 @@ class Blocks:
         """
         chunk_bytes = _chunk_bytes_for(size)
         counts = Counter(block.chunk_bytes for block in self._used.values())
-        excess = self._count - self._large_count - int(self._count * _SMALL_SHARE)
-        yielding = [other for other in counts if (other <= _SMALL_BYTES_MAX) == (excess > 0)]
+        yielding = self._yielding_sizes(chunk_bytes, counts)
         fullest = max(yielding, key=counts.__getitem__)
-        if chunk_bytes in yielding:
-            is_balanced = counts[fullest] <= counts[chunk_bytes] + 1
-        else:
-            is_balanced = excess == 0 and chunk_bytes in counts
+        is_balanced = chunk_bytes in yielding and counts[fullest] <= counts[chunk_bytes] + 1
         if not is_balanced:
             return self.slots_in(min(self._blocks_of(fullest), key=_Block.record_count).number)
         own = self._blocks_of(chunk_bytes)
         position, chunk = divmod(self._evictions[chunk_bytes], BLOCK_BYTES // chunk_bytes)
         self._evictions[chunk_bytes] += 1
         return [own[position % len(own)].slots[chunk]]
+
+    def _yielding_sizes(self, chunk_bytes: int, counts: Counter[int]) -> list[int]:
+        """Return the chunk sizes that may lose a block to `chunk_bytes`. `counts` has the blocks.
+
+        While the small records have exactly their share, they divide it among themselves. A size
+        then yields to a larger one only if it has most blocks, so that small pages spare sessions.
+        """
+        small = [size for size in counts if size <= _SMALL_BYTES_MAX]
+        excess = self._count - self._large_count - int(self._count * _SMALL_SHARE)
+        if excess > 0:
+            return small
+        if excess == 0 and chunk_bytes in small:
+            return [size for size in small if size >= chunk_bytes or counts[size] > self._count / 2]
+        return [size for size in counts if size > _SMALL_BYTES_MAX]
 
     def _blocks_of(self, chunk_bytes: int) -> list[_Block]:
         """Return the blocks with a chunk size, in the order of their numbers."""

@@ -82,6 +82,10 @@ class Holder:
     def _memory(self) -> table.Memory:
         return table.NO_TABLE if self._keeper.table is None else self._keeper.table.memory
 
+    @property
+    def _has_given_up(self) -> bool:
+        return self._is_closed or self._keeper.has_failed
+
     def close(self) -> None:
         """End the lease, and request no other."""
         self._is_closed = True
@@ -100,7 +104,7 @@ class Holder:
     def _open_table(self) -> table.Table | None:
         """Return the table, or None if this member has given up local reads."""
         try:
-            return None if self._is_closed else self._keeper.open()
+            return None if self._has_given_up else self._keeper.open()
         except OSError as error:
             self._is_closed = True
             _log.warning("The cache has no local reads until this member restarts: %s", error)
@@ -147,7 +151,7 @@ class Holder:
             self._has_readers.set()
 
     def _wants_lease(self) -> bool:
-        return not self._is_closed and self._demand.wants_lease(time.monotonic())
+        return not self._has_given_up and self._demand.wants_lease(time.monotonic())
 
     def _request_sharing(self, name: str) -> None:
         """Have the next renewal share a namespace, or warn once that there is no room for it.
@@ -224,6 +228,8 @@ class Holder:
     def _why_no_lease(self) -> str | None:
         if table.has_lease(self._memory):
             return None
+        if self._keeper.has_failed:
+            return "its table has failed. See its log"
         if self._is_closed:
             return "it is stopping, or has no memory for the table. See its log"
         if not self._cluster.has_version(LOCAL_READS):

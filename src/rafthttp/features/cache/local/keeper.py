@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Collection
 from contextlib import suppress
 from typing import Final
@@ -16,6 +17,8 @@ from rafthttp.features.cache.operations import Get
 from rafthttp.features.cache.state import CacheState
 from rafthttp.raft.raft import Raft, leases_of
 from rafthttp.raft.types import Index, Log
+
+_log: Final = logging.getLogger("rafthttp.node")
 
 _FIRST_READER_SECONDS: Final = 60.0
 """A restarted member loads a table at once, and frees it if no reader comes within this time."""
@@ -40,6 +43,8 @@ class TableKeeper:
         self._state = state
         self._answered = answered
         self._share_index = share_index
+        self.has_failed = False
+        """An error has ended the table, and the caller must not `open` another."""
         self._mirror: Mirror | None = None
         self._unread_timer: asyncio.TimerHandle | None = None
         self._leases = leases_of(raft)
@@ -60,7 +65,9 @@ class TableKeeper:
         if self._unread_timer is not None:
             self._unread_timer.cancel()
         if self._mirror is None:
-            self._mirror = Mirror(self._state, Table(), self._leases, self._answered)
+            self._mirror = Mirror(
+                self._state, Table(), self._leases, self._answered, self._on_error
+            )
             self._leases.forget()  # entries have had no rows so far
         return self._mirror.table
 
@@ -71,6 +78,13 @@ class TableKeeper:
         if self._mirror is not None:
             self._mirror.close()
         self._mirror = None
+
+    def _on_error(self, error: Exception) -> None:
+        """Go on without a table. All members load the same keys, so a stop could end them all."""
+        self.has_failed = True
+        self.close()
+        text = "The cache has no local reads until this member restarts, as its table has failed"
+        _log.error(text, exc_info=error)
 
     def _is_share_coming(self) -> bool:
         """Return whether the log has an entry that shares a namespace and is not applied yet."""
@@ -146,6 +160,6 @@ class TableKeeper:
 
     def fill(self, *gets: Get) -> None:
         """Copy missed keys with no pending change into the table, at a limited rate."""
-        if self._mirror is not None:
-            for get in gets:
+        for get in gets:
+            if self._mirror is not None:  # an error closes it
                 self._mirror.fill(get)

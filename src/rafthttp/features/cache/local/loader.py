@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
+from collections.abc import Callable
 from itertools import islice
 from typing import Final
 
@@ -27,12 +28,15 @@ _BURST_SECONDS: Final = 0.1
 class Loader:
     """Loads namespaces, and frees the room of cleared ones. It sets no timer without work."""
 
-    def __init__(self, state: CacheState, table: Table, copier: Copier) -> None:
+    def __init__(
+        self, state: CacheState, table: Table, copier: Copier, on_error: Callable[[Exception], None]
+    ) -> None:
         self._state = state
         self._table = table
         self._copier = copier
+        self._on_error = on_error
         self._loop = asyncio.get_running_loop()
-        self._alarm = Alarm(self._step)
+        self._alarm = Alarm(self._on_alarm)
         self._needs_all = False
         """All namespaces are to be loaded, once the state shows which are shared."""
         self._unlisted: dict[str, int] = {}
@@ -68,6 +72,12 @@ class Loader:
 
     def _step_after(self, seconds: float) -> None:
         self._alarm.set(int((self._loop.time() + seconds) * 1e9))
+
+    def _on_alarm(self) -> None:
+        try:
+            self._step()
+        except Exception as error:  # noqa: BLE001 - the table may be half changed
+            self._on_error(error)
 
     def _step(self) -> None:
         if self._needs_all and self._copier.is_ready(""):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from contextvars import copy_context
 from typing import Final
 
@@ -66,15 +66,25 @@ class _Allowance:
 class Mirror:
     """Watches the state for a table (`Watcher`), until `close`.
 
+    An error while it changes the table goes to `on_error`, which must close the mirror.
+
     Attributes:
         table: This table gets the keys.
         loader: The loader adds the keys that no write or miss has added.
     """
 
-    def __init__(self, state: CacheState, table: Table, leases: Leases, answered: Answered) -> None:
+    def __init__(
+        self,
+        state: CacheState,
+        table: Table,
+        leases: Leases,
+        answered: Answered,
+        on_error: Callable[[Exception], None],
+    ) -> None:
         copier = Copier(state, table, leases, answered)
         self.table = table
-        self.loader = Loader(state, table, copier)
+        self.loader = Loader(state, table, copier, on_error)
+        self._on_error = on_error
         self._state = state
         self._writes = _Allowance(copier, _WRITES_COST, _PERIOD_NS, is_read=False)
         self._bulk_writes = _Allowance(copier, _WRITES_COST, _BULK_PERIOD_NS, is_read=False)
@@ -95,16 +105,22 @@ class Mirror:
 
     def fill(self, get: Get) -> None:
         """Add the keys that a reader has missed."""
-        if get.namespace in self._state.shared_namespaces:
-            self._misses.copy(get.namespace, get.keys)
+        try:
+            if get.namespace in self._state.shared_namespaces:
+                self._misses.copy(get.namespace, get.keys)
+        except Exception as error:  # noqa: BLE001 - the table may be half changed
+            self._on_error(error)
 
     def on_dropped(self, namespace: str, keys: Collection[str] | None) -> None:
         """Remove keys that no entry has named (`Watcher`)."""
-        if keys is None:
-            self.table.clear_namespace(namespace)
-            self.on_changed(namespace, None)
-        else:
-            self.table.remove(namespace, keys)
+        try:
+            if keys is None:
+                self.table.clear_namespace(namespace)
+                self.on_changed(namespace, None)
+            else:
+                self.table.remove(namespace, keys)
+        except Exception as error:  # noqa: BLE001 - it would end the command on this member only
+            self._on_error(error)
 
     def on_changed(self, namespace: str, keys: Collection[str] | None) -> None:
         """Add keys as soon as the running command counts as applied (`Watcher`)."""
@@ -115,10 +131,13 @@ class Mirror:
     def _add_changes(self) -> None:
         changes = self._changes
         self._changes = []
-        for namespace, keys in changes:
-            if keys is None:
-                self.loader.load(namespace)
-            else:
-                allowance = self._writes if len(keys) < _BULK_KEYS_MIN else self._bulk_writes
-                is_copied = allowance.copy(namespace, keys)
-                self.loader.note_write(namespace, len(keys), is_copied)
+        try:
+            for namespace, keys in changes:
+                if keys is None:
+                    self.loader.load(namespace)
+                else:
+                    allowance = self._writes if len(keys) < _BULK_KEYS_MIN else self._bulk_writes
+                    is_copied = allowance.copy(namespace, keys)
+                    self.loader.note_write(namespace, len(keys), is_copied)
+        except Exception as error:  # noqa: BLE001 - the table may be half changed
+            self._on_error(error)

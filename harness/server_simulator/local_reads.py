@@ -41,6 +41,7 @@ from harness.simulator.faults import Faults
 from rafthttp import Node, RaftError, StateMachine, command
 from rafthttp.features.cache.handles import AsyncCache
 from rafthttp.features.cache.local import table
+from rafthttp.features.cache.local.keeper import TableKeeper
 from rafthttp.features.cache.records import KEY_COST_BYTES, LEAP_NS
 from rafthttp.features.cache.state import CacheState
 from rafthttp.raft.raft import copy_control
@@ -148,8 +149,12 @@ class LocalReads(Work):
             if self._loop.running_process in self.ledger.nodes:  # not in a separate cluster
                 self.ledger.on_applied(applying.applied)
 
+        def fail_run(_keeper: TableKeeper, error: Exception) -> None:
+            self._loop.call_exception_handler({"message": "a table has failed", "exception": error})
+
         self._keep_reading_tables()
         with (
+            mock.patch.object(TableKeeper, "_on_error", fail_run),
             mock.patch.object(applier, "_BATCH_ENTRIES", 1),
             mock.patch.object(applier.Applier, "_apply", apply_and_check),
         ):

@@ -209,7 +209,7 @@ def measure(quick: bool, directory: Path | None) -> Figure:
 
 def measure_briefly(quick: bool, directory: Path | None) -> Figure:
     """Measure fewer cases, among them the hardest, with a shorter overload."""
-    return _measure(_MAIN_CASES, 4 if quick else 10, directory)
+    return _measure(_MAIN_CASES, 4 if quick else 20, directory)
 
 
 def _measure(names: Iterable[str], seconds: float, directory: Path | None) -> Figure:

@@ -83,7 +83,7 @@ def test_a_snapshot_of_version_6_is_restored():
             ["usecache", b"op", [b"s", 2, 1], False, None],
         ),
         (Fetch("n", ["k"]), ["fetch", "n", ["k"]]),
-        (Report({"n": Tally(1, 2, 3, 4)}, []), [{"n": [1, 2, 3, 4]}, []]),
+        (Report({"n": Tally(1, 2, 3, 4, 5)}, []), [{"n": [1, 2, 3, 4, 5]}, []]),
         (locks.Acquire("a", "r", 1.0, 0.5), ["acquire", "a", "r", 1.0, 0.5]),
         (locks.Renew(7), ["renew", 7]),
         (locks.Release("a", "r"), ["release", "a", "r"]),
@@ -157,14 +157,15 @@ async def test_a_report_and_an_overview_have_their_fields():
         async with node.lock("a"):
             overview = msgspec.json.encode(await node.overview())
         report = node._runner.running.monitor.answer().body
-    assert list(json.loads(report)) == ["report", "health", "clock", "terms", "reads"]
+    assert list(json.loads(report)) == ["report", "health", "clock", "terms", "statuses", "reads"]
     assert report.endswith(b'"reads": {"default": [1, 0]}}')
     assert overview.endswith(
         b'}],"jobs":{"total":0,"failing":0,"overdue":0,"listed":[]},'
         b'"locks":{"held":1,"awaited":0,"waiters":0,"listed":[]},'
         b'"stale_warning":null,'
         b'"cache":{"total":1,"keys":1,"size_bytes":209,"evictions":0,"listed":[{"name":"default",'
-        b'"keys":1,"size_bytes":209,"size_bytes_max":67108864,"hits":1,"misses":0,"evictions":0}]},'
+        b'"keys":1,"size_bytes":209,"size_bytes_max":67108864,"hits":1,"misses":0,"evictions":0}],'
+        b'"local_reads":[]},'
         b'"queues":{"total":0,"waiting":0,"dead":0,"unserved":0,"size_bytes":0,'
         b'"size_bytes_max":268435456,"listed":[]}}'
     )

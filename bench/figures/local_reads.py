@@ -120,12 +120,11 @@ def _split(load: SiteLoad, quick: bool) -> list[Sequence[Step]]:
     return batches[:_QUICK_BATCHES] if quick else batches
 
 
-def _compare(hosts: Hosts, load: SiteLoad, quick: bool) -> Round:
-    """Put a load on our cache and on Redis."""
+def _compare(hosts: Hosts, load: SiteLoad, quick: bool, before: Lookups) -> Round:
+    """Put a load on our cache and on Redis at once. `before` has the hosts' earlier lookups."""
     result = Round(load.title, load.goal)
     batches = _split(load, quick)
     leader = hosts.leader()
-    before = _count_lookups(hosts)
     for steps, host in zip(batches, itertools.cycle(hosts)):
         result.add_batch(steps, (host, load.alias), (host, "redis"), on_leader=host is leader)
     reads = sum(step[0] != "set" for steps in batches for step in steps)
@@ -137,7 +136,7 @@ def _compare_warm(hosts: Hosts, load: SiteLoad, quick: bool) -> Round:
     for step, host, alias in itertools.product(load.warm_up, hosts, (load.alias, "redis")):
         time_steps(host, [step], alias)
     take_leases(hosts)
-    return _compare(hosts, load, quick)
+    return _compare(hosts, load, quick, _count_lookups(hosts))
 
 
 @contextmanager
@@ -164,7 +163,7 @@ def _sessions(quick: bool, directory: Path | None) -> Iterator[Round]:
                 host.wait_ready()
                 for alias in ("members", "redis"):
                     time_steps(host, [("set", 0)], alias)  # connects, and reads nothing
-            yield _compare(hosts, session_loads.AFTER_RESTART, quick)
+            yield _compare(hosts, session_loads.AFTER_RESTART, quick, Lookups(hits=0, misses=0))
 
 
 def _round_trip_ms(redis_port: int) -> float:

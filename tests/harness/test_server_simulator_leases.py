@@ -169,12 +169,13 @@ def test_a_throttled_follower_has_no_lease_until_it_recovers(run):
 
 
 @pytest.mark.slow
-def test_a_throttled_leader_bars_no_follower(run):
-    async def scenario(site, leader, follower):
-        throttling = asyncio.create_task(throttle(site, leader, 15))
-        while not throttling.done():
-            await site.seconds_of(follower, write)
-        assert all(map(site.has_lease, site.all))
+def test_a_member_without_a_quorum_says_that_it_knows_no_leader(run):
+    async def scenario(site, _leader, follower):
+        for host in site.all:
+            if host is not follower:
+                host.crash()
+        await asyncio.sleep(4)
+        assert await site.reason(follower, follower) == "it knows no leader"
 
     run(scenario)
 

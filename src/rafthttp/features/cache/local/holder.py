@@ -20,7 +20,7 @@ from rafthttp.features.cache.report import LeaseStatus
 from rafthttp.features.cache.state import CacheState
 from rafthttp.features.feature import Family, shortened
 from rafthttp.raft.core.lease_holders import LEASE_NS
-from rafthttp.raft.errors import CommandError, OverloadedError, RaftError
+from rafthttp.raft.errors import CommandError, NotLeaderError, OverloadedError, RaftError
 from rafthttp.raft.leasing import Leases
 from rafthttp.raft.support.backoff import backoff
 from rafthttp.state.builtin_client import ClusterClient
@@ -183,11 +183,12 @@ class Holder:
             try:
                 await self._renew_once()
             except (RaftError, CommandError) as error:
-                if str(error) == self._last_failure:
+                cause = "it knows no leader" if isinstance(error, NotLeaderError) else str(error)
+                if cause == self._last_failure:
                     repeated_failures += 1
                 else:
                     repeated_failures = 0
-                self._last_failure = str(error)
+                self._last_failure = cause
                 is_warning_due = repeated_failures % _REMINDER_REFUSALS == _WARNING_REFUSALS
                 if is_warning_due and isinstance(error, OverloadedError):
                     # Any other error means an outage, which the member reports elsewhere.

@@ -16,6 +16,5 @@ ROOT_URLCONF = "chat.urls"
 ASGI_APPLICATION = "chat.asgi.application"  # the Celery worker finds the node there
 
 SESSION_ENGINE = "django.contrib.sessions.backends.cache"
-SESSION_SAVE_EVERY_REQUEST = True  # protects active users from eviction
 CACHES = {"default": {"BACKEND": "rafthttp.contrib.django.Cache", "OPTIONS": {"REFRESH_AFTER": 60}}}
 CHANNEL_LAYERS = {"default": {"BACKEND": "rafthttp.contrib.channels.Layer"}}

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 import select
 import socket
 import sys
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
+from unittest.mock import Mock
 
 import pytest
 
@@ -54,3 +56,38 @@ async def test_the_variable_keeps_the_applications_connections_open(monkeypatch,
             async with Node(address=f"127.0.0.1:{port}"):
                 await until(lambda: "file descriptors are in use" in caplog.text, "a sweep")
             assert select.select([client], [], [], 0)[0] == ([] if switch else [client])
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has the guard")
+@pytest.mark.parametrize("steady_at", [0, 1, 5])
+async def test_a_queued_burst_is_watched_although_the_count_once_stays_the_same(
+    monkeypatch, caplog, steady_at
+):
+    """The server accepts one connection in each event-loop iteration, as uvloop does."""
+    in_use = 0
+    monkeypatch.setattr(descriptors, "descriptors_max", lambda: 16)
+    monkeypatch.setattr(descriptors, "_count_in_use", lambda: in_use)
+    with socket.create_server(("127.0.0.1", 0)) as listening:
+        for _ in range(20):
+            socket.create_connection(listening.getsockname()).close()
+        with closing(descriptors.DescriptorGuard(listening.fileno())):
+            for number in range(17):
+                await asyncio.sleep(0)
+                listening.accept()[0].close()
+                if number != steady_at:
+                    in_use += 1
+    assert "file descriptors are in use" in caplog.text
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has the guard")
+async def test_the_guard_rests_while_the_server_accepts_nothing(monkeypatch):
+    count_in_use = Mock(return_value=1)
+    monkeypatch.setattr(descriptors, "_count_in_use", count_in_use)
+    with (
+        socket.create_server(("127.0.0.1", 0)) as listening,
+        socket.create_connection(listening.getsockname()),
+        closing(descriptors.DescriptorGuard(listening.fileno())),
+    ):
+        for _ in range(100):
+            await asyncio.sleep(0)
+    assert 0 < count_in_use.call_count < 10

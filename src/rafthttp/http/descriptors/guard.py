@@ -37,6 +37,9 @@ _CLOSING_SECONDS: Final = 0.005
 _IN_VAIN_SECONDS: Final = 0.5
 """After a sweep that found only busy connections."""
 
+_RECHECKS: Final = 3
+"""After an arrival, the web server has this many event-loop iterations to take a descriptor."""
+
 _WARNING_SECONDS: Final = 60.0
 _OPEN_FILES: Final = Path("/proc/self/fd")
 
@@ -64,6 +67,7 @@ class DescriptorGuard:
         self._listening = listening
         self._next_descriptor = self._in_use = 0
         self._sweep_at = self._warn_at = -math.inf
+        self._recheck: asyncio.Handle | None = None
         with borrowed(listening) as opened:
             self._port: int = opened.getsockname()[1]
         if sys.platform == "linux":
@@ -75,14 +79,16 @@ class DescriptorGuard:
 
     def close(self) -> None:
         """Stop watching."""
+        self._cancel_recheck()
         if sys.platform == "linux":
             self._loop.remove_reader(self._arrivals.fileno())
             self._arrivals.close()
 
-    def check(self) -> None:
+    def check(self, rechecks: int = 0) -> None:
         """Make room if necessary. Also call this regularly: a full queue reports no arrivals."""
         if sys.platform == "linux":
-            self._arrivals.poll(0, 1)  # otherwise the event loop reports this arrival again
+            if self._arrivals.poll(0, 1):  # otherwise the event loop reports this arrival again
+                rechecks = _RECHECKS
             limit, before = descriptors_max(), self._in_use
             self._in_use = _count_in_use()
             if self._in_use != before:
@@ -90,10 +96,19 @@ class DescriptorGuard:
                 # always would keep the event loop spinning while a server has paused.
                 with suppress(OSError):  # the socket is closed
                     self._arrivals.modify(self._listening, select.EPOLLIN | select.EPOLLET)
+            elif rechecks:
+                # The server may not have had its turn yet, or has closed as many as it accepted.
+                # Connections that are already queued are not reported again.
+                self._cancel_recheck()
+                self._recheck = self._loop.call_soon(self.check, rechecks - 1)
             # At half of the node's share, so that `accepting.py` acts first where it can.
             are_scarce = limit - self._in_use <= limit // (2 * NODE_SHARE)
             if are_scarce and self._loop.time() >= self._sweep_at:
                 self._sweep(limit)
+
+    def _cancel_recheck(self) -> None:
+        if self._recheck is not None:
+            self._recheck.cancel()
 
     def _sweep(self, limit: int) -> None:
         count, first = min(limit, _EXAMINED_MAX), self._next_descriptor

@@ -167,3 +167,4 @@ async def test_many_clients_leave_the_member_descriptors_and_go_on_by_http(start
         cache = cluster_for(address, timeout=10 + number / 100).on_loop
         assert await asyncio.gather(*(cache.get("key") for _ in range(16))) == [None] * 16
     assert len(member.net_connections("unix")) < 128
+    assert member.num_fds() < 240

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from functools import partial
 
 import pytest
 
@@ -22,6 +23,7 @@ async def test_the_connection_that_has_waited_longest_makes_room(
     # Without the connections of earlier tests whose event loop has ended before them.
     monkeypatch.setattr(accepting, "_clients", set[object]())
     monkeypatch.setattr(accepting, "_waiting", {})
+    monkeypatch.setattr(accepting, "_client_streams", set())
     answers = asyncio.Event()
     asked: list[bytes] = []
 
@@ -74,3 +76,24 @@ async def test_a_burst_of_connections_is_accepted_in_few_event_loop_iterations()
     acceptor.close()
     await acceptor.wait_closed()
     assert iterations < 40
+
+
+async def test_streams_of_clients_take_up_to_half_of_the_room_until_they_end(monkeypatch):
+    monkeypatch.setattr(accepting, "CLIENTS_MAX", 4)
+    monkeypatch.setattr(accepting, "_clients", set())
+    monkeypatch.setattr(accepting, "_waiting", {})
+    monkeypatch.setattr(accepting, "_client_streams", set())
+    closed = []
+
+    def accept(*numbers):
+        for number in numbers:
+            accepting.AcceptedConnection(partial(closed.append, number))
+
+    accept(0, 1, 2, 3)
+    streams = [asyncio.create_task(asyncio.sleep(0)) for _ in range(3)]
+    for stream in streams:
+        accepting.count_client_stream(stream)
+    assert closed == [0, 1]
+    await asyncio.gather(*streams)
+    accept(4, 5, 6)
+    assert closed == [0, 1, 2]

@@ -42,6 +42,9 @@ _clients: set[AcceptedConnection] = set()
 _waiting: dict[AcceptedConnection, None] = {}
 """Those that wait for their client, the one that has waited longest first."""
 
+_client_streams: set[asyncio.Task[None]] = set()
+"""Each of these tasks serves a call stream of a client, at the port or at the local socket."""
+
 
 class AcceptedConnection:
     """The connection of a client, from when it is accepted until `end`.
@@ -61,8 +64,7 @@ class AcceptedConnection:
         self._timer: asyncio.TimerHandle | None = None
         _clients.add(self)
         self.wait_for_head()
-        if len(_clients) > clients_max():
-            next(iter(_waiting))._give_up()
+        _make_room()
 
     def wait_for_head(self) -> None:
         """Close the connection unless its client sends a whole head within `HEAD_SECONDS`.
@@ -93,6 +95,22 @@ class AcceptedConnection:
     def _give_up(self) -> None:
         self.end()
         self._close()
+
+
+def count_client_stream(task: asyncio.Task[None]) -> None:
+    """Count a call stream among the connections of clients, until the task that serves it ends."""
+    _client_streams.add(task)
+    task.add_done_callback(_client_streams.discard)
+    _make_room()
+
+
+def _make_room() -> None:
+    """Close the connections that have waited longest, while clients have too many."""
+    limit = clients_max()
+    # Half stays for new connections, because those of members begin like any other.
+    limit -= min(len(_client_streams), limit // 2)
+    while len(_clients) > limit and _waiting:
+        next(iter(_waiting))._give_up()
 
 
 def descriptors_max() -> int:

@@ -13,12 +13,14 @@ from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
 from typing import Any, Final, TypeAlias
 
+from rafthttp.http.descriptors.accepting import count_client_stream
 from rafthttp.http.headers import Headers
 from rafthttp.http.incoming.asgi import STOP_SECONDS
 from rafthttp.http.incoming.budgets import CallBudget
 from rafthttp.http.messages import NOTHING_DONE, ForwardRequest, ForwardResponse
 from rafthttp.http.security.access import Principal
 from rafthttp.http.streams.call_frames import (
+    CLIENT_OPERATIONS,
     NAME_SIZE_BYTES,
     NOT_DONE,
     OPERATIONS,
@@ -124,6 +126,8 @@ class CallServer:
         task = start_task(self._run(served))
         self._streams[served] = task
         task.add_done_callback(lambda _: self._streams.pop(served))
+        if self._operations == CLIENT_OPERATIONS:
+            count_client_stream(task)
         if isinstance(stream, OwnStream):
             stream.stop_with(served.stop)
         stream.start(served)

@@ -210,10 +210,22 @@ def _may_be_restart(sender: Sender, errors: dict[ServerAddress, RaftError]) -> b
 
 async def _probe(sender: Sender) -> dict[ServerAddress, RaftError] | None:
     """Return the error of each member, or None if there is a leader, however slow."""
+    errors = await _probe_members(sender, sender.list_members())
+    if errors is None or not isinstance(errors.get(LOCAL), NoMemberError):
+        return errors
+    # A member whose local socket is full still answers at its address, which is listed only now.
+    unasked = [address for address in sender.list_members() if address not in errors]
+    further_errors = await _probe_members(sender, unasked)
+    return None if further_errors is None else errors | further_errors
+
+
+async def _probe_members(
+    sender: Sender, addresses: list[ServerAddress]
+) -> dict[ServerAddress, RaftError] | None:
     async with asyncio.TaskGroup() as group:
         reads = {
             address: group.create_task(sender.try_member(address, CONFIRMED_READ, _PROBE_SECONDS))
-            for address in sender.list_members()
+            for address in addresses
         }
         for read in asyncio.as_completed(reads.values()):
             error = await read

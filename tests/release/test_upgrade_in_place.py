@@ -16,11 +16,13 @@ from harness.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 
+# uvicorn gives up a reload if a new worker needs over 5 s, as on a busy machine without bytecode.
+UVICORN = uvicorn("--timeout-worker-healthcheck", "60", workers=2)
 SERVERS = {
     "supervised gunicorn": supervised(gunicorn(workers=1)),
-    "supervised uvicorn with --listen": supervised(uvicorn(workers=2), listens=True),
+    "supervised uvicorn with --listen": supervised(UVICORN, listens=True),
     "gunicorn": gunicorn(workers=1),
-    "uvicorn": uvicorn(workers=2),
+    "uvicorn": UVICORN,
 }
 
 NODE = "node = Node(Ledger)"

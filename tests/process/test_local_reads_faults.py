@@ -151,7 +151,7 @@ def test_no_read_is_stale_under_kills_stops_and_splits(tmp_path, size, workers, 
     counts = Counter()
     with (
         closing(MemberRelays(size)) as relays,
-        Hosts(tmp_path, server, size, relays=relays) as hosts,
+        Hosts(tmp_path, server, size, relays=relays, variables={"REFRESH_AFTER": "60"}) as hosts,
     ):
         for fault, role in faults:
             print(time.strftime("%X"), f"a {role} is {fault.__name__}")

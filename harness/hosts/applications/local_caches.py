@@ -5,7 +5,8 @@ Each web application has these routes:
     POST /calls/CACHE  makes the calls in the body; see `perform`
     GET  /metrics      those of the host's member
 
-With LOCAL_READS=0, the adapters get their switch. All caches have `refresh_after`.
+With LOCAL_READS=0, the adapters get their switch. With REFRESH_AFTER, all caches get that option.
+Otherwise they have their defaults, and earlier releases can run them.
 """
 
 import functools
@@ -20,11 +21,12 @@ from shared import node
 
 from rafthttp import Client, RaftError
 from rafthttp.contrib.cachelib import Cache
-from rafthttp.features.cache.pending_writes import PendingWrites
 
 SECRET_KEY = "only for tests"
 SWITCH = {"local_reads": False} if os.environ.get("LOCAL_READS") == "0" else {}
-ARGUMENTS = {"refresh_after": 60, **SWITCH}
+REFRESH_AFTER = os.environ.get("REFRESH_AFTER")
+REFRESH = {"refresh_after": float(REFRESH_AFTER)} if REFRESH_AFTER else {}
+ARGUMENTS = REFRESH | SWITCH
 OPTIONS = {name.upper(): value for name, value in ARGUMENTS.items()}
 
 settings.configure(
@@ -39,32 +41,40 @@ settings.configure(
     ROOT_URLCONF="local_urls",
     SECRET_KEY=SECRET_KEY,
     SESSION_ENGINE="django.contrib.sessions.backends.cache",
-    SESSION_SAVE_EVERY_REQUEST=True,
+    SESSION_SAVE_EVERY_REQUEST=bool(REFRESH),
 )
 
 CACHES = {
     "django": lambda: cache,
     "cachelib": functools.cache(lambda: Cache(SECRET_KEY, **ARGUMENTS)),
     "client": functools.cache(
-        lambda: Client(node).cache.namespace("own", local_reads=True, refresh_after=60)
+        lambda: Client(node).cache.namespace("own", local_reads=True, **REFRESH)
     ),
 }
 
 this_thread = threading.local()
-begin_write = PendingWrites.begin
 
 
-def note_write(pending, change):
-    this_thread.has_written = True
-    return begin_write(pending, change)
+def note_writes():
+    """Let `call` see whether a `set` was left out."""
+    from rafthttp.features.cache.pending_writes import PendingWrites
+
+    begin_write = PendingWrites.begin
+
+    def note_write(pending, change):
+        this_thread.has_written = True
+        return begin_write(pending, change)
+
+    PendingWrites.begin = note_write
 
 
-PendingWrites.begin = note_write
+if REFRESH:
+    note_writes()
 
 
 def call(target, method, arguments):
     """Return the result of a call. That of `set` is whether it has sent a write."""
-    this_thread.has_written = False
+    this_thread.has_written = not REFRESH
     result = getattr(target, method)(*arguments)
     return this_thread.has_written if method == "set" else result
 

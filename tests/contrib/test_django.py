@@ -6,6 +6,7 @@ import logging
 import pickle
 import random
 import sys
+import warnings
 from contextlib import asynccontextmanager
 from datetime import timedelta
 from functools import partial
@@ -15,6 +16,7 @@ from django.apps import apps
 from django.conf import UserSettingsHolder, global_settings, settings
 from django.contrib.sessions.backends.cache import SessionStore
 from django.contrib.sessions.middleware import SessionMiddleware
+from django.core.cache.backends.base import BaseCache, CacheKeyWarning
 from django.core.cache.utils import make_template_fragment_key
 from django.core.exceptions import ImproperlyConfigured
 from django.http import HttpRequest, HttpResponse
@@ -490,3 +492,17 @@ async def test_keys_undoes_a_key_function(params):
         cache = cache_of(node, **params)
         await cache.aset_many({"a:1": 1, "b:1": 2})
         assert await cache.akeys("a*") == ["a:1"]
+
+
+def test_the_same_keys_cause_a_warning_as_with_any_back_end():
+    keys = ["", "k" * 250, "k" * 251, "\ud800", *(f"a{chr(code)}" for code in range(256))]
+
+    def list_warnings(cache):
+        with warnings.catch_warnings(record=True, action="always") as caught:
+            for key in keys:
+                cache.validate_key(key)
+        return [str(one.message) for one in caught if one.category is CacheKeyWarning]
+
+    expected = list_warnings(BaseCache({}))
+    assert len(expected) > 30
+    assert list_warnings(backend.MemoryCache(None, {})) == expected

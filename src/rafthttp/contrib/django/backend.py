@@ -8,7 +8,7 @@ from functools import cache
 from typing import Any, Final, TypeVar
 
 from django.conf import settings
-from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
+from django.core.cache.backends.base import DEFAULT_TIMEOUT, MEMCACHE_MAX_KEY_LENGTH, BaseCache
 from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import import_string
 
@@ -118,6 +118,13 @@ class Cache(BaseCache):
         """Return the seconds that a key with this timeout lives, or None for ever."""
         ttl = self._calls.choose_ttl(timeout)
         return None if ttl is None else max(0, seconds_of(ttl, "timeout"))
+
+    def validate_key(self, key: Any) -> None:
+        """Warn of a key that memcached would refuse, as every back end of Django does."""
+        # Django's check is the slowest step of a local read, so plain keys go without it.
+        is_plain = isinstance(key, str) and key.isprintable() and " " not in key
+        if not is_plain or len(key) > MEMCACHE_MAX_KEY_LENGTH:
+            super().validate_key(key)
 
     def get(self, key: Any, default: Any = None, version: int | None = None) -> Any:
         """Return the value of a key, or `default`."""

@@ -78,22 +78,24 @@ async def test_a_burst_of_connections_is_accepted_in_few_event_loop_iterations()
     assert iterations < 40
 
 
-async def test_streams_of_clients_take_up_to_half_of_the_room_until_they_end(monkeypatch):
-    monkeypatch.setattr(accepting, "CLIENTS_MAX", 4)
+@pytest.mark.parametrize(
+    ("answered", "streams", "kept"), [(0, 0, 16), (0, 5, 11), (0, 20, 2), (8, 8, 2), (16, 8, 0)]
+)
+async def test_streams_of_clients_take_room_but_leave_some_for_new_connections(
+    monkeypatch, answered, streams, kept
+):
+    monkeypatch.setattr(accepting, "CLIENTS_MAX", 16)
     monkeypatch.setattr(accepting, "_clients", set())
     monkeypatch.setattr(accepting, "_waiting", {})
     monkeypatch.setattr(accepting, "_client_streams", set())
     closed = []
-
-    def accept(*numbers):
-        for number in numbers:
-            accepting.AcceptedConnection(partial(closed.append, number))
-
-    accept(0, 1, 2, 3)
-    streams = [asyncio.create_task(asyncio.sleep(0)) for _ in range(3)]
-    for stream in streams:
-        accepting.count_client_stream(stream)
-    assert closed == [0, 1]
-    await asyncio.gather(*streams)
-    accept(4, 5, 6)
-    assert closed == [0, 1, 2]
+    for _ in range(answered):
+        accepting.AcceptedConnection(partial(closed.append, "answered")).answer()
+    tasks = [asyncio.create_task(asyncio.sleep(0)) for _ in range(streams)]
+    for task in tasks:
+        accepting.count_client_stream(task)
+    for number in range(20):
+        accepting.AcceptedConnection(partial(closed.append, number))
+    assert closed == list(range(20 - kept))
+    await asyncio.gather(*tasks)
+    assert not accepting._client_streams

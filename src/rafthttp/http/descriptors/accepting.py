@@ -29,6 +29,10 @@ from other members. With the usual limit of 1024 that is enough for 25 members."
 CLIENTS_MAX: Final = 16_384
 """Connections of clients where the process may open more files. Each takes about 10 kB."""
 
+_WAITING_SHARE: Final = 8
+"""However many call streams are open, an eighth of `clients_max` may wait. The connections of
+members and probes begin like any other."""
+
 _BURST_MAX: Final = 64
 """Further connections to accept in one event-loop iteration. Under load an iteration takes many
 milliseconds, and with one connection in each, the last of 256 clients would wait for seconds."""
@@ -107,9 +111,9 @@ def count_client_stream(task: asyncio.Task[None]) -> None:
 def _make_room() -> None:
     """Close the connections that have waited longest, while clients have too many."""
     limit = clients_max()
-    # Half stays for new connections, because those of members begin like any other.
-    limit -= min(len(_client_streams), limit // 2)
-    while len(_clients) > limit and _waiting:
+    while _waiting and len(_clients) + len(_client_streams) > limit:
+        if len(_clients) <= limit and len(_waiting) <= limit // _WAITING_SHARE:
+            break
         next(iter(_waiting))._give_up()
 
 

@@ -85,9 +85,12 @@ class DescriptorGuard:
             self._arrivals.close()
 
     def check(self, rechecks: int = 0) -> None:
-        """Make room if necessary. Also call this regularly: a full queue reports no arrivals."""
+        """Make room if necessary. Also call this regularly: a full queue reports no arrivals.
+
+        While the count of descriptors stays the same, `rechecks` further checks follow.
+        """
         if sys.platform == "linux":
-            if self._arrivals.poll(0, 1):  # otherwise the event loop reports this arrival again
+            if self._arrivals.poll(0, 1):  # this also keeps the arrival from being reported again
                 rechecks = _RECHECKS
             limit, before = descriptors_max(), self._in_use
             self._in_use = _count_in_use()

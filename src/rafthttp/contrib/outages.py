@@ -20,7 +20,7 @@ import logging
 import math
 import time
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias, TypeVar
 
 from rafthttp.client.attempts import UnknownRequestError, is_caused_by
 from rafthttp.client.order import LOCAL, NoMemberError
@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from rafthttp.node.node import Node
 
 _T = TypeVar("_T")
+_Read: TypeAlias = asyncio.Task[RaftError | None]
 
 _log: Final = logging.getLogger("rafthttp.contrib")
 
@@ -210,28 +211,29 @@ def _may_be_restart(sender: Sender, errors: dict[ServerAddress, RaftError]) -> b
 
 async def _probe(sender: Sender) -> dict[ServerAddress, RaftError] | None:
     """Return the error of each member, or None if there is a leader, however slow."""
-    errors = await _probe_members(sender, sender.list_members())
-    if errors is None or not isinstance(errors.get(LOCAL), NoMemberError):
-        return errors
-    # A member whose local socket is full still answers at its address, which is listed only now.
-    unasked = [address for address in sender.list_members() if address not in errors]
-    further_errors = await _probe_members(sender, unasked)
-    return None if further_errors is None else errors | further_errors
+    reads: dict[ServerAddress, _Read] = {}
 
-
-async def _probe_members(
-    sender: Sender, addresses: list[ServerAddress]
-) -> dict[ServerAddress, RaftError] | None:
-    async with asyncio.TaskGroup() as group:
-        reads = {
+    def ask_unasked_members() -> set[_Read]:
+        new_reads = {
             address: group.create_task(sender.try_member(address, CONFIRMED_READ, _PROBE_SECONDS))
-            for address in addresses
+            for address in sender.list_members()
+            if address not in reads
         }
-        for read in asyncio.as_completed(reads.values()):
-            error = await read
-            if error is None or isinstance(error, OverloadedError | UnknownRequestError):
-                for other in reads.values():
-                    other.cancel()
-                return None
+        reads.update(new_reads)
+        return set(new_reads.values())
+
+    async with asyncio.TaskGroup() as group:
+        pending = ask_unasked_members()
+        while pending:
+            done, pending = await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
+            for read in done:
+                error = read.result()
+                if error is None or isinstance(error, OverloadedError | UnknownRequestError):
+                    for other in pending:
+                        other.cancel()
+                    return None
+                if read is reads.get(LOCAL) and isinstance(error, NoMemberError):
+                    # If its socket is only full, it answers at its address, which is listed now.
+                    pending |= ask_unasked_members()
     errors = {address: error for address, read in reads.items() if (error := read.result())}
     return None if any(error.leader for error in errors.values()) else errors

@@ -78,11 +78,12 @@ def test_the_table_answers_with_fresh_values_also_after_its_member_was_replaced(
             assert host.workers() == workers
 
 
-def test_a_logout_on_one_host_holds_on_all_at_the_next_request(tmp_path):
+@pytest.mark.parametrize("refresh_after", ["", "60"])
+def test_a_logout_on_one_host_holds_on_all_at_the_next_request(tmp_path, refresh_after):
     def expect(user, host, cookie):
         assert host.request("GET", "/user", None, cookie).value() == user
 
-    with Hosts(tmp_path, PRELOADED) as hosts:
+    with Hosts(tmp_path, PRELOADED, variables={"REFRESH_AFTER": refresh_after}) as hosts:
         for user, place in enumerate(hosts):
             key = hosts[user - 1].request("POST", f"/login/{user}").value()
             cookie = {"Cookie": f"sessionid={key}"}

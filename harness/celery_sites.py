@@ -82,6 +82,16 @@ class Site:
         """Return the text of each run of `work` so far."""
         return (self.directory / "runs").read_text().split()[::2]
 
+    def wait_for_active_task(self) -> None:
+        """Wait until the main process of the only worker knows that a task runs.
+
+        With prefork, it learns this only after the task has begun. Until then, QUIT makes Celery
+        wait for the task instead of ending it, with any broker.
+        """
+        wait_until(self.runs)
+        inspect = self.app.control.inspect(limit=1, timeout=TIMEOUT_SECONDS)
+        wait_until(lambda: any((inspect.active() or {}).values()), "the worker has an active task")
+
     @contextmanager
     def holding(self, text: str) -> Generator[Any]:
         """Send a task that does not end before the block."""

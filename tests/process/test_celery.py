@@ -359,7 +359,7 @@ def test_a_restart_of_the_consumer_counts_only_for_the_task_that_has_begun(open_
     with site.holding("running"):
         site.send("work", "prefetched")
         site.worker("prefork")
-        wait_until(site.runs)
+        site.wait_for_active_task()
         site.app.control.broadcast("break_loop")
         site.wait_for(failures=1, held=2)
         assert site.losses() == [1, 0]
@@ -373,7 +373,10 @@ def test_a_requested_stop_counts_for_no_task_even_if_a_kill_follows(open_site, p
     site = open_site()
     with site.holding("running"):
         worker = site.worker(pool)
-        wait_until(site.runs)
+        if pool == "prefork":
+            site.wait_for_active_task()
+        else:
+            wait_until(site.runs)
         if way == "command":
             site.app.control.shutdown()
         else:

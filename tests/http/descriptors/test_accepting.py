@@ -16,14 +16,19 @@ from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse, Hand
 REQUEST = b"PUT /raft?op=a HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\n"
 
 
+@pytest.fixture
+def no_connections(monkeypatch):
+    """Forget the connections of earlier tests whose event loop has ended before them."""
+    monkeypatch.setattr(accepting, "_clients", set())
+    monkeypatch.setattr(accepting, "_waiting", {})
+    monkeypatch.setattr(accepting, "_client_streams", set())
+
+
+@pytest.mark.usefixtures("no_connections")
 async def test_the_connection_that_has_waited_longest_makes_room(
     kind: ServerKind, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(accepting, "CLIENTS_MAX", 4)
-    # Without the connections of earlier tests whose event loop has ended before them.
-    monkeypatch.setattr(accepting, "_clients", set[object]())
-    monkeypatch.setattr(accepting, "_waiting", {})
-    monkeypatch.setattr(accepting, "_client_streams", set())
     answers = asyncio.Event()
     asked: list[bytes] = []
 
@@ -81,13 +86,11 @@ async def test_a_burst_of_connections_is_accepted_in_few_event_loop_iterations()
 @pytest.mark.parametrize(
     ("answered", "streams", "kept"), [(0, 0, 16), (0, 5, 11), (0, 20, 2), (8, 8, 2), (16, 8, 0)]
 )
+@pytest.mark.usefixtures("no_connections")
 async def test_streams_of_clients_take_room_but_leave_some_for_new_connections(
     monkeypatch, answered, streams, kept
 ):
     monkeypatch.setattr(accepting, "CLIENTS_MAX", 16)
-    monkeypatch.setattr(accepting, "_clients", set())
-    monkeypatch.setattr(accepting, "_waiting", {})
-    monkeypatch.setattr(accepting, "_client_streams", set())
     closed = []
     for _ in range(answered):
         accepting.AcceptedConnection(partial(closed.append, "answered")).answer()

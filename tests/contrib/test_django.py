@@ -374,7 +374,8 @@ async def test_an_outage_fails_the_request_and_logs_nobody_out(monkeypatch):
 
     settings.SESSION_ENGINE, is_down = SessionStore.__module__, False
     async with lone_node() as node:
-        cache = cache_of(node)
+        # A real outage ends the lease, but refused requests do not.
+        cache = cache_of(node, OPTIONS={"LOCAL_READS": False})
         monkeypatch.setattr(f"{SessionStore.__module__}.caches", {"default": cache})
         spy_on(cache, monkeypatch, refuse_reads)
         await asyncio.to_thread(visit)

@@ -14,6 +14,7 @@ from harness.servers.endpoints import ServerKind
 from harness.servers.ports import free_ports
 from harness.servers.web_servers import hypercorn_tracebacks
 from harness.servers.websocket_servers import WEBSOCKET_SERVERS
+from rafthttp.http.descriptors import accepting
 from rafthttp.http.uvicorn_support.httptools import RaftHttpToolsProtocol
 from rafthttp.http.uvicorn_support.protocol import RaftH11Protocol
 
@@ -56,6 +57,14 @@ def on_loop(request: pytest.FixtureRequest) -> ServerKind:
 def websocket_server(request: pytest.FixtureRequest) -> str:
     """The name of each web server for `harness.servers.websocket_servers.served`."""
     return str(request.param)
+
+
+@pytest.fixture
+def no_connections(monkeypatch):
+    """Forget the connections of earlier tests whose event loop has ended before them."""
+    monkeypatch.setattr(accepting, "_clients", set())
+    monkeypatch.setattr(accepting, "_waiting", {})
+    monkeypatch.setattr(accepting, "_client_streams", set())
 
 
 @pytest.fixture

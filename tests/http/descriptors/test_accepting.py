@@ -16,14 +16,6 @@ from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse, Hand
 REQUEST = b"PUT /raft?op=a HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\n"
 
 
-@pytest.fixture
-def no_connections(monkeypatch):
-    """Forget the connections of earlier tests whose event loop has ended before them."""
-    monkeypatch.setattr(accepting, "_clients", set())
-    monkeypatch.setattr(accepting, "_waiting", {})
-    monkeypatch.setattr(accepting, "_client_streams", set())
-
-
 @pytest.mark.usefixtures("no_connections")
 async def test_the_connection_that_has_waited_longest_makes_room(
     kind: ServerKind, monkeypatch: pytest.MonkeyPatch

@@ -41,12 +41,11 @@ async def test_a_flood_of_pipelined_requests_ends_its_connection(
     assert "Traceback" not in caplog.text
 
 
+@pytest.mark.usefixtures("no_connections")
 async def test_a_client_that_reads_nothing_makes_room_and_its_response_ends(
     uvicorn_kind: ServerKind, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(accepting, "CLIENTS_MAX", 1)
-    monkeypatch.setattr(accepting, "_clients", set[object]())
-    monkeypatch.setattr(accepting, "_waiting", {})
     seen: list[str] = []
 
     async def answer(scope: Any, receive: Any, send: Any) -> None:

@@ -1,8 +1,8 @@
 """The number of this release, as in `pyproject.toml`.
 
-Reading it with `importlib.metadata` would cost every member 1 MiB.
+Unlike the package's metadata, it names the code that runs, also after an upgrade in place.
 """
 
 from typing import Final
 
-VERSION: Final = "0.7.0"
+VERSION: Final = "0.8.0"

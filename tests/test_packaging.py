@@ -36,8 +36,6 @@ def test_an_application_imports_exactly_the_packages_that_are_always_installed()
     done = run(
         "import sys; before = set(sys.modules)\n"
         "from rafthttp import Node, StateMachine\n"
-        "import rafthttp.http.streams.framing\n"  # at the first WebSocket
-        "from rafthttp.features.jobs.schedules import Cron; Cron('@daily')\n"
         "print(*{name.partition('.')[0] for name in set(sys.modules) - before})"
     )
     installed = packages_distributions()

@@ -14,7 +14,7 @@ from rafthttp.contrib.channels import Layer
 from rafthttp.contrib.channels.config import DEFAULTS
 from rafthttp.contrib.channels.encoding import MessageCodec
 from rafthttp.contrib.channels.hosts import parse_hosts
-from rafthttp.contrib.options import parse_location
+from rafthttp.http.cluster_url import parse_location
 
 URL = "rafthttp://127.0.0.1:1"
 

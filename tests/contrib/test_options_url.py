@@ -19,9 +19,10 @@ from rafthttp.contrib.celery.backend import Backend
 from rafthttp.contrib.celery.transport import Transport
 from rafthttp.contrib.clients import cluster_for
 from rafthttp.contrib.django.layout import Layout
-from rafthttp.contrib.options import parse_location, read_settings
+from rafthttp.contrib.options import read_settings
 from rafthttp.features.cache.pools import pool_of
 from rafthttp.host.place import origin
+from rafthttp.http.cluster_url import parse_location
 
 URL = "rafthttp://127.0.0.1:1,127.0.0.1:2"
 WSGI = """

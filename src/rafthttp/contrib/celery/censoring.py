@@ -8,7 +8,7 @@ from typing import Any
 from celery.app import utils
 from kombu.utils.url import maybe_sanitize_url
 
-from rafthttp.contrib.options import parse_location
+from rafthttp.http.cluster_url import parse_location
 
 
 def adapt_url_censor() -> None:

@@ -12,11 +12,12 @@ from typing import Any, Final, NamedTuple
 from celery.app.defaults import DEFAULTS
 
 from rafthttp.contrib.clients import AdapterCluster, cluster_for
-from rafthttp.contrib.options import parse_location, read_settings, warn_of_ignored_options
+from rafthttp.contrib.options import read_settings, warn_of_ignored_options
 from rafthttp.features.cache.arguments import checked_size
 from rafthttp.features.locks.claims import TTL_SECONDS_MIN
 from rafthttp.features.queues.calls import check_number
 from rafthttp.features.queues.records import LEASE_SECONDS_MAX
+from rafthttp.http.cluster_url import parse_location
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.durations import seconds_of
 from rafthttp.raft.support.inputs import parse_switch

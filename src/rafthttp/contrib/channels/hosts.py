@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from rafthttp.contrib.options import parse_location
+from rafthttp.http.cluster_url import parse_location
 from rafthttp.raft.errors import ConfigError
 
 _REDIS_PORT: Final = "6379"

@@ -1,0 +1,131 @@
+"""Read a cluster's URL, for the adapters, `Client` and the command line.
+
+The URL is `rafthttp://[HOST:PORT,...][/APP][?option=value]`, as `rafthttp member` prints it.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from functools import cache
+from typing import Any, Final, NamedTuple
+from urllib.parse import parse_qsl
+
+from rafthttp.http.address_lists import parse_addresses, split_list
+from rafthttp.http.security.tls_files import TLSFiles
+from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.support.inputs import parse_switch
+
+_SCHEME: Final = re.compile(r"(async\+)?rafthttp(\+memory)?://", re.IGNORECASE)
+_ENTRY: Final = re.compile(r"(?P<member>[^/#@]*)/*(?P<app>[\w.-]{0,64})/*", re.ASCII)
+_QUERY: Final = re.compile(r"""\?(.*?)(?=["'\s]*[,;\s]["'\s]*rafthttp://|["'\s]*$)""")
+"""A query ends at the next URL of a list, or before the quotes around the setting."""
+_LOGIN: Final = re.compile(r"(^|://)([^=]*|[^?]*)@|@[\w.:\[\]-]+:\d")
+"""An `@` ends a login, unless it is in an option's value and no address follows it."""
+_SECRET_OPTION: Final = re.compile(r"[\W_](password|pwd|secret|token|keys?)=", re.IGNORECASE)
+_SWITCHES: Final = ("stale", "local_reads", "ignore_exceptions", "wrap_exceptions")
+"""These options are True or False, which a URL can only give as text."""
+
+
+class Location(NamedTuple):
+    """The parts of a URL. Each may be empty.
+
+    Attributes:
+        members: These are the members' addresses.
+        app: This name keeps applications on one cluster apart.
+        options: These are the options of the query, with their names in lower case.
+    """
+
+    members: list[str]
+    app: str
+    options: dict[str, Any]
+
+
+def is_cluster_url(location: object) -> bool:
+    """Return whether a text, or a list of texts, has the scheme `rafthttp://`."""
+    return _SCHEME.search(str(location)) is not None
+
+
+def parse_location(location: str | Sequence[str] | None) -> Location:
+    """Read a URL, a list of URLs of one cluster, or a list of addresses.
+
+    Raises:
+        ConfigError: A URL is not valid. The message shows neither its login nor its query.
+    """
+    if re.search(r"(?i)\b(rediss?|valkeys?|sentinel|unix)(\+\w+)?://", str(location)):
+        raise ConfigError(
+            "the URL is still that of Redis. Write the one that `rafthttp member` prints, such as"
+            " rafthttp://127.0.0.1:8101"
+        )
+    entries = split_list(location or (), "members")
+    uncommented = ";".join(entries)
+    if _LOGIN.search(uncommented) or _SECRET_OPTION.search(uncommented):
+        raise ConfigError(
+            "the URL has a user, a password or a key, which logs would show. Remove it; the option"
+            " key_file names the file with the client's key"
+        )
+    if not location or not is_cluster_url(location):
+        return Location(entries, "", {})
+    text = location if isinstance(location, str) else ";".join(location)
+    if in_brackets := re.fullmatch(r"""["'\s]*\[(.*)\]["'\s]*""", text, re.DOTALL):
+        text = in_brackets[1].strip().removesuffix(",")
+    options = _parse_query("&".join(_QUERY.findall(text)))
+    members = []
+    apps = set()
+    for entry in split_list(_QUERY.sub("", text), "the URL"):
+        parts = _ENTRY.fullmatch(_SCHEME.sub("", entry, count=1))
+        if parts is None:
+            raise ConfigError(
+                f"the URL has {entry!r:.200}; write rafthttp://[HOST:PORT,...][/APP], where APP has"
+                " up to 64 letters, digits, dots, dashes and underscores"
+            )
+        if parts["member"]:
+            members.append(parts["member"])
+        if parts["app"]:
+            apps.add(parts["app"])
+    if len(apps) > 1:
+        raise ConfigError(f"the URL names several applications: {', '.join(sorted(apps))}")
+    if "+memory://" not in text.lower():  # that storage for tests ignores the addresses
+        parse_addresses(members, "the URL")
+    return Location(list(dict.fromkeys(members)), "".join(apps), options)
+
+
+def _parse_query(query: str) -> dict[str, Any]:
+    """Return the options in a URL's query, with their names in lower case."""
+    texts = {name.lower(): text for name, text in parse_qsl(query, keep_blank_values=True)}
+    return {
+        name: parse_switch(text, name) if name in _SWITCHES else text
+        for name, text in texts.items()
+    }
+
+
+def refuse_lost_encryption(options: Mapping[str, Any]) -> None:
+    """Raise `ConfigError` if an option of Redis asks for encryption that would not take place."""
+    for name, value in options.items():
+        if name == "connection_pool_kwargs" and isinstance(value, Mapping):  # of django-redis
+            refuse_lost_encryption({**value, "tls": options.get("tls")})
+        asks_for_tls = name.startswith("ssl") and value and str(value).lower() not in ("false", "0")
+        if asks_for_tls and parse_tls(options.get("tls")) is None:
+            raise ConfigError(f"{name:.100} would encrypt nothing; replace it with the option tls")
+
+
+def parse_tls(value: object) -> TLSFiles | None:
+    """Return the files for the option `tls`, or None to leave TLS to the node or environment."""
+    if value is None:
+        return None
+    if isinstance(value, TLSFiles):
+        return value
+    if isinstance(value, str):
+        value = parse_switch(value, "tls")
+    if not isinstance(value, bool):
+        raise ConfigError(f"tls must be a TLSFiles, True or False, not {type(value).__name__}")
+    return _load_system_authorities() if value else None
+
+
+@cache
+def _load_system_authorities() -> TLSFiles:
+    """Return the same object each time, so that adapters with `tls=True` share their clients.
+
+    Django creates a cache for each thread, and under ASGI for each request.
+    """
+    return TLSFiles()

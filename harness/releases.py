@@ -41,15 +41,19 @@ LAST_WITHOUT_QUEUES: Final = "d62f220dda6e414d25406a7e7b320604c50cda56"
 FIRST_WITH_QUEUES: Final = "925f31c10a915deff472d84b43329dd8dff64662"
 """Release 0.6, with format 3 and version 9 of `ClusterState`. It also has local reads."""
 
+FIRST_WITH_BEAT: Final = "a60ec48d9296fb28c86916bdbb987853879c970f"
+"""Release 0.7, with version 12 of `ClusterState`. It also has members without an application."""
+
 NUMBERS: Final = {
     FIRST: "0.1",
     LAST_WITH_FORMAT_1: "0.2",
     LAST_WITH_FORMAT_2: "0.3",
     FIRST_WITH_QUEUES: "0.6",
+    FIRST_WITH_BEAT: "0.7",
 }
 """The number of each release, by its commit."""
 
-FORMATS: Final = {"0.2": 1, "0.3": 2, "0.6": 3}
+FORMATS: Final = {"0.2": 1, "0.3": 2, "0.6": 3, "0.7": 3}
 """The format that a cluster writes while it has a member of a release, by the release's number."""
 
 RELEASES: Final = tuple(commit for commit in NUMBERS if commit != FIRST)

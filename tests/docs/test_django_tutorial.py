@@ -17,7 +17,7 @@ from harness.waiting import wait_until
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 
 PAGE = "docs/tutorial/django.md"
-MEMBER = "docs/how-to/operating/run-the-member.md"
+MEMBER = "docs/how-to/operating/run-your-node.md"
 HOSTS = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
 PORT = {"runserver\n": "runserver 8000\n"}
 

@@ -35,6 +35,7 @@ COMMANDS: Final = {
     "repair": Command("commands.members", "Give a member the state of another, with a backup."),
     "backup": Command("commands.backup", "Write one consistent state of a cluster to a file."),
     "restore": Command("commands.restore", "Begin a new cluster from a backup, on one server."),
+    "recover": Command("commands.recover", "Change a stopped node's members, if most are lost."),
     "inspect": Command("commands.inspect", "Check a backup, or the data of a stopped server."),
     "release hold": Command(
         "commands.release", "Keep the active release, so that you can go back."
@@ -47,7 +48,6 @@ COMMANDS: Final = {
     "queue limit": Command("commands.queue", "Set the limit in bytes of one queue, or of all."),
     "serve": Command("service.serve", "Run one node of the key-value service."),
     "cluster": Command("service.cluster", "Start several nodes on this machine, until Ctrl-C."),
-    "recover": Command("service.recover", "Change a stopped node's members, after most are lost."),
     "migrate": Command("service.migrate", "Write a backup of data of release 0.1."),
     "kv get": Command("service.kv", "Write a value to stdout."),
     "kv put": Command("service.kv", "Store a value."),

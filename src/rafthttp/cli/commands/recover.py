@@ -1,4 +1,4 @@
-"""`rafthttp recover`: change the members in the data of a stopped `rafthttp serve` node.
+"""`rafthttp recover`: change the members in the data of a stopped `member` or `serve`.
 
 It is for clusters that have lost most of their members for good, and calls `recover_cluster`.
 """
@@ -14,6 +14,7 @@ from rafthttp import (
     Configuration,
     ReplicaFailedError,
     ServerID,
+    StateMachine,
     recover_cluster,
 )
 from rafthttp.cli.commands.inspect import SNAPSHOTS
@@ -23,6 +24,7 @@ from rafthttp.cli.options import (
 )
 from rafthttp.cli.output import CommandFailedError, note, out
 from rafthttp.cli.parser import Parser
+from rafthttp.cli.table import INSTALL
 from rafthttp.features.text import size_text
 from rafthttp.raft import (
     FileSnapshotStore,
@@ -43,8 +45,6 @@ def recover_options(parser: Parser) -> None:
 
 def recover(options: Namespace) -> None:
     """Print what will change, and write a snapshot with the new members."""
-    from rafthttp.kv.state import KeyValues
-
     data_dir, servers = options.data_dir, options.servers
     configuration = read_config_json(servers)
     for number, server in enumerate(configuration):
@@ -62,21 +62,25 @@ def recover(options: Namespace) -> None:
         if options.dry_run:
             out("Dry run: nothing was changed.")
             return
+        state_machine = _choose_state_machine()
         try:
             done = asyncio.run(
                 recover_cluster(
                     Config(store.node_id),
-                    KeyValues,
+                    state_machine,
                     store,
                     snapshots,
                     configuration,
                 )
             )
         except ReplicaFailedError as error:
-            raise CommandFailedError(
-                f"the key-value service cannot recover {data_dir}: {error}. Nothing was changed."
-                " For an application's data, call rafthttp.recover_cluster with its state machine"
-            ) from None
+            text = (
+                f"cannot recover {data_dir}: {error}. Nothing was changed. For an application's"
+                " data, call rafthttp.recover_cluster with its state machine"
+            )
+            if state_machine is StateMachine:
+                text += f". The data of `rafthttp serve` need: {INSTALL}"
+            raise CommandFailedError(text) from None
     out(
         f"Recovered: a snapshot at entry {done.index} ({size_text(done.size)}),"
         f" {done.replayed} entries replayed."
@@ -89,6 +93,18 @@ def recover(options: Namespace) -> None:
         )
     else:
         out("Start it as before.")
+
+
+def _choose_state_machine() -> type[StateMachine]:
+    """Return the class of the key-value service, or without its packages that of a bare node.
+
+    Both recover the data of a member without an application, and refuse data that they do not know.
+    """
+    try:
+        from rafthttp.kv.state import KeyValues
+    except ModuleNotFoundError:
+        return StateMachine
+    return KeyValues
 
 
 def _check_address(address: str, name: str) -> None:

@@ -9,6 +9,7 @@ import random
 import re
 import signal
 import subprocess
+import sys
 import time
 from contextlib import closing
 from pathlib import Path
@@ -211,6 +212,24 @@ def test_data_of_a_running_node_are_refused(
     assert "in use by process" in err
 
 
+@pytest.mark.parametrize("kept_as", ["log", "snapshot"])
+def test_without_its_packages_the_keys_of_the_service_are_left_unchanged(
+    capsys, monkeypatch, data_dir, tmp_path, kept_as
+):
+    file = peers(tmp_path / "peers.json", {"id": "n1", "address": "10.0.0.1:8101"})
+    if kept_as == "snapshot":
+        assert run(capsys, "--data-dir", data_dir, "--servers", file)[0] == 0
+    before = state(data_dir)
+    with monkeypatch.context() as patch:
+        patch.setitem(sys.modules, "rafthttp.kv.state", None)
+        code, _, err = run(capsys, "--data-dir", data_dir, "--servers", file)
+    assert code == 1
+    assert "raft-http[server]" in err
+    assert state(data_dir) == before
+    assert run(capsys, "--data-dir", data_dir, "--servers", file)[0] == 0
+    assert data_of(data_dir) == {"a": b"3", "b": b"2"}
+
+
 class Seats(StateMachine):
     taken: dict[str, str]
 
@@ -231,7 +250,7 @@ def test_data_of_another_state_machine_are_left_unchanged(
     file = peers(tmp_path / "peers.json", {"id": "n1", "address": "10.0.0.1:8101"})
     code, _, err = run(capsys, "--data-dir", tmp_path / "data", "--servers", file)
     assert code == 1
-    assert "the key-value service cannot recover" in err
+    assert f"cannot recover {tmp_path / 'data'}" in err
     assert says in err
     assert "Nothing was changed. For an application's data, call rafthttp.recover_cluster" in err
     assert state(tmp_path / "data") == (members("n1", "n2", "n3"), 0)

@@ -53,7 +53,8 @@ def test_choices_and_lists_of_serve(listed, monkeypatch):
     assert cli.run(["serve", *line]) == 0
     (options,) = started
     assert (options.listen, options.advertise) == (("::1", 1), "localhost:1")
-    assert (options.carrier, options.members) == ("websocket", ("localhost:1", "localhost:2"))
+    assert options.node.carrier == "websocket"
+    assert options.members == ("localhost:1", "localhost:2")
 
 
 def test_https_without_tls_is_refused(capsys):

@@ -32,3 +32,14 @@ def test_the_printed_directory_depends_only_on_the_port(host, port):
     assert options.data_dir.name == f"member-{port}"
     assert f"Data directory: {options.data_dir}\n" in text
     assert "rafthttp://0.0.0.0" not in text
+
+
+def test_a_state_directory_that_cannot_be_used_is_named_with_the_variables(monkeypatch, tmp_path):
+    (tmp_path / "file").touch()
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "file"))
+    arguments = ["--listen", "127.0.0.1:8100"]
+    with pytest.raises(CommandFailedError, match=r"RAFTHTTP_DATA_DIR.*XDG_STATE_HOME"):
+        complete_options(parser_of("member").read(arguments))
+    text = complete_options(parser_of("member").read([*arguments, "--data-dir", str(tmp_path)]))
+    assert "No program can use this URL yet" in text
+    assert "RAFTHTTP_SECRET_FILE" in text

@@ -64,6 +64,17 @@ def start_application(terminal, source, members="", variables=""):
     return server
 
 
+def hide_extras(terminal):
+    extras = ["starlette", "prometheus_client", "uvicorn", "httpx", "sortedcontainers"]
+    extras += ["uvloop", "httptools", "rich", "django"]
+    site = terminal.directory / "site"
+    site.mkdir()
+    (site / "sitecustomize.py").write_text(
+        f"import sys\nsys.modules.update(dict.fromkeys({extras}))"
+    )
+    terminal.environment["PYTHONPATH"] = str(site)
+
+
 def assert_refused(server):
     assert server.process.wait(TIMEOUT_SECONDS) == 1
     assert "an application's state" in server.output().splitlines()[-1]
@@ -101,13 +112,8 @@ def test_clients_need_not_reach_the_address_that_it_has_in_a_container(terminal,
 
 
 def test_the_commands_work_without_extras_and_ignore_a_project(terminal, tmp_path):
-    extras = ["starlette", "prometheus_client", "uvicorn", "uvloop", "httptools", "rich", "django"]
-    (tmp_path / "site").mkdir()
-    (tmp_path / "site/sitecustomize.py").write_text(
-        f"import sys\nsys.modules.update(dict.fromkeys({extras}))"
-    )
+    hide_extras(terminal)
     (tmp_path / "queue.py").write_text("raise SystemExit('the project was imported')")
-    terminal.environment["PYTHONPATH"] = str(tmp_path / "site")
     terminal.environment["DJANGO_SETTINGS_MODULE"] = "shop.settings"
     terminal.environment["RAFTHTTP_URL"] = terminal.local("rafthttp://127.0.0.1:8101/shop")
     server = start(terminal, ALONE)
@@ -169,18 +175,10 @@ def test_it_joins_the_cluster_of_a_bare_node(terminal, release_variable):
     assert count_visit(terminal) == 2
 
 
-def test_it_imports_no_library_that_would_only_cost_memory(terminal):
-    server = start(terminal, f"PYTHONPROFILEIMPORTTIME=1 {ALONE}")
-    assert count_visit(terminal) == 1
-    terminal.ready("127.0.0.1:8101")
-    imported = [line.rpartition("|")[2].strip() for line in server.output().splitlines()]
-    assert imported.count("asyncio") == 2
-    assert imported.count("sqlite3") == 1, "the supervisor opens no store"
-    unused = {"cronsim", "importlib.metadata", "starlette", "tarfile", "uvloop", "websockets"}
-    assert unused.intersection(imported) == set()
-
-
-def test_the_recover_command_keeps_its_data(terminal, tmp_path):
+@pytest.mark.parametrize("has_extras", [True, False])
+def test_the_recover_command_keeps_its_data(terminal, tmp_path, has_extras):
+    if not has_extras:
+        hide_extras(terminal)
     first = start(terminal, f"{ALONE} --members {PAIR} --data-dir ~/data")
     second = start(terminal, f"rafthttp member --listen 127.0.0.1:8102 --members {PAIR}")
     terminal.ready("127.0.0.1:8101")

@@ -112,7 +112,12 @@ class Guard:
         """Return the response that refuses a request, or None after noting the client's name."""
         headers = dict(scope["headers"])
         if self._allow and not self._is_allowed(scope):
-            return error_response(403, "this address may not use the service")
+            return error_response(
+                403,
+                "this address may not use the service. Add its network to --allow (`allow` of"
+                " admin_app), or use tokens in place of networks (--token-file). Behind a proxy,"
+                " only tokens work",
+            )
         if self._tokens is None:
             host = _host_name(headers.get(b"host", b""))
             if host is not None and host not in {"localhost", self._host()}:

@@ -1,23 +1,34 @@
-"""The options that `serve` and `member` share: address, members, data and secret."""
+"""The options that `serve` and `member` share: id, address, members, data, secret and TLS."""
 
 from __future__ import annotations
 
 import ipaddress
 
-from rafthttp.cli.options import add_secret_file, file_path, host_and_port, one_address
+from rafthttp.cli.options import (
+    add_secret_file,
+    add_tls,
+    file_path,
+    host_and_port,
+    one_address,
+    word,
+)
 from rafthttp.cli.output import CommandFailedError
 from rafthttp.cli.parser import Parser
 
 
-def add_member_settings(parser: Parser) -> None:
-    """Add `--advertise`, `--members`, `--data-dir` and `--secret-file`."""
+def add_member_settings(parser: Parser, *, needs_id: bool) -> None:
+    """Add the options whose variables every node reads."""
     option = parser.option
+    default = "" if needs_id else ", by default its first address"
+    text = f"the name of this node{default}. Never give it to another one"
+    option("--id", "ID", text, word, variable="RAFTHTTP_ID", required=needs_id)
     text = "the address that other nodes connect to; by default that of --listen"
     option("--advertise", "HOST:PORT", text, variable="RAFTHTTP_ADDRESS")
     text = "the addresses of all nodes, this one included. The same on all, at every start"
     option("--members", "HOST:PORT,...", text, variable="RAFTHTTP_MEMBERS")
     option("--data-dir", "DIR", "where to keep the data", file_path, variable="RAFTHTTP_DATA_DIR")
     add_secret_file(parser, "the secret that only members have (`rafthttp secret` prints one)")
+    add_tls(parser)
 
 
 def list_missing_options(listen: str, advertise: str | None, *, lacks_secret: bool) -> list[str]:

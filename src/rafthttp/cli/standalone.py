@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+import logging
 import os
+import shlex
 import socket
 from argparse import Namespace
+from contextlib import suppress
 from pathlib import Path
+from typing import Final
+from urllib.parse import urlencode
 
 from rafthttp.cli.member_settings import (
     is_loopback,
@@ -13,11 +18,17 @@ from rafthttp.cli.member_settings import (
     list_missing_options,
     read_advertise,
 )
+from rafthttp.cli.node_flags import check_path, read_node_options, read_server_tls
 from rafthttp.cli.options import host_and_port
 from rafthttp.cli.output import CommandFailedError, ExitCode
-from rafthttp.http.address_lists import parse_addresses
-from rafthttp.http.security.secret_files import state_directory
+from rafthttp.http.address_lists import names_tls, parse_addresses
+from rafthttp.http.security.secret_files import STATE_REMEDY, shared_secret_file, state_directory
+from rafthttp.node.options import NodeOptions
 from rafthttp.raft.errors import ConfigError
+
+_log: Final = logging.getLogger("rafthttp.workers")
+
+_PAGE_PATHS: Final = frozenset({"/", "/status", "/servers", "/metrics", "/healthz", "/readyz"})
 
 
 def complete_options(options: Namespace) -> str:
@@ -29,11 +40,14 @@ def complete_options(options: Namespace) -> str:
     if options.listen is None:
         raise CommandFailedError(
             "give --listen HOST:PORT for a member without an application, such as --listen"
-            " 127.0.0.1:8101, or name your application's node as MODULE:NODE",
+            " 127.0.0.1:8100, or name your application's node as MODULE:NODE",
             ExitCode.USAGE,
         )
     members = parse_addresses(options.members or "", "--members")
     _check_reachable(options, has_members=bool(members))
+    check_path(options.path, _PAGE_PATHS, "the dashboard")
+    if any(flag.startswith("--tls-") for flag in options.typed_flags):
+        read_server_tls(options)  # only to check them; the variables follow the rules of any node
     host, port = host_and_port(options.listen)
     if options.advertise is not None:
         address_for_clients = read_advertise(options.advertise)
@@ -46,14 +60,58 @@ def complete_options(options: Namespace) -> str:
         address_for_clients = options.listen
     if options.data_dir is None:
         options.data_dir = _default_data_dir(port)
+    return _describe(options, ",".join(members) or address_for_clients)
+
+
+def announce(text: str, *, as_json: bool) -> None:
+    """Print the text of `complete_options`. If the log is JSON, log its lines instead."""
+    if as_json:
+        for line in text.splitlines():
+            _log.info("%s", line)
+    else:
+        with suppress(OSError):  # nobody reads the output
+            print(text, flush=True)  # noqa: T201 - for the operator
+
+
+def _describe(options: Namespace, addresses: str) -> str:
+    """Return where the data are, and all settings that programs need to reach the members."""
+    query = {}
+    files = {"RAFTHTTP_SECRET_FILE": options.secret_file}
+    if _is_reached_by_tls(options):
+        if options.tls_ca is None:
+            query["tls"] = "true"  # with the authorities of the system
+        else:
+            # A member with an authority requires a certificate of each client. Its own will do.
+            files["RAFTHTTP_TLS_CA"] = options.tls_ca
+            files["RAFTHTTP_TLS_CERT"] = options.tls_cert
+            files["RAFTHTTP_TLS_KEY"] = options.tls_key
+    path = read_node_options(options).public_path
+    if path != NodeOptions().path:
+        query["path"] = path
+    url = f"rafthttp://{addresses}?{urlencode(query, safe='/')}".removesuffix("?")
     lines = [
         f"Data directory: {os.path.abspath(options.data_dir)}",
-        f"URL for your settings: rafthttp://{','.join(members) or address_for_clients}",
+        f"URL for your settings: {url}",
     ]
-    if options.secret_file is not None:
-        secret_file = os.path.abspath(options.secret_file)
-        lines.append(f"Programs also need: RAFTHTTP_SECRET_FILE={secret_file}")
+    for variable, file in files.items():
+        if file is not None:
+            lines.append(f"Programs also need: {variable}={shlex.quote(os.path.abspath(file))}")
+    if options.secret_file is None:
+        try:
+            shared_secret_file()
+        except ConfigError as error:  # a sole member then takes a secret that no program knows
+            lines.append(f"No program can use this URL yet: {error}")
     return "\n".join(lines)
+
+
+def _is_reached_by_tls(options: Namespace) -> bool:
+    """Return whether programs need TLS, which the member or a proxy in front of it ends."""
+    if options.tls_cert is not None or options.tls_at_proxy:
+        return True
+    # Like any node, a member also dials with TLS if it has only an authority, or `https://`.
+    if names_tls(options.advertise, "--advertise") or names_tls(options.members or "", "--members"):
+        return True
+    return options.tls_ca is not None and options.advertise != options.listen
 
 
 def _check_reachable(options: Namespace, *, has_members: bool) -> None:
@@ -75,14 +133,21 @@ def _check_reachable(options: Namespace, *, has_members: bool) -> None:
 
 def _default_data_dir(port: int) -> Path:
     """Return a directory named after the port alone, so that a member can change its host."""
+    remedy = f"Give --data-dir DIR or RAFTHTTP_DATA_DIR. Or {STATE_REMEDY}"
     try:
         parent = state_directory()
     except ConfigError:
         parent = None
     if parent is None or not parent.is_absolute():
         raise CommandFailedError(
-            "this user has no home directory for the data, or XDG_STATE_HOME is relative: give"
-            " --data-dir DIR",
+            "this user has no home directory for the data, or XDG_STATE_HOME is relative."
+            f" {remedy}",
             ExitCode.USAGE,
         )
-    return parent / f"member-{port}"
+    directory = parent / f"member-{port}"
+    existing = next(path for path in (directory, *directory.parents) if os.path.exists(path))
+    if not (existing.is_dir() and os.access(existing, os.W_OK | os.X_OK)):
+        raise CommandFailedError(
+            f"cannot keep the data in {directory}: this user cannot write to {existing}. {remedy}"
+        )
+    return directory

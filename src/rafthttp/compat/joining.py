@@ -108,6 +108,9 @@ class _Membership(Membership):
 
     async def _find_cluster(self, introduction: Callable[[], Introduction]) -> None:
         del introduction
+        if self.check_server is not None and self._layer.identity is not None:
+            for address in self.notes.pending:
+                await self._ask_server(address)  # it raises if that server fails the check
         await self._join(self.notes.pending)
 
 

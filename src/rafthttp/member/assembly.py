@@ -26,6 +26,7 @@ from rafthttp.member.forwarding.requests import LeaderClient, Requests
 from rafthttp.member.given_state import GivenState, SavedInitialState, TypedState
 from rafthttp.member.hand_over import closes_silent_connections
 from rafthttp.member.membership.autopilot import Autopilot, AutopilotConfig
+from rafthttp.member.membership.discovery import ServerCheck
 from rafthttp.member.membership.formation import Introduction
 from rafthttp.member.membership.health import ClusterHealth
 from rafthttp.member.membership.member import Membership
@@ -132,6 +133,7 @@ class _Owner(Protocol):
     arguments: Arguments
     settings: NodeSettings
     admission: MemberSetup
+    check_server: ServerCheck | None
     hands_over: bool
     snapshot_seconds: float
     initial_state: SavedInitialState
@@ -208,6 +210,7 @@ class Assembly:
             limit = self._state.entry_size_bytes_max(self._node.config.entry_size_bytes_max)
             config = replace(self._node.config, local_id=server_id, entry_size_bytes_max=limit)
             membership = await owner.admission.membership(config, address, settings, stores)
+            membership.check_server = owner.check_server
             identity = await owner.admission.identity(server_id, settings, tasks)
             if self._typed is not None:
                 has_disk = settings.data_dir or owner.arguments.stores

@@ -2,12 +2,13 @@
 
 It could not apply an application's commands. As a voter it would stop, and cost that cluster a
 vote. So it asks the listed servers what they run, before it requests anything else of them.
+`rafthttp serve` stays out of a cluster of such members, because no further one could join then.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+import shlex
 from typing import Final
 
 import msgspec
@@ -15,8 +16,8 @@ import msgspec
 from rafthttp.http.layer import Layer
 from rafthttp.member.assembly import MemberSetup
 from rafthttp.member.copies.reports import STATE, StateReport
-from rafthttp.member.membership.discovery import ANSWER_SECONDS
-from rafthttp.member.membership.formation import Introduction
+from rafthttp.member.membership.discovery import ANSWER_SECONDS, WrongClusterError
+from rafthttp.member.membership.formation import Introduction, Stage
 from rafthttp.member.membership.member import Membership
 from rafthttp.member.settings import NodeSettings
 from rafthttp.member.stores import Stores
@@ -32,7 +33,7 @@ _BARE_DIGEST_OF_0_6: Final = bytes.fromhex("b2cbd3a48c171bf30eb21e511a9849b8")
 
 
 class StandaloneSetup(MemberSetup):
-    """Gives a node a `StandaloneMembership`."""
+    """Checks the data of a member without an application, and lets it run without a list."""
 
     async def membership(
         self, config: Config, address: ServerAddress, settings: NodeSettings, stores: Stores
@@ -49,58 +50,54 @@ class StandaloneSetup(MemberSetup):
                 " application cannot keep. Give this member another --data-dir"
             )
         members = settings.members or ()
-        membership = await StandaloneMembership.open(config, address, members, stores)
+        membership = await Membership.open(config, address, members, stores)
         if not members:
             stored = await asyncio.to_thread(get_configuration, stores.log, stores.snapshots)
             if len(stored.configuration.servers) == 1:
-                membership = await StandaloneMembership.open(config, address, (address,), stores)
+                membership = await Membership.open(config, address, (address,), stores)
         return membership
 
 
-class StandaloneMembership(Membership):
-    """Neither forms nor joins a cluster with a server that has an application's state.
-
-    Attributes:
-        refusal: why this member must end, or None.
-    """
-
-    refusal: str | None = None
-
-    @property
-    def has_first_answers(self) -> bool:
-        """Whether this node has a cluster, or has asked each listed server at least once."""
-        return self.has_state or self.error is not None or bool(self._asked)
-
-    async def _find_cluster(self, introduction: Callable[[], Introduction]) -> None:
-        try:
-            await super()._find_cluster(introduction)
-        except* _ApplicationFoundError as found:
-            self.refusal = (
-                f"{found.exceptions[0]}, so a member without an application cannot share its"
-                " cluster. That cluster is unchanged. Run `rafthttp member MODULE:NODE` with the"
-                " application's node, or correct --members"
-            )
-            self.error = self.refusal
-
-    async def _ask_server(self, address: ServerAddress) -> Introduction | str:
-        answer = await super()._ask_server(address)
-        if isinstance(answer, str):
-            return answer
-        if answer.has_application:
-            raise _ApplicationFoundError(f"{address} has an application's state")
-        if answer.has_application is None:
-            digest = await _request_digest(self._layer, address)
-            if digest is None:
-                return "it has not reported its program yet"
-            if not digest.startswith(_BARE_DIGEST_OF_0_6):
-                raise _ApplicationFoundError(
-                    f"{address} has an application's state, or runs a release before 0.6"
-                )
-        return answer
+async def refuse_application(
+    layer: Layer, address: ServerAddress, server: Introduction
+) -> str | None:
+    """Keep a member without an application away from a server that has one (`ServerCheck`)."""
+    if server.has_application:
+        finding = "has an application's state"
+    elif server.has_application is None:
+        digest = await _request_digest(layer, address)
+        if digest is None:
+            return "it has not reported its program yet"
+        if digest.startswith(_BARE_DIGEST_OF_0_6):
+            return None
+        finding = "has an application's state, or runs a release before 0.6"
+    else:
+        return None
+    if server.stage is Stage.MEMBER:
+        remedy = (
+            "has joined members without an application, remove it with `rafthttp leave --url"
+            f" {shlex.quote(address)}`, and keep it stopped"
+        )
+    else:
+        remedy = "was started by mistake, stop it"
+    raise WrongClusterError(
+        f"{address} {finding}, so a member without an application cannot share its cluster. That"
+        " cluster is unchanged. Run `rafthttp member MODULE:NODE` with the application's node, or"
+        f" correct --members. If {server.id} is a `rafthttp serve` that {remedy}"
+    )
 
 
-class _ApplicationFoundError(Exception):
-    """A listed server runs an application. This ends the search for the cluster."""
+async def refuse_bare_member(_: Layer, address: ServerAddress, server: Introduction) -> str | None:
+    """Keep `rafthttp serve` away from a member without an application (`ServerCheck`)."""
+    if server.has_application is not False:
+        return None
+    if server.stage is not Stage.MEMBER:  # it may be the mistake, and ends when it sees this node
+        return "it runs `rafthttp member`, and this node `rafthttp serve`"
+    raise WrongClusterError(
+        f"{address} is a member without an application, and `rafthttp serve` is the key-value"
+        " service, which cannot share its cluster. That cluster is unchanged. To add this server,"
+        " run `rafthttp member --listen HOST:PORT` with the same --members and --secret-file"
+    )
 
 
 async def _request_digest(layer: Layer, address: ServerAddress) -> bytes | None:

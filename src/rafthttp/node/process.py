@@ -15,6 +15,7 @@ from rafthttp.member.given_state import TypedState
 from rafthttp.member.parts import NodeParts
 from rafthttp.member.serving import Serving
 from rafthttp.member.settings import NodeSettings
+from rafthttp.member.standalone import refuse_bare_member
 from rafthttp.node.member_process.in_thread import MemberThread
 from rafthttp.node.runner import Runner
 from rafthttp.node.web.start_up import StartUp
@@ -140,6 +141,12 @@ class NodeProcess:
         """Why this worker has no member, or None."""
         return self._host.failure
 
+    @property
+    def cluster_refusal(self) -> str | None:
+        """Why the member in this process will never join the listed servers, or None."""
+        parts = self.running
+        return None if parts is None else parts.membership.cluster_refusal
+
     def why_away(self) -> str | None:
         """Return how to get the member back if only `rafthttp member` starts it, and else None."""
         return self._host.why_away()
@@ -190,6 +197,10 @@ class NodeProcess:
     def limit_stop(self, *, hands_over: bool, snapshot_seconds: float) -> None:
         """Set what the member does when its web server stops; see `NodeParts`."""
         self._runner.hands_over, self._runner.snapshot_seconds = hands_over, snapshot_seconds
+
+    def refuse_bare_cluster(self) -> None:
+        """Keep the node of `rafthttp serve` from joining members without an application."""
+        self._runner.check_server = refuse_bare_member
 
     def refuse_workers(self, server: str) -> None:
         """Raise `ConfigError` if this node has workers, whose sockets a server cannot pass on."""

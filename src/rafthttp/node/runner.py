@@ -36,6 +36,7 @@ from rafthttp.host.role import (
 from rafthttp.member.assembly import Arguments, Assembly, InMemory, MemberSetup
 from rafthttp.member.copies.snapshot_times import STOP_SECONDS
 from rafthttp.member.given_state import GivenState, SavedInitialState, TypedState
+from rafthttp.member.membership.discovery import ServerCheck
 from rafthttp.member.parts import NodeOfParts, NodeParts
 from rafthttp.member.serving import Serving, Standing
 from rafthttp.node.lifetime import Lifetime
@@ -99,6 +100,7 @@ class Runner:
         self.delays_tasks = False
         self.start_error: str | None = None
         self.admission = MemberSetup()
+        self.check_server: ServerCheck | None = None
         self.hands_over = True
         """See `NodeParts`. It is false for `rafthttp serve --hand-over 0`."""
         self.snapshot_seconds = STOP_SECONDS

@@ -2,10 +2,39 @@
 
 from __future__ import annotations
 
-from typing import Final
+import os
+from typing import Any, Final
 
-from rafthttp.member.standalone import StandaloneSetup
+import msgspec
+
+from rafthttp.http.security.tls_files import TLSFiles
+from rafthttp.member.standalone import StandaloneSetup, refuse_application
 from rafthttp.node.node import Node
+from rafthttp.node.options import NodeOptions
 
-node: Final = Node()
-node._runner.admission = StandaloneSetup()
+_CALL_SECONDS: Final = 10.0
+"""The time for a command or a read. As with `serve`, `--timeout` does not change it."""
+
+
+def create_node(flags: dict[str, Any]) -> Node[Any]:
+    """Return a node with these fields of `NodeOptions`. The environment has its other settings."""
+    options = msgspec.convert(flags, NodeOptions)
+    tls = None
+    if options.tls_at_proxy:
+        tls = TLSFiles.from_environment(os.environ) or TLSFiles()
+    node: Node[Any] = Node(
+        tls=tls,
+        path=options.public_path,
+        carrier=options.carrier,
+        config=options.config(),
+        autopilot=options.autopilot(),
+        timeout=options.timeout,
+        call_timeout=_CALL_SECONDS,
+    )
+    # Each member process creates this node again, as if it stood at the top of this module.
+    node._host.origin = msgspec.structs.replace(
+        node._host.origin, module=__name__, file=os.path.realpath(__file__), function=None
+    )
+    node._runner.admission = StandaloneSetup()
+    node._runner.check_server = refuse_application
+    return node

@@ -5,15 +5,21 @@ from __future__ import annotations
 import os
 import signal
 from argparse import Namespace
+from functools import partial
 from ipaddress import ip_network
+from typing import Any
+
+from msgspec.structs import asdict
 
 from rafthttp.cli.member_settings import add_member_settings
+from rafthttp.cli.node_flags import add_node_flags, read_node_options, refuse_node_flags
 from rafthttp.cli.options import add_token_file, file_path, number_between, one_address, seconds
 from rafthttp.cli.output import CommandFailedError, ExitCode, out
 from rafthttp.cli.parser import Parser
-from rafthttp.cli.standalone import complete_options
+from rafthttp.cli.server_log import log_failure_as_json, logs_json
+from rafthttp.cli.standalone import announce, complete_options
 from rafthttp.features.jobs.task_settings import STOP_SECONDS, STOP_TIMEOUT, parse_stop_timeout
-from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.errors import ConfigError, RaftHttpError
 from rafthttp.raft.support.inputs import unquoted
 
 
@@ -28,7 +34,7 @@ def member_options(parser: Parser) -> None:
     parser.command("a web server or a script, which starts once the member can be attached to")
     text = "a port of the member's own, for other members, probes, metrics and the dashboard"
     parser.option("--listen", "HOST:PORT", text, one_address)
-    add_member_settings(parser)
+    add_member_settings(parser, needs_id=False)
     text = "the directory of the application. A link in it is followed again at each HUP"
     parser.option("--chdir", "DIR", text, file_path)
     text = "how long the member may be blocked before it is replaced"
@@ -36,16 +42,38 @@ def member_options(parser: Parser) -> None:
     add_token_file(parser, "the tokens that let other hosts read metrics and dashboard")
     text = "a network that may read metrics and dashboard, such as 10.0.0.0/24"
     parser.option("--allow", "NETWORK", text, _networks, (), repeated=True)
+    parser.section("without MODULE:NODE")
+    add_node_flags(parser)
 
 
 def member(options: Namespace) -> int:
     """Run until the command has ended, and return its exit code."""
+    if options.target is not None:
+        refuse_node_flags(options)
+        return _supervise_member(options)
+    as_json = logs_json(options)
+    log_id = options.id or options.advertise or options.listen or ""
+    try:
+        announcement = complete_options(options)
+        return _supervise_member(
+            options,
+            on_serving=partial(announce, announcement, as_json=as_json),
+            node_options=asdict(read_node_options(options)),
+            json_log_id=log_id if as_json else None,
+            is_verbose=options.verbose,
+        )
+    except RaftHttpError as error:
+        if not as_json:
+            raise
+        return log_failure_as_json(error, log_id, "rafthttp.workers")
+
+
+def _supervise_member(options: Namespace, **standalone_arguments: Any) -> int:
     if os.name != "posix":
         raise CommandFailedError("a member process cannot run on Windows. Use WSL")
     _check_watchdog(options)
     if options.allow and options.listen is None:
         raise CommandFailedError("--allow needs --listen", ExitCode.USAGE)
-    announcement = complete_options(options) if options.target is None else None
     _export_settings(options)
     signal.signal(signal.SIGTERM, _exit)  # the first process of a container would ignore it
     from rafthttp.node.supervision.supervisor import supervise
@@ -53,7 +81,6 @@ def member(options: Namespace) -> int:
     return supervise(
         options.target,
         options.command,
-        announcement=announcement,
         directory=None if options.chdir is None else os.fspath(options.chdir),
         watchdog=options.watchdog,
         listen=options.listen,
@@ -61,19 +88,25 @@ def member(options: Namespace) -> int:
         pages="rafthttp.admin.pages:open_pages",
         token_file=None if options.token_file is None else os.path.abspath(options.token_file),
         allow=tuple(options.allow),
+        **standalone_arguments,
     )
 
 
 def _export_settings(options: Namespace) -> None:
     """Put the options into the environment, from which the member and the command read them."""
+    if options.id is not None:
+        os.environ["RAFTHTTP_ID"] = options.id
     if options.members is not None:
         os.environ["RAFTHTTP_MEMBERS"] = options.members
     if options.advertise is not None:
         os.environ["RAFTHTTP_ADDRESS"] = options.advertise
-    paths = {"RAFTHTTP_DATA_DIR": options.data_dir, "RAFTHTTP_SECRET_FILE": options.secret_file}
-    for variable in ("RAFTHTTP_TLS_CA", "RAFTHTTP_TLS_CERT", "RAFTHTTP_TLS_KEY"):
-        if options.target is None and unquoted(os.environ.get(variable, "")):
-            paths[variable] = file_path(os.environ[variable], variable)
+    paths = {
+        "RAFTHTTP_DATA_DIR": options.data_dir,
+        "RAFTHTTP_SECRET_FILE": options.secret_file,
+        "RAFTHTTP_TLS_CA": options.tls_ca,
+        "RAFTHTTP_TLS_CERT": options.tls_cert,
+        "RAFTHTTP_TLS_KEY": options.tls_key,
+    }
     for variable, path in paths.items():
         if path is not None:
             # An application's relative path begins in its own directory, which --chdir may name.

@@ -14,13 +14,13 @@ import socket
 import ssl
 from collections.abc import Callable, Generator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
 import uvicorn
 
-from rafthttp import AutopilotConfig, Config, Node, ServerID, State
+from rafthttp import Config, Node, State
 from rafthttp.admin.access import Network
 from rafthttp.admin.logs import limit_uvicorn_warnings
 from rafthttp.admin.status import log_serving
@@ -37,6 +37,7 @@ from rafthttp.http import (
 )
 from rafthttp.kv.app import create_app
 from rafthttp.kv.state import KeyValues
+from rafthttp.node.options import NodeOptions
 from rafthttp.raft import MemorySnapshotStore, MemoryStore
 from rafthttp.raft.errors import describe_failure
 
@@ -70,24 +71,12 @@ class ServeOptions:
     data_dir: Path | None
     members: tuple[str, ...]
     secret_file: Path | None
-    path: str
-    root_path: str
     token: Tokens | None
     allow: tuple[Network, ...]
     insecure: bool
     tls: TLSFiles | None
-    timeout: float
-    carrier: str
-    server_stabilization_time: float
-    cleanup_dead_servers: bool
-    dead_server_last_contact_threshold: float
-    min_quorum: int
+    node: NodeOptions
     hand_over: float
-    snapshot_threshold: int
-    snapshot_threshold_bytes: int
-    snapshot_interval: float
-    trailing_logs: int
-    disk_timeout: float
     lease_reads: bool
     stop_with_stdin: bool
     member_rules: tuple[Authorize, ...] = ()
@@ -132,22 +121,17 @@ async def _serve(options: ServeOptions) -> None:
             members=options.members,
             secret_file=options.secret_file,
             trust=(),  # it is for members in Go, which cannot run this state machine
-            path=options.root_path
-            + options.path,  # the path that the other members request from the proxy
+            path=options.node.public_path,
             authorize=_authorize(options),
             tls=options.tls,
-            timeout=options.timeout,
+            timeout=options.node.timeout,
             call_timeout=_REQUEST_SECONDS,
             workers=False,
-            carrier=options.carrier,
+            carrier=options.node.carrier,
             config=_config(options),
-            autopilot=AutopilotConfig(
-                server_stabilization_time=options.server_stabilization_time,
-                cleanup_dead_servers=options.cleanup_dead_servers,
-                dead_server_last_contact_threshold=options.dead_server_last_contact_threshold,
-                min_quorum=options.min_quorum,
-            ),
+            autopilot=options.node.autopilot(),
         )
+        node.process.refuse_bare_cluster()
         node.process.limit_stop(
             hands_over=options.hand_over > 0, snapshot_seconds=_SNAPSHOT_SECONDS
         )
@@ -168,16 +152,7 @@ async def _serve(options: ServeOptions) -> None:
 def _config(options: ServeOptions) -> Config:
     leases = options.lease_reads
     # With leases, voters must not elect a leader before the old leader's lease has ended.
-    return Config(
-        ServerID(options.node_id),
-        lease_reads=leases,
-        fast_failover=not leases,
-        snapshot_threshold=options.snapshot_threshold,
-        snapshot_threshold_bytes=options.snapshot_threshold_bytes,
-        snapshot_interval=options.snapshot_interval,
-        trailing_logs=options.trailing_logs,
-        disk_timeout=options.disk_timeout,
-    )
+    return replace(options.node.config(), lease_reads=leases, fast_failover=not leases)
 
 
 async def _serve_node(
@@ -189,7 +164,7 @@ async def _serve_node(
         node,
         token=options.token,
         allow=options.allow,
-        path=options.path,
+        path=options.node.path,
     )
     config = uvicorn.Config(
         app,
@@ -199,7 +174,7 @@ async def _serve_node(
         log_config=None,
         access_log=False,
         server_header=False,
-        root_path=options.root_path,
+        root_path=options.node.root_path,
         proxy_headers=False,  # the socket's peer is who is let in, not who a header names
         backlog=_BACKLOG,
         timeout_graceful_shutdown=_GRACE_SECONDS,
@@ -225,8 +200,11 @@ async def _serve_node(
     try:
         await server.serve(sockets=[listener])
         failure, has_left = node.raft.failure, node.has_left
+        refusal = node.process.cluster_refusal
     finally:
         await tasks.stop(*(watch.get_name() for watch in watches))
+    if refusal is not None:
+        raise CommandFailedError(refusal)
     if failure is not None:
         raise CommandFailedError(f"{node.id} has stopped: {describe_failure(failure)}")
     _log.info(
@@ -290,11 +268,11 @@ def _stop_with_stdin(server: _StoppableServer) -> None:
 
 
 async def _stop_with_node(node: Node, server: _StoppableServer) -> None:
-    """End the process when the node has left its cluster, or its disk has failed."""
+    """End the process when the node has left or refused its cluster, or its disk has failed."""
     outside = node.has_left  # it stays out, and serves what it has
     # No event reports a failure if there was no leader before.
     while node.raft.failure is None and node.raft.state is not State.SHUTDOWN:
-        if node.has_left and not outside:
+        if (node.has_left and not outside) or node.process.cluster_refusal is not None:
             break
         outside = node.has_left
         await asyncio.sleep(_POLL_SECONDS)

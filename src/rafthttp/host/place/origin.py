@@ -55,8 +55,6 @@ class Origin(msgspec.Struct, frozen=True):
             module = f"{frame.f_globals.get('__name__')}."
             if module.startswith("rafthttp.contrib."):  # the application's count must not change
                 return cls(module[:-1], "", 0, frame.f_code.co_name, time.time())
-            if frame.f_code.co_name == "<module>":  # also that of the standalone member
-                break
             is_own = frame.f_code.co_name == "__init__" and frame.f_locals.get("self") is node
             if not (is_own or module.startswith(("rafthttp.", "typing."))):
                 break

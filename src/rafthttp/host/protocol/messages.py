@@ -6,7 +6,7 @@ one end, so a message only ever gains fields, and these have defaults.
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
@@ -102,7 +102,7 @@ class Welcome(msgspec.Struct, frozen=True):
 
 
 STANDALONE_TARGET: Final = "rafthttp.node.standalone:node"
-"""The `Supervision.target` of a member without an application. Another process imports it."""
+"""The `Supervision.target` of a member without an application, in every release."""
 
 
 class Supervision(msgspec.Struct, frozen=True):
@@ -126,6 +126,9 @@ class Supervision(msgspec.Struct, frozen=True):
         awaits_worker: whether such a server gets HUP once this member serves, and its new workers
             will send a `NOTICE`.
         watches_predecessor: whether its watchdog ends the member before this one, if that hangs.
+        node_options: the fields of `NodeOptions`, for a member without an application.
+        json_log_id: if such a member logs JSON, its name in each line.
+        is_verbose: whether it logs at the level DEBUG.
         is_task_worker: whether the process only runs tasks. The following fields are for that one.
         imports: further modules that declare tasks.
         lifespan: the `MODULE:APP` whose lifespan runs around the tasks.
@@ -152,6 +155,9 @@ class Supervision(msgspec.Struct, frozen=True):
     lifespan: str | None = None
     task_stop_seconds: float | None = None
     task_ttl: float | None = None
+    node_options: dict[str, Any] = {}
+    json_log_id: str | None = None
+    is_verbose: bool = False
 
     @property
     def is_standalone(self) -> bool:
@@ -186,6 +192,7 @@ class Report(msgspec.Struct, frozen=True):
         is_outdated: whether the files of that worker's code had changed by then.
         member_directory: the `MemberStatus.directory` of that member.
         is_retiring: whether a task worker needs a successor, because a task hangs in it.
+        member_changes: see `WorkerParts`. A task worker of release 0.7 does not count them.
     """
 
     directory: bytes | None = None
@@ -206,3 +213,4 @@ class Report(msgspec.Struct, frozen=True):
     is_outdated: bool = False
     member_directory: int | None = None
     is_retiring: bool = False
+    member_changes: int = 0

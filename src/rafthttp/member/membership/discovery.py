@@ -11,8 +11,8 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Callable, Coroutine, Iterable, Sequence
-from typing import Final
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
+from typing import Final, TypeAlias
 
 from rafthttp.http.layer import Layer
 from rafthttp.member.membership.formation import (
@@ -44,6 +44,16 @@ grows with a longer election timeout."""
 
 _ANNOUNCE_SECONDS: Final = 2.0
 """Between two rounds of the only voter."""
+
+ServerCheck: TypeAlias = Callable[[Layer, ServerAddress, Introduction], Awaitable[str | None]]
+"""Checks a listed server before a server without state forms or joins a cluster with it.
+
+It returns None if that server fits, or a reason to ask again. Or it raises `WrongClusterError`.
+"""
+
+
+class WrongClusterError(Exception):
+    """A listed server runs another program. This ends the search for the cluster."""
 
 
 async def find_cluster(

@@ -19,6 +19,8 @@ from rafthttp.http.outgoing.changes import Changed
 from rafthttp.member.membership.discovery import (
     EMPTY_SECONDS,
     WARN_SECONDS,
+    ServerCheck,
+    WrongClusterError,
     announce,
     ask,
     find_cluster,
@@ -72,6 +74,8 @@ class Membership:
             count (S62). So its server answers no member until the node has joined the cluster.
         is_joining: Whether this node is looking for its cluster, or is asking to be added or moved.
         error: Why that has not succeeded yet, or None.
+        check_server: If it is set, this node forms or joins no cluster with a server that fails it.
+        cluster_refusal: The error of that check, after which the node's process must end.
     """
 
     def __init__(
@@ -100,6 +104,8 @@ class Membership:
         self._others = [member for member in members if member != address]
         self.is_joining = False
         self.error: str | None = None
+        self.check_server: ServerCheck | None = None
+        self.cluster_refusal: str | None = None
         self._asked: Sequence[ServerAddress] = ()
         """The members that were asked last to add this node."""
         self._waits, self._changes, self._errors = Repeats(WARN_SECONDS), Repeats(), Repeats()
@@ -176,7 +182,7 @@ class Membership:
                 self._may_join.clear()
             tasks.depend_on("looks for a twin", self._stay_out_if_twin(raft, known))
         if not self.has_state:
-            work = self._find_cluster(introduction)
+            work = self._find_or_refuse_cluster(introduction)
         elif self.is_restoring:
             work = self._begin_restored_cluster(raft)
         elif self.notes.pending:
@@ -236,6 +242,11 @@ class Membership:
     def is_member(self, latest: LatestConfiguration) -> bool:
         """Return whether this node is a member, as far as it knows."""
         return latest.configuration.get(self._id) is not None and not self.notes.has_left(latest)
+
+    @property
+    def has_first_answers(self) -> bool:
+        """Whether this node has a cluster, or has asked each listed server at least once."""
+        return self.has_state or self.error is not None or bool(self._asked)
 
     @property
     def join_refusal(self) -> str:
@@ -325,6 +336,13 @@ class Membership:
 
     # -- becoming a member
 
+    async def _find_or_refuse_cluster(self, introduction: Callable[[], Introduction]) -> None:
+        try:
+            await self._find_cluster(introduction)
+        except* WrongClusterError as found:
+            self.cluster_refusal = str(found.exceptions[0])
+            self.error = self.cluster_refusal
+
     async def _find_cluster(self, introduction: Callable[[], Introduction]) -> None:
         """Form the cluster with the listed servers, or join it if it exists."""
         assert self._raft is not None, "`start` comes first"
@@ -352,7 +370,10 @@ class Membership:
 
     async def _ask_server(self, address: ServerAddress) -> Introduction | str:
         """Return what a possible member says of itself, or in words why it says nothing."""
-        return await ask(self._layer, address)
+        answer = await ask(self._layer, address)
+        if isinstance(answer, str) or self.check_server is None:
+            return answer
+        return await self.check_server(self._layer, address, answer) or answer
 
     async def _begin_restored_cluster(self, raft: Raft) -> None:
         """Lead once no listed server can belong to another cluster; the others then join."""

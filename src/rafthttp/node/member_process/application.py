@@ -17,6 +17,7 @@ from types import ModuleType
 from typing import Any, Final
 
 from rafthttp.features.jobs.job import Job
+from rafthttp.features.jobs.thread_shortage import NoThreadError
 from rafthttp.host.launch import Order, has_django, import_django_urls
 from rafthttp.host.place.origin import MAIN_NAMES, all_nodes
 from rafthttp.host.protocol.messages import Supervision
@@ -72,10 +73,10 @@ def _import_origin(order: Order) -> ServedNode:
 
 def _import_target(supervision: Supervision) -> ServedNode:
     """Import `MODULE:NODE`. In a Django project, also import what a server and a request would."""
-    if supervision.is_standalone:  # it ignores a project in its directory
-        standalone: ServedNode = pkgutil.resolve_name(supervision.target)
-        return standalone
     name, _, attribute = supervision.target.partition(":")
+    if supervision.is_standalone:  # it ignores a project in its directory
+        standalone: ServedNode = importlib.import_module(name).create_node(supervision.node_options)
+        return standalone
     settings = find_settings()
     if (entry := find_entry(name, settings)) is not None:
         importlib.import_module(entry)
@@ -235,7 +236,12 @@ def _closing_connections(job: Job) -> Callable[..., Any]:
             database.connections.close_all()  # those of this thread, which ends
 
     async def on_loop(*arguments: object) -> object:
-        await close_old()
+        try:
+            await close_old()
+        except RuntimeError as error:  # asgiref starts its thread at the first call
+            if "start new thread" in str(error):
+                raise NoThreadError(error) from error
+            raise
         try:
             return await job.function(*arguments)
         finally:

@@ -39,6 +39,7 @@ class OwnPort:
         assert supervision.listen is not None, "there is no port without it"
         self._node = node
         self._address = supervision.listen
+        self._root_path: str = supervision.node_options.get("root_path", "")
         self._probes = (*probe_paths(node.path), *probe_paths(""))
         self._tasks = Supervisor("the member's port")
         open_pages = pkgutil.resolve_name(supervision.pages)  # the supervisor sends this name
@@ -94,6 +95,8 @@ class OwnPort:
             answer = await self._pages(request)  # with the details, for a token
             if answer is not None and answer.status in {200, 503}:
                 return answer
+        if self._root_path + request.path in (self._node.path, *self._probes):
+            request.path = self._root_path + request.path  # a proxy has removed the prefix
         if request.path in self._probes:
             return await self._node.probe(request)
         if request.path != self._node.path:

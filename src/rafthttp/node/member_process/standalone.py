@@ -7,7 +7,7 @@ import logging
 from typing import Final
 
 from rafthttp.host.protocol.messages import Hello
-from rafthttp.member.standalone import StandaloneMembership
+from rafthttp.member.membership.member import Membership
 from rafthttp.node.member_process.member import TICK_SECONDS
 from rafthttp.node.member_process.supervised import SupervisedMember
 from rafthttp.raft.errors import ConfigError
@@ -21,23 +21,21 @@ class StandaloneMember(SupervisedMember):
     _needs_guard = False
 
     @property
-    def _membership(self) -> StandaloneMembership:
-        membership = self._node._runner.parts().membership
-        assert isinstance(membership, StandaloneMembership), "its node has a `StandaloneSetup`"
-        return membership
+    def _membership(self) -> Membership:
+        return self._node._runner.parts().membership
 
     async def _start_node(self, *, has_predecessor: bool) -> None:
         """Start the node, and raise `ConfigError` if a server that runs already does not fit."""
         await super()._start_node(has_predecessor=has_predecessor)
         while not (self._membership.has_first_answers or self._is_stopping):  # noqa: ASYNC110
             await asyncio.sleep(TICK_SECONDS)
-        if (refusal := self._membership.refusal) is not None:
+        if (refusal := self._membership.cluster_refusal) is not None:
             await self._node.stop()
             raise ConfigError(refusal)
 
     async def _live(self) -> str:
         while self._membership.is_joining and not self._is_stopping:
-            if (refusal := self._membership.refusal) is not None:  # that server has started later
+            if (refusal := self._membership.cluster_refusal) is not None:  # of a later server
                 raise ConfigError(refusal)
             await asyncio.sleep(TICK_SECONDS)
         return await super()._live()

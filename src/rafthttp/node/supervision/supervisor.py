@@ -9,14 +9,14 @@ import re
 import signal
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
-from rafthttp.host.log_lines import LOG_FORMAT
 from rafthttp.host.place.processes import SUPERVISOR
 from rafthttp.host.protocol.messages import STANDALONE_TARGET, Supervision
+from rafthttp.node.log_format import log_as_ordered
 from rafthttp.node.member_process.guard import END_SECONDS
 from rafthttp.node.member_process.guarding import Guard
 from rafthttp.node.supervision.children import SIGNAL_EXIT_BASE, Child, Children
@@ -73,8 +73,8 @@ def supervise(
     *,
     directory: str | None,
     watchdog: float,
-    announcement: str | None = None,
-    **port: Any,
+    on_serving: Callable[[], None] | None = None,
+    **fields: Any,
 ) -> int:
     """Run until the command has ended, or without one until a signal. Return the exit code.
 
@@ -83,15 +83,12 @@ def supervise(
         command: the program to run and its arguments; may be empty.
         directory: the working directory, whose links are followed again at each HUP.
         watchdog: for how many seconds the member may be blocked.
-        announcement: the text to print once the first member serves.
-        port: the fields of `Supervision` about the member's own port.
+        on_serving: called once the first member serves.
+        fields: those of `Supervision` about the member's own port, its node and its log.
 
     Raises:
         ConfigError: the member does not start, or cannot be kept.
     """
-    logging.basicConfig(format=LOG_FORMAT)
-    logging.getLogger("rafthttp").setLevel(logging.INFO)
-    unresolved_directory = enter_directory(directory, command)
     os.environ[SUPERVISOR] = str(os.getpid())
     is_asgi = bool(_ASGI_SERVERS.search(" ".join(command)))
     supervision = Supervision(
@@ -100,12 +97,14 @@ def supervise(
         has_asgi_server=is_asgi,
         has_gunicorn=any("gunicorn" in word for word in command),
         restarts_stopped=True,
-        **port,
+        **fields,
     )
+    log_as_ordered(supervision)
+    unresolved_directory = enter_directory(directory, command)
 
     async def run() -> int:
         supervisor = _MemberSupervisor(supervision, command, unresolved_directory, watchdog)
-        return await supervisor.run(announcement)
+        return await supervisor.run(on_serving)
 
     return asyncio.run(run())
 
@@ -152,7 +151,7 @@ class _MemberSupervisor:
         signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGHUP])  # see `cli.main`
         loop.add_signal_handler(signal.SIGURG, self._keeper.note_worker)  # see `tell_supervisor`
 
-    async def run(self, announcement: str | None) -> int:
+    async def run(self, on_serving: Callable[[], None] | None) -> int:
         """Start the member and then the command, wait for the end, and return the exit code.
 
         If the member cannot be kept running, stop the command and raise that error.
@@ -165,9 +164,8 @@ class _MemberSupervisor:
             if self._stop_signal.done():
                 return SIGNAL_EXIT_BASE + self._stop_signal.result() if self._command_line else 0
             if not keeping.done():
-                if announcement is not None:
-                    with suppress(OSError):  # nobody reads the output
-                        print(announcement, flush=True)  # noqa: T201 - for the operator
+                if on_serving is not None:
+                    on_serving()
                 if self._command_line:
                     code = self._start_command()
                     if code != 0:

@@ -24,6 +24,7 @@ from typing import Final
 
 from rafthttp.disk_flush import flush
 from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.support.home import expand_home
 from rafthttp.raft.support.inputs import encoding_of, parse_file_path
 
 SIZE_BYTES_MAX: Final = 64 << 10
@@ -31,6 +32,16 @@ SIZE_BYTES_MAX: Final = 64 << 10
 
 FOLLOW_SECONDS: Final = 2.0
 """Between two looks at a file; a change must count within 5 s."""
+
+STATE_REMEDY: Final = (
+    "set HOME to this user's home, or XDG_STATE_HOME, which comes first, to a directory that this"
+    " user can write"
+)
+"""What to do if `state_directory` cannot be used."""
+
+_SHARED_FILE_REMEDY: Final = (
+    f"Set RAFTHTTP_SECRET_FILE to a file with the members' secret. Or {STATE_REMEDY}"
+)
 
 # A `#` within a passphrase, as in "we are #1 in town", begins no comment.
 _COMMENT: Final = re.compile(r"^(?:#|(?:;+|//+)(?:\s|$))|\s#+(?:\s|$)")
@@ -184,13 +195,13 @@ async def follow(
 def state_directory() -> Path:
     """Return the directory for this user's files of raft-http, or raise `ConfigError`."""
     try:
-        state = os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state"
+        return parse_file_path(
+            Path(os.environ.get("XDG_STATE_HOME") or expand_home("~/.local/state"), "raft-http")
+        )
     except RuntimeError:
         raise ConfigError(
-            "this user has no home directory for a shared secret; name a secret file of your own"
-            " (RAFTHTTP_SECRET_FILE)"
+            f"this user has no home directory for a shared secret. {_SHARED_FILE_REMEDY}"
         ) from None
-    return parse_file_path(Path(state) / "raft-http")
 
 
 def shared_secret_file() -> Path:
@@ -199,20 +210,20 @@ def shared_secret_file() -> Path:
     It is created if it does not exist; of several programs that start at once, one creates it.
 
     Raises:
-        ConfigError: It cannot be created.
+        ConfigError: It cannot be created, or cannot be read.
     """
     path = state_directory() / "secret"
-    if path.exists():
-        return path
+    exists = os.path.exists(path)
     try:
-        path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        write_secret(path, new_secret())
-    except FileExistsError:
-        pass  # another program was faster
+        if not exists:
+            path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+            with suppress(FileExistsError):  # another program was faster
+                write_secret(path, new_secret())
+        path.open("rb").close()
     except OSError as error:
         raise ConfigError(
-            f"cannot create {path}: {error.strerror}; name a secret file of your own"
-            " (RAFTHTTP_SECRET_FILE)"
+            f"cannot {'read' if exists else 'create'} {path}: {error.strerror}."
+            f" {_SHARED_FILE_REMEDY}"
         ) from error
     return path
 

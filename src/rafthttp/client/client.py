@@ -23,6 +23,7 @@ from rafthttp.client.features.cache import reader_of
 from rafthttp.client.internals import AsyncClientInternals, BaseInternals, ClientInternals
 from rafthttp.client.invocation import Invocation
 from rafthttp.client.settings import ClientSettings
+from rafthttp.client.url import read_url
 from rafthttp.features.cache.handles import AsyncCache, Cache
 from rafthttp.features.locks.hold import current_task, watch_enclosing_locks
 from rafthttp.features.locks.lock import Lock
@@ -32,6 +33,7 @@ from rafthttp.features.queues.subscription import (
     Subscription,
     build_publish_call,
 )
+from rafthttp.http.cluster_url import is_cluster_url
 from rafthttp.http.security.access import HeadersFactory
 from rafthttp.http.security.tls_files import TLSFiles
 from rafthttp.raft.errors import ConfigError
@@ -61,11 +63,23 @@ class _BaseClient(Generic[_Internals]):
         headers: HeadersFactory | None = None,
         timeout: Duration | None = None,
     ) -> None:
+        needs_tls = False
+        if isinstance(members, Sequence) and is_cluster_url(members):
+            url = read_url(members)
+            members = url.members
+            key_file = key_file or url.key_file
+            needs_tls = url.needs_tls
+            if path == "/raft" and url.path is not None:
+                path = url.path
+            if timeout is None:
+                timeout = url.timeout
         self._has_own_timeout = timeout is not None
         timeout = _TIMEOUT_SECONDS if timeout is None else seconds_of(timeout, "timeout")
         if not timeout > 0:
             raise ConfigError(f"timeout is {timeout}; it must be above 0")
-        settings = ClientSettings.of(members, key_file, tls, path, headers, timeout)
+        settings = ClientSettings.of(
+            members, key_file, tls, path, headers, timeout, needs_tls=needs_tls
+        )
         self.internals: _Internals = self._internals_class(settings)
         """The rest of this package uses the client through this object. It is not public API."""
 
@@ -87,7 +101,8 @@ class Client(_BaseClient[ClientInternals]):
     connects at its first use, and threads, greenlets of gevent and forked processes may share it.
 
     Args:
-        members: `HOST:PORT` or the URL of each member; by default from RAFTHTTP_MEMBERS. Or a
+        members: the URL that `rafthttp member` prints; the other arguments replace its options.
+            Or `HOST:PORT` or the URL of each member; by default from RAFTHTTP_MEMBERS. Or a
             `Node`: the client then asks this host's member first, and takes the other members,
             `path`, the secret, `tls`, `headers` and `dial` from the node. It starts no member.
         key_file: file with the key from `rafthttp secret --client`; by default from
@@ -101,7 +116,7 @@ class Client(_BaseClient[ClientInternals]):
             commands and queries of a task wait out an outage.
 
     Raises:
-        ConfigError: `timeout` or `path` is not valid. The first use checks the other settings.
+        ConfigError: the URL, `timeout` or `path` is not valid. The first use checks the rest.
     """
 
     _internals_class = ClientInternals

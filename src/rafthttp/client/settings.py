@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 
 class ListedMembers(list[str]):
-    """The addresses in an adapter's settings. Its client looks for their member on this host."""
+    """The addresses in a URL or an adapter's settings. Their member may be on this host."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +52,8 @@ class ClientSettings:
     node: Node[Any] | None = None
     """Has the settings that were not given."""
     dial: Dial | None = None
+    needs_tls: bool = False
+    """Whether a URL asks for TLS."""
 
     @classmethod
     def of(
@@ -62,6 +64,8 @@ class ClientSettings:
         path: str,
         headers: HeadersFactory | None,
         timeout: float,
+        *,
+        needs_tls: bool = False,
     ) -> ClientSettings:
         """Return the settings for the arguments of `Client`. Nothing is read yet.
 
@@ -70,7 +74,7 @@ class ClientSettings:
         """
         path = parse_path(path)
         if not hasattr(members, "process"):  # importing `Node` would take time
-            return cls(members, key_file, tls, path, headers, timeout)
+            return cls(members, key_file, tls, path, headers, timeout, needs_tls=needs_tls)
         node = cast("Node[Any]", members)
         if node.process.typed is None:
             raise ConfigError(
@@ -98,10 +102,10 @@ class ClientSettings:
         if not members:
             raise ConfigError(
                 "a client needs a list of members: set RAFTHTTP_MEMBERS, or write"
-                ' Client(["127.0.0.1:8101"]). `rafthttp member --listen 127.0.0.1:8101` starts one'
+                ' Client(["127.0.0.1:8100"]). `rafthttp member --listen 127.0.0.1:8100` starts one'
             )
         tls = self.tls or TLSFiles.from_environment(os.environ)
-        if tls is None and names_tls(members, "members"):
+        if tls is None and (self.needs_tls or names_tls(members, "members")):
             tls = TLSFiles()
         return parse_addresses(members, "members"), tls
 

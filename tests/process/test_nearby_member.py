@@ -5,13 +5,16 @@ import os
 import signal
 import subprocess
 import sys
+from contextlib import contextmanager
 
 import psutil
 import pytest
+import trustme
 
 from harness.servers.ports import free_ports
 from harness.waiting import wait_until
-from rafthttp import Client, RaftError
+from rafthttp import AsyncClient, Client, RaftError
+from rafthttp.client import nearby_member
 from rafthttp.client.order import LOCAL
 from rafthttp.contrib.clients import cluster_for
 
@@ -44,9 +47,10 @@ def start(tmp_path, monkeypatch):
     (tmp_path / "shop.py").write_text("import rafthttp\nnode = rafthttp.Node()\n")
     processes = []
 
-    def start_member(address, directory, *arguments):
-        command = [sys.executable, "-m", "rafthttp", "member", *arguments, "--listen", address]
-        variables = os.environ | {"RAFTHTTP_DATA_DIR": str(tmp_path / directory)}
+    def start_member(address, directory, *arguments, **settings):
+        listen = ["--listen", address] if address else []
+        command = [sys.executable, "-m", "rafthttp", "member", *arguments, *listen]
+        variables = os.environ | {"RAFTHTTP_DATA_DIR": str(tmp_path / directory), **settings}
         processes.append(subprocess.Popen(command, cwd=tmp_path, env=variables))
         wait_until((tmp_path / directory / "member.sock").exists, "the start", 60)
         return processes[-1]
@@ -139,17 +143,61 @@ def test_calls_go_to_other_members_while_the_nearby_one_is_frozen(start):
     wait_for_local_read(cluster, "new")
 
 
-def test_a_member_behind_a_web_server_is_found_by_its_own_address(start, tmp_path):
-    (address,) = make_addresses(1)
-    (tmp_path / "web.py").write_text("from shop import node\napplication = node.wsgi(print)\n")
+@contextmanager
+def web_server(directory, address):
+    (directory / "web.py").write_text("from shop import node\napplication = node.wsgi(print)\n")
     command = [sys.executable, "-m", "gunicorn", "--bind", address, "web"]
     variables = os.environ | {"RAFTHTTP_DATA_DIR": "data", "RAFTHTTP_ADDRESS": address}
-    server = subprocess.Popen(command, cwd=tmp_path, env=variables)
+    server = subprocess.Popen(command, cwd=directory, env=variables)
     try:
-        wait_for_local_read(cluster_for(address), None)
+        yield
     finally:
         stop(server)
+
+
+def test_a_member_behind_a_web_server_is_found_by_its_own_address(start, tmp_path):
+    (address,) = make_addresses(1)
+    try:
+        with web_server(tmp_path, address):
+            wait_for_local_read(cluster_for(address), None)
+    finally:
         wait_until(lambda: not (tmp_path / "data/member.sock").exists(), "the member's end", 60)
+
+
+def test_a_member_that_only_names_the_address_is_used_while_it_is_the_one_there(
+    start, tmp_path, monkeypatch
+):
+    monkeypatch.setattr(nearby_member, "_RECHECK_SECONDS", 0.1)
+    (address,) = make_addresses(1)
+    start(None, "data", "shop:node", RAFTHTTP_ADDRESS=address)
+    early = cluster_for(address)
+    with web_server(tmp_path, address):
+        wait_for_local_read(early, None)
+    open_pages(early).set("key", "old")
+    wait_for_local_read(early, "old")
+    with pytest.raises(RaftError):
+        open_pages(cluster_for(address, timeout=1)).get("key")
+    start(address, "owner")
+    open_pages(cluster_for(address, timeout=30)).set("key", "new")
+    with Client([address]) as by_http:
+        assert by_http.cache.namespace("pages").get("key") == "new"
+    wait_until(lambda: open_pages(early).get("key") == "new", "the change of members", 60)
+
+
+async def test_clients_without_the_tls_of_the_members_work_and_warn_once(start, tmp_path, caplog):
+    addresses = make_addresses(2)
+    authority = trustme.CA()
+    authority.cert_pem.write_to_path(tmp_path / "ca")
+    authority.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(tmp_path / "pem")
+    tls = {"RAFTHTTP_TLS_CA": "ca", "RAFTHTTP_TLS_CERT": "pem", "RAFTHTTP_TLS_KEY": "pem"}
+    members = ",".join(addresses)
+    for number, address in enumerate(addresses):
+        start(address, f"data{number}", "--members", members, **tls)
+    async with AsyncClient(f"rafthttp://{members}?timeout=60") as client:
+        await client.cache.namespace("pages").set("key", "value")
+        wait_until(lambda: "RAFTHTTP_TLS_CA" in caplog.text, "the warning", 60)
+    wait_for_local_read(cluster_for(addresses), "value")
+    assert caplog.text.count(f"cannot use the member at {addresses[1]}") == 1
 
 
 def test_runworker_is_a_guest_of_the_member_process(start, tmp_path):

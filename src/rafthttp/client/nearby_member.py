@@ -2,6 +2,9 @@
 
 The member must run as the same user, and accept the client's key when it is found. The local socket
 skips TLS and `authorize=`. While there is no such member, the client uses HTTP.
+
+A member behind a web server only names its address, which another process may serve. So the client
+asks by HTTP who is there.
 """
 
 from __future__ import annotations
@@ -14,10 +17,12 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
+from weakref import WeakSet
 
 from rafthttp.client.connection import Frame
 from rafthttp.client.local_addresses import LocalAddresses
 from rafthttp.client.local_socket import LocalSocket
+from rafthttp.client.mismatches import examine_address
 from rafthttp.client.order import NoMemberError
 from rafthttp.client.pool import Pool
 from rafthttp.client.remote import Access
@@ -33,10 +38,14 @@ from rafthttp.host.protocol.client_frames import ClientHello
 from rafthttp.http.validation import split_address
 from rafthttp.raft.errors import ForwardError, Outcome
 from rafthttp.raft.support.frames import receive_frame
+from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import ServerAddress
 
 _ABSENT_SECONDS: Final = 1.0
 """After a search has found no member, calls use HTTP for this long before the next search."""
+
+_RECHECK_SECONDS: Final = 30.0
+"""Between two checks that no other member has taken a web server's address. Each is a request."""
 
 _NOT_FOUND: Final = "no local socket of a listed member was found"
 
@@ -50,19 +59,29 @@ class NearbyMember:
         name: This is the client's name.
         pool: It keeps the connections to the local socket.
         access: It has the client's key, and must be open.
+        tasks: This supervisor runs the client's background tasks.
 
     Attributes:
         address: The member that was found last has this address, even if it has stopped since.
     """
 
     def __init__(
-        self, addresses: Sequence[ServerAddress], path: str, name: str, pool: Pool, access: Access
+        self,
+        addresses: Sequence[ServerAddress],
+        path: str,
+        name: str,
+        pool: Pool,
+        access: Access,
+        tasks: Supervisor,
     ) -> None:
         self.address: ServerAddress | None = None
         self._addresses = addresses
         self._path = path
         self._name = name
         self._access = access
+        self._pool = pool
+        self._tasks = tasks
+        self._feature_sockets: WeakSet[socket.socket] = WeakSet()
         self._local_addresses = LocalAddresses()
         self._socket = LocalSocket(self._make_hello, pool, self._connect, lambda _: None)
         self._searching = asyncio.Lock()
@@ -95,7 +114,9 @@ class NearbyMember:
 
     def connect_feature(self, name: str) -> socket.socket:
         """Connect to a feature of the member that the last call has found, or raise `OSError`."""
-        return connect_feature(self._get_place, self._make_hello(), name)
+        sock = connect_feature(self._get_place, self._make_hello(), name)
+        self._feature_sockets.add(sock)
+        return sock
 
     def close(self) -> None:
         """Stop watching the member."""
@@ -115,22 +136,54 @@ class NearbyMember:
 
     async def _search_addresses(self) -> None:
         for address in self._addresses:
-            with suppress(OSError):  # that member is ending
-                signpost = await self._read_signpost(address)
-                if signpost is not None and self._fits_key(signpost):
+            for host in self._local_addresses.list_hosts(address):
+                signpost = await self._read_signpost(address, host)
+                if signpost and self._fits_key(signpost) and await self._is_at(address, signpost):
                     self._signpost = signpost
                     self.address = address
+                    if signpost.http_run_id is not None:
+                        watch = self._watch_address(address, signpost)
+                        self._tasks.start("watches its member's address", watch)
                     return
         self._note_absence()
 
-    async def _read_signpost(self, address: ServerAddress) -> Signpost | None:
+    async def _read_signpost(self, address: ServerAddress, host: str) -> Signpost | None:
         _, port = split_address(address)
-        for host in self._local_addresses.list_hosts(address):
+        with suppress(OSError):  # that member is ending
             if (sock := connect_to_signpost(make_socket_name(host, port, self._path))) is not None:
                 self._address = address
                 with sock:
                     return await receive_frame(sock, Signpost)
         return None
+
+    async def _is_at(self, address: ServerAddress, signpost: Signpost) -> bool:
+        """Return whether the member that has sent a signpost serves an address."""
+        if signpost.http_run_id is None:
+            return True
+        finding = await examine_address(self._access, address)
+        if finding.run_id:
+            return finding.run_id == signpost.http_run_id
+        # A client without the web server's TLS settings cannot find out, and has no other route.
+        return bool(finding.mismatch) and not finding.refuses_key
+
+    async def _watch_address(self, address: ServerAddress, signpost: Signpost) -> None:
+        """Leave a member once another one answers at its address. Its web server may restart."""
+        while True:
+            await asyncio.sleep(_RECHECK_SECONDS)
+            if self._signpost is not signpost:
+                return
+            finding = await examine_address(self._access, address)
+            if self._signpost is signpost and finding.run_id not in ("", signpost.http_run_id):
+                self._leave_member()
+                return
+
+    def _leave_member(self) -> None:
+        self._note_absence()
+        self._pool.renew()
+        self._socket.close()
+        for sock in self._feature_sockets:
+            with suppress(OSError):  # its feature has closed it
+                sock.shutdown(socket.SHUT_RDWR)
 
     def _fits_key(self, signpost: Signpost) -> bool:
         keys = self._access.key_file.keys(self._access.lines)

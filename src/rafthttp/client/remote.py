@@ -58,6 +58,7 @@ class Access:
         pools: their streams are replaced when the key changes.
 
     Attributes:
+        tls: its certificates, if it has any.
         http: None until `open`.
         streams: None until `open`, and if the client cannot use streams.
         has_lone_address: whether the client was given a single address, and no node.
@@ -78,7 +79,7 @@ class Access:
             isinstance(settings.members, Sequence) and len(settings.members) == 1
         )
         self._settings = settings
-        self._tls = tls
+        self.tls = tls
         self._tasks = tasks
         self._pools = pools
 
@@ -88,7 +89,7 @@ class Access:
         self.key_file = settings.find_key_file()
         self.lines = read_lines(self.key_file.path)
         self._identity = Identity(self._tasks.owner, self.key_file.keys(self.lines))
-        dial = settings.dial or (dial_tcp() if self._tls is None else dial_tls(self._tls))
+        dial = settings.dial or (dial_tcp() if self.tls is None else dial_tls(self.tls))
         self.http = MemberClient(settings.path, dial, settings.headers, identity=self._identity)
         if settings.dial is None and not IS_WINDOWS:  # its transport may be more than a socket
             self.streams = Streams(self.http, self._tasks)
@@ -108,8 +109,41 @@ class Access:
         self._tasks.keep(
             "follows the key file", lambda: follow(self.key_file.path, self.lines, change)
         )
-        if self._tls is not None:
-            self._tasks.keep("follows the certificate files", self._tls.follow)
+        if self.tls is not None:
+            self._tasks.keep("follows the certificate files", self.tls.follow)
+
+    def ensure_open(self) -> MemberClient:
+        """Return the HTTP client. Read the key if that is still to do, or raise `NoMemberError`."""
+        if (http := self.http) is None:
+            try:
+                http = self.open()
+            except ConfigError as error:
+                raise NoMemberError(f"cannot ask it: {error}", outcome=Outcome.DEFINITE) from error
+            self.start()
+        return http
+
+    def explain_key_refusal(
+        self, address: ServerAddress, error: PeerUnreachableError, lines: tuple[str, ...]
+    ) -> ForwardError | None:
+        """Return the error to raise if a member has refused the key from these lines, else None.
+
+        It is a `WrongKeyError`, unless the secret is being changed at this moment.
+        """
+        if error.status != 403 or not str(error).endswith(ANOTHER_SECRET):
+            return None
+        kind: type[ForwardError] = ForwardError
+        with suppress(ConfigError, OSError):  # the file is being replaced
+            kind = kind if _is_changing(self.key_file.path, lines) else WrongKeyError
+        if self.key_file.has_secrets:
+            remedy = "set RAFTHTTP_SECRET_FILE to a file with their secret"
+        else:
+            remedy = "make a key of their secret with `rafthttp secret --client`"
+        return kind(
+            f"{address} does not accept the key from {self.key_file.path}. If the members' secret"
+            " has changed, update that file, or restart this program if the file is its own copy,"
+            f" as with systemd's LoadCredential=. Otherwise, {remedy}",
+            outcome=Outcome.DEFINITE if error.never_sent else Outcome.UNKNOWN,
+        )
 
 
 class RemoteMember:
@@ -150,25 +184,15 @@ class RemoteMember:
     async def greet(self, seconds: float) -> RaftHttpError | None:
         """Ask the member who it is, which a first request needs anyway. Return any error."""
         try:
-            await self._open_http().introduce(self._address, seconds)
+            await self._access.ensure_open().introduce(self._address, seconds)
         except (NoMemberError, PeerUnreachableError) as error:
             return error
         return None
 
-    def _open_http(self) -> MemberClient:
-        """Return the HTTP client. Read the key if that is still to do, or raise `NoMemberError`."""
-        if (http := self._access.http) is None:
-            try:
-                http = self._access.open()
-            except ConfigError as error:
-                raise NoMemberError(f"cannot ask it: {error}", outcome=Outcome.DEFINITE) from error
-            self._access.start()
-        return http
-
     async def request(self, body: bytes, seconds: float) -> Frame:
         """Send a signed request, which passes the member's web server."""
         address, access = self._address, self._access
-        http = self._open_http()
+        http = access.ensure_open()
         lines = access.lines
         try:
             response = await http.call(
@@ -180,16 +204,11 @@ class RemoteMember:
                 response_size_bytes_max=BODY_SIZE_BYTES_MAX,
             )
         except PeerUnreachableError as error:
+            if (refusal := access.explain_key_refusal(address, error, lines)) is not None:
+                raise refusal from error
             text = str(error)
             kind: type[ForwardError] = ForwardError
-            if error.status == 403 and text.endswith(ANOTHER_SECRET):
-                with suppress(ConfigError, OSError):  # the file is being replaced
-                    kind = kind if _is_changing(access.key_file.path, lines) else WrongKeyError
-                text = (
-                    f"{address} does not accept the key from {access.key_file.path}: make one with"
-                    " `rafthttp secret --client`, and set RAFTHTTP_CLIENT_KEY_FILE"
-                )
-            elif error.status == 413:
+            if error.status == 413:
                 kind = ProxyLimitError
                 text += ". Raise the limit for bodies in the proxy or web server at that address"
             elif is_caused_by(error, ConnectionRefusedError):

@@ -30,6 +30,7 @@ from rafthttp.client.attempts import (
 from rafthttp.client.connection import Connection
 from rafthttp.client.contacts import Contacts
 from rafthttp.client.invocation import Invocation, Sendable
+from rafthttp.client.mismatches import warn_of_mismatch
 from rafthttp.client.order import LOCAL, NoMemberError, Order
 from rafthttp.client.pool import Pool
 from rafthttp.client.remote import Access, RemoteMember
@@ -109,7 +110,7 @@ class Sender:
             from rafthttp.client import nearby_member
 
             self.local = nearby_member.NearbyMember(
-                addresses, settings.path, name, self._pools[LOCAL], self._access
+                addresses, settings.path, name, self._pools[LOCAL], self._access, self.tasks
             )
         probe = partial(self._probe, _ATTEMPT_SECONDS, False)
         self._order = Order(
@@ -131,10 +132,27 @@ class Sender:
         self._repeating = asyncio.Semaphore(_REPEATING_MAX)
         self._opening = asyncio.Lock()
         self._patient_opening = asyncio.Lock()
+        self._has_local_answer = asyncio.Event()
+        # Without a local socket, the first call shows wrong settings. A `dial` is the node's own.
+        self._checks_settings = self.local is not None and settings.dial is None
 
     def start(self) -> None:
-        """Begin to use changed keys and certificates."""
+        """Begin to use changed keys and certificates, and to check the settings."""
         self._access.start()
+        if self._checks_settings:
+            for address in self._members:
+                self.tasks.start("checks the settings", self._check_settings(address))
+
+    async def _check_settings(self, address: ServerAddress) -> None:
+        """Once a local socket has answered, warn if this address could not take its place."""
+        await self._has_local_answer.wait()
+        assert self.local is not None, "it has answered"
+        if (own := self.own_host) is not None:
+            is_needed = address != own.address and own.admits(address) and not own.runs_here
+        else:
+            is_needed = address != self.local.address or self.has_sole_member
+        if is_needed:
+            await warn_of_mismatch(self._access, address, self._members)
 
     async def close(self) -> None:
         """End the background tasks, and close the connections."""
@@ -474,7 +492,10 @@ class Sender:
             route = self._members[address].request
         else:
             route = self._members[address].attempt
-        return answer_in(address, *await route(body, seconds))
+        response = await route(body, seconds)
+        if address == LOCAL:
+            self._has_local_answer.set()
+        return answer_in(address, *response)
 
 
 def _leave_out(address: ServerAddress, members: Iterator[ServerAddress]) -> Iterator[ServerAddress]:

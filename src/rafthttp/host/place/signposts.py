@@ -28,12 +28,16 @@ class Signpost(msgspec.Struct, frozen=True):
         server_id: This is the member's id.
         run_id: The process has chosen these random bytes. Another one refuses a client with them.
         signatures: Each client key that the member accepts has signed `run_id`.
+        http_run_id: A member without a port of its own only names its address. It is the member
+            there if the answers at that address have this run id. None if it has bound the port,
+            and in release 0.7.
     """
 
     directory: bytes
     server_id: str | None
     run_id: bytes
     signatures: list[bytes]
+    http_run_id: str | None = None
 
 
 def sign_run_id(key: str, run_id: bytes) -> bytes:

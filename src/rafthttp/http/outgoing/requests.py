@@ -52,6 +52,10 @@ IDLE_SECONDS_MAX: Final = 4.0
 that is sent at that moment has an unknown outcome."""
 
 
+class HeadersError(PeerUnreachableError):
+    """The application's function `headers` has failed, or has returned an invalid header."""
+
+
 class _PlainRequest(NamedTuple):
     """A request that does not become a stream; see `MemberClient.call`."""
 
@@ -160,6 +164,15 @@ class MemberClient:
         """
         _, introduction = await self._introduce(address, timeout)
         return introduction
+
+    async def identify(self, address: ServerAddress, timeout: float) -> tuple[str, ClientResponse]:
+        """Return the run id of the process at an address, and its response, even a refusal.
+
+        Raises:
+            PeerUnreachableError: It did not prove that it is a member.
+        """
+        response, signature = await self._exchange(address, NOBODY, _WHO_ARE_YOU, timeout)
+        return "" if signature is None else signature.nonce, response
 
     async def run_id_of(self, address: ServerAddress, peer_id: ServerID, timeout: float) -> str:
         """Ask which process proves this id at an address now; return "" if none does."""
@@ -387,10 +400,10 @@ class MemberClient:
                 fields.extend((await self._headers()).items())
             except Exception as error:
                 text = f"the function headers= failed: {type(error).__name__}: {error}"
-                raise PeerUnreachableError(text) from error
+                raise HeadersError(text) from error
         for name, value in fields:
             if not is_header(name, value):  # the value may be a credential, so it is not shown
-                raise PeerUnreachableError(f"the header {name!r} from headers= is not valid HTTP")
+                raise HeadersError(f"the header {name!r} from headers= is not valid HTTP")
         cluster_id = self._cluster_id()
         if cluster_id is not None:
             fields.append((CLUSTER_ID_HEADER, cluster_id))

@@ -90,6 +90,11 @@ class Identity:
         return self._from_members.run_id
 
     @property
+    def run_id_for_clients(self) -> str:
+        """The run id that clients use for this process."""
+        return self._receivers[Role.CLIENT].run_id
+
+    @property
     def secrets(self) -> Sequence[str]:
         """The members' secrets; may be replaced while the server runs."""
         return list(self._secrets)

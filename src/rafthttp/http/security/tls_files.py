@@ -83,6 +83,12 @@ class TLSFiles:
                 self._content = content
                 _log.info("new connections use the changed certificate %s", self.cert or self.ca)
 
+    def make_client_context(self) -> ssl.SSLContext:
+        """Return a context like `client` that the caller may change, or raise `ConfigError`."""
+        context = self._context(ssl.Purpose.SERVER_AUTH)
+        self._load_certificate(context)
+        return context
+
     def _read(self) -> list[bytes]:
         """Return what is in the files now; nothing for one that cannot be read."""
         content: list[bytes] = []
@@ -100,25 +106,28 @@ class TLSFiles:
                     f"{path} is UTF-16 or binary, which OpenSSL cannot read as PEM; save it as"
                     " ASCII or UTF-8"
                 )
-        client = self._context(ssl.Purpose.SERVER_AUTH)
+        client = self.make_client_context()
         if self.cert is None or self.key is None:
             return client, None
         server = self._context(ssl.Purpose.CLIENT_AUTH)
         if self.ca is not None:
             server.verify_mode = ssl.CERT_REQUIRED
-        for context in (client, server):
-            try:
-                # Without a passphrase here, OpenSSL would ask for one on the terminal.
-                context.load_cert_chain(self.cert, self.key, password="")
-            except (OSError, ValueError) as error:
-                raise ConfigError(
-                    f"cannot use the certificate {self.cert} with the key {self.key}:"
-                    f" {_reason(error)}"
-                ) from None
+        self._load_certificate(server)
         key = Path(self.key)
         with suppress(OSError):  # it may be replaced at this moment
             secret_files.warn_if_readable(key, key.stat().st_mode & 0o777)
         return client, server
+
+    def _load_certificate(self, context: ssl.SSLContext) -> None:
+        if self.cert is None:
+            return
+        try:
+            # Without a passphrase here, OpenSSL would ask for one on the terminal.
+            context.load_cert_chain(self.cert, self.key, password="")
+        except (OSError, ValueError) as error:
+            raise ConfigError(
+                f"cannot use the certificate {self.cert} with the key {self.key}: {_reason(error)}"
+            ) from None
 
     def _context(self, purpose: ssl.Purpose) -> ssl.SSLContext:
         try:

@@ -23,12 +23,14 @@ _log: Final = logging.getLogger("rafthttp.workers")
 _RETRY_SECONDS: Final = 1.0
 
 
-def make_signpost(node: ServedNode, place: Place, run_id: bytes) -> Signpost:
+def make_signpost(node: ServedNode, place: Place, run_id: bytes, *, has_port: bool) -> Signpost:
     """Return the signpost of a member, signed with the client keys that it accepts now."""
     identity = None if node.handler is None else node.handler.identity
     secrets = () if identity is None else identity.secrets
     signatures = [sign_run_id(role_key(secret, Role.CLIENT), run_id) for secret in secrets]
-    return Signpost(os.fsencode(place.directory), node._runner.settings.id, run_id, signatures)
+    http_run_id = None if has_port or identity is None else identity.run_id_for_clients
+    directory = os.fsencode(place.directory)
+    return Signpost(directory, node._runner.settings.id, run_id, signatures, http_run_id)
 
 
 async def serve_signpost(name: str, make: Callable[[], Signpost]) -> None:

@@ -139,3 +139,11 @@ def test_foreign_text_stays_one_short_line_without_the_query_of_a_redirect():
         assert text.isprintable()
         assert len(text) < 800
         assert "hidden" not in text
+
+
+async def test_a_refused_secret_is_logged_once_with_the_restart(caplog):
+    log = ForeignAnswerLog("/raft")
+    for _ in range(50):
+        log.note("n2:1", ClientResponse(403, Headers(()), b"members only"), is_upgrade=False)
+    (warning,) = caplog.messages
+    assert "If it has changed, restart" in warning

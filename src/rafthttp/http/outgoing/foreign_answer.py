@@ -55,6 +55,8 @@ class ForeignAnswerLog:
         else:
             repeats = self._repeats.setdefault(address, Repeats())
         text = describe(response, self._path, is_upgrade=is_upgrade)
+        if text.endswith(ANOTHER_SECRET):
+            text += " If it has changed, restart each member that has a copy of the old one"
         if repeats.is_due(text):
             _log.warning("cannot reach a member at %s: %s %s", self._path, address, text)
 

@@ -1,0 +1,89 @@
+"""A process with another user's closed `HOME` takes its own. Other failures name the variables."""
+
+import os
+import pwd
+import tempfile
+from contextlib import contextmanager
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from rafthttp import ConfigError
+from rafthttp.http.security.secret_files import shared_secret_file
+from rafthttp.raft.support.inputs import parse_file_path
+
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as two users")
+
+USER = 54321
+SECRET = ".local/state/raft-http/secret"
+VARIABLES = r"RAFTHTTP_SECRET_FILE.* HOME.*XDG_STATE_HOME"
+
+
+@pytest.fixture
+def homes(monkeypatch):
+    with tempfile.TemporaryDirectory(dir="/tmp") as name:  # `tmp_path` is closed to other users
+        parent = Path(name)
+        parent.chmod(0o755)
+        for home, owner, mode in [
+            ("own", USER, 0o700),
+            ("own-closed", USER, 0),
+            ("closed", 0, 0o700),
+            ("read-only", 0, 0o755),
+            ("shared", 0, 0o777),
+        ]:
+            (parent / home).mkdir()
+            (parent / home).chmod(mode)
+            os.chown(parent / home, owner, USER)
+        (parent / "link").symlink_to("closed")
+        monkeypatch.delenv("XDG_STATE_HOME", raising=False)
+        monkeypatch.setattr(
+            pwd, "getpwuid", {USER: SimpleNamespace(pw_dir=f"{name}/own")}.__getitem__
+        )
+        yield parent
+
+
+@contextmanager
+def acting_as(user):
+    os.seteuid(user)
+    try:
+        yield
+    finally:
+        os.seteuid(0)
+
+
+@pytest.mark.parametrize(
+    ("home", "used"),
+    [("closed", "own"), ("closed/below", "own"), ("link/", "own"), ("shared", "shared")],
+)
+def test_only_a_closed_home_of_another_user_is_replaced(homes, monkeypatch, home, used):
+    monkeypatch.setenv("HOME", f"{homes}/{home}")
+    with acting_as(USER):
+        assert shared_secret_file() == homes / used / SECRET
+        assert parse_file_path("~/data") == homes / used / "data"
+
+
+@pytest.mark.parametrize(
+    ("variable", "directory", "user"),
+    [
+        ("HOME", "own-closed", USER),
+        ("HOME", "read-only", USER),
+        ("HOME", "missing", USER),
+        ("XDG_STATE_HOME", "closed", USER),
+        pytest.param("HOME", "closed", USER + 1, id="no entry in the user database"),
+        pytest.param("PWD", "closed", USER + 1, id="neither an entry nor HOME"),
+    ],
+)
+def test_any_other_failure_names_the_variables(homes, monkeypatch, variable, directory, user):
+    monkeypatch.delenv("HOME", raising=False)
+    monkeypatch.setenv(variable, str(homes / directory))
+    with acting_as(user), pytest.raises(ConfigError, match=VARIABLES):
+        shared_secret_file()
+    assert not any((homes / "own").iterdir())
+
+
+def test_a_secret_that_root_has_left_names_the_variables(homes, monkeypatch):
+    monkeypatch.setenv("HOME", str(homes / "own"))
+    os.chown(shared_secret_file().parent, USER, USER)
+    with acting_as(USER), pytest.raises(ConfigError, match=VARIABLES):
+        shared_secret_file()

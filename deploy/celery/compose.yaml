@@ -1,5 +1,6 @@
 # One member without an application, a Celery worker and beat. Replace `tasks` by your application.
 # See docs/how-to/operating/compose.md.
+# Set COMPOSE_PROJECT_NAME before the first start: the volume is named after it.
 
 x-application: &application
   image: ${APP_IMAGE:?name the image of your application}
@@ -10,6 +11,7 @@ x-application: &application
     CELERY_BROKER_URL: rafthttp://member:8101
     CELERY_RESULT_BACKEND: rafthttp://member:8101
     RAFTHTTP_CLIENT_KEY_FILE: /run/secrets/client.key
+    HOME: ${APP_HOME:-/tmp}  # a user that the image does not know would get /, which it cannot write
   secrets: [client.key]
   # Compose also stops these services before the member, which must record the ends of the last tasks.
   depends_on:

@@ -33,6 +33,8 @@ spec:
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
+          # While a machine is drained, its member waits, and does not move in with another.
+          minDomains: 3  # delete this line if you have fewer machines
           whenUnsatisfiable: DoNotSchedule
           nodeTaintsPolicy: Honor
           labelSelector:
@@ -66,6 +68,7 @@ spec:
             - name: RAFTHTTP_MEMBERS
               value: rafthttp-0.rafthttp-members:443,rafthttp-1.rafthttp-members:443,rafthttp-2.rafthttp-members:443
             - {name: RAFTHTTP_DATA_DIR, value: /data/raft}
+            - {name: HOME, value: /tmp}  # the image is read-only
             - {name: RAFTHTTP_SECRET_FILE, value: /secrets/secret}
             - {name: RAFTHTTP_TLS_CA, value: /authority/ca.crt}
             - {name: RAFTHTTP_RUN_TASKS, value: "0"}  # `rafthttp worker` ignores it
@@ -105,7 +108,8 @@ spec:
         - name: worker
           image: registry.example.com/theatre:1
           # Keep this below the memory limit. A greedy task then gets a MemoryError, where Kubernetes
-          # would kill the container, and take the whole pod out of service.
+          # would kill the container, and take the whole pod out of service. The limit also counts
+          # the stack of each thread, usually 8 MiB, so it bounds the synchronous tasks that run at once.
           command: [prlimit, --data=900000000, rafthttp, worker, "theatre.raft:node"]
           env: *variables
           resources:

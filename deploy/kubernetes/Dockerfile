@@ -1,3 +1,4 @@
+# The image for `rafthttp member` without an application, and for `rafthttp serve`.
 # Build it from the root of the repository. For your own application, use the image that you have.
 FROM python:3.13-slim
 RUN --mount=target=/source pip install --no-cache-dir '/source[server,speed]'

@@ -1,5 +1,5 @@
-# Three members. For your own application, change `image` and `command`.
-# See docs/how-to/operating/kubernetes.md.
+# Three members of the key-value service. See docs/how-to/key-value/deploy.md.
+# For Celery, the cache or your own application, use ../celery/kubernetes.yaml.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -30,6 +30,8 @@ spec:
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
+          # While a machine is drained, its member waits, and does not move in with another.
+          minDomains: 3  # delete this line if you have fewer machines
           whenUnsatisfiable: DoNotSchedule
           nodeTaintsPolicy: Honor
           labelSelector:
@@ -49,6 +51,7 @@ spec:
             - name: RAFTHTTP_MEMBERS
               value: rafthttp-0.rafthttp-members:8101,rafthttp-1.rafthttp-members:8101,rafthttp-2.rafthttp-members:8101
             - {name: RAFTHTTP_DATA_DIR, value: /data/raft}
+            - {name: HOME, value: /tmp}  # the image is read-only
             - {name: RAFTHTTP_SECRET_FILE, value: /secrets/secret}
             - {name: RAFTHTTP_TOKEN_FILE, value: /secrets/tokens}
           # A member reads its whole state before it answers. This allows ten minutes.

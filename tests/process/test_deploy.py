@@ -2,6 +2,7 @@
 
 Neither systemd, Kubernetes nor Docker runs here. The tests read commands, variables, files and
 probes from deploy/, and start them as local processes on 127.0.0.1 to 127.0.0.3.
+`make test-deploy` runs them under systemd and Docker.
 """
 
 import re
@@ -27,6 +28,9 @@ from rafthttp.node.supervision.task_supervisor import _END_SECONDS
 SYSTEMD = "docs/how-to/operating/systemd.md"
 KUBERNETES = "docs/how-to/operating/kubernetes.md"
 COMPOSE = "docs/how-to/operating/compose.md"
+KEY_VALUE = "docs/how-to/key-value/deploy.md"
+MEMBER_MANIFEST = "deploy/celery/kubernetes.yaml"
+SERVICE_MANIFEST = "deploy/kubernetes/cluster.yaml"
 HOSTS = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
 
 
@@ -48,12 +52,12 @@ def start_unit(terminal: Terminal, unit: str, host: str, more_variables: str = "
     own.mkdir(exist_ok=True)
 
     def values(key: str) -> list[str]:
-        return re.findall(rf"^{key}=(.*)", re.sub("%[Sd]", str(own), unit), re.MULTILINE)
+        return re.findall(rf"^{key}=(.*)", re.sub("%[SCd]", str(own), unit), re.MULTILINE)
 
     for name, source in (value.split(":") for value in values("LoadCredential")):
         if not (own / name).exists():  # another unit of this host may be reading it
             shutil.copy(terminal.local(source), own / name)
-    assert values("EnvironmentFile") == ["/etc/rafthttp/environment"]
+    assert values("EnvironmentFile")[-1] == "/etc/rafthttp/environment"
     file = block(SYSTEMD, "RAFTHTTP_ID=").replace("n1", f"n{host[-1]}").replace(HOSTS[0], host, 1)
     file += more_variables
     variables = dict(line.split("=") for line in (*values("Environment"), *file.split()))
@@ -76,8 +80,8 @@ def test_the_unit_starts_a_cluster(tmp_path: Path, application: bool) -> None:
             terminal.run(block(SYSTEMD, "application.conf"))
         else:
             (tmp_path / "program").symlink_to(sys.prefix)
+            terminal.run(block(KEY_VALUE, "rafthttp.service"))
         terminal.run(block(SYSTEMD, "rafthttp secret"))
-        terminal.run(block(SYSTEMD, "systemd/rafthttp.service"))
         files = sorted(one for one in (tmp_path / "etc/systemd").rglob("*") if one.is_file())
         unit = "".join(file.read_text() for file in files if "worker" not in file.name)
         for file in files:
@@ -92,16 +96,17 @@ def test_the_unit_starts_a_cluster(tmp_path: Path, application: bool) -> None:
         assert write(terminal, tmp_path / "etc/rafthttp/tokens", application=application) < 300
 
 
-def manifests() -> dict[str, Any]:
+def manifests(members: str = MEMBER_MANIFEST) -> dict[str, Any]:
     """Return all objects by the names that kubectl has for them."""
-    files = (ROOT / "deploy/kubernetes").glob("*.yaml")
+    files = (ROOT / members, ROOT / "deploy/kubernetes/restore.yaml")
     objects = [one for file in files for one in yaml.safe_load_all(file.read_text())]
     return {f"{one['kind'].lower()}/{one['metadata']['name']}": one for one in objects}
 
 
 def test_the_manifests_are_valid_and_fit_together(tmp_path: Path) -> None:
+    files = f"{ROOT}/{MEMBER_MANIFEST} {ROOT}/deploy/kubernetes/restore.yaml"
     with Terminal(tmp_path) as terminal:
-        checked = terminal.run(f"$ kubernetes-validate --strict {ROOT}/deploy/kubernetes/*.yaml")
+        checked = terminal.run(f"$ kubernetes-validate --strict {files}")
     objects = manifests()
     assert checked.count(" passed for resource ") == len(objects), checked
     members = objects["statefulset/rafthttp"]["spec"]
@@ -158,10 +163,10 @@ def test_an_upgrade_deletes_no_pod_while_another_is_down(
 class Pods:
     """Runs the containers of the manifests as local processes. Each volume is a directory."""
 
-    def __init__(self, terminal: Terminal, *, application: bool) -> None:
+    def __init__(self, terminal: Terminal, manifest: str, *, application: bool = False) -> None:
         self.terminal = terminal
         self.namespace = "first"
-        self.members = manifests()["statefulset/rafthttp"]["spec"]
+        self.members = manifests(manifest)["statefulset/rafthttp"]["spec"]
         self.container = self.members["template"]["spec"]["containers"][0]
         if application:
             self.container |= yaml.safe_load(block(KUBERNETES, "app:node"))
@@ -176,6 +181,7 @@ class Pods:
         for variable in container["env"]:
             value = variable.get("value", pod)
             variables[variable["name"]] = re.sub(r"\$\((\w+)\)", lambda m: variables[m[1]], value)
+        variables["HOME"] = "~/"
         line = f"{assignments(variables)} {command}"
         volumes = {"data": f"~/{self.namespace}/{claim}", "secrets": ".", "tmp": "."}
         for mount in container["volumeMounts"]:
@@ -200,24 +206,40 @@ class Pods:
         for step in re.split(r"^\$ ", code, flags=re.MULTILINE)[1:]:
             if inside := re.match(r"kubectl exec (?:-i )?(\S+) -- (.*)", step, re.DOTALL):
                 self.terminal.run(f"$ env {self.line(inside[1], inside[2])}")
-            elif "cluster.yaml" in step:
+            elif MEMBER_MANIFEST in step:
                 self.start()
             elif not step.startswith("kubectl"):
                 self.terminal.run(f"$ {step}")
+
+    def back_up_and_restore(self) -> None:
+        self.follow(block(KUBERNETES, "rafthttp backup"))
+        for server in self.terminal.servers:
+            server.stop()
+        self.namespace = "second"
+        self.follow(block(KUBERNETES, "rafthttp restore"))
+
+
+def test_the_manifests_start_and_restore_members_without_an_application(tmp_path):
+    (tmp_path / "tasks.py").write_text(CELERY_APPLICATION)
+    with Terminal(tmp_path) as terminal:
+        pods = Pods(terminal, MEMBER_MANIFEST)
+        pods.follow(block(KUBERNETES, "create secret"))
+        terminal.run("$ export RAFTHTTP_SECRET_FILE=secret")
+        terminal.run("$ celery --app tasks --broker rafthttp://10.0.0.1:8101 call tasks.tick")
+        pods.back_up_and_restore()
+        queues = terminal.run("$ rafthttp queue list --url 10.0.0.3:8101")
+        assert re.search(r"^celery/celery +1 ", queues, re.MULTILINE), queues
 
 
 @pytest.mark.parametrize("application", [True, pytest.param(False, marks=pytest.mark.soak)])
 def test_the_manifests_start_and_restore_a_cluster(tmp_path: Path, application: bool) -> None:
     shutil.copy(ROOT / "examples/seats.py", tmp_path / "app.py")
     with Terminal(tmp_path) as terminal:
-        pods = Pods(terminal, application=application)
+        manifest = MEMBER_MANIFEST if application else SERVICE_MANIFEST
+        pods = Pods(terminal, manifest, application=application)
         pods.follow(block(KUBERNETES, "create secret"))
         assert write(terminal, tmp_path / "tokens", application=application) < 300
-        pods.follow(block(KUBERNETES, "rafthttp backup"))
-        for server in terminal.servers:
-            server.stop()
-        pods.namespace = "second"
-        pods.follow(block(KUBERNETES, "rafthttp restore"))
+        pods.back_up_and_restore()
         assert write(terminal, tmp_path / "tokens", application=application) in {409, 412}
 
 
@@ -256,7 +278,7 @@ def test_all_units_run_as_the_static_user_that_the_page_creates(tmp_path):
         assert not any(line.startswith("DynamicUser") for line in lines), unit
 
 
-@pytest.mark.parametrize("file", ["kubernetes/cluster.yaml", "gunicorn/kubernetes.yaml"])
+@pytest.mark.parametrize("file", ["celery/kubernetes.yaml", "gunicorn/kubernetes.yaml"])
 def test_the_grace_period_outlasts_the_stops_of_all_containers(file):
     members = next(yaml.safe_load_all((ROOT / "deploy" / file).read_text()))
     pod = members["spec"]["template"]["spec"]
@@ -316,6 +338,7 @@ def test_the_units_for_celery_run_a_scheduled_task(tmp_path):
     }
     with Terminal(tmp_path, places) as terminal:
         terminal.run(block(SYSTEMD, "rafthttp secret"))
+        terminal.run(block(SYSTEMD, "celery/rafthttp.service"))
         terminal.run(block(SYSTEMD, "celery-beat").replace("--now", f"--root {tmp_path}"))
         units = {}
         for file in (tmp_path / "etc/systemd/system").glob("*.service"):
@@ -338,10 +361,9 @@ def test_compose_accepts_its_file_and_the_services_run_a_scheduled_task(tmp_path
     (tmp_path / "deploy").symlink_to(ROOT / "deploy")
     (tmp_path / "tasks.py").write_text(CELERY_APPLICATION)
     services = yaml.safe_load((ROOT / "deploy/celery/compose.yaml").read_text())["services"]
-    in_kubernetes = yaml.safe_load(block(KUBERNETES, "member, --listen"))
-    assert in_kubernetes["command"] == services["member"]["command"]
     places = {
         "docker compose": "docker-compose",
+        "${APP_HOME:-/tmp}": "~/",
         "=/data/": "=~/data/",
         "/run/secrets/": "~/rafthttp-secrets/",
         "member:8101": "localhost:8101",
@@ -355,7 +377,8 @@ def test_compose_accepts_its_file_and_the_services_run_a_scheduled_task(tmp_path
             assert re.findall(r"/run/secrets/(\S+)", variables) == service["secrets"]
             return terminal.start(f"{variables} {shlex.join(service['command'])}")
 
-        terminal.run(block(COMPOSE, "docker compose"))
+        terminal.run(block(COMPOSE, "COMPOSE_PROJECT_NAME"))
+        terminal.run(block(COMPOSE, "compose config"))
         health_check = f"$ {shlex.join(services['member']['healthcheck']['test'][1:])}"
         terminal.run(health_check, exit_code=1)
         member = start_service("member")

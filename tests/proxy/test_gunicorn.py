@@ -105,6 +105,7 @@ def site() -> Iterator[Site]:
 def read_unit(name: str, host: str) -> tuple[dict[str, str], str]:
     """Return the variables that systemd gives a unit, and its command."""
     unit = (FILES / f"{name}.service").read_text().replace("%t", "/run").replace("%S", "/data")
+    unit = unit.replace("%C", "/data/cache")
 
     def values(key: str) -> list[str]:
         return re.findall(rf"^{key}=(.*)", unit, re.MULTILINE)

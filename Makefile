@@ -35,7 +35,7 @@ QUICK_MARKS := (not slow$(if $(ALSO), or $(ALSO))) and not soak
 QUICK_TESTS := -m '$(QUICK_MARKS)' $(addprefix --ignore tests/,process proxy interop)
 
 .DEFAULT_GOAL := help
-.PHONY: help run test test-all coverage test-oldest test-types test-compiled compiled dist site test-site docs pictures interop soak mutants fuzz bench verify fix clean
+.PHONY: help run test test-all coverage test-oldest test-types test-compiled test-deploy compiled dist site test-site docs pictures interop soak mutants fuzz bench verify fix clean
 
 help:  ## list the commands
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -122,6 +122,9 @@ test-compiled: compiled  ## run the quick tests in TESTS (raft, state, testing a
 dist: $(CHECKERS)  ## build the source distribution and all wheels into dist, and run a cluster with each
 	$(BIN)/python -m tools.dist dist
 	RAFTHTTP_DIST=dist $(BIN)/python -m pytest -v tests/release/check_dist.py tests/release/test_upgrade.py
+
+test-deploy: $(QUICK_TOOLS)  ## follow the guides for systemd and Docker in an emulated machine (needs Debian, root, mmdebstrap and qemu)
+	$(BIN)/python -m pytest -v --timeout 3600 tests/deploy/check_guides.py $(if $(ONLY),-k '$(ONLY)')
 
 site: $(SITE_TOOLS)  ## build the documentation into build/site; a warning is an error
 	$(BIN)/python -m tools.docs

@@ -1,0 +1,1 @@
+"""An emulated Debian machine, in which `make test-deploy` runs systemd and Docker."""

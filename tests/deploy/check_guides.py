@@ -1,0 +1,423 @@
+"""Follow the guides for deploy/ under real systemd and Docker, with one member: `make test-deploy`.
+
+All tests share one emulated machine, and each class begins on an emptied host. A start of Python
+takes seconds there. So each application schedules a task that writes to ~/.cache/ticks, and the
+tests watch that file.
+"""
+
+import json
+import shutil
+
+import pytest
+import trustme
+
+from harness.guest.disk import write_disk
+from harness.guest.machine import Guest, commands_of
+from harness.guest.system import list_missing_requirements
+from harness.pages import block
+
+SYSTEMD = "docs/how-to/operating/systemd.md"
+GUNICORN = "docs/how-to/operating/gunicorn.md"
+COMPOSE = "docs/how-to/operating/compose.md"
+KUBERNETES = "docs/how-to/operating/kubernetes.md"
+KEY_VALUE = "docs/how-to/key-value/deploy.md"
+
+APP = "/opt/rafthttp/app"
+ENVIRONMENT = "/etc/rafthttp/environment"
+SECRET = "/etc/rafthttp/secret"
+URL = "http://10.0.0.1:8101"
+CURL = "curl --fail --silent --show-error --max-time 30"
+CELERY_UNITS = ("celery-worker", "celery-beat")
+
+WRITE_TICK = """
+from pathlib import Path
+
+
+def write_tick(text):
+    cache = Path.home() / ".cache"
+    cache.mkdir(exist_ok=True)
+    with open(cache / "ticks", "a") as file:
+        print(text, file=file)
+"""
+CELERY_TASKS = f"""{WRITE_TICK}
+from celery import Celery
+
+app = Celery("tasks")
+app.conf.broker_transport = "rafthttp.contrib.celery:Transport"
+app.conf.task_acks_late = True
+# Ticks expire, so that old ones cannot hide a beat that has stopped.
+app.conf.beat_schedule["tick"] = dict(task="tasks.tick", schedule=2, options=dict(expires=3))
+
+
+@app.task
+def tick():
+    write_tick("celery")
+"""
+NODE_TASKS = f"""{WRITE_TICK}
+RELEASE = "release-1"
+
+
+@node.task()
+def tick() -> None:
+    write_tick(RELEASE)
+
+
+@node.job(every=2)
+async def send_tick() -> None:
+    await node.enqueue(tick, expires=3)
+"""
+SEND_TASKS = (
+    """python -c 'from tasks import tick; [tick.apply_async(queue="later") for _ in range(30)]'"""
+)
+
+
+@pytest.fixture(scope="module")
+def guest(tmp_path_factory):
+    if missing := list_missing_requirements():
+        pytest.exit(f"`make test-deploy` needs {'; and '.join(missing)}", returncode=1)
+    directory = tmp_path_factory.mktemp("guest")
+    write_disk(directory, installation=commands_of(block(SYSTEMD, "-m venv")))
+    guest = Guest(directory)
+    guest.boot()
+    yield guest
+    guest.crash()
+    shutil.rmtree(directory)
+
+
+@pytest.fixture(scope="class")
+def host(guest):
+    """Return the guest after steps 1 and 2 of the guide for systemd, and with nothing else."""
+    guest.run(f"""
+        systemctl stop 'rafthttp*' 'celery-*' nginx
+        rm -rf /etc/systemd/system/{{,*.wants/}}{{rafthttp,celery-}}*
+        rm -rf /{{etc,var/lib,var/cache}}/rafthttp /etc/nginx/tls {APP}
+        systemctl daemon-reload
+    """)
+    guest.follow(block(SYSTEMD, "systemd-sysusers"), block(SYSTEMD, "rafthttp secret"))
+    return guest
+
+
+def add_variables(host, variables):
+    """Add a guide's variables to the units' environment, with only the first host of each list."""
+    lines = [line.partition(",")[0] for line in variables.splitlines()]
+    host.append(ENVIRONMENT, "\n".join(lines) + "\n")
+
+
+def start_member(host, url=URL):
+    host.follow(block(SYSTEMD, "systemctl enable"))
+    wait_until_ready(host, url)
+
+
+def wait_until_ready(host, url=URL):
+    host.run(f"wait_until {CURL} {url}/raft/readyz")
+
+
+def start_celery(host, port="8101"):
+    host.append(f"{APP}/tasks.py", CELERY_TASKS)
+    add_variables(host, block(SYSTEMD, "CELERY_BROKER_URL").replace("8101", port))
+    host.follow(block(SYSTEMD, "celery-beat"))
+
+
+def hide_local_socket(host):
+    """Make Celery's units use the network, as they do while their own member is away."""
+    for unit in CELERY_UNITS:
+        host.append(
+            f"/etc/systemd/system/{unit}.service.d/remote.conf",
+            "[Service]\nStateDirectory=\nInaccessiblePaths=/var/lib/rafthttp\n"
+            "UnsetEnvironment=RAFTHTTP_DATA_DIR\n",
+        )
+
+
+def write_certificates(host, directory):
+    authority = trustme.CA()
+    certificate = authority.issue_cert("10.0.0.1")
+    host.append(f"{directory}/ca.crt", authority.cert_pem.bytes().decode())
+    host.append(f"{directory}/tls.crt", certificate.cert_chain_pems[0].bytes().decode())
+    host.append(f"{directory}/tls.key", certificate.private_key_pem.bytes().decode())
+
+
+def assert_tasks_run(host, text, home="/var/cache/rafthttp"):
+    ticks = f"{home}/.cache/ticks"
+    host.run(f"for _ in 1 2 3; do rm -f {ticks}; wait_until grep -qsx {text} {ticks}; done")
+
+
+def assert_tasks_wait(host, url=URL, secret=SECRET):
+    """Check that all tasks of `SEND_TASKS` are in their queue."""
+    queues = host.run(f"rafthttp queue list --url {url} --secret-file {secret}")
+    assert ["celery/later", "30"] in [line.split()[:2] for line in queues.splitlines()]
+
+
+def status_of(host, url):
+    return int(host.run(f"curl --silent --output /dev/null --write-out '%{{http_code}}' {url}"))
+
+
+def main_pid(host, unit):
+    host.run(f"systemctl is-active {unit}")
+    return int(host.run(f"systemctl show --value --property MainPID {unit}"))
+
+
+def newest_pid(host, unit, command):
+    return int(host.run(f"pgrep --newest --cgroup /system.slice/{unit}.service --full {command}"))
+
+
+def kill_for_lack_of_memory(host, unit, command):
+    """Let the guest's kernel kill a child process of a unit, and check that the unit goes on."""
+    parent = main_pid(host, unit)
+    child = newest_pid(host, unit, command)
+    assert child != parent
+    host.run(f"""
+        journalctl --lines 1 --cursor-file /run/cursor
+        echo 1000 > /proc/{child}/oom_score_adj
+        echo f > /proc/sysrq-trigger
+        wait_until test ! -e /proc/{child}
+        wait_until journalctl -q --after-cursor "$(< /run/cursor)" -u {unit} --grep 'OOM killer'
+    """)
+    assert main_pid(host, unit) == parent
+
+
+def replace_secret(host, *units):
+    """Replace the secret in one step, as a single host can, and check that the units have it."""
+    host.run(f"rm {SECRET}\nrafthttp secret {SECRET}")
+    host.follow(block(SYSTEMD, "try-restart $(cd"))
+    for unit in units:
+        host.run(f"cmp {SECRET} /run/credentials/{unit}.service/secret")
+
+
+def reload_new_code(host, module):
+    """Check that a reload refuses broken code, and brings correct code to the task worker."""
+    supervisor = main_pid(host, "rafthttp")
+    host.append(module, "raise RuntimeError('broken')\n")
+    host.run("! systemctl reload rafthttp")
+    host.run(f"sed -i '$ d' {module}")
+    assert_tasks_run(host, "release-1")
+    host.append(module, "RELEASE = 'release-2'\n")
+    host.run("systemctl reload rafthttp")
+    assert_tasks_run(host, "release-2")
+    host.append(module, "RELEASE = 'release-1'\n")
+    host.run("systemctl reload rafthttp-worker")
+    assert_tasks_run(host, "release-1")
+    assert main_pid(host, "rafthttp") == supervisor
+
+
+@pytest.fixture(scope="class")
+def celery_units(host):
+    add_variables(host, block(SYSTEMD, "RAFTHTTP_ID="))
+    host.follow(block(SYSTEMD, "celery/rafthttp.service"))
+    start_member(host)
+    start_celery(host)
+    assert_tasks_run(host, "celery")
+
+
+@pytest.mark.usefixtures("celery_units")
+class TestCelery:
+    def test_the_member_is_healthy_and_a_token_opens_its_metrics(self, host):
+        assert "1 of 1 voters healthy" in host.follow(block(SYSTEMD, "rafthttp status"))
+        assert "raft_is_leader 1" in host.follow(block(SYSTEMD, "/metrics"))
+        assert status_of(host, f"{URL}/metrics") == 401
+
+    def test_a_reload_replaces_only_the_member_process(self, host):
+        supervisor = main_pid(host, "rafthttp")
+        member = newest_pid(host, "rafthttp", "member_process")
+        host.run("systemctl reload rafthttp")
+        assert_tasks_run(host, "celery")
+        assert main_pid(host, "rafthttp") == supervisor
+        assert newest_pid(host, "rafthttp", "member_process") != member
+
+    def test_tasks_run_with_a_new_secret(self, host):
+        replace_secret(host, "rafthttp", *CELERY_UNITS)
+        assert_tasks_run(host, "celery")
+
+    @pytest.mark.parametrize(
+        ("unit", "command"), [("rafthttp", "member_process"), ("celery-worker", "celery")]
+    )
+    def test_a_unit_outlives_a_kill_for_lack_of_memory(self, host, unit, command):
+        kill_for_lack_of_memory(host, unit, command)
+        assert_tasks_run(host, "celery")
+
+    def test_a_crash_of_the_machine_loses_no_task(self, host):
+        host.run("sync")  # the units and the secret
+        host.run(f"set -a; . {ENVIRONMENT}; cd {APP}; RAFTHTTP_SECRET_FILE={SECRET} {SEND_TASKS}")
+        host.crash()
+        host.boot()
+        assert_tasks_run(host, "celery")
+        assert_tasks_wait(host)
+
+
+class TestExistingMember:
+    def test_it_moves_into_the_unit_with_its_tasks_and_needs_no_tokens(self, host):
+        address = "127.0.0.1:8100"
+        url = f"http://{address}"
+        host.append(f"{APP}/tasks.py", CELERY_TASKS)
+        host.run(f"""
+            rm /etc/rafthttp/tokens
+            useradd --create-home shop
+            export RAFTHTTP_SECRET_FILE=/home/shop/secret CELERY_BROKER_URL=rafthttp://{address}
+            runuser -u shop rafthttp secret $RAFTHTTP_SECRET_FILE
+            systemd-run --unit rafthttp-by-hand --uid shop --setenv RAFTHTTP_SECRET_FILE \\
+                --property KillMode=mixed rafthttp member --listen {address}
+            wait_until {CURL} {url}/raft/readyz
+            cd {APP}
+            {SEND_TASKS}
+            systemctl stop rafthttp-by-hand
+        """)
+        add_variables(host, f"RAFTHTTP_ADDRESS={address}\nRAFTHTTP_MEMBERS={address}")
+        host.follow(block(SYSTEMD, "celery/rafthttp.service"), block(SYSTEMD, "mv -T"))
+        start_member(host, url)
+        assert_tasks_wait(host, url, "/home/shop/secret")
+        assert status_of(host, f"{url}/metrics") == 200
+
+
+class TestTLS:
+    def test_celery_reaches_the_member_over_the_network(self, host):
+        add_variables(host, block(SYSTEMD, "RAFTHTTP_ID="))
+        host.follow(block(SYSTEMD, "celery/rafthttp.service"))
+        start_member(host)
+        hide_local_socket(host)
+        start_celery(host)
+        write_certificates(host, "/etc/rafthttp")
+        host.follow(block(SYSTEMD, "tls.conf"))
+        assert_tasks_run(host, "celery")
+        files = "--cacert ca.crt --cert tls.crt --key tls.key"
+        host.run(f"cd /etc/rafthttp\n{CURL} {files} https://10.0.0.1:8101/raft/readyz")
+
+
+@pytest.fixture(scope="class")
+def application_units(host):
+    add_variables(host, block(SYSTEMD, "RAFTHTTP_ID="))
+    host.follow(block(SYSTEMD, "application.conf"))
+    host.append(f"{APP}/app.py", NODE_TASKS)
+    start_member(host)
+    host.run(f"{CURL} -X POST {URL}/seats/A1?user=ann")
+    assert_tasks_run(host, "release-1")
+
+
+@pytest.mark.usefixtures("application_units")
+class TestApplication:
+    def assert_works(self, host):
+        assert_tasks_run(host, "release-1")
+        assert '{"A1":"ann"}' in host.run(f"wait_until {CURL} {URL}/seats")
+
+    def test_the_units_outlive_a_kill_for_lack_of_memory(self, host):
+        kill_for_lack_of_memory(host, "rafthttp", "multiprocessing.spawn")
+        kill_for_lack_of_memory(host, "rafthttp-worker", "task_program")
+        self.assert_works(host)
+
+    def test_a_reload_takes_new_code_and_refuses_broken_code(self, host):
+        reload_new_code(host, f"{APP}/app.py")
+        self.assert_works(host)
+
+    def test_it_works_with_a_new_secret(self, host):
+        replace_secret(host, "rafthttp", "rafthttp-worker")
+        self.assert_works(host)
+
+
+SEATS_BEHIND_NGINX = f"{CURL} --cacert /etc/nginx/tls/ca.crt https://10.0.0.1/seats"
+
+
+@pytest.fixture(scope="class")
+def gunicorn_units(host):
+    host.run(f"cp -r examples/django_project {APP}")
+    host.append(f"{APP}/theatre/raft.py", NODE_TASKS)
+    write_certificates(host, "/etc/nginx/tls")
+    add_variables(host, block(GUNICORN, "RAFTHTTP_ADDRESS=") + "DJANGO_ALLOWED_HOSTS=10.0.0.1")
+    host.run("systemctl start nginx")
+    host.follow(block(GUNICORN, "systemctl enable"))
+    host.run(f"{SEATS_BEHIND_NGINX}/A1?user=ann -X POST")
+    assert_tasks_run(host, "release-1")
+
+
+@pytest.mark.usefixtures("gunicorn_units")
+class TestGunicorn:
+    def assert_works(self, host):
+        assert_tasks_run(host, "release-1")
+        assert '{"A1": "ann"}' in host.run(f"wait_until {SEATS_BEHIND_NGINX}")
+
+    def test_the_site_outlives_a_kill_for_lack_of_memory(self, host):
+        kill_for_lack_of_memory(host, "rafthttp", "bin/gunicorn")
+        self.assert_works(host)
+
+    def test_a_reload_takes_new_code_and_refuses_broken_code(self, host):
+        reload_new_code(host, f"{APP}/theatre/raft.py")
+        self.assert_works(host)
+
+    def test_it_works_with_a_new_secret(self, host):
+        replace_secret(host, "rafthttp", "rafthttp-worker")
+        self.assert_works(host)
+
+    def test_celery_reaches_the_member_through_nginx(self, host):
+        hide_local_socket(host)
+        host.follow(block(GUNICORN, "authority.conf"))
+        start_celery(host, port="443")
+        assert_tasks_run(host, "celery")
+
+
+class TestKeyValueService:
+    def test_it_has_metrics_and_keeps_its_keys_with_a_new_secret(self, host):
+        add_variables(host, block(SYSTEMD, "RAFTHTTP_ID="))
+        host.follow(block(KEY_VALUE, "rafthttp.service"))
+        start_member(host)
+        request = f"{CURL} --oauth2-bearer $(< /etc/rafthttp/tokens) {URL}/kv/greeting"
+        host.run(f"{request} -X PUT --data hello")
+        assert "raft_is_leader 1" in host.follow(block(SYSTEMD, "/metrics"))
+        replace_secret(host, "rafthttp")
+        wait_until_ready(host)
+        assert host.run(request) == "hello"
+
+
+def run_in_project(host, script):
+    """Run a script with the variables of the guide for Compose."""
+    return host.run(commands_of(block(COMPOSE, "COMPOSE_PROJECT_NAME")) + script)
+
+
+def assert_tasks_run_in_container(host):
+    pid = host.run("docker inspect --format '{{.State.Pid}}' shop-production-worker-1")
+    assert_tasks_run(host, "celery", home=f"/proc/{pid}/root/tmp")
+
+
+@pytest.fixture(scope="class")
+def compose_project(host):
+    host.append("/image/packages/app/tasks.py", CELERY_TASKS)
+    host.append("/image/Dockerfile", "FROM python:3.13-slim\nCOPY packages /\nWORKDIR /app\n")
+    host.run("""
+        systemctl start docker
+        docker import /python.tar python:3.13-slim
+        docker build --tag shop /image
+    """)
+    run_in_project(host, commands_of(block(COMPOSE, "compose config")))
+    run_in_project(host, commands_of(block(COMPOSE, "compose up")))
+    assert_tasks_run_in_container(host)
+    yield
+    run_in_project(host, "docker compose down")
+
+
+@pytest.mark.usefixtures("compose_project")
+class TestCompose:
+    def test_a_token_opens_the_metrics(self, host):
+        assert "raft_is_leader 1" in run_in_project(host, commands_of(block(COMPOSE, "/metrics")))
+        assert status_of(host, "http://127.0.0.1:8101/metrics") == 401
+
+    def test_new_containers_with_a_new_secret_keep_the_waiting_tasks(self, host):
+        run_in_project(host, f"docker compose exec -T worker {SEND_TASKS}")
+        run_in_project(host, commands_of(block(COMPOSE, "compose down")))
+        assert_tasks_run_in_container(host)
+        assert_tasks_wait(host, "http://127.0.0.1:8101", "~/rafthttp-secrets/secret")
+
+    def test_a_named_project_has_its_own_volume_and_others_keep_theirs(self, host):
+        assert host.run("docker volume ls --quiet") == "shop-production_data"
+        command = "docker compose -f deploy/celery/compose.yaml config --format json"
+        unnamed = json.loads(host.run(f"APP_IMAGE=shop SECRETS_DIR=/secrets {command}"))
+        assert unnamed["volumes"]["data"]["name"] == "celery_data"
+        assert set(unnamed["secrets"]) == {"secret", "client.key"}
+
+    def test_the_image_for_kubernetes_builds_and_runs_a_member_read_only(self, host):
+        build, push = commands_of(block(KUBERNETES, "docker build")).splitlines()
+        image = push.split()[-1]
+        host.run(f"""
+            {build}
+            docker run --detach --name pod --network host --read-only --cap-drop ALL \\
+                --tmpfs /tmp --env HOME=/tmp --volume /data {image} \\
+                rafthttp member --listen 127.0.0.1:8102 --data-dir /data/raft
+        """)
+        wait_until_ready(host, "http://127.0.0.1:8102")
+        assert host.run("docker stop pod > /dev/null\ndocker wait pod") == "0"
+        host.run("docker rm --volumes pod")

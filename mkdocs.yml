@@ -52,6 +52,7 @@ plugins:
 nav:
   - Home: index.md
   - Tutorial:
+      - tutorial/celery.md
       - tutorial/cluster.md
       - tutorial/application.md
       - tutorial/three-hosts.md
@@ -78,9 +79,11 @@ nav:
       - how-to/building/test-your-application.md
       - how-to/building/release-a-change.md
   - Operating:
+      - how-to/operating/choose-a-way.md
       - how-to/operating/ten-questions.md
       - Set up:
           - how-to/operating/run-the-member.md
+          - how-to/operating/run-your-node.md
           - how-to/operating/systemd.md
           - how-to/operating/compose.md
           - how-to/operating/kubernetes.md
@@ -102,6 +105,9 @@ nav:
           - how-to/operating/repair-a-copy.md
           - how-to/operating/fatal-command.md
           - how-to/operating/recover.md
+      - The key-value service:
+          - how-to/key-value/run.md
+          - how-to/key-value/deploy.md
   - Extending:
       - how-to/extending/use-the-parts.md
       - how-to/extending/write-a-state-machine.md
@@ -128,6 +134,7 @@ nav:
       - reference/adapters.md
       - reference/environment.md
       - Command line: reference/command-line.md
+      - reference/member-command.md
       - HTTP API: reference/key-value-api.md
       - reference/metrics-and-logs.md
       - reference/servers.md

@@ -39,7 +39,7 @@ _SERVER: Final = re.compile(
     r"|make run|rafthttp (serve|dev|cluster|member))\b"
 )
 # These change the shell itself, so they are repeated before every later command.
-_SETTING: Final = re.compile(r"(export|cd|source) ")
+_SETTING: Final = re.compile(r"(export|unset|cd|source) ")
 _COMMAND: Final = re.compile(r"^\$ ((?:.*\\\n)*.*)\n?((?:(?!\$ ).*\n)*)", re.MULTILINE)
 
 
@@ -112,6 +112,14 @@ class Terminal:
                 server.stop(signal.SIGKILL)
             print(server.process.args, server.output(), sep="\n")  # pytest shows it on a failure
         self._logs.cleanup()
+
+    def on_host(self, home: Path) -> Terminal:
+        """Return a terminal with the same ports, but its own variables, data and default secret."""
+        home.mkdir(exist_ok=True)
+        terminal = Terminal(home, self.replace)
+        terminal._ports = self._ports
+        terminal.environment = {**self.environment, "XDG_STATE_HOME": str(home / ".local/state")}
+        return terminal
 
     def local(self, text: str) -> str:
         """Return a text of the page with the addresses that the test uses."""
@@ -192,14 +200,14 @@ class Terminal:
         for name in ("pyproject.toml", "README.md", "LICENSE"):
             shutil.copy(ROOT / name, target)
 
-    def healthy(self, voters: int, secret_file: str) -> None:
-        """Wait until the cluster of 10.0.0.1:8101 has this many voters, and all are healthy."""
+    def healthy(self, voters: int, secret_file: str, address: str = "10.0.0.1:8101") -> None:
+        """Wait until the cluster at an address has this many voters, and all are healthy."""
         secrets = read_secrets(self.directory / self.local(secret_file))
 
         async def is_healthy() -> bool:
             async with Administrator(secrets, dial_tcp()) as administrator:
                 with suppress(RaftHttpError):
-                    overview = await administrator.overview(self.local("10.0.0.1:8101"), 5)
+                    overview = await administrator.overview(self.local(address), 5)
                     return f"{voters} of {voters} voters healthy" in overview["detail"]
             return False
 

@@ -14,6 +14,7 @@ CELERY = "docs/how-to/building/use-celery.md"
 CHANNELS = "docs/how-to/building/use-channels.md"
 MOVE = "docs/how-to/building/move-an-application.md"
 TASKS = "docs/how-to/building/use-django-tasks.md"
+TUTORIAL = "docs/tutorial/celery.md"
 HOSTS = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
 
 # Nothing listens on this port, so a setting that the guide fails to replace causes an error.
@@ -63,8 +64,8 @@ def find_inline_code(page, beginning):
 
 def start_member(terminal, command):
     terminal.run(command)
-    terminal.servers[-1].wait_for(terminal.local("rafthttp://127.0.0.1:8101"))
-    terminal.ready("127.0.0.1:8101")
+    terminal.servers[-1].wait_for(terminal.local("rafthttp://127.0.0.1:8100"))
+    terminal.ready("127.0.0.1:8100")
 
 
 def start_project(terminal, page, settings):
@@ -85,15 +86,25 @@ def run_in_django_shell(terminal, code):
     return terminal.run("$ python manage.py shell -c 'import typed'")
 
 
-def test_a_celery_worker_returns_a_result(terminal):
-    start_member(terminal, block(CELERY, "--listen 127.0.0.1"))
-    save(terminal, "tasks.py", block(CELERY, "def add"))
-    assert "sum: 5" in terminal.run(block(CELERY, "$ celery -A tasks"))
+def test_the_task_of_the_celery_tutorial_outlives_a_restart_of_the_member(terminal):
+    command = block(TUTORIAL, "Data directory")
+    assert command.startswith(block("README.md", "$ rafthttp member"))
+    terminal.run(command, started=lambda: terminal.servers[0].wait_for("URL for your settings"))
+    save(terminal, "tasks.py", block(TUTORIAL, "def add"))
+    assert "sum: 5" in terminal.run(block(TUTORIAL, "sum: 5"))
+    member, worker = terminal.servers
+    worker.stop(signal.SIGINT)
+    assert re.search(r"celery +1 ", terminal.run(block(TUTORIAL, "queue list")))
+    member.stop(signal.SIGINT)
+    output = terminal.run(
+        block(TUTORIAL, "sum: 42"), started=lambda: terminal.ready("127.0.0.1:8100")
+    )
+    assert "sum: 42" in output
     terminal.servers[-1].stop()  # before its member
 
 
 def test_the_test_of_a_celery_task_needs_no_member(terminal):
-    save(terminal, "tasks.py", block(CELERY, "def add"))
+    save(terminal, "tasks.py", block(TUTORIAL, "def add"))
     save(terminal, "test_tasks.py", block(CELERY, "start_worker"))
     assert "1 passed" in terminal.run(block(CELERY, "$ pytest"))
 
@@ -105,9 +116,9 @@ def test_celery_in_django_runs_on_three_hosts_of_which_one_is_lost(terminal):
     terminal.run("$ rafthttp secret secret.txt")
     for host in HOSTS:
         terminal.run(deploy.replace(HOSTS[0], host, 1).replace("raft-data", host))
-    terminal.replace["rafthttp://127.0.0.1:8101"] = find_inline_code(CELERY, "rafthttp://10.")
+    terminal.replace["rafthttp://127.0.0.1:8100"] = find_inline_code(CELERY, "rafthttp://10.")
     start_celery_project(terminal, block(CELERY, "CELERY_BROKER_URL"))
-    terminal.healthy(3, "secret.txt")
+    terminal.healthy(3, "secret.txt", "10.0.0.1:8100")
     terminal.servers[0].stop(signal.SIGINT)
     assert "Hello, Ada" in terminal.run(block(CELERY, "$ celery -A shop"))
     terminal.servers[-1].stop()  # before its members
@@ -155,7 +166,7 @@ def test_an_application_for_redis_moves_by_a_module_of_settings(terminal):
     save(terminal, "raft_settings.py", block(MOVE, "import *"))
     terminal.run(block(MOVE, "manage.py check"))
     assert "Ada PENDING" in run_in_django_shell(terminal, USE_CACHE_AND_BROKER + USE_LAYER)
-    queues = terminal.run("$ rafthttp queue list")
+    queues = terminal.run("$ rafthttp queue list --url rafthttp://127.0.0.1:8100")
     assert re.search(r"shop\S*celery +1 ", queues)
     assert re.search(r"shop\S*thumbnails ", queues)
 
@@ -164,4 +175,6 @@ def test_the_settings_of_the_readme_reach_its_member(terminal):
     start_member(terminal, block("README.md", "$ rafthttp member"))
     start_celery_project(terminal, block("README.md", "CELERY_BROKER_URL"))
     assert "Ada PENDING" in run_in_django_shell(terminal, USE_CACHE_AND_BROKER)
-    assert re.search(r"celery +1 ", terminal.run("$ rafthttp queue list"))
+    assert re.search(
+        r"celery +1 ", terminal.run("$ rafthttp queue list --url rafthttp://127.0.0.1:8100")
+    )

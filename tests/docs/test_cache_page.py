@@ -18,11 +18,8 @@ PAGE = "docs/how-to/building/use-the-cache.md"
 FASTAPI_APP = """
 import rafthttp.contrib.limits
 from fastapi import FastAPI, HTTPException, Request
-from rafthttp import Node, Outcome, TimedOutError
-from rafthttp.contrib.outages import Outage
 
-node = Node()
-app = node.mount(FastAPI())
+app = FastAPI()
 """
 
 DJANGO_VIEW = """
@@ -47,44 +44,58 @@ async def test_the_calls_return_what_their_comments_say():
     assert results == [None, "hello", 1, True, {"/": b"<html>"}]
 
 
+@pytest.fixture
+def terminal(tmp_path):
+    with Terminal(tmp_path) as terminal:
+        yield terminal
+
+
+def start_member(terminal):
+    terminal.run(
+        block(PAGE, "$ rafthttp member"),
+        started=lambda: terminal.servers[0].wait_for("URL for your settings"),
+    )
+
+
 @pytest.mark.slow
 @pytest.mark.process
-def test_the_fastapi_application_admits_three_requests(tmp_path):
-    (tmp_path / "shop.py").write_text(FASTAPI_APP + block(PAGE, "limiter.hit"))
-    with Terminal(tmp_path) as terminal:
-        terminal.run("$ uvicorn shop:app")
-        terminal.ready("127.0.0.1:8000", path="/raft/healthz")
-        output = terminal.run("$ curl -s 'http://127.0.0.1:8000/?[1-4]'")
+def test_the_fastapi_application_admits_three_requests(terminal, tmp_path):
+    start_member(terminal)
+    (tmp_path / "shop.py").write_text(terminal.local(FASTAPI_APP + block(PAGE, "limiter.hit")))
+    terminal.run("$ uvicorn shop:app")
+    terminal.ready("127.0.0.1:8000", path="/docs")
+    output = terminal.run("$ curl -s 'http://127.0.0.1:8000/?[1-4]'")
     assert 'nullnullnull{"detail":"Too Many Requests"}' in output
 
 
 @pytest.mark.slow
 @pytest.mark.process
-def test_a_new_django_project_keeps_its_sessions_in_the_cache(tmp_path):
-    with Terminal(tmp_path) as terminal:
-        terminal.run("$ django-admin startproject shop .")
-        for name, text in (
-            ("settings", block(PAGE, "CACHES")),
-            ("wsgi", block(PAGE, "node.wsgi(application)")),
-            ("urls", DJANGO_VIEW),
-        ):
-            with (tmp_path / f"shop/{name}.py").open("a") as file:
-                file.write(f"\n{text}")
-        terminal.run("$ gunicorn shop.wsgi --workers 2 --bind 127.0.0.1:8000")
-        terminal.ready("127.0.0.1:8000", path="/raft/healthz")
-        for visits in (1, 2, 3):
-            terminal.run(f"$ curl -b jar -c jar http://127.0.0.1:8000/\n{visits}\n")
+@pytest.mark.parametrize("has_node", [False, True], ids=["separate member", "own node"])
+def test_a_new_django_project_keeps_its_sessions_in_the_cache(terminal, tmp_path, has_node):
+    additions = {"settings": block(PAGE, "CACHES"), "urls": DJANGO_VIEW}
+    if has_node:
+        additions["settings"] = re.sub(r'"LOCATION".*', "", additions["settings"])
+        additions["wsgi"] = block(PAGE, "node.wsgi(application)")
+    else:
+        start_member(terminal)
+    terminal.run("$ django-admin startproject shop .")
+    for name, text in additions.items():
+        with (tmp_path / f"shop/{name}.py").open("a") as file:
+            file.write(terminal.local(f"\n{text}"))
+    terminal.run("$ gunicorn shop.wsgi --workers 2 --bind 127.0.0.1:8000")
+    terminal.ready("127.0.0.1:8000", path="/")
+    for visits in (1, 2, 3):
+        assert terminal.run("$ curl -s -b jar -c jar http://127.0.0.1:8000/") == str(visits)
 
 
 @pytest.mark.slow
 @pytest.mark.process
-def test_the_flask_application_admits_three_requests(tmp_path):
-    (tmp_path / "shop.py").write_text(block(PAGE, "flask_limiter"))
-    with Terminal(tmp_path) as terminal:
-        output = terminal.run(
-            block(PAGE, "$ gunicorn"),
-            started=lambda: terminal.ready("127.0.0.1:8000", path="/raft/healthz"),
-        )
+def test_the_flask_application_admits_three_requests(terminal, tmp_path):
+    start_member(terminal)
+    (tmp_path / "shop.py").write_text(terminal.local(block(PAGE, "flask_limiter")))
+    output = terminal.run(
+        block(PAGE, "$ gunicorn"), started=lambda: terminal.servers[-1].wait_for("Listening at")
+    )
     assert output.count("welcome") == 3
     assert "429 Too Many Requests" in output
 
@@ -125,9 +136,12 @@ results += [browser.get(path).text for path in ("/", "/page")]
 
 
 @pytest.mark.slow
-async def test_flask_keeps_pages_and_sessions_apart_in_the_cache():
+@pytest.mark.process
+async def test_flask_keeps_pages_and_sessions_apart_in_the_cache(terminal):
+    start_member(terminal)
+    settings = terminal.local(block(PAGE, "SESSION_CACHELIB"))
     results = []
-    await run_python(FLASK_START + block(PAGE, "SESSION_CACHELIB") + FLASK_VISITS, results=results)
+    await run_python(FLASK_START + settings + FLASK_VISITS, results=results)
     assert results == ["1", "1", "1", "2", "2"]
 
 
@@ -146,6 +160,7 @@ async def test_starsessions_keeps_and_removes_a_session(lifetime, monkeypatch):
         return visits
 
     code = block(PAGE, "SessionStore") + "\nstores.append(Store())"
+    code = code.replace('members="rafthttp://127.0.0.1:8100", ', "")  # it has its own node
     await run_python(code, SECRET_KEY="secret", stores=stores)
     app.add_middleware(SessionAutoloadMiddleware)
     app.add_middleware(SessionMiddleware, store=stores[0], lifetime=lifetime)

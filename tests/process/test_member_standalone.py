@@ -81,31 +81,19 @@ def assert_refused(server):
     assert "Traceback" not in server.output()
 
 
-def test_it_grows_from_a_loopback_address_to_three_members(terminal, tmp_path):
-    alone = run_block(terminal, block(PAGE, "$ rafthttp member --listen 127.0.0.1:8101"))
+def test_it_ends_with_its_supervisor_and_finds_its_data_from_another_directory(terminal):
+    server = start(terminal, ALONE)
     assert count_visit(terminal) == 1
-    terminal.ready("127.0.0.1:8101")
-    alone.stop()
-    terminal.run("$ mkdir elsewhere\n$ cd elsewhere\n")
-    first = run_block(terminal, block(PAGE, "--listen 10.0.0.2"))
-    assert count_visit(terminal, "10.0.0.2:8101", key_file=tmp_path / "secret") == 2
-    run_block(terminal, block(PAGE, "--listen 10.0.0.3"))
-    terminal.replace["10.0.0.1:"] = "10.0.0.2:"
-    terminal.healthy(3, "secret")
-    (member,) = psutil.Process(first.process.pid).children()
-    first.stop(signal.SIGKILL)
+    (member,) = psutil.Process(server.process.pid).children()
+    server.stop(signal.SIGKILL)
     wait_until(lambda: not is_running(member.pid), "the member ends with its supervisor")
-    assert count_visit(terminal, "10.0.0.3:8101", key_file=tmp_path / "secret") == 3
-    without_data = start(terminal, "rafthttp member --listen 10.0.0.2:8101 --data-dir ~/new-disk")
-    remedy = "rafthttp remove 127.0.0.1:8101"
-    without_data.wait_for(f"`{terminal.local(remedy)}`")
-    terminal.run(f"$ {remedy} --url 10.0.0.3:8101\n")
-    terminal.healthy(3, "secret")
-    assert count_visit(terminal, "10.0.0.2:8101", key_file=tmp_path / "secret") == 4
+    terminal.run("$ mkdir elsewhere\n$ cd elsewhere\n")
+    start(terminal, ALONE)
+    assert count_visit(terminal) == 2
 
 
 def test_clients_need_not_reach_the_address_that_it_has_in_a_container(terminal, tmp_path):
-    terminal.replace["0.0.0.0:8101"] = "10.0.0.2:8101 --advertise 127.0.0.1:8101"
+    terminal.replace["0.0.0.0:8100"] = "10.0.0.2:8101 --advertise 127.0.0.1:8101"
     server = run_block(terminal, block(PAGE, "--listen 0.0.0.0"))
     assert f"Data directory: {tmp_path}/volume\n" in server.output()
     assert count_visit(terminal, "10.0.0.2:8101", key_file=tmp_path / "secret") == 1

@@ -133,7 +133,7 @@ def prometheus(cluster: ServeCluster) -> Generator[str]:
     """Run Prometheus as the documentation sets it up, but faster; yield the URL for queries."""
     settings = block("docs/how-to/operating/monitor.md", "scrape_configs").replace("5s", "500ms")
     for number, node in enumerate(cluster.nodes, 1):
-        settings = settings.replace(f"10.0.0.{number}:8101", node.address)
+        settings = settings.replace(f"10.0.0.{number}:8100", node.address)
     (cluster.directory / "prometheus.yml").write_text(settings)
     shutil.copy(ROOT / "deploy/alerts.yml", cluster.directory)
     address = f"127.0.0.1:{free_ports(1)[0]}"

@@ -1,65 +1,211 @@
-"""One cluster goes through the pages for operators: a crash, a new server, a backup, a restore."""
+"""The README's member goes through the pages for operators, and keeps Celery's waiting tasks."""
 
 import re
+import shutil
 import signal
-from pathlib import Path
+from contextlib import ExitStack
 
+import psutil
+import pytest
+
+from harness.hosts import is_running
 from harness.pages import Terminal, block
-from harness.waiting import wait_until
+from harness.waiting import TIMEOUT_SECONDS, wait_until
 
-QUESTIONS = "docs/how-to/operating/ten-questions.md"
-SERVERS = "docs/how-to/operating/change-servers.md"
+AUTOPILOT = "docs/how-to/operating/autopilot.md"
 BACKUP = "docs/how-to/operating/back-up.md"
-PUT = "$ rafthttp kv put greeting hello --token-file tokens"
+MEMBER = "docs/how-to/operating/run-the-member.md"
+MONITOR = "docs/how-to/operating/monitor.md"
+QUESTIONS = "docs/how-to/operating/ten-questions.md"
+RECOVER = "docs/how-to/operating/recover.md"
+RESTART = "docs/how-to/operating/restart-one-by-one.md"
+SERVERS = "docs/how-to/operating/change-servers.md"
+TLS = "docs/how-to/operating/tls.md"
+TUTORIAL = "docs/tutorial/celery.md"
+READY = "URL for your settings"
+SUMS = """
+from tasks import app
+print("sums:", [app.AsyncResult(line.strip()).get(timeout=60) for line in open("task-ids")])
+"""
 
 
-def test_an_operator_follows_the_pages(tmp_path: Path) -> None:
-    (tmp_path / "tokens").touch(0o600)
-    (tmp_path / "tokens").write_text(f"shop:{'a' * 32}\nbilling:{'b' * 32}\n")
-    with Terminal(tmp_path) as terminal:
-        terminal.run("$ rafthttp secret secret")
-        terminal.run(block(QUESTIONS, "export"))
-        watch = terminal.start("rafthttp status --watch")
-        watch.wait_for("connection refused")
-        *_, third = (
-            terminal.start(
-                f"rafthttp serve --id n{n} --listen 10.0.0.{n}:8101 --data-dir n{n}"
-                " --token-file tokens --members 10.0.0.1:8101,10.0.0.2:8101,10.0.0.3:8101"
-            )
-            for n in (1, 2, 3)
-        )
-        watch.wait_for("All servers are healthy")
-        if "n3 leads" in watch.output():
-            terminal.run("$ rafthttp transfer --to n1")
-        terminal.run("$ rafthttp transfer --to n3")
-        terminal.healthy(3, "secret")
-        wait_until(lambda: re.search(r" n3 .*Z  its leader", watch.output()), "n1 knows why")
-        third.stop(signal.SIGKILL)
-        watch.wait_for("n3 is not healthy")
-        watch.stop(signal.SIGINT)
-        assert watch.process.returncode == 130
-        terminal.run(PUT)
+class Host:
+    """The host 10.0.0.N of the pages, with a home directory and variables of its own."""
 
-        # Either server may lead now, and the write may be too old for a flush time.
-        shown = re.sub(r"(leader|follower)( +0 +)\S+ ms", r"…\2…", block(QUESTIONS, "may stop"))
-        terminal.run(shown, exit_code=3)
-        terminal.run(block(QUESTIONS, "--history"), exit_code=3)
-        terminal.run(block(QUESTIONS, "rafthttp snapshot"))
-        terminal.run(block(QUESTIONS, "rafthttp backup"))
-        terminal.run(block(QUESTIONS, "awk"))
-        terminal.run("$ rafthttp remove n2\n… First start or remove n3\n", exit_code=3)
+    def __init__(self, terminal, number):
+        self.terminal = terminal
+        self.run = terminal.run
+        self.home = terminal.directory
+        self.address = f"10.0.0.{number}"
+        self.member = None
 
-        terminal.run(block(SERVERS, "rafthttp remove"))
-        terminal.run(block(SERVERS, "serve --id"), started=lambda: terminal.healthy(3, "secret"))
-        terminal.run(block(SERVERS, "rafthttp leave"))
+    def start(self, code=None):
+        """Run a block that starts the member, and put the URL that it prints into the settings."""
+        code = code or block(TLS, "$ rafthttp member").replace("10.0.0.1", self.address)
+        self.run(code, started=lambda: self.terminal.servers[-1].wait_for(READY))
+        self.member = self.terminal.servers[-1]
+        url = re.search(f"{READY}: (.*)", self.member.output())[1]
+        program = block(TUTORIAL, "def add").replace("rafthttp://127.0.0.1:8100", url)
+        (self.home / "tasks.py").write_text(program)
 
-        terminal.run(block(BACKUP, "rafthttp backup"))
-        terminal.run(block(BACKUP, "rafthttp inspect"))
-        for server in terminal.servers:
-            server.stop(signal.SIGKILL)
+    def crash(self):
+        (process,) = psutil.Process(self.member.process.pid).children()
+        self.member.process.send_signal(signal.SIGSTOP)  # so that it starts no replacement
+        process.kill()
+        self.member.stop(signal.SIGKILL)
+        wait_until(lambda: not is_running(process.pid), "the member has ended")
+
+    def wait_for_three_voters(self):
+        watch = self.terminal.start(f"rafthttp status --watch --url {self.address}:8100")
+        watch.wait_for("3 of 3 voters healthy")
+        watch.stop()
+
+    def send_task(self, number):
+        self.run(f"$ python -c 'import tasks; print(tasks.add.delay({number}, 0).id)' >> task-ids")
+
+    def start_worker(self):
+        return self.terminal.start("celery -A tasks worker --concurrency 1")
+
+    def assert_sums(self, sums):
+        (self.home / "sums.py").write_text(SUMS)
+        assert f"sums: {sums}" in self.run("$ python sums.py")
+
+
+@pytest.fixture
+def hosts(tmp_path):
+    """Four hosts. The first one's member has got a task, and has then grown to three members."""
+    # Otherwise 10.0.0.1 would become 127.0.0.1, and the first member would never move.
+    with Terminal(tmp_path, {"10.0.0.": "10.0.0.1"}) as terminal, ExitStack() as stack:
+        for name in list(terminal.environment):
+            if name.startswith(("CELERY_", "DJANGO_", "PYTEST_")):  # a reader has none of these
+                del terminal.environment[name]
+        hosts = [
+            Host(stack.enter_context(terminal.on_host(tmp_path / str(number))), number)
+            for number in (1, 2, 3, 4)
+        ]
+        first = hosts[0]
+        first.start(block(MEMBER, "Data directory"))
+        first.send_task(1)
+        first.run(block(MEMBER, "RAFTHTTP_URL=rafthttp://127"))
+        first.member.stop(signal.SIGINT)
+        first.run(block(MEMBER, "$ rafthttp secret"))
+        for host in hosts[1:]:
+            shutil.copy(first.home / "secret", host.home)
+        for host in hosts[:3]:
+            host.run(block(MEMBER, "export RAFTHTTP_MEMBERS"))
+            host.start(block(MEMBER, "--listen 10.0.0.1").replace("10.0.0.1", host.address, 1))
+            if host is first:
+                first.send_task(2)  # it serves before the others run
+        first.wait_for_three_voters()
+        first.run(block(MEMBER, "3 of 3"))
+        yield hosts
+
+
+def test_a_worker_goes_on_through_a_crash_a_new_server_a_new_disk_and_restarts(hosts):
+    first, second, third, fourth = hosts
+    worker = first.start_worker()
+    first.assert_sums([1, 2])
+    first.run(block(QUESTIONS, "export"))
+    watch = first.terminal.start("rafthttp status --watch")
+    watch.wait_for("All servers are healthy")
+    third_id = first.terminal.local("10.0.0.3:8100")
+    if f"{third_id} leads" in watch.output():
+        first.run("$ rafthttp transfer --to 10.0.0.2:8100")
+    first.run(f"$ rafthttp transfer --to {third_id}")
+    first.wait_for_three_voters()
+    wait_until(lambda: re.search(f" {third_id} .*Z  its leader", watch.output()), "the reason")
+    third.crash()
+    watch.wait_for(f"{third_id} is not healthy")
+    watch.stop(signal.SIGINT)
+    assert watch.process.returncode == 130
+    first.send_task(3)
+
+    # Either server may lead now, and the write may be too old for a flush time.
+    shown = re.sub(r"(leader|follower)( +0 +)\S+ ms", r"…\2…", block(QUESTIONS, "may stop"))
+    first.run(shown, exit_code=3)
+    first.run(block(QUESTIONS, "--history"), exit_code=3)
+    first.run(block(QUESTIONS, "rafthttp snapshot"))
+    first.run(block(QUESTIONS, "rafthttp backup"))
+    first.run("$ rafthttp remove 10.0.0.2:8100\n… First start or remove …\n", exit_code=3)
+
+    first.run(block(SERVERS, "rafthttp remove 10."))
+    fourth.start(block(SERVERS, "--listen 10.0.0.4"))
+    first.wait_for_three_voters()
+
+    first.member.stop()
+    first.run("$ export RAFTHTTP_MEMBERS=10.0.0.1:8100,10.0.0.2:8100,10.0.0.4:8100")
+    first.start(block(SERVERS, "$ mv"))
+    first.member.wait_for(first.terminal.local("`rafthttp remove 127.0.0.1:8100`"))
+    first.send_task(4)
+    first.run(block(SERVERS, "rafthttp remove 127."))
+    first.wait_for_three_voters()
+
+    first.member.stop()
+    first.start(block(RESTART, "until"))
+    second.member.stop()
+    second.start(block(AUTOPILOT, "$ rafthttp member").replace("10.0.0.1", second.address))
+    first.wait_for_three_voters()
+    first.run(block(SERVERS, "rafthttp leave"))
+    first.send_task(5)
+    first.assert_sums([1, 2, 3, 4, 5])
+    worker.stop()  # before its members
+
+
+def test_waiting_tasks_outlive_tls_a_lost_quorum_a_restore_and_the_way_back_to_one(hosts):
+    members = hosts[:3]
+    first, *others = members
+    first.run(block(TLS, "keyCertSign") + block(TLS, "subjectAltName"))
+    for host in others:
+        shutil.copytree(first.home / "tls", host.home / "tls")
+    for host in members:
+        host.member.stop()
+    for host in members:
+        host.run(block(TLS, "export").replace("10.0.0.1", host.address))
+    first.start(block(MONITOR, "--token-file"))
+    for host in others:
+        host.start()
+    first.wait_for_three_voters()
+    first.run(block(TLS, "rafthttp status"))
+    probe = block(TLS, "curl")
+    first.run(probe)
+    scrape = probe.replace("/readyz", '/metrics --user "anybody:$(cat token)"')
+    assert "raft_" in first.run(scrape)
+    first.send_task(3)
+    first.run(block(BACKUP, "rafthttp backup"))
+    first.run(block(BACKUP, "rafthttp inspect"))
+
+    for host in others:
+        host.crash()
+        shutil.rmtree(host.home / ".local")
+    first.member.stop()
+    first.run(block(RECOVER, "rafthttp inspect"))
+    (first.home / "peers.json").write_text(first.terminal.local(block(RECOVER, '"address"')))
+    first.run(block(RECOVER, "--dry-run"))
+    first.start(block(RECOVER, "cp -a"))
+    for host in others:
+        host.start()
+    first.wait_for_three_voters()
+    assert re.search(r"celery/celery +3 ", first.run("$ rafthttp queue list"))
+
+    first.run("$ rafthttp queue purge celery/celery")
+    with first.terminal.on_host(first.home) as terminal:
         terminal.run(
             block(BACKUP, "trial"),
-            started=lambda: terminal.ready("127.0.0.1:8109", path="/healthz"),
+            started=lambda: terminal.servers[0].process.wait(TIMEOUT_SECONDS),
         )
-        (tmp_path / "n1").rename(tmp_path / "n1.old")
-        terminal.run(block(BACKUP, "--members"))
+        assert re.search(r"celery/celery +3 ", terminal.servers[0].output())
+    for host in members:
+        host.member.stop()
+        host.run(block(BACKUP, "$ mv"))
+    first.run(block(BACKUP, "--members"))
+    for host in members:
+        host.start()
+    first.wait_for_three_voters()
+
+    first.run(block(MEMBER, "rafthttp leave"))
+    for host in members:
+        host.member.stop()
+    first.start(block(MEMBER, "unset"))
+    worker = first.start_worker()
+    first.assert_sums([1, 2, 3])
+    worker.stop()  # before its member

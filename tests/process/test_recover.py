@@ -1,29 +1,18 @@
-"""The page `recover.md`, done: a cluster loses two of three nodes for good and goes on."""
+"""A cluster of `rafthttp serve` loses two of three nodes for good and goes on."""
 
 from __future__ import annotations
 
-import re
-import shlex
+import json
 import shutil
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
-from harness.pages import block, blocks
 from harness.servers.processes import ServeCluster, run_cli
 from harness.waiting import wait_until
 
 pytestmark = pytest.mark.process
-
-PAGE = "docs/how-to/operating/recover.md"
-
-
-def commands(cluster: ServeCluster, peers: Path) -> list[list[str]]:
-    """The page's command lines, with n1's data."""
-    known = {"~/data": str(cluster["n1"].data_dir), "peers.json": str(peers)}
-    lines = re.findall(r"^ *\$ rafthttp (.*)$", "".join(blocks(PAGE, "console")), re.MULTILINE)
-    return [[known.get(word, word) for word in shlex.split(line)] for line in lines]
 
 
 @pytest.fixture
@@ -50,28 +39,21 @@ def lose_two(cluster: ServeCluster) -> dict[str, str]:
     return wanted
 
 
-def test_the_commands_of_the_recovery_page_work(cluster: ServeCluster, tmp_path: Path) -> None:
+def test_one_recovered_server_keeps_its_keys(cluster: ServeCluster, tmp_path: Path) -> None:
     wanted = lose_two(cluster)
     n1, n2 = cluster["n1"], cluster["n2"]
     peers = tmp_path / "peers.json"
-    peers.write_text(block(PAGE, '"address"').replace("10.0.0.1:8101", n1.address))
-    dry_run, recover = commands(cluster, peers)
+    peers.write_text(json.dumps([{"id": "n1", "address": n1.address}]))
+    recover = ["recover", "--data-dir", str(n1.data_dir), "--servers", str(peers)]
 
     refused = run_cli(*recover)
     assert (refused.returncode, refused.stdout) == (1, "")
     assert f"in use by process {n1.process.pid if n1.process else 0}" in refused.stderr
     n1.kill()
 
-    said = run_cli(*dry_run)
+    said = run_cli(*recover, "--dry-run")
     assert said.returncode == 0, said.stderr
-    shown = block(PAGE, "--dry-run").splitlines()[1:]
-    for ours, page in zip(said.stdout.splitlines(), shown, strict=True):
-        pattern = re.escape(page)
-        for number in (1, 2, 3):
-            address = re.escape(cluster[f"n{number}"].address)
-            pattern = pattern.replace(re.escape(f"10.0.0.{number}:8101"), address)
-        pattern = re.sub(r"is\\ 57,\\ of\\ term\\ 3", r"is \\d+, of term \\d+", pattern)
-        assert re.fullmatch(pattern, ours), (page, ours)
+    assert "Left out: n2, n3." in said.stdout
 
     done = run_cli(*recover)
     assert done.returncode == 0, done.stderr

@@ -6,15 +6,17 @@ import sys
 
 import pytest
 
+from harness.servers.ports import free_ports
 
-def run_check(directory, cache, **settings):
+
+def run_check(directory, cache, command=("check",), **settings):
     default = {"BACKEND": "rafthttp.contrib.django.Cache", "LOCATION": "rafthttp://", **cache}
     settings["CACHES"] = {"default": default, "pages": {**default, "KEY_PREFIX": "pages"}}
     settings["SECRET_KEY"] = "secret"
     lines = [f"{name} = {value!r}\n" for name, value in settings.items()]
     (directory / "settings.py").write_text("".join(lines))
     return subprocess.run(
-        [sys.executable, "-m", "django", "check", "--settings", "settings"],
+        [sys.executable, "-m", "django", *command, "--settings", "settings"],
         cwd=directory,
         env={name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")},
         capture_output=True,
@@ -44,7 +46,6 @@ def test_each_option_for_redis_gives_one_warning_without_its_value(tmp_path):
     [
         ({"LOCATION": "redis://:hunter2@127.0.0.1:1/0"}, "still that of Redis"),
         ({"LOCATION": "127.0.0.1:port"}, "127.0.0.1:port"),
-        ({"OPTIONS": {"KEY_FILE": "missing.key"}}, "missing.key"),
         ({"OPTIONS": {"CONNECTION_POOL_KWARGS": {"ssl_certfile": "a.pem"}}}, "the option tls"),
     ],
 )
@@ -55,14 +56,41 @@ def test_a_setting_that_cannot_work_fails_the_check(tmp_path, cache, message):
     assert "hunter2" not in result.stderr
 
 
-@pytest.mark.parametrize("name", ["CHANNEL_LAYERS", "TASKS"])
-def test_an_unreadable_key_of_another_adapter_fails_the_check(tmp_path, name):
-    options = {"key_file": "missing.key"}
-    entries = {
-        "CHANNEL_LAYERS": {"BACKEND": "rafthttp.contrib.channels.Layer", "CONFIG": options},
-        "TASKS": {"BACKEND": "rafthttp.contrib.django.Tasks", "OPTIONS": options},
-    }
-    apps = ["django_tasks", "rafthttp.contrib.django"]
-    result = run_check(tmp_path, {}, INSTALLED_APPS=apps, **{name: {"default": entries[name]}})
+def run_without_keys(directory, *command):
+    """Run a command in a project whose three adapters each lack their key."""
+    (port,) = free_ports(1)
+    url = f"rafthttp://127.0.0.1:{port}"
+    layer = {"members": url, "key_file": "layer.key"}
+    tasks = {"BACKEND": "rafthttp.contrib.django.Tasks", "LOCATION": f"{url}?key_file=tasks.key"}
+    return run_check(
+        directory,
+        {"LOCATION": url, "OPTIONS": {"KEY_FILE": "cache.key"}},
+        command,
+        INSTALLED_APPS=["channels", "django_tasks", "rafthttp.contrib.django"],
+        DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}},
+        ASGI_APPLICATION="channels.consumer.AsyncConsumer",
+        CHANNEL_LAYERS={"default": {"BACKEND": "rafthttp.contrib.channels.Layer", "CONFIG": layer}},
+        TASKS={"default": tasks},
+    )
+
+
+@pytest.mark.parametrize("command", ["migrate", "check --fail-level WARNING"])
+def test_a_build_step_only_warns_of_each_missing_key(tmp_path, command):
+    result = run_without_keys(tmp_path, *command.split())
+    assert result.returncode == 0, result.stderr
+    assert [result.stderr.count(f"{name}.key") for name in ("cache", "layer", "tasks")] == [1, 1, 1]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("command", "key_file"),
+    [
+        (["shell", "-c", "from django.core.cache import cache; cache.get('a')"], "cache.key"),
+        (["rafthttp_worker"], "tasks.key"),
+        (["runworker", "jobs", "mails"], "layer.key"),
+    ],
+)
+def test_a_call_and_a_worker_fail_without_their_key(tmp_path, command, key_file):
+    result = run_without_keys(tmp_path, *command)
     assert result.returncode == 1
-    assert "missing.key" in result.stderr.partition(f"{name}: cannot read")[2]
+    assert key_file in result.stderr.partition("Error: cannot read")[2].splitlines()[0]

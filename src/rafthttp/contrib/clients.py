@@ -20,6 +20,7 @@ from rafthttp.contrib.options import (
 )
 from rafthttp.contrib.outages import Outage
 from rafthttp.contrib.reports import report_ignored
+from rafthttp.contrib.start_checks import find_key_error, warn_of_missing_key
 from rafthttp.features.cache.handles import AsyncCache, Cache
 from rafthttp.features.cache.local.reader import Reader
 from rafthttp.features.cache.pending_writes import PendingWrites
@@ -196,6 +197,15 @@ class AdapterCluster:
         clients.outage.has_answered = True
         return result
 
+    def require_key(self) -> None:
+        """Raise `ConfigError` if the key cannot be read. A worker calls this at its start.
+
+        The client of a node reaches its own host without a key, so only the option counts for it.
+        """
+        error = find_key_error(self.options)
+        if error and (self.options.client_arguments.get("key_file") or self.outage.node is None):
+            raise error
+
     def count_ignored(self) -> None:
         """Count an ignored error in the metrics of this host's member, if it has one."""
         if (node := self._clients.outage.node) is not None:
@@ -278,7 +288,7 @@ _shared: Final[list[AdapterCluster]] = []
 def cluster_for(members: str | Sequence[str] | None, **options: Any) -> AdapterCluster:
     """Return the cluster for an adapter's settings. Equal settings share their connections.
 
-    Nothing is connected before the first call.
+    Nothing is connected before the first call. A key that cannot be read gives a warning.
 
     Args:
         members: These are the addresses, as people type lists. Without any, see `members.py`.
@@ -294,6 +304,7 @@ def cluster_for(members: str | Sequence[str] | None, **options: Any) -> AdapterC
             return cluster
     cluster = AdapterCluster(connection)
     _shared.append(cluster)
+    warn_of_missing_key(connection)
     return cluster
 
 

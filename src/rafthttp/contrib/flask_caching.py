@@ -7,7 +7,7 @@ from typing import Any, Self
 
 from rafthttp.contrib import cachelib
 from rafthttp.contrib.options import warn_of_ignored_options
-from rafthttp.contrib.start_checks import check_connection
+from rafthttp.contrib.start_checks import check_addresses
 from rafthttp.raft.errors import ConfigError
 
 try:
@@ -58,7 +58,7 @@ class Cache(cachelib.Cache, BaseCache):
             options.setdefault("secret_key_fallbacks", config.get("SECRET_KEY_FALLBACKS"))
         options.setdefault("key_prefix", config.get("CACHE_KEY_PREFIX"))
         cache = cls(**options)
-        check_connection(cache._cluster.options)
+        check_addresses(cache._cluster.options)
         return cache
 
     def _choose_ttl(self, timeout: int | timedelta | None) -> int | timedelta | None:

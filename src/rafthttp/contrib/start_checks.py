@@ -2,22 +2,52 @@
 
 from __future__ import annotations
 
+import logging
+import os
 from functools import cache
-from pathlib import Path
+from typing import Final
 
 from rafthttp.contrib.options import ConnectionOptions
 from rafthttp.host.guesses.runners import is_test_process
 from rafthttp.http.address_lists import parse_addresses
 from rafthttp.http.security.secret_files import read_lines
+from rafthttp.raft.errors import ConfigError
+
+_log: Final = logging.getLogger("rafthttp.contrib")
 
 
-def check_connection(options: ConnectionOptions) -> None:
-    """Raise `ConfigError` for a malformed address or an unreadable key file. Connect to nothing."""
-    _check_once(tuple(options.members), options.client_arguments.get("key_file"))
+def check_addresses(options: ConnectionOptions) -> None:
+    """Raise `ConfigError` for a malformed address. Connect to nothing."""
+    _parse_once(tuple(options.members))
+
+
+def find_key_error(options: ConnectionOptions) -> ConfigError | None:
+    """Return the error of reading the key file that an option or a variable names, if any."""
+    key_file = (
+        options.client_arguments.get("key_file")
+        or os.environ.get("RAFTHTTP_CLIENT_KEY_FILE")
+        or os.environ.get("RAFTHTTP_SECRET_FILE")
+    )
+    try:
+        if key_file:
+            read_lines(key_file)
+    except ConfigError as error:
+        # Tests may have production's settings without its key.
+        return None if is_test_process() else error
+    return None
+
+
+def warn_of_missing_key(options: ConnectionOptions) -> None:
+    """Warn if the key cannot be read. A build step or a migration must run without it."""
+    if (error := find_key_error(options)) is not None:
+        _warn_once(str(error))
 
 
 @cache  # under ASGI, Django creates a cache for each request
-def _check_once(members: tuple[str, ...], key_file: str | Path | None) -> None:
+def _parse_once(members: tuple[str, ...]) -> None:
     parse_addresses(members, "members")
-    if key_file and not is_test_process():  # tests may have production's settings without its key
-        read_lines(key_file)
+
+
+@cache  # adapters with different options may have the same key
+def _warn_once(reason: str) -> None:
+    _log.warning("raft-http has no key, so each call that needs it will fail: %s", reason)

@@ -14,6 +14,7 @@ from celery.signals import worker_init
 from kombu.transport import TRANSPORT_ALIASES
 
 from rafthttp.contrib.celery.censoring import adapt_url_censor
+from rafthttp.contrib.celery.handlers import start_handler
 from rafthttp.contrib.celery.main_process import become_main_process
 from rafthttp.contrib.celery.scheduler import Scheduler
 from rafthttp.contrib.celery.scheduler_mixin import SchedulerMixin
@@ -39,6 +40,7 @@ def __getattr__(name: str) -> Any:
 
 
 @worker_init.connect
+@start_handler
 def _on_worker_init(sender: Any, **_: Any) -> None:
     """Adapt a starting worker if its broker is `rafthttp://`."""
     with sender.app.connection_for_read() as connection:  # it does not connect

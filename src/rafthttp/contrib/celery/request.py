@@ -21,6 +21,7 @@ from celery.worker import state
 from kombu.exceptions import EncodeError
 
 from rafthttp.contrib.celery.failures import fail_next_step, fail_task, read_request
+from rafthttp.contrib.celery.handlers import run_handler
 from rafthttp.contrib.celery.main_process import store_in_background
 from rafthttp.contrib.celery.messages import KombuMessage, is_fatal
 from rafthttp.contrib.celery.sequels import continuing
@@ -169,6 +170,7 @@ class RequestMixin(_Request):  # type: ignore[misc]
 
 
 @task_failure.connect
+@run_handler
 def _note_stored_failure(**_: Any) -> None:
     """Mark the failure that Celery is handling as stored.
 

@@ -19,13 +19,14 @@ from kombu.exceptions import EncodeError
 from rafthttp.contrib.celery.backend import Backend
 from rafthttp.contrib.celery.channel import ConsumingChannel
 from rafthttp.contrib.celery.failures import describe_unknown_task
+from rafthttp.contrib.celery.handlers import run_handler
 from rafthttp.contrib.celery.main_process import is_exit_code
 from rafthttp.contrib.celery.messages import KombuMessage
 from rafthttp.contrib.celery.reporter import DeadLetterReporter
 from rafthttp.contrib.celery.sequels import continuing
 from rafthttp.contrib.celery.settings import read_backend_settings
 from rafthttp.contrib.celery.task_runs import note_stop
-from rafthttp.contrib.start_checks import check_connection
+from rafthttp.contrib.start_checks import check_addresses
 
 if TYPE_CHECKING:  # the stubs lack most of it
     StartStopStep = Any
@@ -40,7 +41,7 @@ class WorkerStep(StartStopStep):  # type: ignore[misc]
 
     requires = (Tasks,)
 
-    def __init__(self, consumer: Any, **options: Any) -> None:
+    def __init__(self, consumer: Any, /, **options: Any) -> None:
         super().__init__(consumer, **options)
         _check_backend(consumer.app)
         self._consumer = consumer
@@ -56,7 +57,7 @@ class WorkerStep(StartStopStep):  # type: ignore[misc]
         if pool.is_green or isinstance(pool, solo.TaskPool | thread.TaskPool):
             pool.apply_async = partial(_apply_in_process, pool, pool.apply_async)
 
-    def start(self, consumer: Any) -> None:
+    def start(self, consumer: Any, /) -> None:
         """Attach this step to the new channel before it consumes.
 
         The first call also wraps Celery's control commands, so that the cluster learns when one
@@ -95,6 +96,7 @@ class WorkerStep(StartStopStep):  # type: ignore[misc]
         has_exit_code = is_exit_code(state.should_stop) or is_exit_code(state.should_terminate)
         return self._was_asked_to_stop or has_exit_code
 
+    @run_handler
     def _note_stop(self, **_: Any) -> None:
         """Tell the running tasks and the cluster that the worker was asked to stop."""
         self._was_asked_to_stop = True
@@ -130,44 +132,44 @@ class WorkerStep(StartStopStep):  # type: ignore[misc]
 def _check_backend(app: Any) -> None:
     """Raise `ConfigError` if the worker would run tasks, and then lack the key to store results."""
     if isinstance(app.backend, Backend):
-        check_connection(read_backend_settings(app.backend.url, app.conf).cluster.options)
+        cluster = read_backend_settings(app.backend.url, app.conf).cluster
+        check_addresses(cluster.options)
+        cluster.require_key()
 
 
-def _send_reply(send: Callable[..., None], reply: dict[str, Any], **route: Any) -> None:
+def _send_reply(send: Callable[..., None], data: dict[str, Any], **route: Any) -> None:
     """Send the reply to a control command, or an error if the reply cannot be encoded."""
     try:
-        send(reply, **route)
+        send(data, **route)
     except EncodeError as error:
         text = f"the command has run, but its reply cannot be sent: {error}"
         _log.warning("%s", text)
-        send({worker: {"error": text} for worker in reply}, **route)
+        send({worker: {"error": text} for worker in data}, **route)
 
 
-def _reject_undecodable(
-    celery_handler: Callable[..., None], message: Any, error: Exception
-) -> None:
+def _reject_undecodable(celery_handler: Callable[..., None], message: Any, exc: Exception) -> None:
     """Keep a dead letter, where Celery would acknowledge the message."""
     if isinstance(message, KombuMessage):
-        message.settle("dead", f"a worker cannot decode it: {error!r}")
-    celery_handler(message, error)
+        message.settle("dead", f"a worker cannot decode it: {exc!r}")
+    celery_handler(message, exc)
 
 
 def _reject_invalid(
-    celery_handler: Callable[..., None], body: Any, message: Any, error: Exception
+    celery_handler: Callable[..., None], body: Any, message: Any, exc: Exception
 ) -> None:
     """Dead-letter an invalid task with the reason, before Celery rejects it without one."""
     if isinstance(message, KombuMessage):
-        message.settle("dead", f"a worker does not accept it: {error!r}")
-    celery_handler(body, message, error)
+        message.settle("dead", f"a worker does not accept it: {exc!r}")
+    celery_handler(body, message, exc)
 
 
 def _reject_unknown(
-    celery_handler: Callable[..., None], body: Any, message: Any, error: KeyError
+    celery_handler: Callable[..., None], body: Any, message: Any, exc: KeyError
 ) -> None:
     """Dead-letter an unregistered task with its name, before Celery rejects it."""
     if isinstance(message, KombuMessage):
-        message.settle("dead", describe_unknown_task(error.args[0]))
-    celery_handler(body, message, error)
+        message.settle("dead", describe_unknown_task(exc.args[0]))
+    celery_handler(body, message, exc)
 
 
 def _apply_in_process(

@@ -15,6 +15,7 @@ from typing import Any, Final
 
 from celery import current_app, signals
 
+from rafthttp.contrib.celery.handlers import run_handler, start_handler
 from rafthttp.contrib.celery.sequels import continuing, mark_fan_out
 from rafthttp.state.sessions.patience import patiently
 
@@ -61,6 +62,7 @@ def has_abandoned_tasks() -> bool:
     return _abandoned.is_set()
 
 
+@run_handler
 def note_stop(**_: Any) -> None:
     """Tell the tasks in all processes that the worker is stopping."""
     _stopping.set()
@@ -78,6 +80,7 @@ def connect_signals() -> None:
     signals.task_postrun.connect(_end_run)
 
 
+@start_handler
 def _prepare_worker(sender: Any, **_: Any) -> None:
     """Give a starting worker flags of its own, before it forks, and prepare its tasks."""
     _stopping.renew()
@@ -95,6 +98,7 @@ def _include_package(settings: Any) -> None:
         settings[name] = (*settings.include, __package__)
 
 
+@run_handler
 def _prepare_spawned_process(**_: Any) -> None:
     """Prepare the tasks again, because only a forked process inherits them."""
     _prepare_tasks(current_app)
@@ -108,6 +112,7 @@ def _prepare_tasks(app: Any) -> None:
     signals.task_postrun.connect(_end_run)
 
 
+@run_handler
 def _begin_run(task: Any, **_: Any) -> None:
     """Let a starting task wait out outages, and let no full queue refuse its next steps."""
     if task.request.is_eager:
@@ -119,6 +124,7 @@ def _begin_run(task: Any, **_: Any) -> None:
     run.enter_context(continuing(task.request))
 
 
+@run_handler
 def _end_run(task: Any, **_: Any) -> None:
     if not task.request.is_eager:
         _close_run()

@@ -49,6 +49,9 @@ def _read_json_stats(stats: Callable[[], dict[str, Any]]) -> dict[str, Any]:
 @cache
 def _make_request_class(base: Any, pool_has_queue: bool) -> type:
     """Return a subclass of a task's request class that has `RequestMixin`."""
+    for name in vars(RequestMixin):
+        if not name.startswith("_") and not hasattr(base, name):  # Celery would never call ours
+            raise AttributeError(f"{base.__module__}.{base.__qualname__} has no method {name}")
 
     class Request(RequestMixin, base):  # type: ignore[misc]
         _original_class = base  # a further worker in this process must not add the mixin twice

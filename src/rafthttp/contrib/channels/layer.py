@@ -27,7 +27,7 @@ from rafthttp.contrib.channels.feed import LayerFeed
 from rafthttp.contrib.channels.inboxes import Broadcast, Inboxes, current_channel
 from rafthttp.contrib.channels.logs import log, warn_of_full_channel
 from rafthttp.contrib.channels.readers import ReaderPool
-from rafthttp.contrib.start_checks import check_connection
+from rafthttp.contrib.start_checks import check_addresses
 from rafthttp.features.cache.requests import Requests
 from rafthttp.features.cache.scans import Scanner, escaped
 from rafthttp.features.queues import calls
@@ -110,7 +110,7 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
         options |= {name: value for name, value in named.items() if value is not UNSET}
         try:
             config = read_config(members, options)
-            check_connection(config.cluster.options)
+            check_addresses(config.cluster.options)
             capacities = self.compile_capacities(config.channel_capacity)
         except (ConfigError, TypeError) as error:
             raise ImproperlyConfigured(f"CHANNEL_LAYERS: {error}") from error

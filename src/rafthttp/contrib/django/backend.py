@@ -23,7 +23,7 @@ from rafthttp.contrib.plans import (
     run_plan,
 )
 from rafthttp.contrib.signing import storable
-from rafthttp.contrib.start_checks import check_connection
+from rafthttp.contrib.start_checks import check_addresses
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.durations import seconds_of
 
@@ -93,7 +93,7 @@ class Cache(BaseCache):
                 raise ConfigError(f"IGNORE_EXCEPTIONS is {ignores!r}; it must be True or False")
             layout = Layout(self.key_prefix, app=app, **options)
             self._cluster = self._open(members, connection)
-            check_connection(self._cluster.options)
+            check_addresses(self._cluster.options)
         except (ConfigError, TypeError, OverflowError) as error:
             raise ImproperlyConfigured(f"CACHES: {error}") from error
         self._blocking = self._cluster.blocking.internals

@@ -32,7 +32,7 @@ from rafthttp.contrib.django.tasks_api import (
 )
 from rafthttp.contrib.django.tasks_results import Record, ResultStore
 from rafthttp.contrib.options import qualify_name, read_settings, warn_of_ignored_options
-from rafthttp.contrib.start_checks import check_connection
+from rafthttp.contrib.start_checks import check_addresses
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.running import claim_room
 from rafthttp.raft.errors import ConfigError, EntryTooLargeError, RaftError
@@ -137,9 +137,9 @@ class Tasks(BaseTaskBackend):
         self.internals = TasksInternals(cluster, queue_prefix, ResultStore(cache, ttl_seconds))
 
     def check(self, **_: Any) -> list[checks.CheckMessage]:
-        """Report a malformed address or an unreadable key file. Django's checks call this."""
+        """Report a malformed address. Django's checks call this."""
         try:
-            check_connection(self.internals.cluster.options)
+            check_addresses(self.internals.cluster.options)
         except ConfigError as error:
             return [checks.Error(f"TASKS: {error}", obj=self.alias, id="rafthttp.E002")]
         return []

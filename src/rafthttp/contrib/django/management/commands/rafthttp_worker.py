@@ -45,6 +45,7 @@ class Command(BaseCommand):
             worker.stop()
 
         try:
+            backend.internals.cluster.require_key()
             worker = DjangoWorker(backend, queues, concurrency, options["ttl"])
             for signal_number in _STOP_SIGNALS:
                 signal.signal(signal_number, stop)

@@ -11,6 +11,7 @@ from rafthttp.features.jobs.state import Run
 from rafthttp.features.jobs.status import JobStatus
 from rafthttp.features.locks.report import AwaitedLock, LockSummary, summarize_locks
 from rafthttp.features.locks.state import Claim
+from rafthttp.features.locks.terminal import describe
 from rafthttp.http.administrator import PIECE_BYTES
 
 NOW = 1000
@@ -80,9 +81,25 @@ def test_a_next_run_that_has_no_date_is_left_out():
 def test_the_largest_summary_fits_into_an_answer_and_keeps_names_apart():
     texts = [f"\ud800{chr(1) * 2000}{number}" for number in range(150)]
     jobs = [JobStatus(one, one, one, 1.0, one, "failed", one, 1, 2.0) for one in texts]
-    state = state_with(*((one, one, 1) for one in texts * 2))
+    beats = [(f"celery/beat:{text}", text, 1) for text in texts]
+    state = state_with(*((one, one, 1) for one in texts * 2), *beats)
     summaries = summarize(state, jobs, NOW)
     assert [len({one.name for one in summary.listed}) for summary in summaries] == [100, 10]
     encoded = msgspec.json.encode(summaries)
     assert len(encoded) < 0.7 * PIECE_BYTES
     assert json.loads(encoded)[1]["awaited"] == 150
+
+
+def test_the_sender_of_a_beat_is_named_without_a_waiter_and_behind_longer_waits():
+    state = state_with(
+        *[(f"busy{number}", owner, 100) for owner in "ab" for number in range(11)],
+        ("celery/beat:shop", "alone", 200),
+        ("celery/chord", "worker", 200),
+        *[("celery/eu/beat:shop", owner, 300) for owner in ("first", "second")],
+    )
+    lines = list(describe(msgspec.to_builtins(summarize(state, [], NOW)[1])))
+    assert [line.split() for line in lines[-3:]] == [
+        ["beat", "sender"],
+        ["celery/beat:shop", "alone"],
+        ["celery/eu/beat:shop", "first"],
+    ]

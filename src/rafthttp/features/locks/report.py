@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import heapq
+import re
 from collections.abc import Iterator
 from typing import Final
 
@@ -12,6 +13,11 @@ from rafthttp.features.feature import Family, shortened
 from rafthttp.features.locks.state import Claim, Locks
 
 LOCKS_MAX: Final = 10
+BEATS_MAX: Final = 50
+"""Each Celery application has one sender. The limit only bounds the size of a summary."""
+
+_BEAT_LOCK: Final = re.compile(r"celery/(?:.+/)?beat:")
+"""The adapter for Celery begins the name of a beat's lock like this."""
 
 _NAMED_WAIT_SECONDS: Final = 1.0
 """Each name is a new series for Prometheus, so the short waits of a busy application get none."""
@@ -36,7 +42,19 @@ class AwaitedLock(Struct, frozen=True):
     longest_wait: float | None
 
 
-class LockSummary(Struct, frozen=True):
+class BeatSender(Struct, frozen=True):
+    """The Celery beat that sends an application's periodic tasks.
+
+    Attributes:
+        lock: the name of its lock, which includes that of the application.
+        sender: the id of its client, which has the process id and the host.
+    """
+
+    lock: str
+    sender: str
+
+
+class LockSummary(Struct, frozen=True, omit_defaults=True):
     """The locks of the application. Those of jobs are left out: members wait for them on purpose.
 
     Attributes:
@@ -44,12 +62,14 @@ class LockSummary(Struct, frozen=True):
         awaited: how many of them have waiters.
         waiters: how many requests wait for any of them.
         listed: the 10 with the longest waits, the longest first.
+        beats: the holders of the locks of Celery beat, with or without waiters.
     """
 
     held: int
     awaited: int
     waiters: int
     listed: list[AwaitedLock]
+    beats: tuple[BeatSender, ...] = ()
 
 
 def summarize_locks(state: Locks, hidden: set[str], unix_now: float) -> LockSummary:
@@ -72,7 +92,15 @@ def summarize_locks(state: Locks, hidden: set[str], unix_now: float) -> LockSumm
                 )
             )
     held = len(queues) - len(queues.keys() & hidden)
-    return LockSummary(held, len(awaited), sum(map(len, awaited)) - len(awaited), listed)
+    waiters = sum(map(len, awaited)) - len(awaited)
+    return LockSummary(held, len(awaited), waiters, listed, tuple(_find_beat_senders(state)))
+
+
+def _find_beat_senders(state: Locks) -> Iterator[BeatSender]:
+    queues = state.queues
+    for name in heapq.nsmallest(BEATS_MAX, filter(_BEAT_LOCK.match, queues)):
+        if (holder := state.claims.get(queues[name][0])) is not None:
+            yield BeatSender(shortened(name, 100), shortened(holder.owner, 100))
 
 
 def _age(claim: Claim, unix_now: float) -> float | None:

@@ -1,4 +1,4 @@
-"""The table of locks that have waiters in `rafthttp status`."""
+"""The tables of locks that have waiters, and of the senders of beat, in `rafthttp status`."""
 
 from collections.abc import Iterator
 from typing import Any, Final
@@ -14,6 +14,8 @@ def describe(locks: dict[str, Any]) -> Iterator[str]:
     if len(locks["listed"]) < locks["awaited"]:
         shown = f"{len(locks['listed'])} of {locks['awaited']:,} locks with waiters"
         yield f"These are {shown}. In all: {locks['held']:,} held, {locks['waiters']:,} waiters."
+    senders = [[beat["lock"], beat["sender"]] for beat in locks.get("beats", ())]
+    yield from table(("beat", "sender"), senders)
 
 
 def _lock(lock: dict[str, Any]) -> list[object]:

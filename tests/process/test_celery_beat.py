@@ -1,13 +1,17 @@
 """Real processes of Celery beat that are killed, paused and stopped."""
 
+import os
 import signal
 import sqlite3
-from contextlib import closing
+import subprocess
+import sys
+from contextlib import closing, suppress
 
 import pytest
 
 from harness import celery_sites
 from harness.celery_sites import ALONE
+from harness.hosts.host import APPLICATIONS
 from harness.pages import block
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp.features.queues import calls
@@ -117,3 +121,29 @@ def test_a_beat_with_a_database_continues_from_the_runs_of_a_killed_one(open_sit
     wait_for_more_tasks(site)
     assert count_tasks(site, "daily") == 1
     stop(beats[successor])
+
+
+def run_python(*arguments):
+    command = [sys.executable, *arguments]
+    return subprocess.check_output(command, text=True, timeout=4 * TIMEOUT_SECONDS)
+
+
+def test_the_beat_of_a_killed_worker_hands_over_and_status_names_its_successor(open_site):
+    site = open_site()
+    worker = start_beat(site, "worker", SENDS, ("worker", "-B", "-P", "solo", *ALONE))
+    try:
+        worker.kill()
+        successor = start_beat(site, "successor", SENDS)
+        wait_for_log(site, "worker", f"its worker (process {worker.pid}) is gone")
+    finally:
+        with suppress(ProcessLookupError, PermissionError):
+            os.killpg(worker.pid, signal.SIGKILL)
+        worker.wait()
+    status = run_python("-m", "rafthttp", "status", "--url", site.cluster.nodes[0].address)
+    assert f"celery/beat:__main__  client-{successor.pid}@" in status
+
+
+def test_beat_outlives_an_error_at_each_statement_of_its_database(monkeypatch):
+    monkeypatch.setenv("RAFTHTTP_ROLE", "test")
+    statements = int(run_python(APPLICATIONS / "celery_beat_faults.py"))
+    assert statements > 20

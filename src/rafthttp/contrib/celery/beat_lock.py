@@ -7,6 +7,7 @@ from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from typing import Any, Final
 
+from rafthttp.contrib.celery.embedded_beat import exit_if_orphaned
 from rafthttp.contrib.clients import AdapterCluster
 from rafthttp.features.locks.lock import Lock
 from rafthttp.features.queues import calls
@@ -22,7 +23,7 @@ TICK_SECONDS_MAX: Final = 5.0
 """Beat sleeps, or waits for the lock, at most this long. So it notices a lost lock or a stop."""
 
 RETRY_SECONDS: Final = 2.0
-"""Beat tries again this long after the cluster has failed or refused a call."""
+"""Beat tries again this long after the cluster or database has failed or refused a call."""
 
 
 class BeatLock:
@@ -35,7 +36,7 @@ class BeatLock:
     Attributes:
         cluster: This is the broker's cluster.
         name: The lock has this name. It includes the application's, because applications with
-            different schedules may share a broker.
+            different schedules may share a broker. `rafthttp status` knows a beat by this name.
 
     Raises:
         ConfigError: The broker is not `rafthttp://`.
@@ -65,6 +66,7 @@ class BeatLock:
 
     def run_tick(self, tick: Callable[[], float]) -> float:
         """Call `tick` if this process has or soon gets the lock. Return the seconds to sleep."""
+        exit_if_orphaned()
         self._is_in_tick = True
         try:
             if not self.is_held:
@@ -103,6 +105,7 @@ class BeatLock:
             return
         self._is_standing_by = False
         try:
+            exit_if_orphaned()
             self._on_takeover()
         except BaseException:
             self._release_lock()

@@ -1,5 +1,8 @@
 """Texts that commands print."""
 
+import os
+import subprocess
+import sys
 from typing import Any
 
 import pytest
@@ -39,3 +42,15 @@ def test_names_from_a_node_cannot_control_the_terminal(capsys: pytest.CaptureFix
     assert printed.out.count(r"\x1b[2J") > 5
     assert "\x1b" not in printed.out + printed.err
     assert not any(line.startswith("forged") for line in printed.out.splitlines())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("line", ["--version", "status --help"])
+def test_a_command_ends_quietly_if_its_reader_has_ended(line, monkeypatch):
+    monkeypatch.delenv("PYTHONUNBUFFERED", raising=False)
+    reading, writing = os.pipe()
+    os.close(reading)
+    with open(writing, "wb") as pipe:
+        command = [sys.executable, "-m", "rafthttp", *line.split()]
+        ended = subprocess.run(command, stdout=pipe, stderr=subprocess.PIPE, check=False)
+    assert ended.stderr == b""

@@ -10,7 +10,7 @@ import sys
 from typing import Final
 
 from rafthttp import RaftHttpError
-from rafthttp.cli.output import CommandFailedError, ExitCode, out, print_error
+from rafthttp.cli.output import CommandFailedError, ExitCode, drop_unread_output, out, print_error
 from rafthttp.cli.table import COMMANDS, INSTALL, began_without_list, parser_of, words_below
 
 # What only the first release has: commands, flags, and a URL without `--url`.
@@ -27,7 +27,10 @@ def main(arguments: list[str] | None = None) -> None:
     is_supervisor = arguments is None and sys.argv[1:2] in (["member"], ["worker"])
     if is_supervisor and hasattr(signal, "pthread_sigmask"):
         signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGHUP])  # until it can reload
-    sys.exit(run(sys.argv[1:] if arguments is None else arguments))
+    try:
+        sys.exit(run(sys.argv[1:] if arguments is None else arguments))
+    finally:
+        drop_unread_output()
 
 
 def run(arguments: list[str]) -> int:

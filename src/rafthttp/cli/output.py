@@ -5,6 +5,7 @@ Texts may come from other machines, so control characters in them are escaped.
 
 from __future__ import annotations
 
+import os
 import sys
 import time
 from collections.abc import Callable, Generator
@@ -58,6 +59,21 @@ def note(text: str) -> None:
     """Print a notice on stderr, which may have several lines."""
     for line in text.split("\n"):
         print(one_line(line), file=sys.stderr, flush=True)  # noqa: T201 - the command line's output
+
+
+def drop_unread_output() -> None:
+    """Discard the output for a reader that has ended, as `head` does after its last line.
+
+    Python would try to write it again at its exit, and print the error.
+    """
+    for stream in filter(None, (sys.stdout, sys.stderr)):
+        try:
+            stream.flush()
+        except BrokenPipeError:
+            with open(os.devnull, "wb") as nowhere:
+                os.dup2(nowhere.fileno(), stream.fileno())
+        except (OSError, ValueError):
+            continue  # Python reports a full disk at its exit, and ignores a closed stream
 
 
 @contextmanager

@@ -57,7 +57,8 @@ async def operating(directory, capsys, size=1):
 async def test_an_operator_reads_revives_and_purges_and_sees_only_text(tmp_path, capsys):
     async with operating(tmp_path, capsys) as (operator, _):
         run, node = operator.run, operator.node
-        assert await run("queue", "list") == ["There is no such queue"]
+        assert await run("queue", "list") == ["There are no queues"]
+        assert await run("queue", "list", "mail") == ["There is no such queue"]
         numbers = [await node._ask(calls.put(ODD, b"private\xff" + ODD.encode())) for _ in range(3)]
         await operator.kill(ODD, 3, f"secret{ODD}")
         await node._ask(calls.put("mail", b"x" * 300, priority=7))

@@ -10,12 +10,13 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO
 
-from rafthttp.cli.commands.members import SNAPSHOT_SECONDS, add_member_options, administer
+from rafthttp.cli.asking import SNAPSHOT_SECONDS, add_member_options, administer
 from rafthttp.cli.options import (
     file_path,
 )
 from rafthttp.cli.output import CommandFailedError, ExitCode, out, progress_bar
 from rafthttp.cli.parser import Parser
+from rafthttp.cli.targets import read_only_target
 from rafthttp.disk_flush import flush, flush_directory
 from rafthttp.features.text import size_text
 from rafthttp.raft import BackupInfo, read_backup
@@ -37,6 +38,7 @@ def backup(options: Namespace) -> None:
     path: Path = options.file
     if str(path) == "-":
         raise CommandFailedError("a backup cannot go to stdout: name a file", ExitCode.USAGE)
+    target = read_only_target(options, "backup --stale") if options.stale else None
     try:
         with _replacing(path) as file, progress_bar("Backing up") as advance:
             info = administer(
@@ -44,6 +46,7 @@ def backup(options: Namespace) -> None:
                 lambda admin, member: admin.backup(
                     member, file, options.timeout, stale=options.stale, on_progress=advance
                 ),
+                target,
             )
             _check_replaceable(path, info)
     except OSError as error:

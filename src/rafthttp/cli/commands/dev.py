@@ -59,8 +59,11 @@ async def _run(app: str, nodes: int, port: int, workers: int) -> None:
             return
         colour = _COLOURS[int(member_id[1:]) - 1]
         name = f"\x1b[{colour}m{member_id} |\x1b[0m" if colours else f"{member_id} |"
-        sys.stdout.write(f"{name} {line}\n")
-        sys.stdout.flush()
+        try:
+            sys.stdout.write(f"{name} {line}\n")
+            sys.stdout.flush()
+        except BrokenPipeError:
+            stop.set()
 
     cluster = TestCluster(
         app, nodes, workers=workers, ports=range(port, port + nodes), on_output=show

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import sys
 from argparse import Namespace
 from base64 import b64encode
@@ -14,10 +15,11 @@ from typing import Any, Final
 from msgspec.structs import asdict
 
 from rafthttp import Client, Outcome, RaftError, TimedOutError, VersionError
-from rafthttp.cli.commands.members import add_member_options, member_url
+from rafthttp.cli.asking import add_member_options
 from rafthttp.cli.options import number, number_between, size_bytes
 from rafthttp.cli.output import CommandFailedError, ExitCode, note, out
 from rafthttp.cli.parser import Parser
+from rafthttp.cli.targets import read_targets
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.bodies.formats import describe_message
 from rafthttp.features.queues.bodies.masking import text_of
@@ -25,6 +27,7 @@ from rafthttp.features.queues.operations import LISTED_MAX
 from rafthttp.features.queues.records import Peeked
 from rafthttp.features.queues.terminal import queue_table
 from rafthttp.features.text import duration_text, size_text, table
+from rafthttp.raft.support.inputs import parse_file_path
 
 _COLUMNS: Final = ("message", "state", "priority", "attempts", "losses", "age", "size", "error")
 _CUT_OFF: Final = (
@@ -53,7 +56,8 @@ def list(options: Namespace) -> None:  # noqa: A001 - the table finds a command 
         ):
             queues += map(asdict, page)
             after = page[-1].name
-    _print(options, queues, queue_table(queues), "There is no such queue")
+    nothing = "There is no such queue" if options.prefix else "There are no queues"
+    _print(options, queues, queue_table(queues), nothing)
 
 
 def show_options(parser: Parser) -> None:
@@ -219,12 +223,17 @@ def _print(options: Namespace, items: Iterable[object], lines: Iterable[str], no
 
 @contextmanager
 def _client(options: Namespace) -> Generator[Client]:
-    """Yield a client of the member at the URL. Members take its calls with any of their keys."""
-    url, tls = member_url(options)
-    path, key_file = url.path.rstrip("/") + options.path, options.secret_file
+    """Yield a client of the members at the URL. They take its calls with any of their keys."""
+    targets = read_targets(options)
+    first = targets[0]
+    addresses = [target.url.address for target in targets]
+    key_file = options.secret_file
+    # The URL may come from the settings of another user or machine.
+    if key_file is None and first.key_file and os.access(parse_file_path(first.key_file), os.R_OK):
+        key_file = first.key_file
     try:
         with Client(
-            [url.netloc], key_file=key_file, tls=tls, path=path, timeout=options.timeout
+            addresses, key_file=key_file, tls=first.tls, path=first.path, timeout=options.timeout
         ) as client:
             yield client
     except RaftError as error:

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from rafthttp.admin.stored_hold import change_stored_hold
-from rafthttp.cli.commands.members import add_member_options, administer
+from rafthttp.cli.asking import add_member_options, administer
 from rafthttp.cli.options import file_path
 from rafthttp.cli.output import CommandFailedError, ExitCode, note, out
 from rafthttp.cli.parser import Parser

@@ -16,10 +16,11 @@ from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from typing import Any, Final
 
-from rafthttp.cli.commands.members import add_member_options, administer, member_url
+from rafthttp.cli.asking import OVERVIEW_SECONDS, add_member_options, administer, find_member
 from rafthttp.cli.options import add_token_file, read_token
 from rafthttp.cli.output import CommandFailedError, ExitCode, out
 from rafthttp.cli.parser import Parser
+from rafthttp.cli.targets import Target, read_targets
 from rafthttp.features import load
 from rafthttp.features.text import size_text, table, time_text
 
@@ -36,7 +37,7 @@ _RELEASES: Final = {"0.1.0": "0.3 or earlier"}
 
 def status_options(parser: Parser) -> None:
     """Add the options."""
-    add_member_options(parser, 5.0)
+    add_member_options(parser, OVERVIEW_SECONDS)
     add_token_file(parser, "a client's token, instead of a secret")
     parser.switch("--watch", "ask every second, until Ctrl-C")
     parser.switch("--history", "show the last 100 leaders")
@@ -118,34 +119,49 @@ def _leader(change: dict[str, Any]) -> list[object]:
 
 
 def _ask(options: Namespace) -> dict[str, Any]:
-    status, body = _get_servers(options)
+    return find_member(read_targets(options), lambda target: _ask_member(options, target))[1]
+
+
+def _ask_member(options: Namespace, target: Target) -> dict[str, Any]:
+    # The endpoint's path does not show how much of it is a proxy's prefix.
+    prefix = target.path.rpartition("/")[0]
+    status, body = _get_servers(options, target, prefix)
+    while status not in (0, HTTPStatus.OK) and len(prefix) > len(target.url.path):
+        prefix = prefix.rpartition("/")[0]
+        answer = _get_servers(options, target, prefix)
+        if answer[0] != HTTPStatus.NOT_FOUND:
+            status, body = answer
     with suppress(ValueError, KeyError, TypeError):  # the application's own page
         overview: dict[str, Any] = json.loads(body)
         if status == HTTPStatus.OK and overview["headline"]:
             return overview
     try:
-        return administer(options, lambda admin, member: admin.overview(member, options.timeout))
+        return administer(
+            options, lambda admin, member: admin.overview(member, options.timeout), target
+        )
     except CommandFailedError:
         if status != HTTPStatus.UNAUTHORIZED or options.secret_file is not None:
             raise
+    url = target.url._replace(user="")
     if options.token_file is None:
-        raise CommandFailedError(f"{options.url} needs --token-file FILE or --secret-file FILE")
-    raise CommandFailedError(f"{options.url} does not accept the token in {options.token_file}")
+        raise CommandFailedError(f"{url} needs --token-file FILE or --secret-file FILE")
+    raise CommandFailedError(f"{url} does not accept the token in {options.token_file}")
 
 
-def _get_servers(options: Namespace) -> tuple[int, bytes]:
-    url, tls = member_url(options)
+def _get_servers(options: Namespace, target: Target, prefix: str) -> tuple[int, bytes]:
+    address = target.url.address
+    tls = target.tls
     token = read_token(options)
     headers = {} if token is None else {"Authorization": f"Bearer {token}"}
     try:
-        connection = HTTPConnection(url.netloc, timeout=options.timeout)
+        connection = HTTPConnection(address, timeout=options.timeout)
         if tls is not None:
-            connection = HTTPSConnection(url.netloc, timeout=options.timeout, context=tls.client)
+            connection = HTTPSConnection(address, timeout=options.timeout, context=tls.client)
         with closing(connection):
-            connection.request("GET", f"{url.path.rstrip('/')}/servers", headers=headers)
+            connection.request("GET", f"{prefix}/servers", headers=headers)
             with connection.getresponse() as response:
                 return response.status, response.read(_ANSWER_BYTES_MAX)
     except (TimeoutError, UnicodeError) as error:
-        raise CommandFailedError(f"no answer from {url.netloc}: {error}") from None
+        raise CommandFailedError(f"no answer from {address}: {error}") from None
     except (OSError, HTTPException):
         return 0, b""  # the signed request explains what is wrong with the connection

@@ -15,7 +15,7 @@ from http import HTTPStatus
 from typing import Any, Final
 
 from rafthttp import MembershipError
-from rafthttp.cli.commands.members import administer, member_url
+from rafthttp.cli.asking import administer
 from rafthttp.cli.deprecated.warning import warn
 from rafthttp.cli.options import (
     add_secret_file,
@@ -29,6 +29,7 @@ from rafthttp.cli.options import (
 from rafthttp.cli.output import out
 from rafthttp.cli.parser import Parser
 from rafthttp.cli.service.kv import with_client
+from rafthttp.cli.targets import read_only_target, read_targets
 from rafthttp.features.text import table
 from rafthttp.http import Administrator, Dial, token_headers
 from rafthttp.http.outgoing.requests import MemberClient
@@ -120,7 +121,7 @@ async def _ask_members(
     """Return the status of each member that answers, and the reason for each other one."""
     from rafthttp.kv.client import KVClient, ServiceError
 
-    url, _ = member_url(options)
+    url = read_targets(options)[0].url
     token, tls = read_token(options), read_tls(options)
     answers, silent = {own["id"]: own}, {}
 
@@ -161,7 +162,7 @@ def _health(server: dict[str, Any]) -> str:
 def leave(options: Namespace) -> None:
     """Make the node leave its cluster."""
     warn("`rafthttp leave URL`", _advice("leave"))
-    left = _change(options, lambda admin, member: admin.leave(member, options.timeout))
+    left = _change("leave", options, lambda admin, member: admin.leave(member, options.timeout))
     out(f"{left} has left its cluster and stops")
 
 
@@ -169,7 +170,9 @@ def transfer(options: Namespace) -> None:
     """Let another voter lead."""
     warn("`rafthttp transfer URL`", _advice("transfer"))
     leader = _change(
-        options, lambda admin, member: admin.transfer(member, options.to, options.timeout)
+        "transfer",
+        options,
+        lambda admin, member: admin.transfer(member, options.to, options.timeout),
     )
     out(f"{leader} leads")
 
@@ -178,8 +181,10 @@ def _advice(name: str) -> str:
     return f"once the nodes have --members, write `rafthttp {name} --url URL --secret-file FILE`"
 
 
-def _change(options: Namespace, request: Callable[[Administrator, str], Awaitable[str]]) -> str:
-    prefix = member_url(options)[0].path.rstrip("/")
+def _change(
+    name: str, options: Namespace, request: Callable[[Administrator, str], Awaitable[str]]
+) -> str:
+    prefix = read_only_target(options, f"{name} URL").url.path
     options.path = _status_of(options)["path"].removeprefix(prefix)
 
     async def unsigned(admin: Administrator, member: str) -> str | None:
@@ -190,7 +195,7 @@ def _change(options: Namespace, request: Callable[[Administrator, str], Awaitabl
                 raise
             return None
 
-    done = administer(options, unsigned, partial(_Unsigned, read_token(options)))
+    done = administer(options, unsigned, connect=partial(_Unsigned, read_token(options)))
     return administer(options, request) if done is None else done
 
 

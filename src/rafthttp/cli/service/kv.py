@@ -28,7 +28,10 @@ from rafthttp.cli.output import (
     ExitCode,
 )
 from rafthttp.cli.parser import Parser
+from rafthttp.cli.targets import parse_targets
+from rafthttp.http import TLSFiles
 from rafthttp.http.address_lists import parse_urls, split_list
+from rafthttp.http.cluster_url import is_cluster_url
 from rafthttp.kv.consistency import Consistency
 from rafthttp.kv.model import BadRequestError, check_ttl
 
@@ -143,10 +146,20 @@ def add_client_options(parser: Parser, timeout: float = 10.0) -> None:
 
 
 def _urls(text: str, name: str) -> list[str]:
+    if is_cluster_url(text):
+        return [text]  # its scheme depends on the options for TLS
     urls = split_list(text, name)
     if len(urls) > 1:
         parse_urls(urls, name)  # each needs a scheme or a port, so that a stray word is no host
     return urls
+
+
+def _http_urls(text: str, tls: TLSFiles | None) -> list[str]:
+    """Return the nodes of a cluster's URL, whose routes lie beside the endpoint; or the text."""
+    if not is_cluster_url(text):
+        return [text]
+    targets = parse_targets(text, tls)
+    return [str(target.url._replace(path=target.path.rpartition("/")[0])) for target in targets]
 
 
 def with_client(
@@ -163,10 +176,11 @@ def with_client(
     if not timeout > 0:
         raise CommandFailedError(f"--timeout is {timeout:g}; it must be above 0", ExitCode.USAGE)
     token, tls = read_token(options), read_tls(options)
+    texts = [DEFAULT_URL] if options.url is None else options.url
 
     async def run() -> _T:
         async with KVClient(
-            [DEFAULT_URL] if options.url is None else options.url,
+            [url for text in texts for url in _http_urls(text, tls)],
             token=token,
             timeout=timeout,
             ssl=None if tls is None else tls.client,

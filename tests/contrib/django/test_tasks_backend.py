@@ -1,6 +1,7 @@
 """The back end of `django.tasks` and its worker, with a member in memory."""
 
 import asyncio
+import gc
 import json
 import subprocess
 import sys
@@ -15,6 +16,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.core.management import CommandError, call_command
 from django.utils import timezone
 
+from harness.thread_limit import refuse_threads
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import EntryTooLargeError, Outcome, QueueFullError, TimedOutError
 from rafthttp.client.features.queues import ClientConsumer
@@ -148,6 +150,18 @@ def test_a_coroutine_enqueues_a_coroutine(backend):
 
     with working(backend):
         assert reaches(asyncio.run(enqueue()), "SUCCESSFUL").return_value == 42
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")  # asgiref leaves them behind
+def test_a_coroutine_without_a_thread_waits_and_loses_no_attempt(backend, monkeypatch):
+    monkeypatch.setattr(tasks_worker, "THREAD_PAUSE_SECONDS", 0)
+    result = doubled.enqueue(21)
+    refused = refuse_threads(monkeypatch, "ThreadPoolExecutor", 3)
+    with working(backend):
+        reaches(result, "SUCCESSFUL")
+    gc.collect()
+    assert (len(refused), result.attempts, result.errors) == (3, 1, [])
 
 
 def test_tasks_run_by_priority_in_their_own_queue_and_not_before_their_time(backend):

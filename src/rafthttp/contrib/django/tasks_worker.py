@@ -12,9 +12,10 @@ import traceback
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from queue import Empty, SimpleQueue
-from threading import Thread
+from threading import Event, Thread
 from typing import Final
 
+from asgiref.sync import async_to_sync, iscoroutinefunction, sync_to_async
 from django.db import close_old_connections, connections
 from django.utils import timezone
 
@@ -22,6 +23,7 @@ from rafthttp.client.features.queues import ClientConsumer
 from rafthttp.contrib.django.tasks_api import base, normalize_json, signals
 from rafthttp.contrib.django.tasks_backend import Tasks, body_prefix, build_result, import_task
 from rafthttp.contrib.django.tasks_results import FINAL_STATUSES, Record
+from rafthttp.features.jobs.thread_shortage import THREAD_PAUSE_SECONDS, report_no_thread
 from rafthttp.features.queues.consumer import Delivery
 from rafthttp.features.queues.running import running_task
 from rafthttp.raft.errors import EntryTooLargeError, RaftError, describe_error, one_line
@@ -88,9 +90,9 @@ class DjangoWorker:
 
     def run(self) -> None:
         """Run tasks until `stop` is called, and then wait for the running tasks."""
-        self._consumer.set_prefetch(self._queues, len(self._threads))
-        for thread in self._threads:
+        for thread in self._threads:  # a worker that fails here must hold no message
             thread.start()
+        self._consumer.set_prefetch(self._queues, len(self._threads))
         while not self._is_stopping:
             with suppress(Empty):  # a signal that reaches another thread does not end this wait
                 self._stop_requests.get(timeout=_SIGNAL_POLL_SECONDS)
@@ -222,9 +224,36 @@ class DjangoWorker:
         if delivery.is_lost or self._is_stopping:
             self._consumer.requeue(delivery.number)
             return
+        if iscoroutinefunction(import_task(message["task"]).func):
+            self._run_attempt_with_loop(delivery, record)
+        else:
+            self._run_attempt(delivery, record)
+
+    def _run_attempt_with_loop(self, delivery: Delivery, record: Record) -> None:
+        """Start the thread for an `async def` before its attempt counts, or else requeue the task.
+
+        The attempt still runs on this thread. Django's own `async_to_sync` then finds the loop.
+        """
+        began = Event()
+
+        def run() -> None:
+            began.set()
+            self._run_attempt(delivery, record)
+
+        try:
+            async_to_sync(sync_to_async(run))()
+        except RuntimeError as error:
+            if began.is_set():
+                raise
+            report_no_thread(record["task"], error)
+            time.sleep(THREAD_PAUSE_SECONDS)
+            self._consumer.requeue(delivery.number)
+
+    def _run_attempt(self, delivery: Delivery, record: Record) -> None:
+        """Note an attempt in the task's result, call the task, and settle its delivery."""
         self._mark_running(record, delivery.number)
         if delivery.is_lost:  # the write may have waited out an outage
-            self._consumer.requeue(delivery.number)  # type: ignore[unreachable]
+            self._consumer.requeue(delivery.number)
             return
         close_old_connections()
         try:

@@ -21,6 +21,11 @@ from typing import Final, ParamSpec, TypeVar
 from rafthttp.features.jobs.exits import exits_as_errors
 from rafthttp.features.jobs.job import Job
 from rafthttp.features.jobs.state import Ending
+from rafthttp.features.jobs.thread_shortage import (
+    THREAD_PAUSE_SECONDS,
+    NoThreadError,
+    report_no_thread,
+)
 from rafthttp.features.locks.lock import Lock
 from rafthttp.raft.errors import LockLostError, one_line
 from rafthttp.raft.support.supervisor import Supervisor
@@ -82,6 +87,7 @@ class JobCall:
     Attributes:
         ending: how the function has ended; None before that, and if it was interrupted.
         error: what it raised.
+        lacks_thread: whether it never began, for lack of a thread. It then has no `ending`.
         stack: where its threads were when it timed out; None if it had none.
     """
 
@@ -89,6 +95,7 @@ class JobCall:
         self._job, self._lock, self._due = job, lock, due
         self._given = _CallLock(lock)
         self._is_cancelled = False
+        self.lacks_thread = False
         self.stack: str | None = None
         self.ending: Ending | None = None
         self.error: BaseException | None = None
@@ -96,7 +103,8 @@ class JobCall:
     async def run(self, tasks: Supervisor, on_timeout: Callable[[], None] | None = None) -> None:
         """Call the function. A cancellation is passed on to it, and raised when it has ended.
 
-        `on_timeout` is called at the timeout, because the function may never end.
+        `on_timeout` is called at the timeout, because the function may never end. A call that
+        `lacks_thread` returns after a pause, so the caller may try again at once.
         """
         task = tasks.start(f"calls the job {self._job.name}", self._call())
         try:
@@ -104,7 +112,9 @@ class JobCall:
         except (Exception, asyncio.CancelledError):
             await self._end(task)
             raise
-        if self._is_busy(task):
+        if self.lacks_thread:
+            await asyncio.sleep(THREAD_PAUSE_SECONDS)
+        elif self._is_busy(task):
             self.ending, self.stack = "timed out", _stack_of_threads(self._lock)
             if on_timeout is not None:
                 on_timeout()
@@ -122,18 +132,36 @@ class JobCall:
                 if job.is_async:
                     result = job.function(*arguments)
                 else:
-                    result = await lock.to_thread(job.function, *arguments)
+                    result = await self._call_on_thread(arguments)
                 if inspect.isawaitable(result):
                     result = await result
                 while inspect.iscoroutine(result):
                     result = await result
             if inspect.isgenerator(result) or inspect.isasyncgen(result):
                 self.error = TypeError("the job returned a generator, whose code has not run")
+        except NoThreadError as error:
+            self.lacks_thread = True
+            report_no_thread(job.name, error)
+            return
         except BaseException as error:  # noqa: BLE001 - the job's failure, which is logged
             self.error = error
         # A thread sees the loss of its lock, and may return, before its block is cancelled.
         if not self._is_cancelled and not lock.cancelled:
             self.ending = "done" if self.error is None else "failed"
+
+    async def _call_on_thread(self, arguments: tuple[object, ...]) -> object:
+        began = threading.Event()
+
+        def call() -> object:
+            began.set()
+            return self._job.function(*arguments)
+
+        try:
+            return await self._given.to_thread(call)
+        except RuntimeError as error:
+            if began.is_set():
+                raise
+            raise NoThreadError(error) from error
 
     async def _watch(self, task: asyncio.Task[None]) -> None:
         """Wait until the function and its threads have ended or have had their time."""

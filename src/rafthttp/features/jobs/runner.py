@@ -35,6 +35,9 @@ PAUSE_SECONDS: Final = 1.0
 
 _PAUSE_SECONDS_MAX: Final = 60.0
 
+_THREAD_TRIES_MAX: Final = 10
+"""After so many tries without a thread, a run that may begin again is left to any member."""
+
 _RECORD_SECONDS: Final = 2.0
 """How long a stop waits until the end of an attempt is recorded; more than an election takes."""
 
@@ -199,6 +202,7 @@ class JobRunner:
         A job that runs all the time is called again while there is nothing new to record.
         """
         job, self._failures = self.job, permit.failures
+        thread_tries = 0
         while True:
             call, began = JobCall(job, lock, self._time_of(due, permit.zone)), time.monotonic()
             try:
@@ -206,6 +210,12 @@ class JobRunner:
             except asyncio.CancelledError:  # the function may have ended just before
                 await self._record(call, lock, due, self._count(call, lock), is_recorded)
                 raise
+            if call.lacks_thread:
+                thread_tries += 1
+                if thread_tries >= _THREAD_TRIES_MAX and (job.retry or job.schedule is None):
+                    return False
+                continue
+            thread_tries = 0
             if job.schedule is None and time.monotonic() - began > STEADY_SECONDS:
                 self._failures = 0
             pause = self._count(call, lock)

@@ -220,8 +220,8 @@ class TaskRunner:
             self._consumer.ack(delivery.number)
         elif call.ending == "failed":
             self._count_failure(task, delivery, job, call)
-        elif call.ending == "timed out" or self._is_stop_requested:
-            # A timeout was counted when it happened, and a requested stop is no failure.
+        elif call.ending == "timed out" or self._is_stop_requested or call.lacks_thread:
+            # A timeout was counted when it happened, and the other two are no failures.
             self._consumer.requeue(delivery.number)
         else:
             self._consumer.settle(delivery.number, "lost", error="an error has ended its worker")

@@ -218,6 +218,22 @@ def test_a_worker_refuses_broken_code_and_loads_a_release_after_its_member(host,
     wait_for_text(host, "b task-worker second")
 
 
+def test_a_worker_notices_a_new_member_that_has_the_same_process_id(host, start_worker):
+    with (host.code / "shared.py").open("a") as file:  # as in a restarted container
+        file.write(
+            "import os, types\n"
+            "import rafthttp.node.member_process.status as member_status\n"
+            "member_status.os = types.SimpleNamespace(**vars(os) | {'getpid': lambda: 7})\n"
+        )
+    start_site(host)
+    start_worker()
+    host.wait_for_output(RUNS)
+    host.edit("shared.py", '"first"', '"second"')
+    host.send(signal.SIGHUP)
+    host.wait_for_output(RUNS, 2)
+    assert host.output().count("so the task worker loads it") == 1
+
+
 def test_a_worker_follows_a_moved_link_only_when_its_member_does(host, start_worker):
     for name in ("first", "second"):
         (host.code / name).mkdir()

@@ -110,8 +110,13 @@ class Feature:
     def add_counts(self, counts: Counts) -> None:
         """In a member, count what a worker has counted since its last report."""
 
-    async def worker_report(self, ask: Callable[[str], Awaitable[Any]], pid: int) -> list[Any]:
-        """Return what the member with this process id should show. `ask` gets its `answers`."""
+    async def worker_report(self, ask: Callable[[str], Awaitable[Any]], member: int) -> list[Any]:
+        """Return what the member should show.
+
+        Args:
+            ask: gets the member's `answers`.
+            member: is another number for each member process that this worker has had.
+        """
         return []
 
     def add_report(self, report: list[Any]) -> None:

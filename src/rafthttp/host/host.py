@@ -115,7 +115,7 @@ class Host:
         self._tidied: set[Place] = set()
         self._seen_marks: dict[Place, Mark] = {}
         """A worker keeps to these, as a mark goes with a directory that is moved for a restore."""
-        self._follows_log: tuple[int, int] | None = None
+        self._follows_log: tuple[int, Process] | None = None
         """The generation of the worker, and the process id of the member whose lines it logs."""
         self.fixed_role: Decision | None = None
         self.private_place: Place | None = None
@@ -514,7 +514,7 @@ class Host:
             atexit.register(place.tidy)
 
     def _follow_log(self, place: Place, member: int) -> None:
-        pair = (generation(), member)
+        pair = (generation(), Process.of(member))
         if member != os.getpid() and pair != self._follows_log:
             self._follows_log = pair
             follow_log(place)

@@ -33,8 +33,8 @@ class JobFeature(Feature):
         self._features = features
         self._jobs: Jobs = features.node.job
         self._noted: dict[str, tuple[float, JobStatus]] = {}
-        self._members_jobs: tuple[int, frozenset[str]] = (0, frozenset())
-        """The process id of a member, and the jobs that it has declared itself."""
+        self._members_jobs: tuple[int | None, frozenset[str]] = (None, frozenset())
+        """The number of a member process, and the jobs that it has declared itself."""
 
     def start(self, tasks: Supervisor, has_leader: Callable[[], bool], raft: Raft | None) -> None:
         """Connect the jobs with the locks (`Feature.start`)."""
@@ -43,10 +43,10 @@ class JobFeature(Feature):
         self._jobs.attach(tasks, locks.keeper)
         locks.hidden.append(lambda: lock_names(state, [*self._jobs.names, *self._of_workers()]))
 
-    async def worker_report(self, ask: Callable[[str], Awaitable[Any]], pid: int) -> list[Any]:
+    async def worker_report(self, ask: Callable[[str], Awaitable[Any]], member: int) -> list[Any]:
         """Return the status of the jobs that only workers have declared, as in their lifespan."""
-        if self._jobs.names and self._members_jobs[0] != pid:
-            self._members_jobs = pid, frozenset(await ask(_NAMES))
+        if self._jobs.names and self._members_jobs[0] != member:
+            self._members_jobs = member, frozenset(await ask(_NAMES))
         own = self._jobs.names - self._members_jobs[1]
         return [job for job in self._jobs.status() if job.name in own] if own else []
 

@@ -61,6 +61,7 @@ class Link:
         requests: commands and reads. They wait while there is no member.
         status: the latest result of the member's `status_of`.
         on_status: called when that has arrived.
+        attachments: how often it has attached. It does so once for each member process.
     """
 
     def __init__(
@@ -85,6 +86,7 @@ class Link:
         self._is_ready = asyncio.Event()
         self._copy_failure: str | None = None
         self._member_failure: str | None = None
+        self.attachments = 0
         self.status = b""
         self.on_status: Callable[[], None] = lambda: None
         self.requests = _WorkerRequests(
@@ -229,6 +231,7 @@ class Link:
         await self._loop.create_unix_connection(lambda: channel, sock=sock)
         self._channel, self._calls = channel, LinkCalls(channel, self._config)
         self._is_paused = False
+        self.attachments += 1
         channel.send(ToMember(begin=self._copy.begin()))
         self._announce()
         return channel

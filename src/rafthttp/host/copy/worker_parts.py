@@ -58,6 +58,8 @@ class WorkerParts:
 
     Attributes:
         status: the latest that the member has sent.
+        member_changes: how often that came from a new member process. The process id does not show
+            this, because a restarted container gives its member the same one.
         name: of this worker, for the log and for operators.
     """
 
@@ -77,6 +79,8 @@ class WorkerParts:
         self.requests = link.requests
         self.tasks = tasks
         self.status = decode(link.status, MemberStatus)
+        self.member_changes = 0
+        self._attachments = link.attachments
         link.on_status = lambda: self._note(decode(link.status, MemberStatus))
         self.name = tasks.owner = f"{self.status.id} (worker {os.getpid()})"
         connect = partial(connect_feature, place, ClientHello(self.name, self.status.id))
@@ -182,7 +186,10 @@ class WorkerParts:
 
     def _note(self, status: MemberStatus | None) -> None:
         if status is not None and status.clock >= self.status.clock:
-            is_new_member = status.pid != self.status.pid
+            is_new_member = self._attachments != self._link.attachments
+            if is_new_member:
+                self._attachments = self._link.attachments
+                self.member_changes += 1
             if is_new_member or self._stale_read_index is None or status.stale_read_index is None:
                 self._stale_read_index = status.stale_read_index
             self.status = status
@@ -217,7 +224,7 @@ class WorkerParts:
     async def _report(self) -> None:
         reports, ask = {}, partial(self._ask, question=Question())
         for feature in self.features.by_name.values():
-            if report := await feature.worker_report(ask, self.status.pid):
+            if report := await feature.worker_report(ask, self.member_changes):
                 reports[feature.report_key] = report
         counts = self.take_counts()
         await self._send_report(replace(counts, reports=reports | counts.reports), _REPORT_SECONDS)

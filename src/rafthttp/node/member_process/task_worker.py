@@ -109,11 +109,13 @@ class TaskWorker:
         assert parts is not None, "its role has a link"
         has_started = False
         while parts.failure is None:
-            if parts.status.pid != self._control.report.member_pid:
+            report = self._control.report
+            if not report.is_serving or parts.member_changes != report.member_changes:
                 is_outdated = self._code.changed_at() < math.inf
                 self._control.tell(
                     is_serving=True,
                     member_pid=parts.status.pid,
+                    member_changes=parts.member_changes,
                     member_directory=parts.status.directory,
                     is_outdated=is_outdated,
                 )

@@ -66,6 +66,8 @@ class _TaskSupervisor:
         """Each waiting request to reload gets the reason of a failure here, or else None."""
         self._member_pid = 0
         """This is the process id of the member that a worker last attached to, or 0."""
+        self._member_changes = 0
+        """This is the last noted `Report.member_changes` of the current worker."""
         self._member_directory: int | None = None
         """This identifies that member's working directory, if it is known."""
         self._changed = asyncio.Event()
@@ -111,7 +113,8 @@ class _TaskSupervisor:
         worker = await self._start_worker(CodeRelease.in_directory(self._directory))
         while True:
             self._changed.clear()
-            if worker.report.member_pid not in (0, self._member_pid):
+            has_other_pid = worker.report.member_pid not in (0, self._member_pid)
+            if has_other_pid or worker.report.member_changes != self._member_changes:
                 self._follow_member(worker)
             elif self._reloads:
                 worker = await self._reload_worker(worker)
@@ -126,6 +129,7 @@ class _TaskSupervisor:
         A worker with old code would keep the cluster from putting the new program into effect.
         """
         self._member_pid = worker.report.member_pid
+        self._member_changes = worker.report.member_changes
         directory = worker.report.member_directory
         # After a crash, the member keeps its release even if the link has moved.
         may_have_moved = directory is None or directory != self._member_directory
@@ -186,6 +190,7 @@ class _TaskSupervisor:
         await self._wait_until(lambda: worker.report.is_serving or worker.end is not None)
         if not worker.report.is_serving:
             raise ConfigError(worker.end)
+        self._member_changes = 0
         return worker
 
     async def _stop_workers(self) -> None:

@@ -749,6 +749,16 @@ def check_changes_with(raft: Raft, check: members.CheckChange) -> None:
     raft._members.check = check
 
 
+def call_when_removed(raft: Raft, function: Callable[[], None]) -> None:
+    """Call a function when a leader has committed its own removal. It is for this package only."""
+    raft._driver.notifier.on_removed = function
+
+
+def stop_campaigns(raft: Raft) -> None:
+    """Tell a server that its removal is committed. It is for this package only."""
+    raft._driver.core.on_removal_committed()
+
+
 def is_only_voter(raft: Raft) -> bool:
     """Return whether this server commits entries without any other."""
     return [server.id for server in raft.get_configuration().configuration.voters] == [raft.id]

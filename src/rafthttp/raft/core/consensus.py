@@ -247,6 +247,11 @@ class Consensus:
         if votes_from.term > server.term:
             self._role.become_follower(votes_from.term, None, RoleCause.HIGHER_TERM)
 
+    def on_removal_committed(self) -> None:
+        """Begin no further campaign until another configuration arrives. The server still votes."""
+        members = self._server.members
+        members.removed_at = members.latest_index
+
     # -- connections
 
     def on_stream_closed(self, peer: ServerID, now_ns: int) -> None:

@@ -20,7 +20,16 @@ class ConfigurationHistory:
     (S52).
     """
 
-    __slots__ = ("_entries", "_local_id", "changed", "is_voter", "quorum", "unsaved", "voters")
+    __slots__ = (
+        "_entries",
+        "_local_id",
+        "changed",
+        "is_voter",
+        "quorum",
+        "removed_at",
+        "unsaved",
+        "voters",
+    )
 
     def __init__(
         self,
@@ -39,6 +48,8 @@ class ConfigurationHistory:
         self.voters: tuple[ServerID, ...] = ()
         self.quorum = 1
         self.is_voter = False
+        self.removed_at: Index | None = None
+        """What `latest_index` was when this server learned that its removal is committed."""
         self._refresh()
 
     @property
@@ -63,7 +74,14 @@ class ConfigurationHistory:
 
     @property
     def may_campaign(self) -> bool:
-        """Whether this server may still be needed as a leader."""
+        """Whether this server may still be needed as a leader.
+
+        After its removal is committed, it is not: either its log lacks that entry, and it cannot
+        win (Raft §5.4.1), or a quorum of the others has it (S58). A later configuration may add it
+        again. An only voter cannot have been removed, so its cluster was recovered since.
+        """
+        if self.removed_at == self.latest_index and self.voters != (self._local_id,):
+            return False
         return self.is_voter or self.may_lead(self._local_id)
 
     def may_lead(self, server_id: ServerID) -> bool:

@@ -28,6 +28,12 @@ RECOVERY: Final = b"Recovery"
 """Stable key of the last recovery: msgpack [old id, new id, term, index, configuration]. An id that
 does not exist is an empty text."""
 
+LEFT: Final = b"Left"
+"""Stable key of the index of the latest configuration that a node had when it left or was removed.
+
+The node may not have received its own removal. If it is added again, the configuration has a higher
+index. If it joins again, or is recovered, this key is deleted."""
+
 RESTORE: Final = b"Restore"
 """Stable key that exists from the start of a restore until the restored server may lead a cluster.
 Its value is `RESTORE_BEGUN` until the whole backup is on disk, and then `RESTORE_WRITTEN`."""
@@ -89,7 +95,7 @@ def finish_recovery(log_store: LogStore, snapshot_store: SnapshotStore | None) -
         (newest.term, newest.index, newest.configuration_index) == (term, index, index)
         and encode_configuration(newest.configuration) == configuration
     )
-    log_store.set({CLUSTER_ID: new.encode()} if is_done else {RECOVERY: None})
+    log_store.set({CLUSTER_ID: new.encode(), LEFT: None} if is_done else {RECOVERY: None})
 
 
 def _stored_id(log_store: LogStore) -> str:

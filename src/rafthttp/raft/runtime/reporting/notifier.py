@@ -10,7 +10,7 @@ import asyncio
 import logging
 import time
 from collections import Counter
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable
 from typing import Final
 
 from rafthttp.raft.config import Config
@@ -66,6 +66,7 @@ class Notifier:
             changes.
         roles: how often the server took a role, by role and cause.
         history: the last leaders.
+        on_removed: called when this server has led until its own removal was committed.
     """
 
     def __init__(self, local_id: ServerID, servers: Iterable[Server]) -> None:
@@ -73,6 +74,7 @@ class Notifier:
         self.role_reason: str | None = None
         self.roles = Counter[tuple[State, RoleCause]]()
         self.history = LeaderHistory(local_id)
+        self.on_removed: Callable[[], None] = lambda: None
         self._state = State.FOLLOWER
         self._leader: Leader | None = None
         self._servers: dict[ServerID, Server] = {s.id: s for s in servers}
@@ -116,6 +118,8 @@ class Notifier:
             self.roles[soft.state, reason.cause] += 1
             self._state, self.role_reason = soft.state, sentence
             self.observe(RaftState(soft.state, soft.term, reason.cause, sentence))
+            if reason.cause is RoleCause.REMOVED:
+                self.on_removed()
         if leader != self._leader:
             self._leader = leader
             self.observe(LeaderObservation(leader))

@@ -11,12 +11,15 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
+from rafthttp.state.sessions.attempts import NoAccessError
 from rafthttp.state.sessions.patience import patiently
 
 _log: Final = logging.getLogger("rafthttp.contrib.celery")
 
 _STALL_SECONDS: Final = 0.25
 """A call takes milliseconds while the cluster has a leader."""
+_REMINDER_SECONDS: Final = 60.0
+"""A refused key fails every call, so it is logged at this interval."""
 
 
 class _OutboxCall(NamedTuple):
@@ -43,6 +46,7 @@ class Outbox:
         """The first of `_calls` began at this time, by `time.monotonic`."""
         self._failed_at = -math.inf
         """A request to the cluster last failed at this time."""
+        self._remind_at = -math.inf
         self._has_thread = False
         self._exit = threading.Event()
         """This is set when the process exits, so that the remaining calls are given up."""
@@ -126,15 +130,22 @@ class Outbox:
         self._failed_at = time.monotonic()
         return self._exit.is_set()
 
+    def _log_failure(self, error: BaseException) -> None:
+        if not any(isinstance(cause, NoAccessError) for cause in (error, error.__cause__)):
+            _log.error("the worker could not send %s", self._subject, exc_info=error)
+        elif (now := time.monotonic()) >= self._remind_at:
+            self._remind_at = now + _REMINDER_SECONDS
+            _log.error("the worker could not send %s: %s", self._subject, error)
+
     def _run_calls(self) -> None:
         """Make the waiting calls in order, through any outage, and log those that fail."""
         while not self._exit.is_set():
             try:
                 with patiently(self._note_failure):
                     self._calls[0].run()
-            except BaseException:  # noqa: BLE001 - an error callback may also call `sys.exit`
+            except BaseException as error:  # noqa: BLE001 - an error callback may call `sys.exit`
                 if not self._exit.is_set():
-                    _log.exception("the worker could not send %s", self._subject)
+                    self._log_failure(error)
             with self._changed:
                 self._calls.popleft()
                 self._finished_count += 1

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.support.home import expand_home
 
 _log: Final = logging.getLogger("rafthttp.raft")
 
@@ -152,13 +153,13 @@ def parse_file_path(value: str | os.PathLike[str]) -> Path:
         # `Path` drops the ./ of ./~, and the result may come here again.
         return path.absolute() if str(path).startswith(("~", "$")) else path
     try:
-        path = Path(text).expanduser()
+        path = expand_home(text)
     except RuntimeError:
         if is_there:
             return written.absolute()
         raise ConfigError(
-            f"the path {given!r} begins with a home directory that is unknown; write the full"
-            " path, or begin it with ./ if ~ is part of the name"
+            f"the path {given!r} begins with a home directory that is unknown; set HOME, write the"
+            " full path, or begin it with ./ if ~ is part of the name"
         ) from None
     if not is_there or written.resolve() == path.resolve():
         return path

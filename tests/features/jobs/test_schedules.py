@@ -85,7 +85,7 @@ def test_a_machine_without_time_zones_has_utc_and_names_the_remedy(monkeypatch) 
         def __init__(self, name):
             raise ZoneInfoNotFoundError(name)
 
-    monkeypatch.setattr("zoneinfo.ZoneInfo", Lacking)
+    monkeypatch.setattr("rafthttp.features.jobs.schedules.ZoneInfo", Lacking)
     assert zone_of("UTC") is UTC
     with pytest.raises(ConfigError, match="pip install tzdata"):
         zone_of("Europe/London")

@@ -37,11 +37,17 @@ def follow(directory, program, console):
 
 
 @pytest.mark.parametrize(
-    "page", [BROADCAST, CACHE, CLIENT, JOB, LOCK, RELEASE, RETRY, STATE, TASK, TESTS, WORKERS]
+    "page", [BROADCAST, CLIENT, JOB, LOCK, RELEASE, RETRY, STATE, TASK, TESTS, WORKERS]
 )
 def test_a_page_begins_with_a_program_and_its_output_and_has_no_bold_text(page):
     text = (ROOT / page).read_text("utf-8")
     assert re.findall(r"(?m)^```(\w+)", text.partition("\n## ")[0])[:2] == ["python", "console"]
+    assert "**" not in text
+
+
+def test_the_page_of_the_cache_begins_with_the_member_and_has_no_bold_text():
+    text = (ROOT / CACHE).read_text("utf-8")
+    assert text.partition("```")[2].startswith("console\n$ rafthttp member")
     assert "**" not in text
 
 

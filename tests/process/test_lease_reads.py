@@ -1,6 +1,7 @@
 """Lease reads in real processes: a leader stopped in its tracks serves nothing stale (S70)."""
 
 import signal
+import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
@@ -14,6 +15,8 @@ from harness.waiting import wait_until
 
 pytestmark = pytest.mark.process
 
+KEEP_ALIVE_SECONDS = 5  # uvicorn's default
+
 
 def test_a_leader_that_was_paused_serves_no_stale_read(
     clusters: Callable[..., ServeCluster],
@@ -21,7 +24,8 @@ def test_a_leader_that_was_paused_serves_no_stale_read(
     """Reads that reach it while it is stopped are answered afterwards, and see the other's write.
 
     The kernel takes them in; when the process goes on, its loop may still believe in an earlier
-    time, and no higher term has been read yet.
+    time, and no higher term has been read yet. The pause outlasts the idle timeout of the
+    readers' connections, as it may anyway on a busy machine.
     """
     cluster = clusters(options=("--lease-reads",))
     leader = cluster.start_all()
@@ -33,6 +37,7 @@ def test_a_leader_that_was_paused_serves_no_stale_read(
             stack.enter_context(reader)
             assert reader.get(f"{leader.url}/kv/a").content == b"old"
         leader.send(signal.SIGSTOP)
+        idle_timeout_at = time.monotonic() + KEEP_ALIVE_SECONDS
         rest = [node for node in cluster.nodes if node is not leader]
 
         def written() -> bool:
@@ -42,6 +47,7 @@ def test_a_leader_that_was_paused_serves_no_stale_read(
         assert wait_until(written, "another leads, and writes")
         asked = [pool.submit(reader.get, f"{leader.url}/kv/a") for reader in readers]
         wait_until(lambda: unread_bytes(leader) >= 8 * 20, "the requests lie in its sockets")
+        wait_until(lambda: time.monotonic() > idle_timeout_at, "the idle timeout has passed")
         for node in rest:  # it is to hear of no higher term before it has read the requests
             node.send(signal.SIGSTOP)
         leader.send(signal.SIGCONT)

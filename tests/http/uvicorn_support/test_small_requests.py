@@ -142,7 +142,7 @@ async def test_a_head_waits_for_its_body(
         client.send(put(inner).removesuffix(inner))
         await until(lambda: any(each._head for each in echo.connections))
         (protocol,) = echo.connections
-        protocol.timeout_keep_alive_handler()  # the connection is not idle
+        protocol._close_if_idle()  # the connection is not idle
         client.send(inner + behind)
         assert (await client.response())[2].endswith(inner)
         if behind:
@@ -222,8 +222,20 @@ async def test_an_idle_connection_is_closed_and_one_with_a_request_is_not(base: 
         await until(lambda: len(echo.small) == 2)
         protocol.timeout_keep_alive = 0.01
         await asyncio.sleep(0.02)
-        protocol.timeout_keep_alive_handler()
+        protocol._close_if_idle()
         echo.may_answer.set()
+        assert (await client.rest()).endswith(b"2")
+
+
+async def test_a_request_that_is_unread_at_the_idle_timeout_is_answered(base):
+    async with served(base) as echo, raw_connection(echo.port) as client:
+        client.send(put(b"1"))
+        await client.response()
+        (protocol,) = echo.connections
+        protocol.timeout_keep_alive_task.cancel()
+        protocol.timeout_keep_alive = 0
+        client.send(put(b"2"))
+        protocol.timeout_keep_alive_handler()
         assert (await client.rest()).endswith(b"2")
 
 

@@ -22,6 +22,12 @@ if sys.platform != "win32":
 HEAD_SECONDS: Final = 5.0
 """How long a client may take for its TLS handshake, and then for a whole request head."""
 
+LAST_READ_SECONDS: Final = 0.1
+"""A connection is closed this long after its timeout, so that the event loop reads once more.
+
+After a pause of the process, the loop runs its timers before it polls. A request that has arrived
+in time is then still unread, and closing would answer it with a reset."""
+
 NODE_SHARE: Final = 4
 """A quarter of the process's file descriptors is for the node: its files, and its streams to and
 from other members. With the usual limit of 1024 that is enough for 25 members."""
@@ -77,7 +83,7 @@ class AcceptedConnection:
         """
         if self._timer is None:
             self.wait()
-            self._timer = asyncio.get_running_loop().call_later(HEAD_SECONDS, self._give_up)
+            self._timer = asyncio.get_running_loop().call_later(HEAD_SECONDS, self._on_timeout)
 
     def wait(self) -> None:
         """Note that the client is to send more of a body or its next request, or to read."""
@@ -95,6 +101,9 @@ class AcceptedConnection:
         """Note that the connection is closed, or belongs to a member. Idempotent."""
         self.answer()
         _clients.discard(self)
+
+    def _on_timeout(self) -> None:
+        self._timer = asyncio.get_running_loop().call_later(LAST_READ_SECONDS, self._give_up)
 
     def _give_up(self) -> None:
         self.end()

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 import h11
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
-from rafthttp.http.descriptors.accepting import AcceptedConnection
+from rafthttp.http.descriptors.accepting import LAST_READ_SECONDS, AcceptedConnection
 from rafthttp.http.headers import PeerCertificate, SocketAddress
 from rafthttp.http.messages import EXTENSION
 from rafthttp.http.streams.handshake import RAFT_PROTOCOL
@@ -109,6 +109,13 @@ class HandOver(_Base):
         """Note that the client has read."""
         super().resume_writing()
         self._note_progress()
+
+    def timeout_keep_alive_handler(self) -> None:
+        """Close the idle connection, unless a request has arrived and is not read yet."""
+        self.timeout_keep_alive_task = self.loop.call_later(LAST_READ_SECONDS, self._close_if_idle)
+
+    def _close_if_idle(self) -> None:
+        super().timeout_keep_alive_handler()  # uvicorn cancels the timer when it gets a request
 
     def shutdown(self) -> None:
         """Hand over no more connections, and end open requests: the server stops."""

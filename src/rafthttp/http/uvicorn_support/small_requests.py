@@ -210,7 +210,7 @@ class SmallRequests(HandOver):
                 return
             self._answered_at = self.loop.time()
             if self.timeout_keep_alive_task is None:
-                self.timeout_keep_alive_handler()
+                self._close_if_idle()
             self._client.wait()
             self._next = self.loop.create_future()
             super()._release_held()
@@ -228,7 +228,7 @@ class SmallRequests(HandOver):
         if is_last:
             self.transport.close()
 
-    def timeout_keep_alive_handler(self) -> None:
+    def _close_if_idle(self) -> None:
         """Close an idle connection, or set the timer again. Small requests leave it running."""
         self.timeout_keep_alive_task = None
         if self._is_answering or self._head:
@@ -239,7 +239,7 @@ class SmallRequests(HandOver):
                 left, self.timeout_keep_alive_handler
             )
         else:
-            super().timeout_keep_alive_handler()
+            super()._close_if_idle()
 
     def shutdown(self) -> None:
         """Close the connection once its request is answered: the server stops."""

@@ -26,6 +26,7 @@ from typing import Final, NamedTuple
 from harness import failed_runs
 from harness.seeds import Failure, Report, run_many
 from harness.server_simulator import shrink_server_seed, simulate_server_seeds
+from harness.server_simulator.cache_ledger import WRONG_CLOCK
 from harness.server_simulator.releases import LIMITS, UNDER_A_LIMIT, simulate_release_seeds
 from harness.server_simulator.site import simulate_site_seeds
 from harness.simulator import shrink_seed, simulate_seeds
@@ -96,8 +97,10 @@ def _simulate(given: argparse.Namespace, folder: Path) -> int:
         print("A worker process died. The seeds that were running or had failed are saved in:")
         for path in sorted(folder.glob("*.log")):
             print(f"  {path}")
-    if given.releases or given.site:
-        _print_releases(report, folder, "simulate_site" if given.site else "simulate_releases")
+    if given.site:
+        _print_releases(report, folder, "simulate_site", (*LIMITS, WRONG_CLOCK))
+    elif given.releases:
+        _print_releases(report, folder, "simulate_releases", LIMITS)
     else:
         for number, failure in enumerate(sorted(report.failures)):
             shrink = number < _SHRUNK_MAX and not failure.text.startswith(_ABORTED)
@@ -163,8 +166,8 @@ def _summary(report: Report, began: float) -> str:
     )
 
 
-def _print_releases(report: Report, folder: Path, call: str) -> None:
-    for name in (UNDER_A_LIMIT, *LIMITS):
+def _print_releases(report: Report, folder: Path, call: str, limits: Sequence[str]) -> None:
+    for name in (UNDER_A_LIMIT, *limits):
         print(f"{report.seen[name]:6} {name}")
     for failure in sorted(report.failures):
         print(f"\nseed {failure.seed}: {failure.text}")

@@ -18,13 +18,14 @@ from __future__ import annotations
 import asyncio
 import random
 from collections import Counter
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from typing import Any, Final
 
 from harness.invariants import InvariantError
 from harness.server_simulator.application import Host, Hosts
 from harness.server_simulator.cache_ledger import SLACK_SECONDS, Key, Read
 from harness.server_simulator.changing_leaders import Nothing
+from harness.server_simulator.clock_limit import ClockLimit
 from harness.server_simulator.loop import VirtualLoop
 from harness.server_simulator.runs import simulated
 from harness.server_simulator.work import CALL_ERRORS, Work
@@ -88,6 +89,20 @@ class Cache(Work):
         super().__init__(hosts)
         self._written: list[Key] = []
         self._backup_began = 0.0
+        self._limit = ClockLimit(hosts)
+
+    def observe(self) -> AbstractContextManager[object]:
+        """See `Work`."""
+        return self._limit.observe()
+
+    def declare(self, host: Host, node: Node) -> None:
+        """See `Work`."""
+        self._limit.on_start(host)
+
+    def _allow_for_stop(self) -> None:
+        if seconds := self._limit.take_stopped_seconds():
+            for key in self._written:
+                key.stopped_seconds += seconds
 
     async def use(self, host: Host, node: Node) -> None:
         """See `Work`."""
@@ -104,8 +119,11 @@ class Cache(Work):
     async def _write(self, process: str, node: Node) -> None:
         ttl = self._rng.choice((*_TTLS_SECONDS, _LASTING_SECONDS))
         key = Key(f"key {len(self._written)}", ttl, self._loop.now)
+        key.log_time_ns = cluster_state(node).clock_ns
         self._written.append(key)
         await _keys(node).set(key.name, key.name, ttl)
+        self._allow_for_stop()
+        self._limit.on_written()
         key.on_written(process, self._loop.now)
         await self._look(process, node, [key], is_stale=True)
 
@@ -119,9 +137,10 @@ class Cache(Work):
     async def _look(self, process: str, node: Node, keys: list[Key], *, is_stale: bool) -> None:
         began = self._loop.now
         found = await _keys(node).get_many([key.name for key in keys], stale=is_stale)
+        self._allow_for_stop()
         for key in keys:
             read = Read(process, is_stale, began, self._loop.now, found.get(key.name) == key.name)
-            key.on_read(read, self.hosts.seen)
+            key.on_read(read, self.hosts.seen, self._limit.leaps)
 
     async def _read_all(self, host: Host) -> None:
         assert host.node is not None

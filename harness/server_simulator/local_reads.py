@@ -23,6 +23,7 @@ from unittest import mock
 
 from harness.server_simulator.application import Host, Hosts
 from harness.server_simulator.cache import CLOCKS, cluster_state
+from harness.server_simulator.clock_limit import ClockLimit
 from harness.server_simulator.local_reads_ledger import (
     BUSY,
     CALM,
@@ -136,6 +137,7 @@ class LocalReads(Work):
     def __init__(self, hosts: Hosts) -> None:
         super().__init__(hosts)
         self.ledger = Ledger(hosts.loop, hosts.seen)
+        self._limit = ClockLimit(hosts)
         self._numbers = count(1)
         self._sessions = Sessions(hosts, self._rng, self.ledger, self._numbers)
 
@@ -154,6 +156,7 @@ class LocalReads(Work):
 
         self._keep_reading_tables()
         with (
+            self._limit.observe(),
             mock.patch.object(TableKeeper, "_on_error", fail_run),
             mock.patch.object(applier, "_BATCH_ENTRIES", 1),
             mock.patch.object(applier.Applier, "_apply", apply_and_check),
@@ -188,6 +191,12 @@ class LocalReads(Work):
     def declare(self, host: Host, node: Node) -> None:
         """See `Work`."""
         self.ledger.nodes[PROCESS.get()] = node
+        self._limit.on_start(host)
+        self._allow_for_stop()
+
+    def _allow_for_stop(self) -> None:
+        if seconds := self._limit.take_stopped_seconds():
+            self.ledger.ends = {value: ends + seconds for value, ends in self.ledger.ends.items()}
 
     async def use(self, host: Host, node: Node) -> None:
         """See `Work`."""
@@ -242,6 +251,7 @@ class LocalReads(Work):
     async def _store(self, node: Node, name: str, keys: Any, ttl: float | None = None) -> None:
         values = {key: next(self._numbers) for key in keys}
         await _cache(node, name).set_many(values, ttl)
+        self._limit.on_written()
         if ttl is not None:
             self.ledger.ends |= dict.fromkeys(values.values(), self._loop.now + ttl)
 
@@ -250,6 +260,7 @@ class LocalReads(Work):
         await (node.cache.incr("counter") if self._rng.random() < 0.5 else node.publish("time", 1))
 
     def _keep_reading_tables(self) -> None:
+        self._allow_for_stop()
         self.ledger.read_tables()
         self._loop.at(self._loop.now + 0.02 * self.hosts.pause_factor, self._keep_reading_tables)
 

@@ -92,6 +92,7 @@ def deterministic(
         patch(mock.patch.object(applier, "_BATCH_ENTRIES", _BATCH_ENTRIES))
         patch(mock.patch.object(accepting, "_clients", set[object]()))
         patch(mock.patch.object(accepting, "_waiting", dict[object, object]()))
+        patch(mock.patch.object(accepting, "_client_streams", set[object]()))
         patch(mock.patch.object(listening_socket, "_descriptors", list[int]))
         patch(mock.patch.object(membership, "EMPTY_SECONDS", 0.3))
         patch(mock.patch.object(find_cluster, "PAUSE_SECONDS", 0.025))

@@ -7,7 +7,7 @@ import pytest
 
 from harness.invariants import InvariantError
 from harness.server_simulator.cache import CLOCKS, simulate_cache
-from harness.server_simulator.cache_ledger import Key, Read
+from harness.server_simulator.cache_ledger import WRONG_CLOCK, Key, Leap, Read
 from rafthttp.features.cache import feature, pools, state
 from rafthttp.features.cache.namespace import Namespace
 from rafthttp.features.cache.state import CacheState
@@ -136,3 +136,15 @@ def test_the_ledger_lets_another_process_read_a_copy_that_is_behind():
         read("b", 20, "hit", is_stale=True),
     ]
     assert check(reads).misses == reads[1:2]
+
+
+@pytest.mark.parametrize(
+    "other_leap", [Leap(100, 30), Leap(200, 20)], ids=["before the write", "too short"]
+)
+def test_a_leap_excuses_only_earlier_keys_and_only_by_its_length(other_leap):
+    key = Key("key", 30, 0, acknowledged=1, log_time_ns=100)
+    seen = Counter()
+    with pytest.raises(InvariantError, match=r"^early:"):
+        key.on_read(read("b", 2, "miss"), seen, [other_leap])
+    key.on_read(read("b", 2, "miss"), seen, [Leap(200, 30)])
+    assert seen[WRONG_CLOCK] == 1

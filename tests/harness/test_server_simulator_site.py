@@ -10,6 +10,7 @@ from harness.mutants import MUTANTS
 from harness.mutants.detection import caught_by_site
 from harness.mutants.driver import pauses_count_as_silence
 from harness.mutants.mutant import ExpectedSite
+from harness.server_simulator.cache_ledger import WRONG_CLOCK
 from harness.server_simulator.overload import Numbers
 from harness.server_simulator.pools.worker import EXITS
 from harness.server_simulator.releases import Step
@@ -18,6 +19,7 @@ from harness.server_simulator.site.plan import OPERATIONS, POOL_STEPS, WORK, dra
 from harness.simulate import main
 from harness.simulator.faults import Faults
 from rafthttp import Node, OverloadedError
+from rafthttp.features.cache import clock
 from rafthttp.features.queues import consumer
 from rafthttp.member.copies.guard import CopyGuard
 from rafthttp.raft.errors import ReplicaFailedError
@@ -47,9 +49,28 @@ def test_seeds_combine_each_kind_of_work_with_each_operation():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [8, 250, 1000, 1083, 1156, 1177, 1504])
+@pytest.mark.parametrize("seed", [8, 250, 1000, 1083, 1156, 1176, 1177, 1504])
 def test_a_site_keeps_all_promises(seed):
     assert simulate_site(seed).acknowledged > 10
+
+
+@pytest.mark.slow
+def test_a_wrong_clock_may_end_keys_early_while_a_restore_has_one_voter():
+    plan = Plan(3, ("cache",), ("restore",), clock="ahead")
+    assert any(simulate_site(seed, plan).seen[WRONG_CLOCK] for seed in range(20))
+
+
+@pytest.mark.slow
+def test_keys_may_then_outlast_their_ttl_by_a_stop_of_all_members():
+    plan = Plan(3, ("cache",), ("restore", "outage"), clock="ahead")
+    assert simulate_site(2, plan).seen[WRONG_CLOCK]
+
+
+@pytest.mark.slow
+def test_a_wrong_clock_that_ends_keys_early_among_three_voters_is_found(monkeypatch):
+    monkeypatch.setattr(clock, "CLOCKS_MIN", 4)
+    with pytest.raises(InvariantError, match=r"^early:"):
+        simulate_site(0, Plan(3, ("cache",), ("snapshot",), clock="ahead"))
 
 
 @pytest.mark.slow

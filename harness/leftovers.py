@@ -34,6 +34,10 @@ _MULTIPROCESSING_SERVICES: Final = (
 )
 """In the commands of two processes that Python starts once, and has no public way to stop."""
 
+_IGNORED_THREADS: Final = ("Dummy-", "AnyIO worker thread")
+"""Python lists a thread that C code has started as a dummy, also after its end. AnyIO keeps idle
+threads for 10 s, in a pool that outlives the event loop and that no test can end."""
+
 _POLL_SECONDS: Final = 0.01
 
 
@@ -165,8 +169,9 @@ def _running_nodes() -> list[str]:
 
 
 def _running_threads() -> list[threading.Thread]:
-    # Python lists a thread that C code has started as a dummy, also after its end.
-    return [thread for thread in threading.enumerate() if not thread.name.startswith("Dummy-")]
+    return [
+        thread for thread in threading.enumerate() if not thread.name.startswith(_IGNORED_THREADS)
+    ]
 
 
 def _describe(leftover: object) -> str:

@@ -15,7 +15,7 @@ ROOT = Path(__file__).parents[1]
 
 SAMPLE = """
 import asyncio, subprocess, threading
-import pytest
+import anyio.to_thread, pytest
 from rafthttp import Node
 
 kept = []
@@ -38,6 +38,9 @@ def test_node():
 
 def test_tidy():
     subprocess.run(["true"], check=True)
+
+async def test_uses_the_pool_of_anyio():
+    await anyio.to_thread.run_sync(int)
 
 def test_fails():
     with open("attempts", "a") as attempts:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import httpx
+import pytest
 
 from harness.replay import written_keys
 from harness.servers.processes import ServeCluster, serve_cluster
@@ -20,6 +21,8 @@ def written(cluster: ServeCluster, key: str) -> bool:
     return answer.status_code == 204
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_no_acknowledged_write_is_lost_when_the_leader_is_killed(tmp_path: Path) -> None:
     with serve_cluster(tmp_path) as cluster:
         leader = cluster.start_all()

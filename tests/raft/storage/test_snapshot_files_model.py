@@ -9,9 +9,17 @@ from pathlib import Path
 import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
-from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
+from hypothesis.stateful import (
+    RuleBasedStateMachine,
+    initialize,
+    invariant,
+    precondition,
+    rule,
+    run_state_machine_as_test,
+)
 
 from harness.newest_snapshot import open_newest
+from harness.sizes import small_and_full
 from rafthttp.raft.errors import CorruptSnapshotError, StorageError
 from rafthttp.raft.storage.memory import MemorySnapshotStore
 from rafthttp.raft.storage.protocols import SnapshotMeta, SnapshotSink, SnapshotStore
@@ -153,5 +161,8 @@ class SnapshotMachine(RuleBasedStateMachine):
         shutil.rmtree(self.dir)
 
 
-SnapshotMachine.TestCase.settings = settings(max_examples=60, stateful_step_count=20, deadline=None)
-TestSnapshots = SnapshotMachine.TestCase
+@pytest.mark.hypothesis
+@pytest.mark.parametrize("examples", small_and_full(5, 60))
+def test_the_stores_behave_as_the_model(examples):
+    options = settings(max_examples=examples, stateful_step_count=20, deadline=None)
+    run_state_machine_as_test(SnapshotMachine, settings=options)

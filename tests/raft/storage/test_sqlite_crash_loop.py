@@ -217,7 +217,11 @@ def loop(data_dir: Path, kills: int, seed: int) -> dict[str, Any]:
 
 @pytest.mark.timeout(3000)
 @pytest.mark.parametrize(
-    ("kills", "seed"), [(40, 1), pytest.param(1000, 2, marks=pytest.mark.soak)]
+    ("kills", "seed"),
+    [
+        pytest.param(40, 1, marks=[pytest.mark.slow, pytest.mark.varying]),
+        pytest.param(1000, 2, marks=pytest.mark.soak),
+    ],
 )
 def test_nothing_acknowledged_is_lost_when_processes_are_killed_again_and_again(
     tmp_path: Path, kills: int, seed: int

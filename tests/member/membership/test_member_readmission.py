@@ -13,6 +13,7 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
 from socket import socket
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from starlette.applications import Starlette
@@ -37,6 +38,7 @@ from rafthttp import (
 from rafthttp.http.layer import Layer
 from rafthttp.http.membership import ChangeRequest
 from rafthttp.member.membership import member as membership
+from rafthttp.member.membership.own_removal import OwnRemoval
 from rafthttp.raft import FileSnapshotStore, LogPosition, Observer, Raft
 from rafthttp.raft.errors import CorruptLogError
 from rafthttp.raft.observer import RaftState
@@ -203,6 +205,7 @@ async def servers_in(directory: Path) -> AsyncGenerator[Servers]:
 
 
 @pytest.mark.slow
+@patch.object(OwnRemoval, "compare", lambda *_: None)  # as if no leader answered its question
 async def test_a_wiped_server_does_not_vote_for_one_that_was_removed_unnoticed(
     tmp_path: Path, may_join: asyncio.Event
 ) -> None:

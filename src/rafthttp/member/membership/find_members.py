@@ -13,7 +13,7 @@ from typing import Final
 
 from rafthttp.http.layer import Layer
 from rafthttp.member.membership.discovery import WARN_SECONDS, ask
-from rafthttp.member.membership.formation import Introduction, Stage
+from rafthttp.member.membership.formation import CommittedMembers, Introduction, Stage
 from rafthttp.member.membership.moves import Moves, find_moves
 from rafthttp.raft.errors import RaftError
 from rafthttp.raft.raft import Raft
@@ -46,6 +46,7 @@ class MemberFinder:
     Attributes:
         old_addresses: While no leader is known, which members have moved, and what to do; or empty.
         suspects_move: Set it to ask once although a leader is known.
+        on_committed: Gets the members that a leader names, while this node knows no leader.
     """
 
     def __init__(
@@ -63,6 +64,7 @@ class MemberFinder:
         self._takes_part = takes_part
         self.old_addresses = ""
         self.suspects_move = False
+        self.on_committed: Callable[[CommittedMembers], None] = lambda _: None
 
     async def run(self) -> None:
         """Ask once a second while that is needed, until the task is cancelled."""
@@ -94,6 +96,9 @@ class MemberFinder:
         async with asyncio.TaskGroup() as group:
             asked = {at: group.create_task(ask(self._layer, at)) for at in sorted(addresses)}
         answers = {at: task.result() for at, task in asked.items()}
+        for answer in answers.values():
+            if not isinstance(answer, str) and answer.committed and self._waits_for_leader():
+                self.on_committed(answer.committed)
         configuration = self._raft.get_configuration().configuration
         moves = find_moves(configuration, own, answers)
         self._use(configuration, moves)

@@ -79,6 +79,13 @@ class FirstConfiguration:
         )
 
 
+class CommittedMembers(NamedTuple):
+    """The index of a committed configuration, and the ids of its members."""
+
+    configuration_index: int
+    ids: tuple[ServerID, ...]
+
+
 @dataclass(frozen=True, slots=True)
 class Introduction:
     """What a server says of itself to other members.
@@ -91,6 +98,7 @@ class Introduction:
         members: The addresses it was started with, sorted.
         first: The first configuration of its cluster, if it knows one.
         has_application: Whether its node was given a state machine. Up to release 0.6, it is None.
+        committed: The members, if it leads and none is being changed. Release 0.7 sends none.
     """
 
     id: ServerID
@@ -100,6 +108,7 @@ class Introduction:
     members: tuple[ServerAddress, ...]
     first: FirstConfiguration | None = None
     has_application: bool | None = None
+    committed: CommittedMembers | None = None
 
     def pack(self) -> bytes:
         """Return it as JSON."""
@@ -123,6 +132,7 @@ class Introduction:
                 sorted_members(fields["members"]),
                 None if first is None else _first(first),
                 fields.get("has_application"),
+                _committed(fields.get("committed")),
             )
         except (KeyError, TypeError, AttributeError, RecursionError) as error:
             raise ValueError(f"not an introduction: {error!r}") from error
@@ -239,6 +249,15 @@ def _directory_id(text: str) -> str:
     if len(text) != _DIRECTORY_ID_LENGTH or not text.isalnum():
         raise ValueError(f"{text!r} is no directory id")
     return text
+
+
+def _committed(fields: Any) -> CommittedMembers | None:
+    if fields is None:
+        return None
+    index, ids = fields
+    if type(index) is not int or not isinstance(ids, list):
+        raise ValueError("the committed members are malformed")
+    return CommittedMembers(index, tuple(map(ServerID, ids)))
 
 
 def _first(fields: Mapping[str, Any]) -> FirstConfiguration:

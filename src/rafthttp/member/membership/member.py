@@ -11,6 +11,7 @@ import logging
 import uuid
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from typing import Final
 
 from rafthttp.http.layer import Layer
@@ -36,6 +37,7 @@ from rafthttp.member.membership.formation import (
 )
 from rafthttp.member.membership.join import end_join, join
 from rafthttp.member.membership.notes import Notes
+from rafthttp.member.membership.own_removal import OwnRemoval, committed_members
 from rafthttp.member.membership.twins import original_answers, twin_text
 from rafthttp.member.stores import Stores
 from rafthttp.raft.config import Config
@@ -111,6 +113,7 @@ class Membership:
         self._waits, self._changes, self._errors = Repeats(WARN_SECONDS), Repeats(), Repeats()
         self._finder: MemberFinder | None = None
         self._raft: Raft | None = None
+        self._removal: OwnRemoval
         self._layer: Layer
         self._transport: NetworkTransport
         self._tasks: Supervisor
@@ -171,8 +174,10 @@ class Membership:
         self._raft, self._layer, self._transport, self._timeout = raft, layer, transport, timeout
         self._tasks = tasks
         self.notes.write_through(raft)
+        self._removal = OwnRemoval(raft, self.notes, tasks, self._has_left_text)
         if layer.identity is not None:  # only members that sign can ask who another is
             self._finder = MemberFinder(raft, layer, transport, introduction, self.takes_part)
+            self._finder.on_committed = self._removal.compare
             tasks.keep("looks for the other members", self._finder.run, is_needed=False)
         latest = raft.get_configuration()
         known = latest.configuration.get(self._id)
@@ -188,7 +193,7 @@ class Membership:
         elif self.notes.pending:
             work = self._join((*self.notes.pending, *self._members))  # a stop interrupted it
         elif not self.is_member(latest):
-            _log.warning("%s", self._has_left_text)
+            self._removal.report()
             return
         elif self._has_moved(latest):
             work = self._join(self._members)
@@ -235,13 +240,14 @@ class Membership:
         elif has_answered_long and not self._dialled_by():
             stage = Stage.EMPTY
         notes = self.notes
-        return Introduction(
+        own = Introduction(
             self._id, self._address, notes.directory_id, stage, self._members, notes.first
         )
+        return replace(own, committed=committed_members(self._raft))
 
     def is_member(self, latest: LatestConfiguration) -> bool:
         """Return whether this node is a member, as far as it knows."""
-        return latest.configuration.get(self._id) is not None and not self.notes.has_left(latest)
+        return latest.configuration.get(self._id) is not None and not self.notes.is_removed(latest)
 
     @property
     def has_first_answers(self) -> bool:
@@ -295,7 +301,7 @@ class Membership:
     def _has_left_text(self) -> str:
         return (
             f"{self._id} left its cluster, or was removed. To add it again, stop it, move its data"
-            " directory aside, and start it as before"
+            " directory aside, and start it as before. Otherwise stop it for good"
         )
 
     def _dialled_by(self) -> frozenset[ServerAddress]:
@@ -480,6 +486,7 @@ class Membership:
             members = [self._transport.address_of(server) for server in servers]
             await layer.leave(self._id, members or [layer.address], timeout, force=force)
         await self.notes.leave(raft.get_configuration())
+        self._removal.report()
 
     async def _stop_joining(self) -> Sequence[ServerAddress]:
         """Stop asking to be added, and return the members that were asked.

@@ -9,13 +9,14 @@ from __future__ import annotations
 import logging
 import uuid
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import Any, Final
 
 import msgpack
 
 from rafthttp.member.membership.formation import FirstConfiguration
 from rafthttp.raft.errors import ShutdownError, StorageError
-from rafthttp.raft.offline.cluster_id import CLUSTER_ID
+from rafthttp.raft.offline.cluster_id import CLUSTER_ID, LEFT
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.status import LatestConfiguration
 from rafthttp.raft.storage.protocols import LogStore
@@ -32,12 +33,6 @@ FIRST_CONFIGURATION: Final = b"FirstConfiguration"
 DIRECTORY_ID: Final = b"DirectoryID"
 """Key: random text. If it has changed, other members know that this server lost its disk."""
 
-LEFT: Final = b"Left"
-"""Key: the index of the latest configuration that this node had when it left.
-
-The node may not have received its own removal. If it is added again, the configuration has a higher
-index. If it joins again, this key is deleted."""
-
 
 class Notes:
     """The notes of one node.
@@ -49,6 +44,7 @@ class Notes:
     Attributes:
         first: What the cluster was formed with, if this node knows it.
         pending: The members that this node was asking to add it.
+        removed_index: Its latest configuration when it learned in this run of its removal, or 0.
     """
 
     def __init__(self, server_id: ServerID, store: LogStore) -> None:
@@ -56,6 +52,7 @@ class Notes:
         self._store = store
         self._raft: Raft | None = None
         self._left_index = int(store.get(LEFT) or 0)
+        self.removed_index = 0
         packed = store.get(PENDING_JOIN)
         addresses: Any = [] if packed is None else msgpack.unpackb(packed)
         self.pending = [ServerAddress(str(address)) for address in addresses]
@@ -84,6 +81,21 @@ class Notes:
     def has_left(self, latest: LatestConfiguration) -> bool:
         """Return whether this node has left, and was not added again since, as far as it knows."""
         return 0 < latest.index <= self._left_index
+
+    def is_removed(self, latest: LatestConfiguration) -> bool:
+        """Return whether this node has left, or knows that another has had it removed."""
+        return self.has_left(latest) or 0 < latest.index <= self.removed_index
+
+    async def store_removal(self) -> None:
+        """Keep `removed_index` for the next start, which must continue no join.
+
+        A failure is only logged.
+        """
+        try:
+            with suppress(ShutdownError):  # as with `shutdown_on_remove`
+                await self._write({LEFT: b"%d" % self.removed_index, PENDING_JOIN: None})
+        except StorageError as error:
+            _log.warning("%s: could not note that it left: %s", self._id, error)
 
     async def set_cluster(self, cluster_id: str | None) -> None:
         """Store the id of the cluster, before this server answers its members.
@@ -119,23 +131,18 @@ class Notes:
         if cluster_id is not None:
             values[CLUSTER_ID] = cluster_id.encode()
         self.pending, self._left_index = [], 0
+        self.removed_index = 0
         await self._try(values, "that it joined")
 
     async def leave(self, latest: LatestConfiguration) -> None:
         """Remember that the cluster has removed this node. A failure is only logged.
 
-        If the log of this node contains the removal, no note is needed. With `shutdown_on_remove`,
-        the stores are closed by then.
+        The log may contain the removal, but does not show after a restart that it is committed.
         """
         self._left_index = latest.index
-        values: dict[bytes, bytes | None] = {}
-        if latest.configuration.get(self._id) is not None:
-            values[LEFT] = b"%d" % latest.index
-        if self.pending:  # the next start must not continue that join
-            values[PENDING_JOIN] = None
-            self.pending = []
-        if values:
-            await self._try(values, "that it left")
+        self.removed_index = latest.index
+        self.pending = []
+        await self.store_removal()
 
     async def _try(self, values: Mapping[bytes, bytes | None], what: str) -> None:
         """Store notes for the next start. The current run continues without them."""

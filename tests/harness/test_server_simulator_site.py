@@ -11,6 +11,7 @@ from harness.mutants.detection import caught_by_site
 from harness.mutants.driver import pauses_count_as_silence
 from harness.mutants.mutant import ExpectedSite
 from harness.server_simulator.cache_ledger import WRONG_CLOCK
+from harness.server_simulator.clock_limit import ClockLimit
 from harness.server_simulator.overload import Numbers
 from harness.server_simulator.pools.worker import EXITS
 from harness.server_simulator.releases import Step
@@ -61,9 +62,20 @@ def test_a_wrong_clock_may_end_keys_early_while_a_restore_has_one_voter():
 
 
 @pytest.mark.slow
-def test_keys_may_then_outlast_their_ttl_by_a_stop_of_all_members():
-    plan = Plan(3, ("cache",), ("restore", "outage"), clock="ahead")
-    assert simulate_site(2, plan).seen[WRONG_CLOCK]
+def test_keys_may_then_outlast_their_ttl_by_a_stop_of_all_members(monkeypatch):
+    plan = Plan(3, ("cache",), ("restore", "outage", "restore"), clock="ahead")
+    tried = []
+
+    def try_seeds():
+        for seed in range(2, 30):
+            tried.append(seed)
+            simulate_site(seed, plan)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(ClockLimit, "take_stopped_seconds", lambda _: 0)
+        with pytest.raises(InvariantError, match=r"^late:"):
+            try_seeds()
+    assert simulate_site(tried[-1], plan).seen[WRONG_CLOCK]
 
 
 @pytest.mark.slow

@@ -316,6 +316,22 @@ def test_a_browser_gets_the_page_of_a_django_site():
     assert output == "503 Sorry True\n" * 2
 
 
+LATE_MODULES = """
+import sys
+from rafthttp.node.web.failed_requests import watch_frameworks
+import flask
+watch_frameworks()
+del watch_frameworks
+sys.kept = list(sys.modules.values())  # so Python empties them one by one, blinker before ours
+"""
+
+
+@pytest.mark.slow
+def test_a_process_with_flask_exits_without_a_traceback():
+    done = subprocess.run([sys.executable, "-c", LATE_MODULES], capture_output=True, check=True)
+    assert done.stderr == b""
+
+
 async def test_a_probe_has_details_only_with_a_token(caplog):
     async with Node(Bank, id="private") as node:
         app = admin_app(node, token="right")

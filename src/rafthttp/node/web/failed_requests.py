@@ -129,7 +129,8 @@ def watch_frameworks() -> None:
         signals = sys.modules.get(module)
         # Flask before 2.3 has signals only with blinker.
         if signals is not None and vars(signals).get("signals_available", True):
-            signals.got_request_exception.connect(_note_error)
+            # The callback of a weak reference can fail with a traceback while Python exits.
+            signals.got_request_exception.connect(_note_error, weak=False)
 
 
 def _note_error(sender: object = None, **_: object) -> None:

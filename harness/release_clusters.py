@@ -25,7 +25,7 @@ from typing import Any, Final, Self, TypeVar
 import httpx
 
 from harness.pages.terminal import Server
-from harness.releases import ROOT, Library
+from harness.releases import ROOT, STATE_VERSIONS, Library
 from harness.servers.ports import free_ports
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import RaftHttpError
@@ -77,6 +77,7 @@ class Cluster(ABC):
         self.servers: dict[str, Server] = {}
         self.acknowledged: list[Any] = []
         self._started: list[Server] = []
+        self._began_with_todays_rules = False
         self._secret = new_secret()
         self._secret_file = directory / "secret"
         self._secret_file.touch(0o600)
@@ -145,6 +146,7 @@ class Cluster(ABC):
         """Start or restart these members, by default all, and wait until they are up to date."""
         members = members or tuple(self.members)
         if not self._started:
+            self._began_with_todays_rules = STATE_VERSIONS.get(library.name) == ClusterState.version
             environment = library.environment(self.directory, APPLICATIONS)
             library.run(environment, "forming", self.directory, *self.members)
         servers = [self.launch(library, member) for member in members]
@@ -293,7 +295,8 @@ class Cluster(ABC):
 
     def wait_for_upgrade(self) -> None:
         """Wait until today's rules are active. Each member takes a snapshot to show its format."""
-        wait_until(lambda: self.log_lines(_UPGRADED), "the activation of today's rules")
+        if not self._began_with_todays_rules:
+            wait_until(lambda: self.log_lines(_UPGRADED), "the activation of today's rules")
         wait_until(lambda: self.formats() == {3}, "the switch to format 3")
 
     def formats(self) -> set[int]:

@@ -33,7 +33,7 @@ from rafthttp.admin import admin_app
 _IMPORT: Final = re.compile(r"^ *from (rafthttp[\w.]*) import ([\w, ]+)", re.MULTILINE)
 _HOME: Final = re.compile(r"^## `(rafthttp[\w.]*)`", re.MULTILINE)
 """A heading of the page of public names."""
-_ADAPTER: Final = re.compile(r"\b(rafthttp\.contrib(?:\.[a-z]+)+)(?:\.([A-Z]\w+))?")
+_ADAPTER: Final = re.compile(r"\b(rafthttp\.contrib(?:\.[a-z_]+)+)(?:\.([A-Z]\w+))?")
 """Users name an adapter in their settings, or import it for its effect."""
 _PLUGIN: Final = re.compile(r"`(rafthttp[\w.]*)` has the pytest fixture \[`(\w+)`")
 _ERRORS: Final = "rafthttp.raft.errors"

@@ -56,6 +56,9 @@ NUMBERS: Final = {
 FORMATS: Final = {"0.2": 1, "0.3": 2, "0.6": 3, "0.7": 3}
 """The format that a cluster writes while it has a member of a release, by the release's number."""
 
+STATE_VERSIONS: Final = {"0.3": 5, "0.6": 9, "0.7": 12}
+"""The newest version of `ClusterState` that a release has, from 0.3 on."""
+
 RELEASES: Final = tuple(commit for commit in NUMBERS if commit != FIRST)
 """The commits with which today's code must share a cluster. `tests/release` runs with each."""
 

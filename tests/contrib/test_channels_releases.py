@@ -1,4 +1,4 @@
-"""Processes of release 0.6 and of today reach each other's sockets, on members of either."""
+"""Processes of a release and of today reach each other's sockets, on members of either."""
 
 import json
 import subprocess
@@ -7,7 +7,7 @@ from contextlib import contextmanager
 import pytest
 
 from harness.release_clusters import TypedCluster
-from harness.releases import FIRST_WITH_QUEUES, ROOT, Library, build
+from harness.releases import FIRST_WITH_BEAT, FIRST_WITH_QUEUES, ROOT, Library, build, name_of
 from harness.waiting import TIMEOUT_SECONDS
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
@@ -46,9 +46,11 @@ def start_peer(library, cluster):
         yield call
 
 
-def test_sockets_and_workers_of_both_releases_get_all_during_an_upgrade(tmp_path):
+@pytest.mark.parametrize("commit", [FIRST_WITH_QUEUES, FIRST_WITH_BEAT], ids=name_of)
+def test_sockets_and_workers_of_both_releases_get_all_during_an_upgrade(commit, tmp_path):
     (tmp_path / "peer.py").write_text(PEER)
-    earlier, today = build(FIRST_WITH_QUEUES), Library("today", ROOT / "src")
+    earlier = build(commit)
+    today = Library("today", ROOT / "src")
     with (
         TypedCluster(tmp_path, 1, module="theatre") as cluster,
         start_peer(earlier, cluster) as old,

@@ -10,6 +10,7 @@ from harness.hosts.local_reads import WSGI, Watch, check_no_lease, figures, runn
 from harness.hosts.servers import TODAY
 from harness.release_clusters import DIFFERS
 from harness.releases import (
+    FIRST_WITH_BEAT,
     FIRST_WITH_QUEUES,
     LAST_WITH_FORMAT_2,
     LAST_WITHOUT_QUEUES,
@@ -71,8 +72,9 @@ def test_no_host_has_a_lease_until_the_last_member_is_upgraded(commit, tmp_path)
             assert DIFFERS not in host.output()
 
 
-def test_the_tables_answer_with_fresh_values_throughout_an_upgrade_from_0_6(tmp_path):
-    release = build(FIRST_WITH_QUEUES)
+@pytest.mark.parametrize("commit", [FIRST_WITH_QUEUES, FIRST_WITH_BEAT], ids=name_of)
+def test_the_tables_answer_with_fresh_values_throughout_an_upgrade(commit, tmp_path):
+    release = build(commit)
     server = replace(gunicorn(app=WSGI, workers=1), library=release)
     first, second, last = hosts = Hosts(tmp_path, server)
     old_script = running(first, "local_script.py", "django", PYTHONPATH=str(release.source))
@@ -87,9 +89,9 @@ def test_the_tables_answer_with_fresh_values_throughout_an_upgrade_from_0_6(tmp_
             hosts.lead(leader)
             Watch(second, first).check_hits()
             for library, script in scripts:
-                if library == script.host.server.library:
+                if library == script.host.server.library or commit != FIRST_WITH_QUEUES:
                     script.check_hits()
-                else:  # the table has another layout, so the script asks the member
+                else:  # the table of 0.6 has another layout, so the script asks the member
                     Watch(script.host, script.writer).check_hits()
                     script.change()
                     script.change()

@@ -6,6 +6,7 @@ import random
 import pytest
 
 from harness.releases import (
+    FIRST_WITH_BEAT,
     FIRST_WITH_QUEUES,
     LAST_WITH_FORMAT_1,
     LAST_WITH_FORMAT_2,
@@ -64,6 +65,17 @@ def test_both_versions_have_the_same_checksums_in_format_3(today, run):
     assert len(mixed) > len(old)
     assert mixed[: len(old)] == old
     assert run(release, "replay") == mixed
+
+
+def test_0_7_replays_all_that_todays_code_writes_with_the_same_checksums(today, run):
+    release = build(FIRST_WITH_BEAT)
+    run(release, "activate")
+    old = run(release, "enqueue")
+    run(today, "activate")
+    upgraded = run(today, "enqueue")
+    assert len(upgraded) > len(old)
+    assert upgraded[: len(old)] == old
+    assert run(release, "replay") == upgraded
 
 
 def test_tasks_keep_the_checksums_of_0_6_until_the_activation(today, run):

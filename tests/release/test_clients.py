@@ -10,6 +10,7 @@ import pytest
 
 from harness.release_clusters import KeyValueCluster, TypedCluster
 from harness.releases import (
+    FIRST_WITH_BEAT,
     FIRST_WITH_QUEUES,
     LAST_WITH_FORMAT_1,
     LAST_WITH_FORMAT_2,
@@ -45,7 +46,9 @@ def test_clients_and_members_of_both_versions_work_together(release, today, tmp_
         assert fences == sorted(set(fences))
 
 
-@pytest.mark.parametrize("commit", [LAST_WITH_FORMAT_2, FIRST_WITH_QUEUES], ids=name_of)
+@pytest.mark.parametrize(
+    "commit", [LAST_WITH_FORMAT_2, FIRST_WITH_QUEUES, FIRST_WITH_BEAT], ids=name_of
+)
 def test_clients_and_members_of_both_versions_share_the_cache(commit, today, tmp_path):
     release = build(commit)
     with TypedCluster(tmp_path, 1, "theatre") as cluster:

@@ -11,6 +11,7 @@ import pytest
 from harness.name_surface import lacking
 from harness.release_clusters import KeyValueCluster
 from harness.releases import (
+    FIRST_WITH_BEAT,
     FIRST_WITH_QUEUES,
     LAST_WITH_FORMAT_1,
     LAST_WITH_FORMAT_2,
@@ -130,6 +131,20 @@ def test_the_surface_has_tasks_broadcasts_and_local_reads(surface):
         "rafthttp queue revive --message",
     }
     assert ["local_reads", "KEYWORD_ONLY", False] in facts["rafthttp.cache.Cache.namespace"]
+
+
+def test_the_surface_has_beat_holds_and_the_worker(surface):
+    release = build(FIRST_WITH_BEAT)
+    assert surface(release, release).keys() >= {
+        "rafthttp.contrib.celery.Scheduler.tick",
+        "rafthttp.contrib.celery.SchedulerMixin",
+        "rafthttp.contrib.celery.Transport",
+        "rafthttp.contrib.flask_caching.Cache",
+        "rafthttp member --advertise",
+        "rafthttp release hold --data-dir",
+        "rafthttp reload",
+        "rafthttp worker",
+    }
 
 
 def test_each_kind_of_incompatible_change_is_found(surface, tmp_path):

@@ -1,6 +1,6 @@
-"""Running processes of release 0.6 start today's member after pip has replaced their files.
+"""Running processes of a release start today's member after pip has replaced their files.
 
-They name the member's module and its pages as 0.6 did, and can import no module of 0.6 any more.
+They name the member's module and its pages as the release did, and can import none of its modules.
 """
 
 import os
@@ -11,7 +11,7 @@ from dataclasses import replace
 import pytest
 
 from harness.hosts import Hosts, gunicorn, supervised, uvicorn
-from harness.releases import FIRST_WITH_QUEUES, Library, build
+from harness.releases import FIRST_WITH_BEAT, FIRST_WITH_QUEUES, Library, build, name_of
 from harness.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
@@ -26,19 +26,25 @@ SERVERS = {
 }
 
 NODE = "node = Node(Ledger)"
-# Release 0.6 has no package `rafthttp.host`.
 LOG_THE_LIBRARY = """
-import sys
-library = "today" if "rafthttp.host" in sys.modules else "0.6"
+import rafthttp
+library = getattr(rafthttp, "LIBRARY", "today")
 logging.warning("process %d has the library of %s", os.getpid(), library)
 """
 
 
+@pytest.fixture(params=[FIRST_WITH_QUEUES, FIRST_WITH_BEAT], ids=name_of)
+def release(request):
+    return build(request.param)
+
+
 @pytest.fixture(params=SERVERS)
-def host(request, today, tmp_path):
-    """A host with one write, whose processes are of 0.6 and whose files are today's."""
+def host(request, release, today, tmp_path):
+    """A host with one write, whose processes are of a release and whose files are today's."""
     installation = tmp_path / "site-packages"
-    shutil.copytree(build(FIRST_WITH_QUEUES).source, installation)
+    shutil.copytree(release.source, installation)
+    with (installation / "rafthttp/__init__.py").open("a") as module:
+        module.write(f"LIBRARY = {release.name!r}\n")
     server = replace(SERVERS[request.param], library=Library("installed", installation))
     with Hosts(tmp_path, server, size=1, starts=False) as (host,):
         (host.code / "manage.py").unlink()
@@ -47,7 +53,7 @@ def host(request, today, tmp_path):
         host.wait_ready()
         host.wait_for_workers()
         host.write("before")
-        assert has_library(host, host.member(), "0.6")
+        assert has_library(host, host.member(), release.name)
         shutil.rmtree(installation)
         # As with pip, the files get the time of their installation.
         shutil.copytree(today.source, installation, copy_function=shutil.copy)

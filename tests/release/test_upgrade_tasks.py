@@ -1,4 +1,4 @@
-"""Waiting tasks, Celery's results and the cache with local reads outlast an upgrade from 0.6.
+"""Waiting tasks, Celery's results and the cache with local reads outlast an upgrade.
 
 Members run `applications/post_office.py`. `applications/celery_client.py` checks Celery's work.
 """
@@ -10,7 +10,7 @@ import shutil
 import pytest
 
 from harness.release_clusters import TypedCluster
-from harness.releases import FIRST_WITH_QUEUES, build
+from harness.releases import FIRST_WITH_BEAT, FIRST_WITH_QUEUES, build, name_of
 from harness.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.timeout(600)]
@@ -85,8 +85,9 @@ def check_filled(office, today, member):
     office.check_copies()
 
 
-def test_a_log_a_snapshot_and_a_backup_of_the_release_open_whole(today, tmp_path):
-    release = build(FIRST_WITH_QUEUES)
+@pytest.mark.parametrize("commit", [FIRST_WITH_QUEUES, FIRST_WITH_BEAT], ids=name_of)
+def test_a_log_a_snapshot_and_a_backup_of_the_release_open_whole(commit, today, tmp_path):
+    release = build(commit)
     with PostOffice(tmp_path, 1) as office:
         (member,) = office.members
         data_dir = office.data_dir(member)
@@ -114,8 +115,11 @@ def test_a_log_a_snapshot_and_a_backup_of_the_release_open_whole(today, tmp_path
             shutil.rmtree(data_dir)
 
 
-def test_each_version_finishes_the_work_of_the_other_during_a_rolling_upgrade(today, tmp_path):
-    release = build(FIRST_WITH_QUEUES)
+@pytest.mark.parametrize("commit", [FIRST_WITH_QUEUES, FIRST_WITH_BEAT], ids=name_of)
+def test_each_version_finishes_the_work_of_the_other_during_a_rolling_upgrade(
+    commit, today, tmp_path
+):
+    release = build(commit)
     with PostOffice(tmp_path, 3) as office:
         first, second, last = office.members
 

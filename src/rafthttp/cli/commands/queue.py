@@ -28,14 +28,12 @@ from rafthttp.features.queues.records import Peeked
 from rafthttp.features.queues.terminal import queue_table
 from rafthttp.features.text import duration_text, size_text, table
 from rafthttp.raft.support.inputs import parse_file_path
+from rafthttp.state.sessions.attempts import NoAccessError
 
 _COLUMNS: Final = ("message", "state", "priority", "attempts", "losses", "age", "size", "error")
 _CUT_OFF: Final = (
     "a member of release 0.6 sends only the first 200 bytes of a body. Upgrade all members to see"
     " the rest"
-)
-_ADVICE_TO_CLIENTS: Final = (
-    "make one with `rafthttp secret --client`, and set RAFTHTTP_CLIENT_KEY_FILE"
 )
 
 
@@ -244,5 +242,7 @@ def _client(options: Namespace) -> Generator[Client]:
             raise CommandFailedError(
                 f"{error}. See `rafthttp status`", ExitCode.NOT_HEALTHY
             ) from None
-        advice = "give the members' secret with --secret-file FILE"
-        raise CommandFailedError(str(error).replace(_ADVICE_TO_CLIENTS, advice)) from None
+        if isinstance(error, NoAccessError):
+            text = f"{error}. For this command, give the members' secret with --secret-file FILE"
+            raise CommandFailedError(text) from None
+        raise CommandFailedError(str(error)) from None

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import logging
-import math
-import time
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from typing import Any, Final
@@ -14,6 +12,7 @@ from rafthttp.contrib.clients import AdapterCluster
 from rafthttp.features.locks.lock import Lock
 from rafthttp.features.queues import calls
 from rafthttp.raft.errors import ConfigError, LockLostError, RaftError, TimedOutError
+from rafthttp.raft.support.bounded_log import BoundedLog
 
 _log: Final = logging.getLogger("rafthttp.contrib.celery")
 
@@ -25,9 +24,6 @@ TICK_SECONDS_MAX: Final = 5.0
 
 RETRY_SECONDS: Final = 2.0
 """Beat tries again this long after the cluster or database has failed or refused a call."""
-
-_REMINDER_SECONDS: Final = 60.0
-"""The warning about an outage is repeated at this interval."""
 
 
 class BeatLock:
@@ -61,7 +57,7 @@ class BeatLock:
         self._lock_block = ExitStack()
         self._is_in_tick = False
         self._is_standing_by = False
-        self._remind_at = -math.inf
+        self._bounded_log = BoundedLog(_log, lines_max=1)
 
     @property
     def is_held(self) -> bool:
@@ -77,9 +73,7 @@ class BeatLock:
                 self._wait_for_lock()
             return min(tick(), TICK_SECONDS_MAX) if self.is_held else 0
         except RaftError as error:
-            if (now := time.monotonic()) >= self._remind_at:
-                self._remind_at = now + _REMINDER_SECONDS
-                _log.warning("beat sends nothing, and waits for the cluster: %s", error)
+            self._bounded_log.warning("beat sends nothing, and waits for the cluster: %s", error)
             return RETRY_SECONDS
         finally:
             self._is_in_tick = False

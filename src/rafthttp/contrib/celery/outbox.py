@@ -11,6 +11,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
+from rafthttp.raft.support.bounded_log import BoundedLog
 from rafthttp.state.sessions.attempts import NoAccessError
 from rafthttp.state.sessions.patience import patiently
 
@@ -18,8 +19,6 @@ _log: Final = logging.getLogger("rafthttp.contrib.celery")
 
 _STALL_SECONDS: Final = 0.25
 """A call takes milliseconds while the cluster has a leader."""
-_REMINDER_SECONDS: Final = 60.0
-"""A refused key fails every call, so it is logged at this interval."""
 
 
 class _OutboxCall(NamedTuple):
@@ -46,7 +45,7 @@ class Outbox:
         """The first of `_calls` began at this time, by `time.monotonic`."""
         self._failed_at = -math.inf
         """A request to the cluster last failed at this time."""
-        self._remind_at = -math.inf
+        self._bounded_log = BoundedLog(_log, lines_max=1, level=logging.ERROR)
         self._has_thread = False
         self._exit = threading.Event()
         """This is set when the process exits, so that the remaining calls are given up."""
@@ -133,9 +132,8 @@ class Outbox:
     def _log_failure(self, error: BaseException) -> None:
         if not any(isinstance(cause, NoAccessError) for cause in (error, error.__cause__)):
             _log.error("the worker could not send %s", self._subject, exc_info=error)
-        elif (now := time.monotonic()) >= self._remind_at:
-            self._remind_at = now + _REMINDER_SECONDS
-            _log.error("the worker could not send %s: %s", self._subject, error)
+        else:  # a refused key fails every call
+            self._bounded_log.warning("the worker could not send %s: %s", self._subject, error)
 
     def _run_calls(self) -> None:
         """Make the waiting calls in order, through any outage, and log those that fail."""

@@ -22,11 +22,22 @@ class BoundedLog:
     Args:
         logger: Where the lines go.
         clock: Returns the time in seconds.
+        lines_max: So many lines of each kind are logged in a period.
+        level: The lines have this level.
     """
 
-    def __init__(self, logger: logging.Logger, clock: Callable[[], float] = time.monotonic) -> None:
+    def __init__(
+        self,
+        logger: logging.Logger,
+        clock: Callable[[], float] = time.monotonic,
+        *,
+        lines_max: int = LINES_MAX,
+        level: int = logging.WARNING,
+    ) -> None:
         self._logger = logger
         self._clock = clock
+        self._lines_max = lines_max
+        self._level = level
         # By message, when its period began and how often it was logged since. The program has a
         # few messages, so this has a few entries.
         self._periods: dict[str, tuple[float, int]] = {}
@@ -45,9 +56,9 @@ class BoundedLog:
             began, lines = now, 0
         lines += 1
         self._periods[message] = began, lines
-        if lines > LINES_MAX:
+        if lines > self._lines_max:
             return
-        if lines == LINES_MAX:
+        if lines == self._lines_max:
             left = began + PERIOD_SECONDS - now
             message += f" (More warnings of this kind are left out for {left:.0f} s.)"
-        self._logger.warning(message, *args, exc_info=exc_info, stacklevel=2)
+        self._logger.log(self._level, message, *args, exc_info=exc_info, stacklevel=2)

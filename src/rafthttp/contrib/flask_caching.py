@@ -25,7 +25,7 @@ class Cache(cachelib.Cache, BaseCache):
     """The cache of a Flask application, kept by the members of a cluster.
 
         CACHE_TYPE = "rafthttp.contrib.flask_caching.Cache"
-        CACHE_REDIS_URL = "rafthttp://127.0.0.1:8101"
+        CACHE_REDIS_URL = "rafthttp://127.0.0.1:8100"
 
     It also reads `SECRET_KEY`, `SECRET_KEY_FALLBACKS`, `CACHE_KEY_PREFIX` and
     `CACHE_DEFAULT_TIMEOUT`. `CACHE_OPTIONS` takes precedence, and may have every argument of

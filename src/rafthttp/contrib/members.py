@@ -37,8 +37,8 @@ Members: TypeAlias = "Node[Any] | Sequence[str]"
 
 _NO_MEMBERS: Final = (
     "there are no members: the settings name no address, this process has created no Node, and"
-    " RAFTHTTP_MEMBERS is not set. Run `rafthttp member --listen 127.0.0.1:8101`, and put its URL,"
-    " rafthttp://127.0.0.1:8101, into the settings. Or write `node = Node()` at the top of a module"
+    " RAFTHTTP_MEMBERS is not set. Run `rafthttp member --listen 127.0.0.1:8100`, and put its URL,"
+    " rafthttp://127.0.0.1:8100, into the settings. Or write `node = Node()` at the top of a module"
     " that this program imports, and serve `node.wsgi(app)` or `node.mount(app)`. Or list the"
     " members in RAFTHTTP_MEMBERS"
 )

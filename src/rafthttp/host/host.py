@@ -116,7 +116,7 @@ class Host:
         self._seen_marks: dict[Place, Mark] = {}
         """A worker keeps to these, as a mark goes with a directory that is moved for a restore."""
         self._follows_log: tuple[int, Process] | None = None
-        """The generation of the worker, and the process id of the member whose lines it logs."""
+        """The generation of the worker, and the member process whose lines it logs."""
         self.fixed_role: Decision | None = None
         self.private_place: Place | None = None
         self.run_on_thread: Callable[[str | None], None] = lambda _: None

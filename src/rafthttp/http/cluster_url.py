@@ -55,7 +55,7 @@ def parse_location(location: str | Sequence[str] | None) -> Location:
     if re.search(r"(?i)\b(rediss?|valkeys?|sentinel|unix)(\+\w+)?://", str(location)):
         raise ConfigError(
             "the URL is still that of Redis. Write the one that `rafthttp member` prints, such as"
-            " rafthttp://127.0.0.1:8101"
+            " rafthttp://127.0.0.1:8100"
         )
     entries = split_list(location or (), "members")
     uncommented = ";".join(entries)

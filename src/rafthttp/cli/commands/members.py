@@ -14,9 +14,7 @@ from rafthttp.cli.asking import (
     add_request_options,
     administer,
 )
-from rafthttp.cli.options import (
-    DEFAULT_URL,
-)
+from rafthttp.cli.options import DEFAULT_URL
 from rafthttp.cli.output import CommandFailedError, ExitCode, out
 from rafthttp.cli.parser import Parser
 from rafthttp.cli.targets import read_only_target

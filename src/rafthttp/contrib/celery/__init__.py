@@ -1,8 +1,8 @@
 """Celery's broker and result back end for `rafthttp://`.
 
     broker_transport = "rafthttp.contrib.celery:Transport"
-    broker_url = "rafthttp://127.0.0.1:8101"
-    result_backend = "rafthttp://127.0.0.1:8101"
+    broker_url = "rafthttp://127.0.0.1:8100"
+    result_backend = "rafthttp://127.0.0.1:8100"
 
 kombu has no entry point for transports, so it needs the first setting, or an import of this
 package. A worker loads its transport before it sends `worker_init`, so both have the same effect.

@@ -9,7 +9,7 @@ from rafthttp.http.cluster_url import parse_location
 from rafthttp.raft.errors import ConfigError
 
 _REDIS_PORT: Final = "6379"
-_REMEDY: Final = 'Write the URL that `rafthttp member` prints, as in ["rafthttp://127.0.0.1:8101"]'
+_REMEDY: Final = 'Write the URL that `rafthttp member` prints, as in ["rafthttp://127.0.0.1:8100"]'
 
 
 class Hosts(NamedTuple):

@@ -13,7 +13,7 @@ from typing import Final
 
 from rafthttp.raft.types import Index, Log
 
-# Enough for a follower that lags by a second at full speed. An idle server then uses below 60 MiB.
+# Enough for a follower that lags by a second at full speed.
 RETAINED_BYTES_MAX: Final = 16 << 20
 # For entries that a slow state machine has not applied, each as a record and as a `Log`. Enough for
 # more than a second at full speed, and little compared with `Config.pending_bytes_max`.

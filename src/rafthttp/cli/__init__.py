@@ -5,8 +5,10 @@ Every error is printed as one line on stderr, and the exit code is then not 0.
 
 from __future__ import annotations
 
+import os
 import signal
 import sys
+from argparse import Namespace
 from typing import Final
 
 from rafthttp import RaftHttpError
@@ -72,12 +74,16 @@ def _run(name: str, arguments: list[str]) -> int:
             from rafthttp.cli.deprecated.serve import serve_again
 
             return serve_again(options)
-        return options.run(options) or ExitCode.DONE
+        return _run_command(options)
     words = arguments[1:] if arguments[:1] == ["--"] else arguments
     if not words:
         parser.print_help()
         return ExitCode.USAGE
     if words[0].startswith("-"):
+        flag = words[0].partition("=")[0]
+        command = next((word for word in words if word in words_below(name)), None)
+        if command is not None and flag not in ("-h", "--help", "--version"):
+            parser.error(f"write {flag} after the command {command}")
         if not getattr(parser.read(words[:1]), "version", False):
             parser.error("a command is required")
         _print_version()
@@ -86,6 +92,23 @@ def _run(name: str, arguments: list[str]) -> int:
     if words[0] not in words_below(name) and below not in _OLD_COMMANDS:
         parser.refuse_unknown("command", words[0], words_below(name))
     return _run(below, words[1:])
+
+
+def _run_command(options: Namespace) -> int:
+    """Run a command. If nothing listens at the default address, name `--url`."""
+    try:
+        return options.run(options) or ExitCode.DONE
+    except RaftHttpError as error:
+        has_url = "--url" in options.typed_flags or os.environ.get("RAFTHTTP_URL")
+        if "url" not in options or has_url or "connection refused" not in str(error):
+            raise
+        # A client advises to start a member there, but the user's may run at another address.
+        reason = str(error).partition(". Start it")[0]
+        raise CommandFailedError(
+            f"{reason}. If your member is not at the default address, give its URL with --url or"
+            " RAFTHTTP_URL",
+            error.code if isinstance(error, CommandFailedError) else ExitCode.FAILED,
+        ) from None
 
 
 def _is_old(name: str, arguments: list[str]) -> bool:

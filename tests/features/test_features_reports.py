@@ -4,6 +4,7 @@ import json
 
 import msgspec
 
+from harness.pages import assert_shows, block
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.features.jobs.feature import lock_names
 from rafthttp.features.jobs.report import summarize_jobs
@@ -103,3 +104,9 @@ def test_the_sender_of_a_beat_is_named_without_a_waiter_and_behind_longer_waits(
         ["celery/beat:shop", "alone"],
         ["celery/eu/beat:shop", "first"],
     ]
+
+
+def test_the_guide_for_beat_shows_the_table_of_senders():
+    state = state_with(("celery/beat:shop", "client-4242@web1", 200))
+    lines = describe(msgspec.to_builtins(summarize(state, [], NOW)[1]))
+    assert_shows(block("docs/how-to/building/run-celery-beat.md", "sender"), "\n".join(lines))

@@ -154,7 +154,7 @@ class NodeParts:
 
     def allows_stale_read(self) -> bool:
         """See `Serving.allows_stale_read`."""
-        if not self.membership.takes_part() and (obstacle := self.membership.obstacle):
+        if not self.membership.has_readable_copy() and (obstacle := self.membership.obstacle):
             raise ShutdownError(obstacle)
         return reads_of(self.raft).allows_stale_read()
 

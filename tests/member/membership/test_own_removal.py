@@ -37,11 +37,28 @@ async def test_a_removed_member_says_so_once_in_each_run(how, leads, tmp_path, m
 
         await nodes.stop(number)
         node = await nodes.start(number)
+        await until(lambda: reports(caplog) > 1)
         assert (reports(caplog), campaigns(node), node.is_member) == (2, False, False)
 
         await nodes.running[1 - number].raft.add_voter(node.id, node.address)
         await until(lambda: campaigns(node) and node.is_member, "a member again")
         assert reports(caplog) == 2
+
+
+async def test_a_follower_that_was_removed_answers_stale_reads_and_has_not_left(
+    tmp_path, monkeypatch, caplog
+):
+    monkeypatch.setattr(find_members, "_PAUSE_SECONDS", 0.05)
+    async with TypedNodes(tmp_path, Empty, 2) as nodes:
+        number = 1 - nodes.leader
+        node = nodes.running[number]
+        await node.cache.set("key", "value")
+        assert await node.cache.get("key", stale=True) == "value"
+        await nodes.running[nodes.leader].raft.remove_server(node.id)
+        await until(lambda: reports(caplog))
+        assert await node.cache.get("key", stale=True) == "value"
+        await nodes.stop(number)
+        assert not (await nodes.start(number)).has_left
 
 
 async def test_only_a_newer_configuration_without_the_member_shows_its_removal(tmp_path):

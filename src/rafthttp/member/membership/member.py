@@ -293,9 +293,14 @@ class Membership:
     def takes_part(self) -> bool:
         """Return whether this node is a member with the cluster's state, as far as it knows."""
         assert self._raft is not None, "`start` comes first"
+        return self.has_readable_copy() and self.is_member(self._raft.get_configuration())
+
+    def has_readable_copy(self) -> bool:
+        """Return whether this node takes part, or has only heard from a leader of its removal."""
+        assert self._raft is not None, "`start` comes first"
         latest = self._raft.get_configuration()
-        is_kept_out = self.is_restoring or self._twin_text
-        return self.has_state and not is_kept_out and self.is_member(latest)
+        is_kept_out = self.is_restoring or self._twin_text or self.notes.has_left(latest)
+        return self.has_state and not is_kept_out and latest.configuration.get(self._id) is not None
 
     @property
     def _has_left_text(self) -> str:

@@ -46,7 +46,7 @@ class OwnRemoval:
         self._tasks = tasks
         self._text = text
         self._reported_at: Index | None = None
-        call_when_removed(raft, self._note)
+        call_when_removed(raft, self._note_and_store)
 
     def compare(self, members: CommittedMembers) -> None:
         """Note the removal, if a leader has committed a newer configuration without this node."""
@@ -67,4 +67,8 @@ class OwnRemoval:
     def _note(self) -> None:
         self._notes.removed_index = self._raft.get_configuration().index
         self.report()
+
+    def _note_and_store(self) -> None:
+        """Keep a leader's removal for its next start. A follower then asks the leader again."""
+        self._note()
         self._tasks.start("notes its removal", self._notes.store_removal())

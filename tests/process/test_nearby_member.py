@@ -3,10 +3,12 @@
 import asyncio
 import os
 import signal
+import socket
 import subprocess
 import sys
 from contextlib import contextmanager
 
+import httpx
 import psutil
 import pytest
 import trustme
@@ -32,6 +34,20 @@ async def consume(scope, receive, send):
     print(node.process.role, await node.cache.incr("mails"))
 
 asyncio.run(node.mount(consume)({"type": "channel", "channel": "mails"}, None, None))
+"""
+
+COUNT = """
+import os
+from rafthttp import Client
+from rafthttp.contrib.clients import cluster_for
+
+def count():
+    return cluster_for(os.environ["RAFTHTTP_ADDRESS"]).blocking.incr("visits")
+
+def view(environ, start_response):
+    start_response("200 OK", [])
+    with Client("rafthttp://" + os.environ["RAFTHTTP_ADDRESS"]) as client:
+        return [b"%d" % client.cache.incr("visits")]
 """
 
 
@@ -182,6 +198,41 @@ def test_a_member_that_only_names_the_address_is_used_while_it_is_the_one_there(
     with Client([address]) as by_http:
         assert by_http.cache.namespace("pages").get("key") == "new"
     wait_until(lambda: open_pages(early).get("key") == "new", "the change of members", 60)
+
+
+@pytest.fixture
+def counting_site(start, tmp_path, monkeypatch):
+    (address,) = make_addresses(1)
+    monkeypatch.setenv("RAFTHTTP_ADDRESS", address)
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "visits.py").write_text(COUNT)
+    (tmp_path / "shop.py").write_text(
+        "import rafthttp, visits\n"
+        "node = rafthttp.Node(data_dir='data')\n"
+        "application = node.wsgi(visits.view)\n"
+    )
+    return address
+
+
+def test_a_members_own_scripts_need_no_web_server(start, counting_site, monkeypatch):
+    script = [sys.executable, "-c", "import visits; print(visits.count())"]
+    member = [sys.executable, "-m", "rafthttp", "member", "shop:node", "--"]
+    assert subprocess.check_output([*member, *script], timeout=60) == b"1\n"
+    start(None, "data", "shop:node")
+    monkeypatch.setenv("RAFTHTTP_DATA_DIR", "data")
+    assert subprocess.check_output(script, timeout=60) == b"2\n"
+
+
+def test_a_sole_sync_worker_need_not_answer_its_own_question(start, counting_site):
+    start(None, "data", "shop:node")
+    host, port = counting_site.split(":")
+    with socket.create_server((host, int(port))) as listener:
+        command = [sys.executable, "-m", "gunicorn", "--bind", f"fd://{listener.fileno()}", "shop"]
+        server = subprocess.Popen(command, pass_fds=[listener.fileno()])
+    try:
+        assert httpx.get(f"http://{counting_site}/", timeout=60, trust_env=False).text == "1"
+    finally:
+        stop(server)
 
 
 async def test_clients_without_the_tls_of_the_members_work_and_warn_once(start, tmp_path, caplog):

@@ -4,7 +4,8 @@ The member must run as the same user, and accept the client's key when it is fou
 skips TLS and `authorize=`. While there is no such member, the client uses HTTP.
 
 A member behind a web server only names its address, which another process may serve. So the client
-asks by HTTP who is there.
+asks by HTTP who is there. If nobody answers, only a process that belongs to that member uses it: it
+may run before the web server, or be the very worker that would have to answer.
 """
 
 from __future__ import annotations
@@ -22,12 +23,14 @@ from weakref import WeakSet
 from rafthttp.client.connection import Frame
 from rafthttp.client.local_addresses import LocalAddresses
 from rafthttp.client.local_socket import LocalSocket
-from rafthttp.client.mismatches import examine_address
+from rafthttp.client.mismatches import Finding, examine_address
 from rafthttp.client.order import NoMemberError
 from rafthttp.client.pool import Pool
 from rafthttp.client.remote import Access
 from rafthttp.host.greeting import connect_feature
+from rafthttp.host.place.origin import all_nodes
 from rafthttp.host.place.place import Place
+from rafthttp.host.place.processes import supervisor
 from rafthttp.host.place.signposts import (
     Signpost,
     connect_to_signpost,
@@ -36,8 +39,9 @@ from rafthttp.host.place.signposts import (
 )
 from rafthttp.host.protocol.client_frames import ClientHello
 from rafthttp.http.validation import split_address
-from rafthttp.raft.errors import ForwardError, Outcome
+from rafthttp.raft.errors import ConfigError, ForwardError, Outcome
 from rafthttp.raft.support.frames import receive_frame
+from rafthttp.raft.support.inputs import parse_file_path
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import ServerAddress
 
@@ -46,6 +50,9 @@ _ABSENT_SECONDS: Final = 1.0
 
 _RECHECK_SECONDS: Final = 30.0
 """Between two checks that no other member has taken a web server's address. Each is a request."""
+
+_OWN_SECONDS: Final = 0.5
+"""A process waits this long for an answer at the address of its own member."""
 
 _NOT_FOUND: Final = "no local socket of a listed member was found"
 
@@ -127,18 +134,20 @@ class NearbyMember:
         try:
             async with asyncio.timeout(seconds), self._searching:
                 if self._signpost is None and not self.is_absent:
-                    await self._search_addresses()
+                    await self._search_addresses(seconds)
         except TimeoutError as error:
             text = f"no answer within {seconds:.3g} s"
             raise ForwardError(text, outcome=Outcome.DEFINITE) from error
         if self._signpost is None:
             raise NoMemberError(_NOT_FOUND, outcome=Outcome.DEFINITE)
 
-    async def _search_addresses(self) -> None:
+    async def _search_addresses(self, seconds: float) -> None:
         for address in self._addresses:
             for host in self._local_addresses.list_hosts(address):
                 signpost = await self._read_signpost(address, host)
-                if signpost and self._fits_key(signpost) and await self._is_at(address, signpost):
+                if signpost is None or not self._fits_key(signpost):
+                    continue
+                if await self._is_at(address, signpost, seconds):
                     self._signpost = signpost
                     self.address = address
                     if signpost.http_run_id is not None:
@@ -156,15 +165,19 @@ class NearbyMember:
                     return await receive_frame(sock, Signpost)
         return None
 
-    async def _is_at(self, address: ServerAddress, signpost: Signpost) -> bool:
+    async def _is_at(self, address: ServerAddress, signpost: Signpost, seconds: float) -> bool:
         """Return whether the member that has sent a signpost serves an address."""
         if signpost.http_run_id is None:
             return True
-        finding = await examine_address(self._access, address)
+        is_own = _is_own_member(signpost)
+        finding = Finding()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(min(seconds / 2, _OWN_SECONDS) if is_own else None):
+                finding = await examine_address(self._access, address)
         if finding.run_id:
             return finding.run_id == signpost.http_run_id
         # A client without the web server's TLS settings cannot find out, and has no other route.
-        return bool(finding.mismatch) and not finding.refuses_key
+        return (is_own or bool(finding.mismatch)) and not finding.refuses_key
 
     async def _watch_address(self, address: ServerAddress, signpost: Signpost) -> None:
         """Leave a member once another one answers at its address. Its web server may restart."""
@@ -212,3 +225,17 @@ class NearbyMember:
         except OSError as error:
             text = f"the local socket cannot be used ({error})"
             raise NoMemberError(text, outcome=Outcome.DEFINITE) from None
+
+
+def _is_own_member(signpost: Signpost) -> bool:
+    """Return whether this process has a member's supervisor, node or data directory."""
+    if (process := supervisor()) is not None and process.pid == signpost.supervisor_pid:
+        return True
+    directories = []
+    for node in all_nodes():
+        with suppress(ConfigError, OSError):
+            directories.append(node.process.place().directory)
+    if data_dir := os.environ.get("RAFTHTTP_DATA_DIR"):
+        with suppress(ConfigError, OSError):
+            directories.append(parse_file_path(data_dir).resolve())
+    return Path(os.fsdecode(signpost.directory)) in directories

@@ -31,6 +31,7 @@ class Signpost(msgspec.Struct, frozen=True):
         http_run_id: A member without a port of its own only names its address. It is the member
             there if the answers at that address have this run id. None if it has bound the port,
             and in release 0.7.
+        supervisor_pid: This is the process id of its `rafthttp member`, if it has one.
     """
 
     directory: bytes
@@ -38,6 +39,7 @@ class Signpost(msgspec.Struct, frozen=True):
     run_id: bytes
     signatures: list[bytes]
     http_run_id: str | None = None
+    supervisor_pid: int | None = None
 
 
 def sign_run_id(key: str, run_id: bytes) -> bytes:

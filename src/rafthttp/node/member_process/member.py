@@ -230,9 +230,7 @@ class Member(ABC):
         """Let programs find the local socket by the member's addresses."""
         if sys.platform != "linux":
             return
-        supervision = self._order.supervision
-        has_port = supervision is not None and supervision.listen is not None
-        make = partial(make_signpost, self._node, self._place, run_id, has_port=has_port)
+        make = partial(make_signpost, self._node, self._place, run_id, self._order.supervision)
         for host, port in self._list_addresses():
             serve = partial(serve_signpost, make_socket_name(host, port, self._node.path), make)
             self._tasks.keep("serves a signpost", serve, is_needed=False)

@@ -14,6 +14,7 @@ from typing import Final
 from rafthttp.host.place.forks import keep_from_children
 from rafthttp.host.place.place import Place
 from rafthttp.host.place.signposts import Signpost, is_own_user, sign_run_id
+from rafthttp.host.protocol.messages import Supervision
 from rafthttp.http.security.roles import Role, role_key
 from rafthttp.node.served import ServedNode
 from rafthttp.raft.support.frames import framed
@@ -23,14 +24,19 @@ _log: Final = logging.getLogger("rafthttp.workers")
 _RETRY_SECONDS: Final = 1.0
 
 
-def make_signpost(node: ServedNode, place: Place, run_id: bytes, *, has_port: bool) -> Signpost:
+def make_signpost(
+    node: ServedNode, place: Place, run_id: bytes, supervision: Supervision | None
+) -> Signpost:
     """Return the signpost of a member, signed with the client keys that it accepts now."""
     identity = None if node.handler is None else node.handler.identity
     secrets = () if identity is None else identity.secrets
     signatures = [sign_run_id(role_key(secret, Role.CLIENT), run_id) for secret in secrets]
+    has_port = supervision is not None and supervision.listen is not None
     http_run_id = None if has_port or identity is None else identity.run_id_for_clients
     directory = os.fsencode(place.directory)
-    return Signpost(directory, node._runner.settings.id, run_id, signatures, http_run_id)
+    supervisor_pid = None if supervision is None else os.getppid()
+    server_id = node._runner.settings.id
+    return Signpost(directory, server_id, run_id, signatures, http_run_id, supervisor_pid)
 
 
 async def serve_signpost(name: str, make: Callable[[], Signpost]) -> None:

@@ -124,6 +124,11 @@ class MainProcess:
         else:
             settle()
 
+    def ensure_threads(self) -> None:
+        """Go on with the calls for which the system had no thread."""
+        for outbox in (self._results, self._reads, self._broadcasts):
+            outbox.ensure_thread()
+
     def finish_events(self) -> None:
         """Wait for the last events, unless the cluster is away."""
         self._broadcasts.wait(stall_seconds=_LAST_EVENTS_SECONDS)

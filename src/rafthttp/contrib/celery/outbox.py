@@ -70,17 +70,26 @@ class Outbox:
         """Have the thread make a call after all earlier ones. `task_id` is for `has_calls_for`."""
         with self._changed:
             self._calls.append(_OutboxCall(call, task_id))
-            if self._has_thread:
+            if len(self._calls) == 1:
+                self._call_began_at = time.monotonic()
+            self.ensure_thread()
+
+    def ensure_thread(self) -> None:
+        """Start the thread if calls wait for it. A lack of threads counts as an outage."""
+        with self._changed:
+            if self._has_thread or not self._calls:
                 return
             self._has_thread = True
-            self._call_began_at = time.monotonic()
             try:
                 threading.Thread(
                     target=self._run_calls, name="rafthttp-outbox", daemon=True
                 ).start()
-            except RuntimeError:  # the process has too many threads, so the next call tries again
+            except RuntimeError as error:
                 self._has_thread = False
-                raise
+                self._note_failure()
+                self._bounded_log.warning("the worker waits to send %s: %s", self._subject, error)
+            else:
+                self._call_began_at = time.monotonic()
 
     def wait(self, backlog_max: int = 0, stall_seconds: float = _STALL_SECONDS) -> bool:
         """Wait until at most `backlog_max` of the present calls are left, or one takes too long.
@@ -91,6 +100,7 @@ class Outbox:
             False if a call has taken too long.
         """
         with self._changed:
+            self.ensure_thread()
             goal = self._finished_count + len(self._calls) - backlog_max
             while self._finished_count < goal:
                 seconds_left = self._call_began_at + stall_seconds - time.monotonic()
@@ -108,6 +118,7 @@ class Outbox:
         wait_began_at = time.monotonic()
         with self._changed:
             while self._calls:
+                self.ensure_thread()
                 overdue_at = max(wait_began_at, self._call_began_at + stall_seconds)
                 if self._failed_at >= overdue_at:
                     return

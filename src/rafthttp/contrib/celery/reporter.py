@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from rafthttp.contrib.celery.failures import fail_dead_letter
 from rafthttp.contrib.celery.sequels import continuing
+from rafthttp.raft.support.bounded_log import BoundedLog
 from rafthttp.state.sessions.patience import patiently
 
 _log: Final = logging.getLogger("rafthttp.contrib.celery")
@@ -33,15 +34,26 @@ class DeadLetterReporter:
         self._waiting: deque[Any] = deque()
         """No thread has begun to fail the tasks of these dead letters."""
         self._thread_count = 0
+        self._bounded_log = BoundedLog(_log, lines_max=1)
 
     def take_report(self, message: Any) -> None:
         """Have a thread fail the task of a dead letter, and settle `message`. Do not wait."""
         with self._lock:
             self._waiting.append(message)
-            if self._thread_count < _THREADS_MAX:
+        self.ensure_thread()
+
+    def ensure_thread(self) -> None:
+        """Start one more thread if reports wait, and the system has one."""
+        with self._lock:
+            if not self._waiting or self._thread_count >= _THREADS_MAX:
+                return
+            try:
                 threading.Thread(
                     target=self._store_reports, name="rafthttp-reports", daemon=True
                 ).start()
+            except RuntimeError as error:
+                self._bounded_log.warning("the worker waits to fail a dead letter: %s", error)
+            else:
                 self._thread_count += 1
 
     def _store_reports(self) -> None:

@@ -20,7 +20,7 @@ from rafthttp.contrib.celery.backend import Backend
 from rafthttp.contrib.celery.channel import ConsumingChannel
 from rafthttp.contrib.celery.failures import describe_unknown_task
 from rafthttp.contrib.celery.handlers import run_handler
-from rafthttp.contrib.celery.main_process import is_exit_code
+from rafthttp.contrib.celery.main_process import find_main_process, is_exit_code
 from rafthttp.contrib.celery.messages import KombuMessage
 from rafthttp.contrib.celery.reporter import DeadLetterReporter
 from rafthttp.contrib.celery.sequels import continuing
@@ -35,6 +35,9 @@ else:
 
 _log: Final = logging.getLogger("rafthttp.contrib.celery")
 
+_THREAD_RETRY_SECONDS: Final = 2.0
+"""Work for which the system had no thread asks for one again at this interval."""
+
 
 class WorkerStep(StartStopStep):  # type: ignore[misc]
     """A step of Celery's consumer, which starts again with it. It implements `ChannelWorker`."""
@@ -47,7 +50,9 @@ class WorkerStep(StartStopStep):  # type: ignore[misc]
         self._consumer = consumer
         self._channel: ConsumingChannel | None = None
         self._was_asked_to_stop = False
-        self.take_report = DeadLetterReporter(consumer.app).take_report
+        self._thread_retries: Any = None
+        self._reporter = DeadLetterReporter(consumer.app)
+        self.take_report = self._reporter.take_report
         """The channel calls this with a dead letter whose task must be failed."""
         worker_shutting_down.connect(self._note_stop)
         consumer.on_decode_error = partial(_reject_undecodable, consumer.on_decode_error)
@@ -63,6 +68,11 @@ class WorkerStep(StartStopStep):  # type: ignore[misc]
         The first call also wraps Celery's control commands, so that the cluster learns when one
         stops the worker or resizes its pool, and no full queue refuses the callbacks of `revoke`.
         """
+        if self._thread_retries is not None:
+            self._thread_retries.cancel()
+        self._thread_retries = consumer.timer.call_repeatedly(
+            _THREAD_RETRY_SECONDS, self._ensure_threads
+        )
         channel = consumer.task_consumer.channel
         if not isinstance(channel, ConsumingChannel):
             return
@@ -102,6 +112,11 @@ class WorkerStep(StartStopStep):  # type: ignore[misc]
         self._was_asked_to_stop = True
         note_stop()
         self._update_channel()
+
+    def _ensure_threads(self) -> None:
+        self._reporter.ensure_thread()
+        if (main := find_main_process()) is not None:
+            main.ensure_threads()
 
     def _update_channel(self) -> None:
         """Tell the cluster of a requested stop or a resized pool, if there is a channel yet."""

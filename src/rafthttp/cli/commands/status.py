@@ -126,7 +126,7 @@ def _ask_member(options: Namespace, target: Target) -> dict[str, Any]:
     # The endpoint's path does not show how much of it is a proxy's prefix.
     prefix = target.path.rpartition("/")[0]
     status, body = _get_servers(options, target, prefix)
-    while status not in (0, HTTPStatus.OK) and len(prefix) > len(target.url.path):
+    while _may_be_wrong_prefix(status, body) and len(prefix) > len(target.url.path):
         prefix = prefix.rpartition("/")[0]
         answer = _get_servers(options, target, prefix)
         if answer[0] != HTTPStatus.NOT_FOUND:
@@ -146,6 +146,18 @@ def _ask_member(options: Namespace, target: Target) -> dict[str, Any]:
     if options.token_file is None:
         raise CommandFailedError(f"{url} needs --token-file FILE or --secret-file FILE")
     raise CommandFailedError(f"{url} does not accept the token in {options.token_file}")
+
+
+def _may_be_wrong_prefix(status: int, body: bytes) -> bool:
+    """Return False if the member has answered, has refused, or is down behind its proxy.
+
+    A shorter prefix then leads to another application, which must neither get the token nor
+    describe its own cluster.
+    """
+    if status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
+        with suppress(ValueError, TypeError):
+            return "outcome" not in json.loads(body)
+    return HTTPStatus.OK < status < HTTPStatus.INTERNAL_SERVER_ERROR
 
 
 def _get_servers(options: Namespace, target: Target, prefix: str) -> tuple[int, bytes]:

@@ -9,7 +9,16 @@ from argparse import Namespace
 from collections.abc import Collection
 from typing import Final
 
-from rafthttp.cli.options import add_path, add_timeout, number, read_tls, seconds, size_bytes, word
+from rafthttp.cli.options import (
+    add_path,
+    add_timeout,
+    number,
+    one_of,
+    read_tls,
+    seconds,
+    size_bytes,
+    word,
+)
 from rafthttp.cli.output import CommandFailedError, ExitCode
 from rafthttp.cli.parser import Parser
 from rafthttp.http import TLSFiles
@@ -63,7 +72,8 @@ def _add_proxy_flags(parser: Parser) -> None:
 
 def _add_log_flags(parser: Parser) -> None:
     text = "the form of log lines"
-    parser.option("--log-format", "text|json", text, default="text", variable="RAFTHTTP_LOG_FORMAT")
+    reader = one_of("text", "json")
+    parser.option("--log-format", "text|json", text, reader, "text", variable="RAFTHTTP_LOG_FORMAT")
     parser.switch("--verbose", "log more", short="-v")
 
 

@@ -3,17 +3,10 @@
 from __future__ import annotations
 
 import logging
-from argparse import Namespace
 
 from rafthttp.cli.output import CommandFailedError, ExitCode
 from rafthttp.node.log_format import LogFormatter, log_to_stderr
 from rafthttp.raft.errors import RaftHttpError
-from rafthttp.raft.support.inputs import parse_choice
-
-
-def logs_json(options: Namespace) -> bool:
-    """Return whether `--log-format` is `json`, or raise `ConfigError`."""
-    return parse_choice(options.log_format, ("text", "json"), "--log-format") == "json"
 
 
 def log_failure_as_json(error: RaftHttpError, node_id: str, logger_name: str) -> int:

@@ -16,7 +16,7 @@ from rafthttp.cli.node_flags import add_node_flags, read_node_options, refuse_no
 from rafthttp.cli.options import add_token_file, file_path, number_between, one_address, seconds
 from rafthttp.cli.output import CommandFailedError, ExitCode, out
 from rafthttp.cli.parser import Parser
-from rafthttp.cli.server_log import log_failure_as_json, logs_json
+from rafthttp.cli.server_log import log_failure_as_json
 from rafthttp.cli.standalone import announce, complete_options
 from rafthttp.features.jobs.task_settings import STOP_SECONDS, STOP_TIMEOUT, parse_stop_timeout
 from rafthttp.raft.errors import ConfigError, RaftHttpError
@@ -44,6 +44,8 @@ def member_options(parser: Parser) -> None:
     parser.option("--allow", "NETWORK", text, _networks, (), repeated=True)
     parser.section("without MODULE:NODE")
     add_node_flags(parser)
+    # Up to release 0.7, this command started whatever these held.
+    parser.lenient_variables = {"RAFTHTTP_LOG_FORMAT", "RAFTHTTP_TLS_AT_PROXY"}
 
 
 def member(options: Namespace) -> int:
@@ -51,7 +53,7 @@ def member(options: Namespace) -> int:
     if options.target is not None:
         refuse_node_flags(options)
         return _supervise_member(options)
-    as_json = logs_json(options)
+    as_json = options.log_format == "json"
     log_id = options.id or options.advertise or options.listen or ""
     try:
         announcement = complete_options(options)

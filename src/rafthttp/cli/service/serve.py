@@ -27,7 +27,7 @@ from rafthttp.cli.output import (
     ExitCode,
 )
 from rafthttp.cli.parser import Parser
-from rafthttp.cli.server_log import log_failure_as_json, logs_json
+from rafthttp.cli.server_log import log_failure_as_json
 from rafthttp.http import Tokens
 from rafthttp.http.address_lists import split_list
 from rafthttp.node.log_format import LogFormatter, log_to_stderr
@@ -73,7 +73,7 @@ def run_node(
     """Check the options and serve. If the log is JSON, an error is a line of the log, too."""
     from rafthttp.cli.service import process
 
-    as_json = logs_json(options)
+    as_json = options.log_format == "json"
     try:
         checked = adapt(_checked(options))
         log_to_stderr(LogFormatter(options.id, as_json=as_json), is_verbose=options.verbose)

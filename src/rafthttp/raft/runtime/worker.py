@@ -29,14 +29,25 @@ _KEPT_SIZE_BYTES: Final = 8 << 20
 
 
 class Worker:
-    """Runs calls in order on one daemon thread, until `finish`."""
+    """Runs calls in order on one daemon thread, until `finish`.
+
+    If the system has no thread for it, every call fails. So the task is tried again, as after an
+    error of the disk.
+    """
 
     def __init__(self, name: str) -> None:
         self._loop = asyncio.get_running_loop()
         self.ended: asyncio.Future[None] = self._loop.create_future()
         """Done once the thread has ended."""
         self._finished = False
-        self._jobs: threads.JobThread[Callable[[], None] | None] = threads.JobThread(name, self._do)
+        self._start_error: RuntimeError | None = None
+        self._jobs: threads.JobThread[Callable[[], None] | None]
+        try:
+            self._jobs = threads.JobThread(name, self._do)
+        except RuntimeError as error:
+            self._start_error = error
+            self._finished = True
+            self.ended.set_result(None)
 
     async def call(self, function: Callable[..., _T], *args: Any) -> _T:
         """Run a function on the thread.
@@ -65,7 +76,10 @@ class Worker:
     def begin(self, function: Callable[..., _T], *args: Any) -> asyncio.Future[_T]:
         """Run a function on the thread, and return its future. Await it, or pass it to `forget`."""
         future: asyncio.Future[_T] = self._loop.create_future()
-        self._jobs.put(partial(threads.run_for, future, function, args))
+        if self._start_error is None:
+            self._jobs.put(partial(threads.run_for, future, function, args))
+        else:
+            future.set_exception(self._start_error)
         return future
 
     def post(self, function: Callable[[], None]) -> None:
@@ -80,7 +94,8 @@ class Worker:
                     " directory until the next start."
                 )
 
-        self._jobs.put(run)
+        if self._start_error is None:  # otherwise no call has left anything to clean up
+            self._jobs.put(run)
 
     def finish(self) -> None:
         """End the thread after the calls made so far. Idempotent."""

@@ -11,7 +11,6 @@ from inspect import Parameter
 
 import pytest
 from celery import Task
-from celery.backends.redis import RedisBackend
 from celery.concurrency.base import BasePool
 from celery.worker import WorkController
 from celery.worker.consumer import Consumer
@@ -138,10 +137,25 @@ def compare_parameters(ours, theirs):
             yield f"the adapter lacks {their.name}"
 
 
-@pytest.mark.parametrize(("cls", "name"), list(find_overrides()))
+def is_from_redis(cls, name):
+    return cls.__name__ == "Backend" and name in ("ensure", "add_pending_results")
+
+
+@pytest.mark.parametrize(
+    ("cls", "name"),
+    [
+        # Only the slow tests have the package redis.
+        pytest.param(cls, name, marks=[pytest.mark.slow] if is_from_redis(cls, name) else [])
+        for cls, name in find_overrides()
+    ],
+)
 def test_an_overridden_method_exists_with_those_parameters(cls, name):
-    is_from_redis = cls.__name__ == "Backend" and name in ("ensure", "add_pending_results")
-    original = getattr(RedisBackend if is_from_redis else find_base(cls), name)
+    if is_from_redis(cls, name):
+        from celery.backends.redis import RedisBackend
+
+        original = getattr(RedisBackend, name)
+    else:
+        original = getattr(find_base(cls), name)
     override = getattr(cls, name)
     assert callable(override) == callable(original)
     if callable(override):

@@ -63,7 +63,7 @@ def tick() -> None:
 
 
 @node.job(every=2)
-async def send_tick() -> None:
+async def send_tick(lock, due) -> None:
     await node.enqueue(tick, expires=3)
 """
 SEND_TASKS = (

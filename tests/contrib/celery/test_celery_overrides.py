@@ -66,12 +66,18 @@ def find_methods():
                 yield from ((cls, item) for item in node.body if isinstance(item, ast.FunctionDef))
 
 
+def is_from_redis(cls, name):
+    return cls.__name__ == "Backend" and name in ("ensure", "add_pending_results")
+
+
 def find_overrides():
     for cls, method in find_methods():
         name = method.name
         is_helper = name[0] == "_" and name in USED_NAMES and not hasattr(find_base(cls), name)
         if not is_helper and name not in OWN_METHODS.get(cls.__name__, ()):
-            yield pytest.param(cls, name, id=f"{cls.__name__}.{name}")
+            # Only the slow tests have the package redis.
+            marks = [pytest.mark.slow] if is_from_redis(cls, name) else []
+            yield pytest.param(cls, name, marks=marks, id=f"{cls.__name__}.{name}")
 
 
 def find_function(module, expression):
@@ -137,18 +143,7 @@ def compare_parameters(ours, theirs):
             yield f"the adapter lacks {their.name}"
 
 
-def is_from_redis(cls, name):
-    return cls.__name__ == "Backend" and name in ("ensure", "add_pending_results")
-
-
-@pytest.mark.parametrize(
-    ("cls", "name"),
-    [
-        # Only the slow tests have the package redis.
-        pytest.param(cls, name, marks=[pytest.mark.slow] if is_from_redis(cls, name) else [])
-        for cls, name in find_overrides()
-    ],
-)
+@pytest.mark.parametrize(("cls", "name"), list(find_overrides()))
 def test_an_overridden_method_exists_with_those_parameters(cls, name):
     if is_from_redis(cls, name):
         from celery.backends.redis import RedisBackend

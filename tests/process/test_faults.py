@@ -168,7 +168,7 @@ def test_the_last_node_refuses_writes_until_a_quorum_is_back(cluster: ServeClust
     assert cluster.http.get(f"{second.url}/kv/later").status_code == 404
 
 
-def test_a_removed_node_that_campaigns_does_not_disturb_the_cluster(
+def test_a_removed_node_that_wakes_up_does_not_disturb_the_cluster(
     patient_cluster: ServeCluster,
 ) -> None:
     """S53: it was removed by a request to another node, and its process knows of nothing."""
@@ -181,16 +181,14 @@ def test_a_removed_node_that_campaigns_does_not_disturb_the_cluster(
     answer = member.request(leader.address, "DELETE", f"id={removed.id}")
     assert answer.startswith(b"HTTP/1.1 200"), answer
     removed.send(signal.SIGCONT)
-    knocks = wait_until(
-        lambda: removed.output().count("campaigns to lead") >= 2, "it campaigns more than once"
-    )
-    assert knocks
+    wait_until(lambda: "or was removed" in removed.output(), "it learns that from the leader")
     for number in range(50):
         assert put(cluster, other, f"calm-{number}") == 204
     assert cluster.leader() is leader
     assert term_of(cluster, leader) == term == term_of(cluster, other)
     assert term_of(cluster, removed) == term, "its own term does not rise"
     assert put(cluster, removed, "no") in (204, 503)
+    assert removed.process.poll() is None, "only `leave` ends the process"
 
 
 # -- floods

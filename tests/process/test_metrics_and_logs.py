@@ -198,6 +198,15 @@ def pause_and_restart_leaders(cluster: ServeCluster) -> None:
     wait_for_line(cluster, f"reaches {leader.id} again")
 
 
+def let_a_follower_leave(cluster: ServeCluster) -> None:
+    leader = cluster.wait_until_whole()
+    followers = [node for node in cluster.running if node is not leader]
+    follower = next(node for node in followers if "--log-format=text" not in node.process.args)
+    done = cluster.administer("leave", follower)
+    assert done.returncode == 0, done.stderr
+    wait_until(lambda: follower not in cluster.running, "its process ends")
+
+
 def break_a_disk(cluster: ServeCluster) -> None:
     if sys.platform != "linux":
         pytest.skip("only Linux limits the files of a process that runs")
@@ -236,6 +245,7 @@ def test_a_bad_night_logs_every_documented_line(servers: ServeCluster) -> None:
             wait_for_line(servers, "cache_evicts")
             lose_the_leader_and_its_data(servers)
             pause_and_restart_leaders(servers)
+            let_a_follower_leave(servers)
             break_a_disk(servers)
     finally:
         print(logs := servers.logs())

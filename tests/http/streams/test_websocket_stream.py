@@ -214,7 +214,8 @@ async def test_a_ping_is_answered_in_the_middle_of_a_long_transfer(is_client: bo
     feed_library = far._feed_library
 
     def spy(data: bytes | memoryview) -> bytes:
-        if data[0] == 0x8A:
+        is_head = isinstance(data, bytes)  # a masked payload can begin with any byte
+        if is_head and data[0] == 0x8A:
             pongs.append(received)
         return feed_library(data)
 

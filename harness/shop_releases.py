@@ -85,7 +85,8 @@ async def until_withheld(node: Node[Any], why: Condition = Condition.DIFFERS) ->
 
 async def why_not_ready(node: Node[Any]) -> str | None:
     """Return the text of the readiness probe, or None if it passes."""
-    return await node._runner.parts().obstacle(must_be_ready=True)
+    obstacle = await node._runner.parts().obstacle(must_be_ready=True)
+    return None if obstacle is None else obstacle.text
 
 
 def snapshot_index(node: Node[Any]) -> Any:

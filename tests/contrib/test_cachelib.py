@@ -109,8 +109,8 @@ def test_a_value_that_is_too_large_leaves_no_outdated_one_but_a_session(raw, nam
         with pytest.raises(EntryTooLargeError, match=cause) as caught:
             cache.set("k", bytes(size))
         assert cache.get_many("k", 0) == [left, 1]
-        assert "nothing was stored" in str(caught.value)
-        assert ("The key has no value now" in str(caught.value)) == (left is None)
+        caught.match("nothing was stored" if cause == "may have" else "nothing was changed")
+        assert ("The key was then deleted" in str(caught.value)) == (left is None)
 
 
 @pytest.mark.parametrize("namespace", ["flask_session", "shop/sessions", "sessions/shop"])

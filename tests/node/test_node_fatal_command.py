@@ -51,7 +51,7 @@ async def test_a_correction_by_index_keeps_every_earlier_write(tmp_path, caplog)
         for node in filter(lambda one: one.raft.failure, stopped):
             probe = await node._runner.parts().obstacle(must_be_ready=False)
             index = int(
-                re.search(r"Halls\.add\(\) at log index (\d+) raised MemoryError", probe)[1]
+                re.search(r"Halls\.add\(\) at log index (\d+) raised MemoryError", probe.text)[1]
             )
         assert f"at log index {index} raised MemoryError" in caplog.text
         assert "other members go on" not in caplog.text

@@ -182,7 +182,8 @@ class Shops(Hosts):
         serving = None if host.node is None else host.node._runner.serving
         if serving is None:
             return host.refusal or "it does not run"
-        return await self.run_in(host, serving.obstacle(must_be_ready=True)) or ""
+        obstacle = await self.run_in(host, serving.obstacle(must_be_ready=True))
+        return "" if obstacle is None else obstacle.text
 
     async def end(self, host: ShopHost, way: str) -> None:
         """End the process of a server, in one of `steps.WAYS`."""

@@ -218,7 +218,7 @@ class Cache(BaseCache):
         if self._has_sessions:
             raise error
         yield from delete_keys(self._space, keys[keys.index(key) :])
-        raise EntryTooLargeError(f"{error}. The key has no value now") from None
+        raise EntryTooLargeError(f"{error}. The key was then deleted, as it is outdated") from None
 
     @never_definite()
     def add(self, key: str, value: Any, timeout: int | timedelta | None = None) -> bool:

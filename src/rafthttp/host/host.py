@@ -48,6 +48,7 @@ from rafthttp.host.role import (
     is_task_worker,
 )
 from rafthttp.member.data_dirs import read_link, temporary_path
+from rafthttp.member.monitoring.obstacles import ReplayProgress
 from rafthttp.member.settings import NodeSettings
 from rafthttp.raft.errors import ConfigError, ShutdownError
 from rafthttp.raft.storage.system import IS_WINDOWS
@@ -361,7 +362,7 @@ class Host:
             " server"
         )
 
-    def start_progress(self) -> str | None:
+    def start_progress(self) -> ReplayProgress | None:
         """See `Place.start_progress`."""
         with suppress(ConfigError):
             return self.place().start_progress()

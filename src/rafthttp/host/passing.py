@@ -30,7 +30,6 @@ from rafthttp.http.incoming.budgets import DRAIN_SECONDS
 from rafthttp.http.messages import NOTHING_DONE, Response, text_response
 from rafthttp.http.probes import is_probe
 from rafthttp.http.streams.handshake import printable, response_parser
-from rafthttp.member.monitoring.replay_progress import with_public_progress
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.frames import framed
 
@@ -134,7 +133,7 @@ class Passer:
             except OSError as error:
                 reason = "is starting or has ended: try again"
                 if request.is_probe and (progress := self.host.start_progress()):
-                    reason = with_public_progress("is starting", progress)
+                    reason = progress.add_percent_to("is starting")
                 elif failure := self.host.failure:
                     reason = _describe_start_failure(failure)
                 elif isinstance(error, ConnectionRefusedError) and not request.is_probe:

@@ -31,6 +31,7 @@ from rafthttp.member.membership.formation import Introduction
 from rafthttp.member.membership.health import ClusterHealth
 from rafthttp.member.membership.member import Membership
 from rafthttp.member.monitoring.apply_lag import ApplyLag
+from rafthttp.member.monitoring.obstacles import ReplayProgress
 from rafthttp.member.monitoring.own_report import Reporter
 from rafthttp.member.monitoring.poll import Monitor
 from rafthttp.member.monitoring.readiness import why_not_healthy
@@ -172,13 +173,13 @@ class Assembly:
         self._is_starting = False
         self._starting_raft: Raft | None = None
 
-    def progress(self) -> str | None:
+    def progress(self) -> ReplayProgress | None:
         """Return how far a start is, or None if none is under way."""
         if not self._is_starting:
             return None
         raft = self._starting_raft
         replayed = None if raft is None else replay_progress(raft)
-        return replayed or "it reads its data"
+        return replayed or ReplayProgress("it reads its data")
 
     async def start(self, stack: AsyncExitStack, tasks: Supervisor) -> None:
         """Start the parts, each after those that it needs. `stack` stops them in reverse order."""

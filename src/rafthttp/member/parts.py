@@ -25,6 +25,7 @@ from rafthttp.member.membership.autopilot import Autopilot
 from rafthttp.member.membership.health import ClusterHealth
 from rafthttp.member.membership.member import Membership
 from rafthttp.member.monitoring.apply_lag import ApplyLag
+from rafthttp.member.monitoring.obstacles import Obstacle
 from rafthttp.member.monitoring.overview import Overview
 from rafthttp.member.monitoring.poll import Monitor
 from rafthttp.member.monitoring.readiness import why_not_healthy, why_not_ready
@@ -160,7 +161,7 @@ class NodeParts:
     def allows_stale_read(self) -> bool:
         """See `Serving.allows_stale_read`."""
         if not self.membership.has_readable_copy() and (obstacle := self.membership.obstacle):
-            raise ShutdownError(obstacle)
+            raise ShutdownError(obstacle.text)
         return reads_of(self.raft).allows_stale_read()
 
     def health(self) -> ClusterHealth | None:
@@ -175,7 +176,7 @@ class NodeParts:
         """Ask all members for their reports, and add what keeps this node from joining."""
         has_joined = self.is_member and not self.membership.is_joining
         obstacle = None if has_joined else self.membership.obstacle
-        return await self.monitor.overview(obstacle)
+        return await self.monitor.overview(None if obstacle is None else obstacle.text)
 
     async def status_page(self) -> dict[str, Any]:
         """Return the fields of the admin page `/status`."""
@@ -189,13 +190,17 @@ class NodeParts:
             conflict=self.handler.conflict.text,
         )
 
-    async def obstacle(self, *, must_be_ready: bool) -> str | None:
+    async def obstacle(self, *, must_be_ready: bool) -> Obstacle | None:
         """Return why a probe fails, or None."""
-        obstacle = why_not_healthy(self.raft) or self.tasks.failure
-        if obstacle is not None or not must_be_ready:
+        if (obstacle := why_not_healthy(self.raft)) is not None:
             return obstacle
-        obstacle = None if self.copy is None else self.copy.guard.why_not_ready()
-        return obstacle or await why_not_ready(
+        if failure := self.tasks.failure:
+            return Obstacle(failure, "must be started again")
+        if not must_be_ready:
+            return None
+        if self.copy is not None and (text := self.copy.guard.why_not_ready()):
+            return Obstacle(text)
+        return await why_not_ready(
             self.raft, self.membership, self.requests, self.monitor, self.apply_lag
         )
 

@@ -15,6 +15,7 @@ from rafthttp.features.feature import Features
 from rafthttp.member.forwarding.requests import BaseRequests
 from rafthttp.member.given_state import Withheld
 from rafthttp.member.membership.health import ClusterHealth
+from rafthttp.member.monitoring.obstacles import Obstacle
 from rafthttp.member.monitoring.overview import Overview
 from rafthttp.raft.support.supervisor import Supervisor
 from rafthttp.raft.types import Leader
@@ -82,7 +83,7 @@ class Serving(Protocol):
     async def status_page(self) -> dict[str, Any]:
         """Return the fields of the admin page `/status`."""
 
-    async def obstacle(self, *, must_be_ready: bool) -> str | None:
+    async def obstacle(self, *, must_be_ready: bool) -> Obstacle | None:
         """Return why a probe fails, or None."""
 
     async def leave(self, seconds: float, *, force: bool = False) -> None:

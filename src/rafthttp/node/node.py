@@ -393,7 +393,7 @@ class Node(Generic[M]):
                 `Client(node)`. Call a query. Or the member withholds its copy.
         """
         if self._runner.lacks_state:
-            raise ShutdownError(self._runner.why_not_running())
+            raise ShutdownError(self._runner.why_not_running().text)
         self._check_copy()
         state: M = self._given.state
         return state
@@ -745,7 +745,7 @@ class Node(Generic[M]):
         if self._runner.settings.id is None:
             if (status := self._runner.ask_status()) is not None:
                 return status.id
-            raise ShutdownError(self._runner.why_not_running())
+            raise ShutdownError(self._runner.why_not_running().text)
         return self._runner.settings.id
 
     @property
@@ -758,7 +758,7 @@ class Node(Generic[M]):
         if self._runner.settings.address is None:
             if (status := self._runner.ask_status()) is not None:
                 return status.address
-            raise ShutdownError(self._runner.why_not_running())
+            raise ShutdownError(self._runner.why_not_running().text)
         return self._runner.settings.address
 
     @property

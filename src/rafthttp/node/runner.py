@@ -37,6 +37,7 @@ from rafthttp.member.assembly import Arguments, Assembly, InMemory, MemberSetup
 from rafthttp.member.copies.snapshot_times import STOP_SECONDS
 from rafthttp.member.given_state import GivenState, SavedInitialState, TypedState
 from rafthttp.member.membership.discovery import ServerCheck
+from rafthttp.member.monitoring.obstacles import Obstacle, ReplayProgress
 from rafthttp.member.parts import NodeOfParts, NodeParts
 from rafthttp.member.serving import Serving, Standing
 from rafthttp.node.lifetime import Lifetime
@@ -150,29 +151,32 @@ class Runner:
         self.worker = None
         self.lifetime = Lifetime(self._name, self._start, self._prepare_stop)
 
-    def start_progress(self) -> str | None:
+    def start_progress(self) -> ReplayProgress | None:
         """Return how far the start of a member in this process is, or None if none starts."""
         return self._assembly.progress()
 
-    def why_not_running(self) -> str:
-        """Return the error text for a call that comes while the node does not run."""
+    def why_not_running(self) -> Obstacle:
+        """Return what a call or a probe is told while the node does not run."""
         if (progress := self.start_progress()) is not None:
-            return f"{self._name} is starting: {progress}"
+            return progress.as_obstacle(self._name, "is starting")
         if self.start_error is not None:
-            return f"{self._name} could not start: {self.start_error}"
+            return Obstacle(f"{self._name} could not start: {self.start_error}", "could not start")
         if self._was_started:
-            return f"{self._name} is not running: it was stopped"
+            return Obstacle(
+                f"{self._name} is not running: it was stopped", "is not running: it was stopped"
+            )
         if self._host.run_role is not None:
-            return f"{self._name} is starting"
+            return Obstacle(f"{self._name} is starting", "is starting")
         if self.has_wsgi and self._host.uses_workers:
-            return (
+            return Obstacle(
                 f"{self._name} runs in the member process, and this process of the application"
                 " has no copy of the state. Call commands and queries with `Client(node)`"
             )
-        return (
+        return Obstacle(
             f"{self._name} is not running: it was never started. Serve the application that"
             " `node.mount` returns, or use `async with node:`. Flask and Django serve"
-            " `node.wsgi(app)` instead; their views, Celery tasks and scripts call `Client(node)`"
+            " `node.wsgi(app)` instead; their views, Celery tasks and scripts call `Client(node)`",
+            "is not running: it was never started",
         )
 
     async def start(self, caller: Caller | None = None) -> None:
@@ -213,7 +217,7 @@ class Runner:
     def parts(self) -> NodeParts:
         """Return the parts of the member in this process, or raise `ShutdownError`."""
         if self.running is None:
-            raise ShutdownError(self.why_not_running())
+            raise ShutdownError(self.why_not_running().text)
         return self.running
 
     def for_call(self) -> Serving:
@@ -225,7 +229,7 @@ class Runner:
         """
         serving = self.serving
         if serving is None:
-            raise ShutdownError(self.why_not_running())
+            raise ShutdownError(self.why_not_running().text)
         if asyncio._get_running_loop() is not serving.loop:
             raise RuntimeError(
                 f"{self._name} runs on another event loop, and nothing was done. Put the call or"

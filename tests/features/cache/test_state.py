@@ -109,7 +109,7 @@ def test_a_refused_call_changes_neither_keys_nor_the_limit():
     copies = Copies()
     copies.cache.set_many({"a": 1, "text": "1"})
     before = contents(copies.members[0])
-    with pytest.raises(EntryTooLargeError, match="has room for 300; nothing was stored"):
+    with pytest.raises(EntryTooLargeError, match="has room for 300; nothing was changed"):
         copies.cache.namespace("default", size_max=300).set("a", bytes(100))
     with pytest.raises(TypeError, match="the value of 'text' is no integer"):
         copies.cache.incr_many({"a": 1, "new": 1, "text": 1})

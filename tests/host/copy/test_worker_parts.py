@@ -96,7 +96,8 @@ async def test_errors_of_the_member_arrive_with_their_types_and_attributes(tmp_p
         assert raised.value.server_id == node.id
         with pytest.raises(NotLeaderError):
             await node.leadership_transfer()
-        assert await node._runner.worker.obstacle(must_be_ready=True)
+        obstacle = await node._runner.worker.obstacle(must_be_ready=True)
+        assert obstacle.public_reason == "is not a member yet"
 
 
 async def test_a_call_in_the_start_up_is_refused_if_it_needs_the_port(tmp_path: Path) -> None:

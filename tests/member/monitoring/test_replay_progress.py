@@ -5,6 +5,8 @@ import re
 import time
 
 from rafthttp import Node, StateMachine, command
+from rafthttp.host.protocol.questions import Reply, decode, encode
+from rafthttp.member.monitoring.obstacles import Obstacle, ReplayProgress
 from rafthttp.node.web.probes import for_anybody
 
 
@@ -26,7 +28,7 @@ async def test_a_node_that_starts_names_a_growing_part_of_its_log(tmp_path, monk
     starting = asyncio.create_task(node.start())
     reasons = []
     while not starting.done():
-        reasons.append(node._runner.why_not_running())
+        reasons.append(node._runner.why_not_running().text)
         await asyncio.sleep(0)
     await starting
     await node.stop()
@@ -35,10 +37,19 @@ async def test_a_node_that_starts_names_a_growing_part_of_its_log(tmp_path, monk
     ]
     assert percents == sorted(percents)
     assert 0 <= percents[0] < percents[-1] < 100
-    assert node._runner.why_not_running().endswith("it was stopped")
+    assert node._runner.why_not_running().text.endswith("it was stopped")
 
 
 def test_anybody_reads_the_percentage_but_neither_id_nor_index():
-    obstacle = "n2 is not up to date yet: it has replayed 40 % of its log (index 400 of 1000)"
+    progress = ReplayProgress("it has replayed 40 % of its log (index 400 of 1000)", 40)
+    obstacle = progress.as_obstacle("n2", "is not up to date yet")
     public = "the node is not up to date yet: it has replayed 40 % of its log (error id"
     assert for_anybody(obstacle, "is not ready").startswith(public)
+
+
+def test_only_the_text_of_an_earlier_member_is_searched_for_its_reason():
+    text = "n2 is not up to date yet: it has replayed 40 % of its log (index 400 of 1000)"
+    earlier = decode(encode({"value": text}), Reply).obstacle()
+    assert earlier == Obstacle(text, "is not up to date yet: it has replayed 40 % of its log")
+    current = decode(encode(Reply(text, public_reason="")), Reply).obstacle()
+    assert for_anybody(current, "is not ready").startswith("the node is not ready (error id")

@@ -88,7 +88,7 @@ def store(place: Place, value: object, ttl: _Ttl) -> Plan[None]:
     try:
         yield place.space.store(place.key, encoded, ttl, True)
     except EntryTooLargeError as error:
-        _report_too_large(place, error)
+        _report_too_large(place, error, deletes_key=True)
         yield place.space.delete([place.key])
 
 
@@ -103,7 +103,7 @@ def add(place: Place, value: object, ttl: _Ttl) -> Plan[bool]:
     try:
         return bool((yield place.space.store(place.key, encoded, ttl, False)))
     except EntryTooLargeError as error:
-        _report_too_large(place, error)
+        _report_too_large(place, error, deletes_key=False)
         return False
 
 
@@ -176,7 +176,7 @@ def store_many(values: Mapping[Place, object], ttl: _Ttl) -> Plan[list[Place]]:
     refused: list[Place] = []
 
     def refuse_value(places: dict[str, Place], key: str, error: EntryTooLargeError) -> Plan[None]:
-        _report_too_large(places[key], error)
+        _report_too_large(places[key], error, deletes_key=True)
         refused.append(places[key])
         yield from delete(places[key])
 
@@ -233,11 +233,11 @@ def trusted(place: Place, stored: Value | None) -> int | memoryview | None:
         return None
 
 
-def _report_too_large(place: Place, error: EntryTooLargeError) -> None:
+def _report_too_large(place: Place, error: EntryTooLargeError, *, deletes_key: bool) -> None:
     """Log that a value is not cached, or raise the error if the value would then be lost."""
     if place.is_only_copy:
         raise error
-    cause = str(error)
+    cause = f"{error}. The key is deleted next, as it is outdated" if deletes_key else str(error)
     _log_limit.warn(_log, "The value of %s is too large, and is not cached: %s.", str(place), cause)
 
 

@@ -325,10 +325,5 @@ def result_of(answer: bytes) -> Any:
     """Return the result in an answer, or raise its exception."""
     number, content = _decode_answer(answer)
     if number:
-        kind = REFUSALS[number - 1]
-        if kind is EntryTooLargeError:
-            # Sessions store this text, so it stays as earlier releases wrote it. But an adapter
-            # removes the key's old value before it reports the error.
-            content = content.replace("nothing was changed", "nothing was stored")
-        raise kind(content)
+        raise REFUSALS[number - 1](content)
     return content

@@ -185,9 +185,17 @@ class Link:
             return _WORKER_STOPPED
         return self._copy.failure or self._member_failure
 
+    def describe_start_in_public(self) -> str:
+        """Return an `Obstacle.public_reason`, which is empty unless the member is starting."""
+        if self.is_attached:
+            return ""
+        if (progress := self._host.start_progress()) is not None:
+            return progress.add_percent_to("is starting")
+        return "is starting" if self._host.failure is None else ""
+
     def _describe_detachment(self) -> str:
         if (progress := self._host.start_progress()) is not None:
-            return f"the member process of this host is starting: {progress}"
+            return f"the member process of this host is starting: {progress.text}"
         failure = self._host.failure
         state = "is starting" if failure is None else f"cannot start: {failure}"
         return f"the member process of this host {state}"

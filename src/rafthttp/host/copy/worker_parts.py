@@ -28,6 +28,7 @@ from rafthttp.host.protocol.client_frames import ClientHello
 from rafthttp.host.protocol.questions import MemberStatus, Question, Reply, decode, encode
 from rafthttp.member.given_state import TypedState
 from rafthttp.member.membership.health import ClusterHealth
+from rafthttp.member.monitoring.obstacles import Obstacle
 from rafthttp.member.monitoring.overview import Overview
 from rafthttp.member.monitoring.readiness import READ_SECONDS
 from rafthttp.member.serving import Standing
@@ -145,15 +146,20 @@ class WorkerParts:
             "worker_pid": os.getpid(),
         }
 
-    async def obstacle(self, *, must_be_ready: bool) -> str | None:
+    async def obstacle(self, *, must_be_ready: bool) -> Obstacle | None:
         """Return why a probe fails for this worker or for its member, or None."""
-        question = Question(must_be_ready=must_be_ready)
+        if failure := self._link.failure:
+            return Obstacle(failure)
+        if failure := self.tasks.failure:
+            return Obstacle(failure, "must be started again")
         try:
-            obstacle: str | None = self.failure or await self._ask_member(questions.PROBE, question)
+            reply = await self._fetch_reply(questions.PROBE, Question(must_be_ready=must_be_ready))
+            obstacle = reply.obstacle()
             if obstacle is None and must_be_ready:
                 await self.requests.read_index(READ_SECONDS)
         except RaftError as error:
-            return f"{self.name} cannot serve, and tries again: {error}"
+            text = f"{self.name} cannot serve, and tries again: {error}"
+            return Obstacle(text, self._link.describe_start_in_public())
         return obstacle
 
     async def leave(self, seconds: float, *, force: bool = False) -> None:
@@ -210,10 +216,14 @@ class WorkerParts:
 
     async def _ask_member(self, name: str, question: Question, seconds: float = 0.0) -> Any:
         """Ask the member, which may work on the question for these seconds."""
+        reply = await self._fetch_reply(name, question, seconds)
+        return reply.result()
+
+    async def _fetch_reply(self, name: str, question: Question, seconds: float = 0.0) -> Reply:
         body = await self._link.call(name, encode(question), seconds + _REPLY_SECONDS)
         reply = decode(body, Reply)
         self._note_status(reply.status)
-        return reply.result()
+        return reply
 
     async def _ask_for_release(self, seconds: float) -> None:
         # A member of release 0.6 does not know this question. The call that needs the release is

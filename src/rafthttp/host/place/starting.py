@@ -14,6 +14,7 @@ import msgspec
 from rafthttp.host.place.crashes import Crashes
 from rafthttp.host.place.forks import keep_from_children
 from rafthttp.host.place.processes import Process
+from rafthttp.member.monitoring.obstacles import ReplayProgress
 from rafthttp.raft.storage.private_files import open_file
 from rafthttp.raft.storage.system import lock_file, read_start, write_at
 
@@ -52,6 +53,7 @@ class Attempt(msgspec.Struct, frozen=True):
         pid: identifies the last member process that has served.
         earlier_starts: how many starts have come before it in a series.
         progress: how far the member has read its data, once that takes long.
+        replayed_percent: the percentage in `progress`. Releases up to 0.7 do not write it.
     """
 
     began: float = 0.0
@@ -62,6 +64,7 @@ class Attempt(msgspec.Struct, frozen=True):
     earlier_starts: int = 0
     progress: str | None = None
     last_member: LastMember = LastMember()
+    replayed_percent: int | None = None
 
     def following(self, now: float, number: int = 1) -> Attempt:
         """Return the attempt that begins after this one."""
@@ -136,10 +139,14 @@ class Starting:
         size_bytes = write_at(self.fileno(), data, 0)
         os.ftruncate(self.fileno(), size_bytes)
 
-    def note_progress(self, progress: str | None) -> None:
+    def note_progress(self, progress: ReplayProgress | None) -> None:
         """Let the workers know how far the start is."""
+        text = None if progress is None else progress.text
+        percent = None if progress is None else progress.percent
         with suppress(OSError):  # the disk is full
-            self.write(msgspec.structs.replace(self.read(), progress=progress))
+            self.write(
+                msgspec.structs.replace(self.read(), progress=text, replayed_percent=percent)
+            )
 
     def note_member(self, member: LastMember) -> None:
         """Store what the successors of this process need to know."""

@@ -16,6 +16,7 @@ from rafthttp.host.place.place import Place
 from rafthttp.host.protocol.messages import QUESTION
 from rafthttp.member.forwarding.format import Failure
 from rafthttp.member.membership.health import ClusterHealth
+from rafthttp.member.monitoring.obstacles import Obstacle, parse_earlier_obstacle
 from rafthttp.member.serving import Standing
 from rafthttp.raft.support.frames import framed, read_frame
 from rafthttp.raft.types import Leader, ServerAddress, ServerID
@@ -83,12 +84,23 @@ class Reply(msgspec.Struct, frozen=True):
     value: Any = None
     failure: Failure | None = None
     status: MemberStatus | None = None
+    public_reason: str | None = None
+    """Comes with an obstacle's text in `value`. Members up to release 0.7 do not send it."""
 
     def result(self) -> Any:
         """Return the value, or raise the error."""
         if self.failure is not None:
             raise self.failure.error()
         return self.value
+
+    def obstacle(self) -> Obstacle | None:
+        """Return the result of `PROBE`, or raise the error."""
+        text = self.result()
+        if text is None:
+            return None
+        if self.public_reason is None:
+            return parse_earlier_obstacle(text)
+        return Obstacle(text, self.public_reason)
 
 
 def encode(value: object) -> bytes:

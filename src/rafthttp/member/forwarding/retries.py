@@ -8,7 +8,14 @@ from contextlib import suppress
 from typing import Any, Final, TypeVar
 
 from rafthttp.member.forwarding.format import ForwardRefusedError
-from rafthttp.raft.errors import Outcome, RaftError, ShutdownError, TimedOutError, describe_failure
+from rafthttp.raft.errors import (
+    Outcome,
+    RaftError,
+    ShutdownError,
+    StorageFailedError,
+    TimedOutError,
+    describe_failure,
+)
 from rafthttp.state.sessions.attempts import FINAL_ERRORS, Attempts, Effect, Pace
 
 _PACE: Final = Pace(pause_first=0.01, pause_max=0.25, attempt_min=0.001)
@@ -107,8 +114,7 @@ def _with_failure(error: RaftError, failure: Exception | None) -> RaftError:
     """Return the error of a call, with the failure of the server if that ends the attempts."""
     if not failure or isinstance(error, _FINAL):
         return error
-    cause = describe_failure(failure)
-    if cause in str(error):
+    if isinstance(error, StorageFailedError) or error is failure:  # it names the cause
         return error
-    text = error if isinstance(error, ShutdownError) else "the server is shut down"
-    return ShutdownError(f"{text}: {cause}", outcome=error.outcome)
+    text = f"the server is shut down: {describe_failure(failure)}"
+    return ShutdownError(text, outcome=error.outcome)

@@ -39,6 +39,7 @@ from rafthttp.member.membership.join import end_join, explain_transfer, join
 from rafthttp.member.membership.notes import Notes
 from rafthttp.member.membership.own_removal import OwnRemoval, committed_members
 from rafthttp.member.membership.twins import original_answers, twin_text
+from rafthttp.member.monitoring.obstacles import Obstacle
 from rafthttp.member.stores import Stores
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import ConfigurationChangeError, DataDirectoryError, MembershipError
@@ -279,20 +280,22 @@ class Membership:
         )
 
     @property
-    def obstacle(self) -> str | None:
+    def obstacle(self) -> Obstacle | None:
         """Why this running node cannot serve a cluster's state, and what to do; None if it can."""
         assert self._raft is not None, "`start` comes first"
         latest = self._raft.get_configuration()
         if self._twin_text:
-            return self._twin_text
+            return Obstacle(self._twin_text, "runs twice")
         if self.is_joining and not self.takes_part():
-            return f"{self._id} is not a member yet: {self.error or 'it has just started'}"
+            text = f"{self._id} is not a member yet: {self.error or 'it has just started'}"
+            return Obstacle(text, "is not a member yet")
         if not self.is_member(latest):
-            return self._has_left_text
+            return Obstacle(self._has_left_text, "left its cluster")
         if not self._members and len(latest.configuration.servers) == 1:
-            return (
+            return Obstacle(
                 f"{self._id} runs alone, with a state of its own: set RAFTHTTP_MEMBERS to the"
-                " addresses of all members, also if it is the only one"
+                " addresses of all members, also if it is the only one",
+                "runs alone",
             )
         return None
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import re
 from contextlib import suppress
 from typing import Final
 
+from rafthttp.member.monitoring.obstacles import ReplayProgress
 from rafthttp.raft.errors import ShutdownError
 from rafthttp.raft.raft import Raft, copy_control
 
@@ -16,11 +16,8 @@ _log: Final = logging.getLogger("rafthttp.node")
 _LOG_SECONDS: Final = 5.0
 """The progress is logged at this interval. A shorter replay is not logged."""
 
-_PUBLIC_PROGRESS: Final = re.compile(r"has replayed \d+ % of its log")
-"""A probe shows this part of `replay_progress` even to a caller that may not see details."""
 
-
-def replay_progress(raft: Raft) -> str | None:
+def replay_progress(raft: Raft) -> ReplayProgress | None:
     """Describe how much of the committed log after the snapshot is applied; None if all is."""
     applied = raft.applied_index
     last = raft.commit_index
@@ -28,13 +25,8 @@ def replay_progress(raft: Raft) -> str | None:
         return None
     first = min(copy_control(raft).snapshot_index, applied)
     percent = 100 * (applied - first) // (last - first)
-    return f"it has replayed {percent} % of its log (index {applied} of {last})"
-
-
-def with_public_progress(reason: str, details: str) -> str:
-    """Return a short reason, with the percentage if the details have a `replay_progress`."""
-    progress = _PUBLIC_PROGRESS.search(details)
-    return reason if progress is None else f"{reason}: it {progress[0]}"
+    text = f"it has replayed {percent} % of its log (index {applied} of {last})"
+    return ReplayProgress(text, percent)
 
 
 async def log_replay(raft: Raft) -> None:
@@ -47,6 +39,6 @@ async def log_replay(raft: Raft) -> None:
                     await copy_control(raft).wait_applied(last)
             except TimeoutError:
                 if (progress := replay_progress(raft)) is not None:
-                    _log.warning("%s is starting: %s", raft.id, progress)
+                    _log.warning("%s is starting: %s", raft.id, progress.text)
             else:
                 return

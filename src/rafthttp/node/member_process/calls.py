@@ -11,6 +11,7 @@ from rafthttp.features.feature import Feature
 from rafthttp.host.protocol import questions
 from rafthttp.host.protocol.questions import Question, Reply, decode, encode
 from rafthttp.member.forwarding.format import Failure
+from rafthttp.member.monitoring.obstacles import Obstacle
 from rafthttp.member.monitoring.poll import IGNORED_ERRORS, OUTAGE
 from rafthttp.member.parts import NodeParts
 from rafthttp.node.member_process.status import member_status
@@ -28,7 +29,10 @@ async def answer_call(node: ServedNode, name: str, body: bytes) -> bytes:
         value = await _answer_question(parts, name, question)
     except RaftHttpError as error:
         return encode(Reply(failure=Failure.of(error)))
-    return encode(Reply(value, status=member_status(parts, delays_tasks=node._runner.delays_tasks)))
+    status = member_status(parts, delays_tasks=node._runner.delays_tasks)
+    if isinstance(value, Obstacle):
+        return encode(Reply(value.text, status=status, public_reason=value.public_reason))
+    return encode(Reply(value, status=status))
 
 
 async def serve_question(node: ServedNode, sock: socket.socket, _: list[int]) -> None:

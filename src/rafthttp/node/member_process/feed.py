@@ -247,7 +247,8 @@ class _Feed:
             return None
         if raft.state is not State.SHUTDOWN:
             parts = self._node._runner.parts()
-            return parts.membership.obstacle if parts.standing().has_left else None
+            obstacle = parts.membership.obstacle if parts.standing().has_left else None
+            return None if obstacle is None else obstacle.text
         cause = "" if raft.failure is None else f": {describe_failure(raft.failure)}"
         return f"server {raft.id} is shut down{cause}"
 

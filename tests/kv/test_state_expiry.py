@@ -39,25 +39,30 @@ def test_keys_expire_as_in_a_dictionary_with_a_clock(seed, monkeypatch):
     model, time_ns, clock_ns, removal = {}, 100 * SECOND, 0, (KeyValues.expire, ([], 0))
     for step in range(300):
         time_ns += chance.randint(-SECOND // 2, SECOND)
-        key, value, action = chance.choice("abcde"), b"%d" % step, chance.randrange(6)
+        key = chance.choice("abcde")
+        value = b"%d" % step
+        action = chance.choice(["put_ttl", "put_ttl", "put", "delete", "expire", "restore"])
+        is_write = action in ("put_ttl", "put", "delete")
         condition = chance.choice([None, Condition(["*"], []), Condition([], ["*"])])
         deadline_ns = model.get(key, (None, None))[1]
-        if action in (0, 1, 4) or (action < 4 and condition and deadline_ns):
+        if action in ("put_ttl", "expire") or (is_write and condition and deadline_ns):
             clock_ns = max(clock_ns, time_ns)
         exists = key in model and (deadline_ns is None or deadline_ns > clock_ns)
-        if action < 4:
-            ttl_ns = chance.randint(1, 3 * SECOND) if action < 2 else None
+        if is_write:
+            ttl_ns = chance.randint(1, 3 * SECOND) if action == "put_ttl" else None
             call = (KeyValues.put_with_ttl, key, value, ttl_ns) if ttl_ns else None
-            call = call or ((KeyValues.put, key, value) if action == 2 else (KeyValues.delete, key))
+            call = call or (
+                (KeyValues.put, key, value) if action == "put" else (KeyValues.delete, key)
+            )
             if condition and exists != bool(condition.match):
                 with pytest.raises(ConditionFailedError):
                     apply(fsm, time_ns, *call, condition)
             else:
                 apply(fsm, time_ns, *call, condition)
                 model[key] = value, ttl_ns and clock_ns + ttl_ns
-                if action == 3:
+                if action == "delete":
                     del model[key]
-        elif action == 4:
+        elif action == "expire":
             with suppress(LookupError):
                 apply(fsm, time_ns, removal[0], *removal[1])
                 for gone in removal[1][0]:

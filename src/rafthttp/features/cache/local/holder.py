@@ -24,6 +24,7 @@ from rafthttp.raft.core.lease_holders import LEASE_NS
 from rafthttp.raft.errors import CommandError, NotLeaderError, OverloadedError, RaftError
 from rafthttp.raft.leasing import Leases
 from rafthttp.raft.support.backoff import backoff
+from rafthttp.raft.support.log_limit import LogLimit
 from rafthttp.state.builtin_client import ClusterClient
 
 _log: Final = logging.getLogger("rafthttp.node")
@@ -36,8 +37,7 @@ _HORIZON_NS: Final = 10**9
 _CALL_SECONDS: Final = 1.0
 _WARNING_REFUSALS: Final = 10
 """The member warns after this many refused leases in a row, which take about ten seconds."""
-_REMINDER_REFUSALS: Final = 1800
-"""The member warns again after this many further refusals, which take about an hour."""
+_REMINDER_SECONDS: Final = 3600.0
 
 
 class Holder:
@@ -181,6 +181,7 @@ class Holder:
         """
         repeated_failures = 0
         has_warned = False
+        log_limit = LogLimit(_REMINDER_SECONDS)
         while True:
             while not self._wants_lease():
                 self._has_readers.clear()
@@ -194,9 +195,10 @@ class Holder:
                     repeated_failures += 1
                 else:
                     repeated_failures = 0
+                    log_limit.forget()
                 self._last_failure = cause
-                is_warning_due = repeated_failures % _REMINDER_REFUSALS == _WARNING_REFUSALS
-                if is_warning_due and isinstance(error, OverloadedError):
+                has_lasted = repeated_failures >= _WARNING_REFUSALS
+                if has_lasted and isinstance(error, OverloadedError) and log_limit.allow():
                     # Any other error means an outage, which the member reports elsewhere.
                     text = "%s gets no lease, so its host reads the cache through the leader: %s"
                     _log.warning(text, member, error)

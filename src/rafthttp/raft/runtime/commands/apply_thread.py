@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from rafthttp.raft.runtime import threads
 from rafthttp.raft.runtime.worker import Workers
+from rafthttp.raft.support.log_limit import LogLimit
 from rafthttp.raft.types import Index, Log
 
 _log = logging.getLogger("rafthttp.raft")
@@ -63,7 +64,8 @@ class ApplyThread:
         self._idle.set()
         # One timer serves many batches, because setting a timer takes longer than most batches.
         self._timer: asyncio.TimerHandle | None = None
-        self._warns_after = STALLED_SECONDS
+        self._is_stalled = False
+        self._log_limit = LogLimit(_REMINDER_SECONDS)
 
     @property
     def index(self) -> Index | None:
@@ -129,8 +131,9 @@ class ApplyThread:
         self._results = []
         self.is_busy = False
         self._idle.set()
-        if self._warns_after > STALLED_SECONDS:
-            self._warns_after = STALLED_SECONDS
+        if self._is_stalled:
+            self._is_stalled = False
+            self._log_limit.forget()
             _log.info("The state machine of %s has returned after %.0f s.", self._name, seconds)
         self._on_done(results, seconds, error)
 
@@ -139,8 +142,8 @@ class ApplyThread:
         if not self.is_busy:
             return
         seconds = self.seconds
-        if seconds >= self._warns_after:
-            self._warns_after = seconds + _REMINDER_SECONDS
+        if seconds >= STALLED_SECONDS and self._log_limit.allow():
+            self._is_stalled = True
             _log.warning(
                 "%s has been applying log index %s for %.0f s. Later commands and linearizable"
                 " reads wait for it. Unless the command needs that long, check what FSM.apply or"

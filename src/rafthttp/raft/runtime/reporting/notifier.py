@@ -24,6 +24,7 @@ from rafthttp.raft.observer import (
     RaftState,
 )
 from rafthttp.raft.runtime.reporting.leader_history import LeaderHistory
+from rafthttp.raft.support.log_limit import LogLimit
 from rafthttp.raft.types import Leader, Server, ServerID, State, Suffrage, Term, id_and_address
 
 _log = logging.getLogger("rafthttp.raft")
@@ -81,7 +82,7 @@ class Notifier:
         self._observers: list[Observer] = []
         self._changed = asyncio.Event()
         self._ended = False
-        self._quiet_until = 0.0
+        self._blocked_log_limit = LogLimit(_BLOCKED_QUIET_SECONDS)
 
     def register(self, observer: Observer) -> None:
         """Report observations to `observer` from now on."""
@@ -127,11 +128,12 @@ class Notifier:
 
     def paused(self, pause_ns: int, config: Config) -> None:
         """Log that the event loop stood still, if that puts the leadership at risk."""
-        seconds, now = pause_ns / 1e9, time.monotonic()
-        if seconds < config.heartbeat_timeout and now < self._quiet_until:
+        seconds = pause_ns / 1e9
+        if seconds <= min(_BLOCKED_SECONDS, config.leader_lease_timeout):
             return
-        if seconds > min(_BLOCKED_SECONDS, config.leader_lease_timeout):
-            self._quiet_until = now + _BLOCKED_QUIET_SECONDS
+        if seconds >= config.heartbeat_timeout:  # such a pause is always logged
+            self._blocked_log_limit.forget()
+        if self._blocked_log_limit.allow():
             _log.warning(
                 "%s was blocked for %s: a handler held the event loop, or the process did not run."
                 " From %g s on the leader may change",

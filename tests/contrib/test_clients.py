@@ -23,7 +23,7 @@ THREE = ["127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"]
 
 @pytest.fixture(autouse=True)
 def fresh_process(monkeypatch):
-    monkeypatch.setattr(origin, "_all", [])
+    monkeypatch.setattr(origin, "_all_nodes", [])
     monkeypatch.setattr(callers, "blocks_loop", False)
     for name in [name for name in os.environ if name.startswith("RAFTHTTP_")]:
         monkeypatch.delenv(name)

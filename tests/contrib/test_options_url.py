@@ -139,7 +139,7 @@ def test_key_prefixes_share_a_limit_only_within_their_application():
 def test_only_a_url_without_addresses_imports_and_the_logging_stays(monkeypatch, tmp_path):
     (tmp_path / "shop_wsgi.py").write_text(WSGI)
     monkeypatch.syspath_prepend(tmp_path)
-    monkeypatch.setattr(origin, "_all", [])
+    monkeypatch.setattr(origin, "_all_nodes", [])
     monkeypatch.setattr(members, "is_test_process", lambda: False)
     monkeypatch.setattr("django.apps.apps.ready", True)
     settings.WSGI_APPLICATION = "shop_wsgi.application"

@@ -22,6 +22,6 @@ async def test_the_log_of_an_fsm_is_refused(tmp_path):
     async with Node(Echo(), data_dir=tmp_path) as application:
         await application.apply(b"first")
     standalone = Node(data_dir=tmp_path)
-    standalone._runner.admission = StandaloneSetup()
+    standalone._runner.member_setup = StandaloneSetup()
     with pytest.raises(DataDirectoryError, match="has an application's state"):
         await standalone.start()

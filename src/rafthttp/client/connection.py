@@ -193,7 +193,7 @@ class Connection:
         except BlockingIOError:
             return False
         except OSError as error:
-            if error.errno is None:  # of a signal handler, such as a TimeoutError
+            if error.errno is None:  # a signal handler has raised it, as a TimeoutError
                 raise
             raise self._note_cut(_ENDED) from error
         return True

@@ -25,7 +25,7 @@ from rafthttp.features.feature import Features
 from rafthttp.host.greeting import connect_feature
 from rafthttp.host.guesses.stacks import DURING_START_UP, is_django_starting
 from rafthttp.host.protocol.client_frames import ClientHello
-from rafthttp.host.role import START_IT, Role
+from rafthttp.host.role import START_ADVICE, Role
 from rafthttp.http.headers import Headers
 from rafthttp.http.messages import NOTHING_DONE, ForwardRequest, ForwardResponse
 from rafthttp.http.security.access import Principal
@@ -50,8 +50,8 @@ _ABSENT_SECONDS: Final = 0.25
 """For so long, calls with a stream to another address do not look for the local socket again."""
 
 _REMEDY: Final = (
-    f"{START_IT}. Or start the web server with the same RAFTHTTP_ variables, and send it a request;"
-    " a node without workers needs RAFTHTTP_ADDRESS. In a test, write `with node:`"
+    f"{START_ADVICE}. Or start the web server with the same RAFTHTTP_ variables, and send it a"
+    " request; a node without workers needs RAFTHTTP_ADDRESS. In a test, write `with node:`"
 )
 
 
@@ -229,7 +229,7 @@ class OwnHost:
         if is_django_starting():
             return DURING_START_UP
         process = self._process
-        if (remedy := process.why_away()) is not None:
+        if (remedy := process.manual_start_advice()) is not None:
             return remedy
         if process.has_wsgi and not process.has_mount and "django.core.asgi" in sys.modules:
             return f"An ASGI server needs `node.mount(application)` in asgi.py. {_REMEDY}"

@@ -26,7 +26,7 @@ from rafthttp.raft.support.supervisor import Supervisor
 _log = logging.getLogger("rafthttp.node")
 
 
-class FirstAdmission(MemberSetup):
+class FirstReleaseSetup(MemberSetup):
     """Admits members without a list and a secret.
 
     Args:

@@ -10,7 +10,7 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import TYPE_CHECKING, Any, Final
 
 from rafthttp import FSM, Config, ConfigError, Node, ServerID, SessionFSM
-from rafthttp.compat.joining import FirstAdmission, join_target
+from rafthttp.compat.joining import FirstReleaseSetup, join_target
 from rafthttp.deprecation import deprecated
 from rafthttp.http.incoming.asgi import serve, serve_lifespan
 from rafthttp.http.messages import NOTHING_DONE, Request, Response, text_response
@@ -52,7 +52,7 @@ def join_as_first_release(
     if join and not targets:
         raise ConfigError(f"{settings.id} cannot join through itself ({join[0]})")
     node._host.workers = False
-    runner.admission = FirstAdmission(bootstrap=bootstrap, targets=targets, token=token)
+    runner.member_setup = FirstReleaseSetup(bootstrap=bootstrap, targets=targets, token=token)
 
 
 def init(

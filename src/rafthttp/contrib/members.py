@@ -152,7 +152,7 @@ def _for_test(nodes: Sequence[Node[Any]]) -> Node[Any]:
         if process.serves_test_client and (callers.blocks_loop or _has_members(node)):
             break
         # A test client may start a node after a login has gone to the stand-in.
-        if process.running is not None and not (has_stand_in and process.runs_unasked):
+        if process.running is not None and not (has_stand_in and process.was_started_implicitly):
             return node
     return _stand_in()
 

@@ -34,7 +34,7 @@ from rafthttp.host.place.place import Mark, Place
 from rafthttp.host.place.processes import Process, birth, master, supervisor, tell_supervisor
 from rafthttp.host.protocol.messages import NOTICE, Hello
 from rafthttp.host.role import (
-    START_IT,
+    START_ADVICE,
     WITH_LINK,
     WITH_MEMBER,
     Caller,
@@ -352,7 +352,7 @@ class Host:
                 return mark
         return None
 
-    def why_away(self) -> str | None:
+    def manual_start_advice(self) -> str | None:
         """Return advice on starting the member if only `rafthttp member` may do so, or None."""
         if (mark := self.mark()) is None:
             return None
@@ -502,11 +502,11 @@ class Host:
         sock, welcome = greet(place, hello, stop, None, self.answered)
         while sock is None:
             if not place.expects_member():
-                remedy = self.why_away() or f"{START_IT}, or start the web server"
+                remedy = self.manual_start_advice() or f"{START_ADVICE}, or start the web server"
                 if self.run_role is Role.TASK_WORKER:
                     raise _NoMemberError(
-                        f"no member process listens in {place.directory}. {START_IT}, as the same"
-                        " user and with the same RAFTHTTP_DATA_DIR"
+                        f"no member process listens in {place.directory}. {START_ADVICE}, as the"
+                        " same user and with the same RAFTHTTP_DATA_DIR"
                     )
                 raise _NoMemberError(f"no member runs here. {remedy}")
             self.failure = None

@@ -17,7 +17,7 @@ from rafthttp.raft.support.inputs import parse_choice, unquoted
 
 VARIABLE: Final = "RAFTHTTP_ROLE"
 
-START_IT: Final = "Start it with `rafthttp member MODULE:NODE`"
+START_ADVICE: Final = "Start it with `rafthttp member MODULE:NODE`"
 
 
 class Role(StrEnum):
@@ -187,7 +187,7 @@ def _decide_with_copy(facts: Facts) -> Decision:
     if facts.data_dir and is_test_client and not is_test:
         raise ConfigError(
             f"no member runs here, and a test client starts none on the data directory"
-            f" {facts.data_dir}. {START_IT}, and send requests to the web server. Or run this"
+            f" {facts.data_dir}. {START_ADVICE}, and send requests to the web server. Or run this"
             f" script with {VARIABLE}=member, or with {VARIABLE}=test for a state in memory"
         )
     if facts.workers:
@@ -247,7 +247,7 @@ def is_task_worker() -> bool:
 
 
 @contextmanager
-def giving(role: Role) -> Generator[None]:
+def use_role(role: Role) -> Generator[None]:
     """Give this process a role during a block. Programs that it starts do not inherit the role."""
     _given_roles.append(role)
     try:

@@ -141,7 +141,7 @@ class _Owner(Protocol):
 
     arguments: Arguments
     settings: NodeSettings
-    admission: MemberSetup
+    member_setup: MemberSetup
     check_server: ServerCheck | None
     hands_over: bool
     snapshot_seconds: float
@@ -192,9 +192,9 @@ class Assembly:
 
     async def _start_parts(self, stack: AsyncExitStack, tasks: Supervisor) -> None:
         owner = self._owner
-        connections = owner.admission.connections(self._owner.arguments.connections)
+        connections = owner.member_setup.connections(self._owner.arguments.connections)
         closes_silent = closes_silent_connections()
-        settings = owner.admission.complete(
+        settings = owner.member_setup.complete(
             self._owner.arguments.settings,
             keeps_data=self._owner.arguments.stores is not None,
             is_typed=bool(self._typed),
@@ -220,9 +220,9 @@ class Assembly:
             tasks.owner = server_id
             limit = self._state.entry_size_bytes_max(self._node.config.entry_size_bytes_max)
             config = replace(self._node.config, local_id=server_id, entry_size_bytes_max=limit)
-            membership = await owner.admission.membership(config, address, settings, stores)
+            membership = await owner.member_setup.membership(config, address, settings, stores)
             membership.check_server = owner.check_server
-            identity = await owner.admission.identity(server_id, settings, tasks)
+            identity = await owner.member_setup.identity(server_id, settings, tasks)
             if self._typed is not None:
                 has_disk = settings.data_dir or owner.arguments.stores
                 is_in_memory = address == NO_ADDRESS and not has_disk

@@ -114,12 +114,12 @@ class NodeParts:
     requests: Requests
     monitor: Monitor
     apply_lag: ApplyLag | None
-    """This is None without `FSM.blocking`."""
+    """None without `FSM.blocking`."""
     end_streams: Callable[[], None]
     """This function ends the responses that a stopping web server would wait for."""
     tasks: Supervisor
     features: Features | None
-    """This is None with an `FSM`, whose log cannot hold the commands of features."""
+    """None with an `FSM`, whose log cannot hold the commands of features."""
     agreement: Agreement | None
     """This compares the members' copies of a `StateMachine`. It is None with an `FSM`."""
     copy: OwnCopy | None

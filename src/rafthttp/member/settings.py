@@ -47,7 +47,7 @@ class NodeSettings:
         secret_file: This file holds the secret that all members share.
         tls: The members use these files for TLS between them.
         trust: Hosts in these networks count as members without the secret.
-        is_https: This is true if the address or the list was written with `https://`.
+        is_https: Whether the address or the list was written with `https://`.
     """
 
     id: ServerID | None = None
@@ -136,8 +136,8 @@ class NodeSettings:
         """Refuse settings that lack something that a member of a cluster needs.
 
         Args:
-            keeps_data: This is true if the application has passed stores of its own.
-            is_typed: This is true if its state is a `StateMachine`.
+            keeps_data: Whether the application has passed stores of its own.
+            is_typed: Whether its state is a `StateMachine`.
 
         Raises:
             ConfigError: There are members, but no address or no place for the data; or some are on

@@ -64,7 +64,7 @@ class Stores:
 
     Attributes:
         log: This store also has the term, the vote, and the node's notes about its membership.
-        snapshots: This is None if the node keeps no snapshots.
+        snapshots: None if the node keeps no snapshots.
         location: Error messages use these words to say where the data is.
     """
 

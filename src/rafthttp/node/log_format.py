@@ -63,7 +63,7 @@ def log_to_stderr(formatter: logging.Formatter, *, is_verbose: bool) -> None:
     logging.getLogger("rafthttp").setLevel(logging.DEBUG if is_verbose else logging.INFO)
 
 
-def log_as_ordered(supervision: Supervision) -> None:
+def set_up_supervised_log(supervision: Supervision) -> None:
     """Set up the log of `rafthttp member`, or of its member without an application."""
     if supervision.json_log_id is None:
         formatter = logging.Formatter(LOG_FORMAT)

@@ -83,7 +83,7 @@ class NodeProcess:
     @property
     def is_first_release(self) -> bool:
         """Whether the node was created with `bootstrap` or `join`."""
-        return self._runner.admission.is_first_release
+        return self._runner.member_setup.is_first_release
 
     @property
     def has_wsgi(self) -> bool:
@@ -124,9 +124,9 @@ class NodeProcess:
         return self._host.private_place is not None
 
     @property
-    def runs_unasked(self) -> bool:
+    def was_started_implicitly(self) -> bool:
         """Whether `run_on_thread` has started the member's thread, and not `with node:`."""
-        return self._thread.runs_unasked
+        return self._thread.was_started_implicitly
 
     @property
     def serves_test_client(self) -> bool:
@@ -144,9 +144,9 @@ class NodeProcess:
         parts = self.running
         return None if parts is None else parts.membership.cluster_refusal
 
-    def why_away(self) -> str | None:
+    def manual_start_advice(self) -> str | None:
         """Return advice for a missing member that only `rafthttp member` starts, or else None."""
-        return self._host.why_away()
+        return self._host.manual_start_advice()
 
     def will_have_copy_of_member(self) -> bool:
         """Return whether the web server of the current task makes this process an ASGI worker."""

@@ -24,7 +24,7 @@ from rafthttp.host.host import Host
 from rafthttp.host.protocol.questions import REPORT, MemberStatus, Question, ask_blocking
 from rafthttp.host.role import (
     SPARES_LOOP,
-    START_IT,
+    START_ADVICE,
     WITH_LINK,
     Caller,
     Facts,
@@ -65,11 +65,11 @@ class Runner:
         has_client: The node was given to a `Client`.
         generation: This identifies the process that has started the node. A forked child has
             another generation, and must not use the parts that it has inherited.
-        is_mounted: If true, a start leaves the jobs to its caller, such as an application that
-            starts them after its own start-up.
+        caller_starts_jobs: If true, a start leaves the jobs to its caller, such as an application
+            that starts them after its own start-up.
         delays_tasks: If true, task workers that attach must wait; see `FirstUse`.
         start_error: This says why a request could not start the node.
-        admission: This setup decides how the node finds and recognises its members. It may be
+        member_setup: Decides how the node finds and recognises its members. It may be
             replaced before the first start.
         lifetime: This owns the task that runs each start and stop.
     """
@@ -102,10 +102,10 @@ class Runner:
         self.has_client = False
         self.mount_has_copy = True
         self.generation = 0
-        self.is_mounted = False
+        self.caller_starts_jobs = False
         self.delays_tasks = False
         self.start_error: str | None = None
-        self.admission = MemberSetup()
+        self.member_setup = MemberSetup()
         self.check_server: ServerCheck | None = None
         self.hands_over = True
         """If false, a leader keeps leading when its web server stops (`serve --hand-over 0`)."""
@@ -139,9 +139,9 @@ class Runner:
 
     def use_memory(self, stack: ExitStack | AsyncExitStack) -> None:
         """Let the node run alone and in memory, whatever its settings are, until `stack` ends."""
-        for name in ("admission", "arguments", "settings"):
+        for name in ("member_setup", "arguments", "settings"):
             stack.callback(setattr, self, name, getattr(self, name))
-        self.admission = InMemory()
+        self.member_setup = InMemory()
         self.arguments = replace(self.arguments, stores=None)
 
     def leave_to_parent(self) -> None:
@@ -182,7 +182,7 @@ class Runner:
     async def start(self, caller: Caller | None = None) -> None:
         """Start the node for a caller, by default that of this task; see `Node.start`."""
         if self._host.run_role is None:
-            is_served = self.is_mounted or caller is not None
+            is_served = self.caller_starts_jobs or caller is not None
             facts = self._host.facts(Occasion.LIFESPAN if is_served else Occasion.START, caller)
             if not self.has_mount:
                 facts = replace(facts, guesses=facts.guesses._replace(blocks_loop=False))
@@ -260,7 +260,7 @@ class Runner:
         try:
             reply = ask_blocking(host.place(), REPORT, Question(), _STATUS_SECONDS)
         except OSError as error:
-            cause = host.failure or f"{error}. {host.why_away() or START_IT}"
+            cause = host.failure or f"{error}. {host.manual_start_advice() or START_ADVICE}"
             raise ShutdownError(f"no member process of this host answers: {cause}") from None
         reply.result()
         return reply.status
@@ -298,11 +298,11 @@ class Runner:
                 warning = warn_of_state_in_memory(tasks.owner, self._typed.cluster.state)
                 tasks.start("warns of a state in memory", warning)
         stack.push_async_callback(self._abandon_work, self.for_call().features)
-        if not self.is_mounted:
+        if not self.caller_starts_jobs:
             self._jobs.start()
 
     def _is_in_test(self) -> bool:
-        has_test_settings = isinstance(self.admission, InMemory)
+        has_test_settings = isinstance(self.member_setup, InMemory)
         return has_test_settings or self._facts.guesses.caller is Caller.TEST or has_test_runner()
 
     def _take_role(self, stack: AsyncExitStack) -> None:
@@ -330,7 +330,7 @@ class Runner:
         node = self._node
         assert typed is not None, "`Host.check` refuses an FSM"
         if self._host.mark() is None and self._host.run_role is not Role.TASK_WORKER:
-            settings = self.admission.complete(
+            settings = self.member_setup.complete(
                 self.arguments.settings, keeps_data=False, is_typed=True
             )
         else:  # the member process has checked its own settings

@@ -55,7 +55,9 @@ class ServedNode(Protocol):
         ...
 
 
-def refusal_of_other(node: ServedNode, server_id: str | None, address: str | None) -> str | None:
+def describe_identity_mismatch(
+    node: ServedNode, server_id: str | None, address: str | None
+) -> str | None:
     """Return the refusal for a local connection that expects another id or address, or None."""
     member = node._runner.settings
     if server_id in (None, member.id) and address in (None, member.address):

@@ -35,6 +35,6 @@ def create_node(flags: dict[str, Any]) -> Node[Any]:
     node._host.origin = msgspec.structs.replace(
         node._host.origin, module=__name__, file=os.path.realpath(__file__), function=None
     )
-    node._runner.admission = StandaloneSetup()
+    node._runner.member_setup = StandaloneSetup()
     node._runner.check_server = refuse_application
     return node

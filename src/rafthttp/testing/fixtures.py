@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from rafthttp.host.place.origin import all_nodes
-from rafthttp.host.role import Role, giving
+from rafthttp.host.role import Role, use_role
 from rafthttp.node.member_process.in_thread import end_unasked_members
 
 
@@ -29,7 +29,7 @@ def raft_in_memory() -> Iterator[None]:
             " and they share one state in memory",
             pytrace=False,
         )
-    with giving(Role.TEST):
+    with use_role(Role.TEST):
         try:
             yield
         finally:

@@ -126,7 +126,7 @@ async def test_a_member_that_has_not_caught_up_answers_no_stale_query(
     tmp_path, monkeypatch, has_lost_its_disk
 ) -> None:
     # A new member gets the log, as it does if no snapshot can be taken.
-    monkeypatch.setattr(SnapshotTimes, "_has_past", lambda _: False)
+    monkeypatch.setattr(SnapshotTimes, "_needs_fresh_snapshot", lambda _: False)
     async with TypedNodes(tmp_path, Counter) as nodes:
         number = (nodes.leader + 1) % 3
         await nodes.running[number].call(Counter.add)

@@ -18,8 +18,8 @@ _top_level_nodes: Final[weakref.WeakValueDictionary[tuple[str, int], Any]] = (
 )
 """The key is the name of the module that has created the node, and the node's number in it."""
 
-_all: Final[list[weakref.ref[Any]]] = []
-"""This refers to all nodes of the application, including those created inside functions."""
+_all_nodes: Final[list[weakref.ref[Any]]] = []
+"""Includes the nodes that were created inside functions."""
 
 _entry_modules: Final[list[str]] = []
 
@@ -64,7 +64,7 @@ class Origin(msgspec.Struct, frozen=True):
             if not (is_constructor or module.startswith(("rafthttp.", "typing."))):
                 break
             frame = frame.f_back
-        _all.append(weakref.ref(node, _all.remove))
+        _all_nodes.append(weakref.ref(node, _all_nodes.remove))
         module_globals = frame.f_globals
         function = frame.f_code.co_name
         file = (
@@ -134,7 +134,7 @@ def created_nodes() -> list[Any]:
 def all_nodes() -> list[Any]:
     """Return the application's nodes in this process, the oldest first."""
     # The constructor sets `asgi` last. It may have failed, or be running on another thread.
-    nodes = (reference() for reference in _all.copy())
+    nodes = (reference() for reference in _all_nodes.copy())
     return [node for node in nodes if hasattr(node, "asgi")]
 
 

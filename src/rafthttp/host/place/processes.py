@@ -23,7 +23,7 @@ SUPERVISOR: Final = "RAFTHTTP_SUPERVISOR"
 _RELOADER_VARIABLES: Final = ("RUN_MAIN", "WERKZEUG_RUN_MAIN")
 """The reloaders of Django and Flask set one of these to `true` for the process that serves."""
 
-# These are positions in the result of `_read_stat_fields`.
+# Positions in the result of `_read_stat_fields`.
 _STATE_FIELD: Final = 0
 _PARENT_FIELD: Final = 1
 _START_TIME_FIELD: Final = 19

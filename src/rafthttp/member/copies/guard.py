@@ -38,7 +38,7 @@ class CopyGuard:
     finds this log, in a data directory or in stores that the application gives.
 
     Attributes:
-        needs_backup: This is true if a copy that was in use is withheld, and has no backup yet.
+        needs_backup: Whether a copy that was in use is withheld, and has no backup yet.
 
     Raises:
         ConfigError: the variable that accepts a replay is malformed.
@@ -80,7 +80,7 @@ class CopyGuard:
         self.needs_backup = False
         self.keeps_data = keeps_data
         self._is_confirmed = len(raft.get_configuration().configuration.servers) <= 1
-        """This is true if the replay needs no further comparison with other members."""
+        """Whether the replay needs no further comparison with other members."""
         self._is_only_voter = is_only_voter(raft)
         self._fsm.replay = self._replay_check
         typed.withheld = self.withheld

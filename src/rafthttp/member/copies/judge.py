@@ -105,7 +105,7 @@ class Judge:
         Args:
             question: The reports answer this question.
             reports: The reports include the leader's own. Each verdict is recorded in them.
-            sweep: This is the last complete comparison of the whole state.
+            sweep: The last complete comparison of the whole state.
         """
         self._dispute = reports[self._raft.id].dispute or Dispute()
         replacements = applied_reader(self._raft).replacements

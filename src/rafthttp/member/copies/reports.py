@@ -46,7 +46,7 @@ class Verdict(msgspec.Struct, array_like=True):
         checksum: The member has reported this checksum for `Question.index`.
         condition: The copy is in this condition from now on.
         since: The copy may differ from this index on.
-        is_confirmed: This is true if the whole state was compared after the member's replay.
+        is_confirmed: Whether the whole state was compared after the member's replay.
         first_run: If the member has applied entries late, these are the index and the checksum of
             the member that ran them first.
     """
@@ -66,7 +66,7 @@ class Question(msgspec.Struct, array_like=True):
         after: The member reports the results of the commands after this index, up to `index`.
         verdict: The leader has reached this verdict on the member's earlier report for `index`.
         dispute: The member stores this dispute in place of the one that it has.
-        knows_disputes: This is true if the sender can read `StateReport.dispute`, which 0.6 cannot.
+        knows_disputes: Whether the sender can read `StateReport.dispute`, which 0.6 cannot.
     """
 
     index: int
@@ -139,7 +139,7 @@ class StateReport(NamedTuple):
         replayed_checksum: That checkpoint has this checksum.
         start: The member knew this when its process started.
         dispute: The member has stored this dispute. It is None from release 0.6, which stores none.
-        has_own_answers: This is true if the member was outvoted, and may have answered callers from
+        has_own_answers: Whether the member was outvoted, and may have answered callers from
             its differing copy.
     """
 

@@ -49,7 +49,7 @@ class SnapshotTimes:
         """A snapshot was last tried at this index, so earlier activations cause no further one."""
         self.shutdown_seconds_min = 0.0
         """`take_at_shutdown` allows at least this time. The reload of a sole voter sets it."""
-        self._control.send_fresh_snapshots(self._has_past)
+        self._control.send_fresh_snapshots(self._needs_fresh_snapshot)
         self._control.stop_if_snapshot_is_refused(lambda: not fsm.history.index)
 
     def take_at_shutdown(self, seconds: float) -> None:
@@ -94,7 +94,7 @@ class SnapshotTimes:
         command_index: Index = fsm.application._last_run_index
         return max(command_index, fsm.activated_index, self._guard.accepted_index) > snapshot_index
 
-    def _has_past(self) -> bool:
+    def _needs_fresh_snapshot(self) -> bool:
         """Return whether a new member would have to apply more than the first activation.
 
         That entry puts the first program into effect. If there is more, the member gets a fresh

@@ -21,8 +21,8 @@ class FirstRun(msgspec.Struct):
         snapshot_index: The member's snapshot has the outcome of all commands up to this index.
         first: The commands that may have had another outcome begin at this index.
         last: Those commands end at this index.
-        is_seen: This is true if the checksum shows the difference. Otherwise only the state does.
-        has_majority: This is true if the asked member has the checksum of a majority of voters.
+        is_seen: Whether the checksum shows the difference. Otherwise only the state does.
+        has_majority: Whether the asked member has the checksum of a majority of voters.
     """
 
     index: int
@@ -43,7 +43,7 @@ def find_objection(
         run: The member that requests this copy knows this about the first run.
         history: The history has the checksums of this copy, which has applied `run.index`.
         accepted: An operator has accepted a differing replay of this copy at this index, unless 0.
-        is_late: This is true if this member applied some of those commands only after a restart.
+        is_late: Whether this member applied some of those commands only after a restart.
     """
     if accepted > run.snapshot_index:
         return None  # the operator has chosen this outcome for commands that the other one replays

@@ -74,7 +74,7 @@ class _WaitingCommand:
     timeout: float
     answer: asyncio.Future[Any]
     request: _SentBatch | None = None
-    """This is None until the command is sent."""
+    """None until the command is sent."""
 
 
 @dataclass(slots=True, eq=False)

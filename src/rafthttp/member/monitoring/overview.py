@@ -36,9 +36,9 @@ class ServerOverview(Struct, frozen=True):
 
     Attributes:
         address: The address is empty for a node that runs alone without one.
-        healthy: This is None if neither the member nor its leader sends reports.
+        healthy: None if neither the member nor its leader sends reports.
         reason: This says why the member is not healthy, or has a remark about a healthy member.
-        may_stop: This is true if a quorum of healthy voters is left without the member.
+        may_stop: Whether a quorum of healthy voters is left without the member.
         lag: The member is this many entries behind the leader.
         last_contact: The member last replied to the leader this many seconds ago.
         answers: If true, `report` is current. Otherwise it is the last one that arrived.
@@ -62,7 +62,7 @@ class LeaderChange(Struct, frozen=True):
     """A term that had a leader. Times are Unix seconds, by the clock of the server that was asked.
 
     Attributes:
-        until: This is None while the leader still leads.
+        until: None while the leader still leads.
         reason: This says why the leader was elected, if that is known.
         end_reason: This says why it stepped down, if that is known.
     """
@@ -81,7 +81,7 @@ class Overview(Struct, frozen=True):
     Attributes:
         asked: The server with this id has made the overview.
         time: Its clock showed this time, in Unix seconds.
-        healthy: This is true if there is a leader, and no member is known to be unhealthy.
+        healthy: Whether there is a leader, and no member is known to be unhealthy.
         headline: The headline gives the state of the cluster in a few words.
         detail: This says who leads and how many voters may fail, or what to do.
         failure_tolerance: This many more voters may fail.

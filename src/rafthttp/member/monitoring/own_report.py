@@ -41,11 +41,11 @@ class Report(Struct, frozen=True):
         conflict: This says what to do if another cluster takes the server for a member.
         snapshot_error: This says why the last snapshot failed.
         snapshot_receiving_size: The snapshot that is arriving now has this many bytes in all.
-        disk_free_bytes: This is None without a data directory.
+        disk_free_bytes: None without a data directory.
         commits_per_second: Only entries that the server has committed as the leader count.
-        commit_time: This is None without recent commits.
+        commit_time: None without recent commits.
         store_logs: Flushes of the log have taken this long. It is None without recent writes.
-        is_format_1: This is true if the `StateMachine` is still stored in format 1.
+        is_format_1: Whether the `StateMachine` is still stored in format 1.
         withheld: This says why the server does not use its copy of the state, and what to do.
         release: This shows the server's hold, and whether its program waits for an activation. It
             is None with an `FSM`, and up to release 0.6.

@@ -71,7 +71,7 @@ class Activator:
         self._inactive_log_limit: LogLimit | None = None
         """This limit exists while this leader waits for its program to become active."""
         self._was_unused = False
-        """This is true if the program still waited for its first use in the last round."""
+        """Whether the program still waited for its first use in the last round."""
 
     def note_leadership(self, term: int) -> None:
         """Record the time of the first round that this member leads in a term."""

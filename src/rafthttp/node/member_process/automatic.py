@@ -20,7 +20,7 @@ from rafthttp.host.protocol.messages import Hello, Welcome
 from rafthttp.member.monitoring.poll import REPORT
 from rafthttp.node.member_process.local_server import Serve
 from rafthttp.node.member_process.member import TICK_SECONDS, Member
-from rafthttp.node.served import ServedNode, refusal_of_other
+from rafthttp.node.served import ServedNode, describe_identity_mismatch
 from rafthttp.raft.errors import ConfigError, RaftError
 
 _log: Final = logging.getLogger("rafthttp.workers")
@@ -58,7 +58,7 @@ class AutomaticMember(Member):
                 f"the node has other settings at each import of {self._order.origin.module}."
                 " Give it the same id, address and absolute data_dir in every process"
             )
-        if (remedy := self._node._host.why_away()) is not None:
+        if (remedy := self._node._host.manual_start_advice()) is not None:
             raise ConfigError(f"no worker may start this member. {remedy}")
         super().check()
 
@@ -68,7 +68,9 @@ class AutomaticMember(Member):
 
     async def _open_services(self, stack: AsyncExitStack) -> dict[bytes, Serve]:
         del stack
-        self._node._runner.is_mounted = self._first_hello.has_copy  # such workers run the jobs
+        self._node._runner.caller_starts_jobs = (
+            self._first_hello.has_copy
+        )  # such workers run the jobs
         return {messages.LOG: self._serve_log}
 
     def _report_start(self, predecessor: Welcome | None) -> None:
@@ -146,7 +148,7 @@ class AutomaticMember(Member):
         """
         pid = os.getpid()
         if hello.is_guest or hello.is_supervised:
-            refusal = refusal_of_other(self._node, hello.server_id, hello.address)
+            refusal = describe_identity_mismatch(self._node, hello.server_id, hello.address)
             return Welcome(pid, hello.is_supervised and refusal is None, refusal)
         is_other_node = (
             hello.identity != self._first_hello.identity and hello.master not in self._masters

@@ -18,7 +18,7 @@ from rafthttp.http.incoming.handler import ForwardHandler
 from rafthttp.http.security.access import Principal
 from rafthttp.http.streams.call_frames import CLIENT_OPERATIONS
 from rafthttp.member.assembly import FORWARD_EXTRA_BYTES
-from rafthttp.node.served import ServedNode, refusal_of_other
+from rafthttp.node.served import ServedNode, describe_identity_mismatch
 from rafthttp.raft.support.frames import receive_frame
 from rafthttp.raft.transport.socket_stream import TransportStream
 
@@ -79,7 +79,7 @@ class LocalClients:
         """Return why a client must not use this member, if it means another one."""
         if hello.run_id not in (None, self.run_id):
             return "another member process has the local socket now"
-        return refusal_of_other(self._node, hello.server_id, hello.address)
+        return describe_identity_mismatch(self._node, hello.server_id, hello.address)
 
     def _forward(self) -> ForwardHandler | None:
         handler = self._node.handler

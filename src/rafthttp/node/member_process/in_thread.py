@@ -44,7 +44,7 @@ _implicit_members: Final[WeakSet[MemberThread]] = WeakSet()
 def end_unasked_members() -> None:
     """Stop the members that `keep_running` has started. The next use gets a fresh state."""
     for thread in list(_implicit_members):
-        if thread.runs_unasked:
+        if thread.was_started_implicitly:
             thread.exit()
 
 
@@ -62,7 +62,7 @@ class MemberThread:
         self._is_in_block = False
 
     @property
-    def runs_unasked(self) -> bool:
+    def was_started_implicitly(self) -> bool:
         """Whether `keep_running` has started the member."""
         return self._cleanup is not None and not self._is_in_block
 
@@ -133,8 +133,8 @@ class MemberThread:
             is_django_test = "django.test" in sys.modules and (
                 is_asked or has_django_test_environment()
             )
-            stack.callback(setattr, runner, "is_mounted", runner.is_mounted)
-            runner.is_mounted = is_django_test
+            stack.callback(setattr, runner, "caller_starts_jobs", runner.caller_starts_jobs)
+            runner.caller_starts_jobs = is_django_test
             started: Future[Callable[[], object]] = GreenFuture() if uses_gevent() else Future()
             join = run_on_thread(lambda: asyncio.run(self._run_node(started)), "rafthttp-member")
             stack.callback(_end_thread, generation(), join, started)

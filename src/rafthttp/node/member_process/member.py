@@ -40,7 +40,7 @@ from rafthttp.node.member_process.calls import serve_question
 from rafthttp.node.member_process.clients import LocalClients
 from rafthttp.node.member_process.feed import Feeds
 from rafthttp.node.member_process.guard import END_SECONDS
-from rafthttp.node.member_process.guarding import Guard
+from rafthttp.node.member_process.guard_process import Guard
 from rafthttp.node.member_process.loaded_code import LoadedCode
 from rafthttp.node.member_process.local_server import LocalServer, Serve
 from rafthttp.node.member_process.passed import PassedSockets

@@ -29,7 +29,7 @@ from rafthttp.node.member_process.first_use import FirstUse
 from rafthttp.node.member_process.local_server import Serve
 from rafthttp.node.member_process.member import TICK_SECONDS, Member
 from rafthttp.node.member_process.own_port import OwnPort
-from rafthttp.node.served import ServedNode, refusal_of_other
+from rafthttp.node.served import ServedNode, describe_identity_mismatch
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.storage.lock import LOCK_FILE
 from rafthttp.raft.support.frames import receive_frame
@@ -158,7 +158,7 @@ class SupervisedMember(Member):
 
     async def _open_services(self, stack: AsyncExitStack) -> dict[bytes, Serve]:
         runner = self._node._runner
-        runner.is_mounted = True  # leaves the jobs to `_start_or_stop_jobs`
+        runner.caller_starts_jobs = True  # leaves the jobs to `_start_or_stop_jobs`
         self._jobs_in_workers = (self._place.mark() or Mark()).jobs_in_workers
         if runner.has_wsgi != runner.has_mount or not runner.mount_has_copy:
             # A Django project may have a wsgi.py and an asgi.py. Only the first was imported then.
@@ -259,7 +259,7 @@ class SupervisedMember(Member):
     def _welcome(self, hello: Hello) -> Welcome:
         if hello.is_supervised:
             return Welcome(os.getpid(), is_outdated=True)
-        refusal = refusal_of_other(self._node, hello.server_id, hello.address)
+        refusal = describe_identity_mismatch(self._node, hello.server_id, hello.address)
         if refusal is None and hello.born > self._supervision.began:
             self._warn_of_other_code(hello)
         return Welcome(os.getpid(), is_outdated=False, refusal=refusal)

@@ -21,7 +21,7 @@ from rafthttp.features.jobs.task_settings import TaskSettings
 from rafthttp.host.launch import Order
 from rafthttp.host.protocol.messages import Report
 from rafthttp.node.member_process.control import Control
-from rafthttp.node.member_process.guarding import Guard
+from rafthttp.node.member_process.guard_process import Guard
 from rafthttp.node.member_process.loaded_code import LoadedCode
 from rafthttp.node.member_process.task_lifespan import running_lifespan
 from rafthttp.node.served import ServedNode
@@ -95,7 +95,7 @@ class TaskWorker:
 
     async def _run_node(self, stack: AsyncExitStack) -> NoReturn:
         node = self._node
-        node._runner.is_mounted = True  # `_follow_member` starts the tasks
+        node._runner.caller_starts_jobs = True  # `_follow_member` starts the tasks
         await node.start()
         stack.push_async_callback(node.stop)
         node.job.task_settings = self._settings

@@ -16,9 +16,9 @@ from typing import Any, Final
 
 from rafthttp.host.place.processes import SUPERVISOR
 from rafthttp.host.protocol.messages import STANDALONE_TARGET, Supervision
-from rafthttp.node.log_format import log_as_ordered
+from rafthttp.node.log_format import set_up_supervised_log
 from rafthttp.node.member_process.guard import END_SECONDS
-from rafthttp.node.member_process.guarding import Guard
+from rafthttp.node.member_process.guard_process import Guard
 from rafthttp.node.supervision.children import SIGNAL_EXIT_BASE, Child, Children
 from rafthttp.node.supervision.hang_up import HANDLER_SECONDS, HangUpWatcher
 from rafthttp.node.supervision.keeper import MemberKeeper
@@ -101,7 +101,7 @@ def supervise(
         restarts_stopped=True,
         **fields,
     )
-    log_as_ordered(supervision)
+    set_up_supervised_log(supervision)
     unresolved_directory = enter_directory(directory, command)
 
     async def run() -> int:

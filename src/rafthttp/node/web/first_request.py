@@ -18,7 +18,7 @@ from typing import Final
 
 from rafthttp.host.guesses.callers import find_caller
 from rafthttp.host.guesses.runners import is_test_process
-from rafthttp.host.role import Caller, Role, given_role, giving
+from rafthttp.host.role import Caller, Role, given_role, use_role
 from rafthttp.node.runner import Runner
 from rafthttp.node.web.access_log import without_routine_requests
 from rafthttp.raft.errors import RaftHttpError
@@ -85,7 +85,7 @@ class FirstRequest:
         if is_test_process():
             await self.start()
         elif runner.mount_has_copy and given_role() is not Role.CLIENT and runner.may_be_guest():
-            with giving(Role.GUEST):
+            with use_role(Role.GUEST):
                 await self.start()
 
     def give_up(self) -> None:

@@ -109,7 +109,7 @@ class Lifespan:
         node = self._node
         runner = self._runner
         has_copy = runner.mount_has_copy
-        if has_copy and runner.is_mounted:
+        if has_copy and runner.caller_starts_jobs:
             yield nullcontext()
             return
         announce = partial(node._host.announce_start_up, has_copy=has_copy)
@@ -131,8 +131,8 @@ class Lifespan:
                 yield jobs()
             return
         async with AsyncExitStack() as stack:
-            runner.is_mounted = True
-            stack.callback(setattr, runner, "is_mounted", False)
+            runner.caller_starts_jobs = True
+            stack.callback(setattr, runner, "caller_starts_jobs", False)
             stack.enter_context(without_routine_requests(node.path))
             await node.start()
             stack.callback(self._first_request.resume_on_other_loops)

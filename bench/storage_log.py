@@ -19,7 +19,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from rafthttp.raft.storage import wal
-from rafthttp.raft.storage.mark import Mark, MarkFile
+from rafthttp.raft.storage.mark import CommitMark, MarkFile
 from rafthttp.raft.storage.sqlite import SqliteStore
 from rafthttp.raft.types import LogBatch, LogWrite, ServerID
 
@@ -144,7 +144,7 @@ def mark(directory: Path) -> None:
     count = 100_000
     start = time.perf_counter()
     for index in range(count):
-        file.write(Mark(1, index))
+        file.write(CommitMark(1, index))
     print(f"high-water mark: {(time.perf_counter() - start) / count * 1e6:.2f} µs a commit")
     file.close()
 

@@ -14,7 +14,7 @@ from rafthttp import Config, Node, ShutdownError, StateMachine
 from rafthttp.host.copy.link import Link
 from rafthttp.member.given_state import GivenState, TypedState
 from rafthttp.node.member_process.feed import Feeds
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.state.replica.whole_state import WholeState
 
 
@@ -38,7 +38,7 @@ class LinkedCopy:
             TIMEOUT_SECONDS,
         )
         self.link: Link = Link(
-            host, given, self.typed, Supervisor("a worker"), TIMEOUT_SECONDS, config
+            host, given, self.typed, BackgroundTasks("a worker"), TIMEOUT_SECONDS, config
         )
 
     def _replicate(self, *request: Any) -> Awaitable[Any]:

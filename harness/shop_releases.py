@@ -10,7 +10,7 @@ from harness.servers.typed_nodes import TypedNodes
 from harness.waiting import until
 from rafthttp import Node, StateMachine, command
 from rafthttp.member import agreement
-from rafthttp.member.copies.reports import Condition
+from rafthttp.member.copies.reports import CopyCondition
 
 
 def release(
@@ -71,14 +71,14 @@ async def crash(nodes: TypedNodes[Any], *numbers: int) -> None:
         await nodes.stop(number)
 
 
-def condition(node: Node[Any]) -> Condition:
+def condition(node: Node[Any]) -> CopyCondition:
     """Return whether a node uses its copy."""
     copy = node._runner.parts().copy
     assert copy is not None
     return copy.guard.condition
 
 
-async def until_withheld(node: Node[Any], why: Condition = Condition.DIFFERS) -> None:
+async def until_withheld(node: Node[Any], why: CopyCondition = CopyCondition.DIFFERS) -> None:
     """Wait until a node withholds its copy."""
     await until(lambda: condition(node) is why, f"{node.id} withholds its copy")
 

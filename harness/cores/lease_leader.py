@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 
 from rafthttp.raft.core.consensus import Consensus
-from rafthttp.raft.core.lease_holders import Refusal
+from rafthttp.raft.core.lease_holders import LeaseRefusal
 from rafthttp.raft.core.messages import HardState, Send
 from rafthttp.raft.core.ready import CoreConfig, InitialState
 from rafthttp.raft.types import Configuration, Server, ServerAddress, ServerID
@@ -44,7 +44,7 @@ class Leader:
         self.delay_ms = {B: b_ms, C: c_ms, D: 1, E: 1}
         self.pauses_ms: dict[ServerID, tuple[int, int]] = {}
         self.readers = readers
-        self.answers: list[Refusal | None] = []
+        self.answers: list[LeaseRefusal | None] = []
         self.sent: list[tuple[int, Send]] = []
         self.wait(200)
 
@@ -82,7 +82,7 @@ class Leader:
                 self.answers += [self.ask(member) for member in self.readers if self._runs(member)]
             self.turn()
 
-    def ask(self, member: ServerID, horizon_ns: int = HORIZON_NS) -> Refusal | None:
+    def ask(self, member: ServerID, horizon_ns: int = HORIZON_NS) -> LeaseRefusal | None:
         """Request a lease for a member."""
         return self.core.leases.grant(member, horizon_ns, self.now)
 

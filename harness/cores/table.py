@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from rafthttp.raft.core.host_leases import HostLeases, Lease
+from rafthttp.raft.core.host_leases import HostLease, HostLeases
 from rafthttp.raft.types import Index
 
 KEYS: Final = 3
@@ -75,6 +75,6 @@ class Table(NamedTuple):
         )
         return Table(records, self.ends_ns, self.horizon_ns)
 
-    def leased(self, lease: Lease, cache: Cache) -> Table:
+    def leased(self, lease: HostLease, cache: Cache) -> Table:
         """Return the table with a new lease, whose horizon may be lower than the last one."""
         return Table(self.records, lease.ends_ns, max(lease.horizon_ns, cache.clock_ns))

@@ -14,7 +14,7 @@ from harness.inbox.state import SINCE, TEXTS_MAX, InboxState
 from rafthttp import RaftError
 from rafthttp.features.feature import Counts, Family, Feature, Features
 from rafthttp.raft import Raft
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import State
 from rafthttp.state.sessions.envelope import SessionRequest
 
@@ -29,7 +29,9 @@ class InboxFeature(Feature):
         self._cluster: Any = features.cluster
         self._calls = Counter[str]()
 
-    def start(self, tasks: Supervisor, has_leader: Callable[[], bool], raft: Raft | None) -> None:
+    def start(
+        self, tasks: BackgroundTasks, has_leader: Callable[[], bool], raft: Raft | None
+    ) -> None:
         """In a member, trim the inbox."""
         if raft is not None:
             tasks.keep("trims the inbox", partial(self._trim, raft))

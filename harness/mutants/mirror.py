@@ -9,7 +9,7 @@ from harness.mutants.mutant import Patch
 from rafthttp.features.cache.local.copier import Copier
 from rafthttp.features.cache.local.loader import Loader
 from rafthttp.features.cache.local.mirror import Mirror
-from rafthttp.raft.leasing import Leases
+from rafthttp.raft.leasing import ServerLeases
 
 
 def _ignore_pending_keys(patch: Patch, owner: type, name: str) -> None:
@@ -18,7 +18,7 @@ def _ignore_pending_keys(patch: Patch, owner: type, name: str) -> None:
     original_copy = Copier.copy
 
     def copy(*args: object, **options: bool) -> bool:
-        with mock.patch.object(Leases, "is_settled", return_value=True):
+        with mock.patch.object(ServerLeases, "is_settled", return_value=True):
             return original_copy(*args, **options)
 
     def method(self: object) -> object:

@@ -7,26 +7,28 @@ from typing import Any, Final
 
 from harness.mutants.mutant import Patch
 from rafthttp.features.cache import requests
-from rafthttp.features.cache.local.reader import Reader
+from rafthttp.features.cache.local.reader import TableReader
 from rafthttp.features.cache.pending_writes import PendingWrites
 from rafthttp.features.cache.requests import Refresh
 
 
 def refresh_trusts_an_earlier_read(patch: Patch) -> None:
     """A `set` compares with the records that its process has last found, and not with the table."""
-    find = Reader.find
+    find = TableReader.find
     last_found: dict[object, list[bytes | None] | None] = {}
 
-    def find_and_keep(self: Reader, namespace: str, keys: list[str]) -> list[bytes | None] | None:
+    def find_and_keep(
+        self: TableReader, namespace: str, keys: list[str]
+    ) -> list[bytes | None] | None:
         records = find(self, namespace, keys)
         last_found[self, namespace, *keys] = records
         return records
 
-    def peek(self: Reader, namespace: str, keys: Iterable[str]) -> list[bytes | None] | None:
+    def peek(self: TableReader, namespace: str, keys: Iterable[str]) -> list[bytes | None] | None:
         return last_found.get((self, namespace, *keys)) or find(self, namespace, list(keys))
 
-    patch.set(Reader, "find", find_and_keep)
-    patch.set(Reader, "peek", peek)
+    patch.set(TableReader, "find", find_and_keep)
+    patch.set(TableReader, "peek", peek)
 
 
 def refresh_keeps_a_later_deadline(patch: Patch) -> None:

@@ -20,7 +20,7 @@ from rafthttp.features.queues.consumer import Delivery, QueueConsumer
 from rafthttp.features.queues.listeners import Listeners
 from rafthttp.features.queues.operations import Listen
 from rafthttp.features.queues.subscription import ListenerLoop
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 
 
 class Link:
@@ -38,7 +38,7 @@ class Link:
         self.is_open = asyncio.Event()
         self.is_open.set()
         self.calls = 0
-        self.tasks = Supervisor("a client")
+        self.tasks = BackgroundTasks("a client")
         self.listener_loop = ListenerLoop(
             Listeners(self.ask_on_loop, self.tasks), self._post, call, 10.0
         )

@@ -29,7 +29,7 @@ from harness.server_simulator.loop import Process, VirtualLoop
 from rafthttp import Node
 from rafthttp.features.cache.arguments import decode_value
 from rafthttp.features.cache.local import table
-from rafthttp.features.cache.local.reader import Reader
+from rafthttp.features.cache.local.reader import TableReader
 from rafthttp.features.cache.records import NEVER, deadline_of
 
 BUSY: Final = "busy"
@@ -72,7 +72,7 @@ class Ledger:
         self._applied: dict[Process, int] = {}
         self.failure: InvariantError | None = None
         self.nodes: dict[Process, Node] = {}
-        self.readers: dict[Process, Reader] = {}
+        self.readers: dict[Process, TableReader] = {}
         self.versions = [_Version(0, 0, {}, {})]
         self.ends: dict[object, float] = {}
         self.keys: dict[str, tuple[str, ...]] = dict.fromkeys(NAMESPACES, KEYS)

@@ -442,7 +442,7 @@ class VirtualLoop(asyncio.AbstractEventLoop):
 class _ProcessEnded(KeyboardInterrupt):
     """Raised in a coroutine of a dead process, at the place where it waits.
 
-    After any other error, the product's `Supervisor` would start the work of a task again.
+    After any other error, the product's `BackgroundTasks` would start the work of a task again.
     """
 
 

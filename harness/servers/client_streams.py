@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 
 from harness.servers.endpoints import PATIENCE_SECONDS
 from rafthttp.http import Handler, Layer, dial_tcp
-from rafthttp.http.outgoing.spares import Target
+from rafthttp.http.outgoing.spares import StreamTarget
 from rafthttp.http.security.identity import Identity
 from rafthttp.http.streams.call_frames import CLIENT_QUERY, HEAD, frame
 from rafthttp.raft.transport.protocols import Stream
@@ -49,7 +49,9 @@ class ClientStream(asyncio.StreamReader):
         cls, layer: ClientLayer, address: ServerAddress, query: str = CLIENT_QUERY
     ) -> ClientStream:
         """Open a stream, or raise `PeerUnreachableError`."""
-        layer.streams.append(await layer._dial(Target(address, query, None), PATIENCE_SECONDS))
+        layer.streams.append(
+            await layer._dial(StreamTarget(address, query, None), PATIENCE_SECONDS)
+        )
         return cls(layer.streams[-1])
 
     async def call(self, body: bytes, code: int = 1) -> tuple[int, bytes] | None:

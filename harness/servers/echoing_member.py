@@ -11,9 +11,9 @@ from threading import Thread
 from types import SimpleNamespace
 from typing import Any
 
-from rafthttp.host.place.place import Place
+from rafthttp.host.place.place import MemberPlace
 from rafthttp.host.protocol.messages import PASSED
-from rafthttp.host.role import Role
+from rafthttp.host.role import ProcessRole
 from rafthttp.http.messages import Request, Response, text_response
 from rafthttp.node.member_process.local_server import LocalServer
 from rafthttp.node.member_process.passed import PassedSockets
@@ -33,14 +33,14 @@ async def _probe(request: Request) -> Response:
 
 def host_at(directory: Path) -> Any:
     """Return what a `Passer` needs of a `Host`. It starts nothing, and notes its `calls`."""
-    place, calls = Place(directory), set[str]()
+    place, calls = MemberPlace(directory), set[str]()
     return SimpleNamespace(
         place=lambda: place,
         failure=None,
         start_progress=lambda: None,
         uses_workers=True,
         calls=calls,
-        role=Role.CLIENT,
+        role=ProcessRole.CLIENT,
         serve=lambda _, caller: calls.add(caller.name),
         meeting_settings=lambda: SimpleNamespace(members=["127.0.0.1:1"]),
         mark=lambda: None,

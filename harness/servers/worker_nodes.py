@@ -14,10 +14,10 @@ from pathlib import Path
 from typing import Any, Generic, TypeVar
 
 from rafthttp import Node
-from rafthttp.host.place.place import Place
+from rafthttp.host.place.place import MemberPlace
 from rafthttp.host.protocol import messages
 from rafthttp.host.protocol.messages import Hello, Welcome
-from rafthttp.host.role import Facts, Occasion, Role
+from rafthttp.host.role import Facts, Occasion, ProcessRole
 from rafthttp.node.member_process.calls import serve_question
 from rafthttp.node.member_process.clients import LocalClients
 from rafthttp.node.member_process.feed import Feeds
@@ -49,11 +49,11 @@ class WorkerNode(Node[Any], Generic[_S]):
             await start_worker(stack, tasks)
 
         self._runner._start_worker = start_both  # type: ignore[method-assign]
-        self._runner._facts = Facts(Occasion.START, given=Role.WORKER)
+        self._runner._facts = Facts(Occasion.START, given=ProcessRole.WORKER)
         self._runner.start = self._runner.lifetime.start  # type: ignore[method-assign]
 
     async def _start_member(self, stack: AsyncExitStack) -> None:
-        place = Place(Path(stack.enter_context(tempfile.TemporaryDirectory())))
+        place = MemberPlace(Path(stack.enter_context(tempfile.TemporaryDirectory())))
         self._host._own_place = lambda: place  # type: ignore[method-assign]
         started, ending = Future[None](), Future[None]()
         thread = threading.Thread(target=lambda: asyncio.run(self._serve(place, started, ending)))
@@ -62,7 +62,7 @@ class WorkerNode(Node[Any], Generic[_S]):
         stack.callback(ending.set_result, None)
         await asyncio.wrap_future(started)
 
-    async def _serve(self, place: Place, started: Future[None], ending: Future[None]) -> None:
+    async def _serve(self, place: MemberPlace, started: Future[None], ending: Future[None]) -> None:
         member = self.member
         feeds, passed = Feeds(member), PassedSockets(member)
 

@@ -16,7 +16,7 @@ from harness.simulator.faults import MS
 from harness.simulator.process import Process
 from rafthttp.raft.core.consensus import Consensus
 from rafthttp.raft.core.host_leases import LeaseRequest
-from rafthttp.raft.core.lease_holders import Refusal
+from rafthttp.raft.core.lease_holders import LeaseRefusal
 from rafthttp.raft.core.ready import CoreConfig, Ready
 from rafthttp.raft.types import Index
 
@@ -178,7 +178,7 @@ class Host(Process):
         if refusal is not None:
             self.cluster.world.seen[f"refused_{refusal.name.lower()}"] += 1
             is_idle = core.accepts_proposals and core.commit_index == core.last_index
-            if refusal is Refusal.SLOW and is_idle:
+            if refusal is LeaseRefusal.SLOW and is_idle:
                 self.propose(["noop"])
         elif (index := core.clients.shared_read_index(member, asked.request.term)) is not None:
             self._answer(asked, index)

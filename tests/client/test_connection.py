@@ -9,18 +9,18 @@ from contextlib import closing
 
 import pytest
 
-from rafthttp.client.connection import BODY_SIZE_BYTES_MAX, Connection
+from rafthttp.client.connection import BODY_SIZE_BYTES_MAX, CallConnection
 from rafthttp.client.pool import Pool
 from rafthttp.http.streams.call_frames import HEAD, NOT_DONE, frame
 from rafthttp.http.streams.framing import Framing
 from rafthttp.raft.errors import ForwardError, Outcome
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 
 
 @pytest.fixture
 def ends():
     ours, theirs = socket.socketpair()
-    with theirs, closing(Connection(ours.detach())) as connection:
+    with theirs, closing(CallConnection(ours.detach())) as connection:
         yield connection, theirs
 
 
@@ -60,7 +60,7 @@ async def test_a_failure_is_definite_until_the_whole_call_has_left(
 
 @pytest.mark.parametrize("error", [KeyboardInterrupt, TimeoutError, ConnectionError, Exception])
 async def test_the_exception_of_a_signal_reaches_the_caller_and_ends_the_connection(ends, error):
-    (connection, theirs), tasks = ends, Supervisor("test")
+    (connection, theirs), tasks = ends, BackgroundTasks("test")
     pool = Pool(tasks)
     pool.add(connection)
 
@@ -104,7 +104,10 @@ def test_an_answer_with_a_farewell_behind_it_counts_but_is_the_last(ends):
 def test_an_idle_websocket_answers_pings_and_ends_with_a_close_frame():
     ours, theirs = socket.socketpair()
     server = Framing(is_client=False)
-    with theirs, closing(Connection(ours.detach(), None, Framing(is_client=True))) as connection:
+    with (
+        theirs,
+        closing(CallConnection(ours.detach(), None, Framing(is_client=True))) as connection,
+    ):
         theirs.send(server.ping())
         assert connection.is_quiet()
         assert theirs.recv(100)[0] == 0x8A  # a pong

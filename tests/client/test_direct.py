@@ -17,7 +17,7 @@ from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import AsyncClient, Client, Node, Outcome, ShutdownError, TimedOutError, query
 from rafthttp.client import contacts, pool, sender, streams
 from rafthttp.client.attempts import body_of
-from rafthttp.client.connection import Connection
+from rafthttp.client.connection import CallConnection
 from rafthttp.http import Listener
 from rafthttp.http.outgoing import requests
 
@@ -211,7 +211,7 @@ async def test_an_interrupted_first_attempt_turns_the_client_to_another_member(k
 
     async with behind_relay(kind, has_second=True) as (node, _, caller):
         with monkeypatch.context() as patch:
-            patch.setattr(Connection, "_read_answer", interrupt)
+            patch.setattr(CallConnection, "_read_answer", interrupt)
             with pytest.raises(TimeLimit):
                 await caller.call(Tally.get)
         assert await caller.call(Tally.get) == 1

@@ -16,7 +16,7 @@ from rafthttp.member.settings import NodeSettings
 from rafthttp.node.member_process.clients import LocalClients
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import ForwardError, Outcome
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 
 HELLO = ClientHello("ann")
 
@@ -51,7 +51,7 @@ async def connected():
         _runner=SimpleNamespace(keeps_data=False, settings=NodeSettings()),
     )
     ends.member = LocalClients(node)
-    tasks = Supervisor("ann")
+    tasks = BackgroundTasks("ann")
     ends.pool = Pool(tasks)
     ends.client = LocalSocket(lambda: HELLO, ends.pool, connect, ends.memories.append)
     async with asyncio.TaskGroup() as serving:
@@ -93,9 +93,9 @@ async def test_a_member_that_does_not_greet_gets_no_call():
     ours, theirs = socket.socketpair()
     with theirs:
         with pytest.raises(ForwardError, match="no answer") as caught:
-            await LocalSocket(lambda: HELLO, Pool(Supervisor("ann")), lambda: ours, print).attempt(
-                b"a", 0.01
-            )
+            await LocalSocket(
+                lambda: HELLO, Pool(BackgroundTasks("ann")), lambda: ours, print
+            ).attempt(b"a", 0.01)
         assert caught.value.outcome is Outcome.DEFINITE
         assert theirs.recv(1000) == greeting(HELLO)
         assert theirs.recv(1000) == b""

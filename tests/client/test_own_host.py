@@ -15,7 +15,7 @@ from harness.streaming_clients import Tally, calling
 from harness.waiting import until
 from rafthttp import AsyncClient, Client, Node, StateMachine, command, query
 from rafthttp.client import own_host, sender
-from rafthttp.client.connection import Connection
+from rafthttp.client.connection import CallConnection
 from rafthttp.client.order import LOCAL
 from rafthttp.host.place.starting import Starting
 from rafthttp.http import Listener
@@ -57,7 +57,7 @@ async def test_a_node_of_this_process_hides_a_member_to_which_a_connection_is_le
     ours, theirs = socket.socketpair()
     with theirs:
         async with Node(Tally) as node, calling(AsyncClient(node)) as caller:
-            caller.pool(LOCAL).give_back(Connection(ours.detach()))
+            caller.pool(LOCAL).give_back(CallConnection(ours.detach()))
             assert await caller.call_stale(Tally.get) == 0
         assert theirs.recv(100) == b""
 

@@ -10,7 +10,7 @@ from rafthttp.client import starvation
 from rafthttp.client.order import LOCAL, NoMemberError
 from rafthttp.client.starvation import Starvation
 from rafthttp.raft.errors import ForwardError, Outcome, ShutdownError, TimedOutError
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 
 OWN, OTHER = "own:1", "other:1"
 SILENT = ForwardError("no answer")
@@ -23,7 +23,7 @@ class Cluster:
     def __init__(self):
         self.errors = dict.fromkeys((LOCAL, OWN, OTHER), TimedOutError("no leader"))
         self.worker = SimpleNamespace(shared_address=OWN, delays_member=False)
-        self.tasks = Supervisor("client")
+        self.tasks = BackgroundTasks("client")
 
     def client(self):
         return Starvation(self, self.worker, [OWN, OTHER], self.ask, self.tasks)

@@ -12,9 +12,9 @@ from harness.servers.typed_nodes import Empty, EmptyFSM
 from harness.servers.worker_nodes import WorkerNode
 from harness.waiting import until
 from rafthttp import Log, Node, StateMachine
-from rafthttp.features.cache.local.reader import Report, Tally
+from rafthttp.features.cache.local.reader import ReadCounts, Tally
 from rafthttp.features.cache.operations import Fetch, UseCache
-from rafthttp.features.cache.requests import Requests
+from rafthttp.features.cache.requests import CacheRequests
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.features.locks import requests as locks
 from rafthttp.features.queues import operations as queues
@@ -43,7 +43,7 @@ def used_state(activation=None):
         (ClusterState.acquire, "job/a", "n2", "r2", 10.0),
         (ClusterState.withdraw, "b", "r3"),
         (ClusterState.declare, {"job/a": "once"}, []),
-        (ClusterState.change_cache, 0, Requests().store("key", "value", 60, True).data),
+        (ClusterState.change_cache, 0, CacheRequests().store("key", "value", 60, True).data),
     ]
     for index, (function, *args) in enumerate(calls, 2):
         _, entry = fsm.encode(function, args, {})
@@ -83,8 +83,8 @@ def test_a_snapshot_of_version_6_is_restored():
             ["usecache", b"op", [b"s", 2, 1], False, None],
         ),
         (Fetch("n", ["k"]), ["fetch", "n", ["k"]]),
-        (Report({"n": Tally(1, 2, 3, 4, 5)}, []), [{"n": [1, 2, 3, 4, 5]}, [], {}]),
-        (Report({}, [], {"n": ["k"]}), [{}, [], {"n": ["k"]}]),
+        (ReadCounts({"n": Tally(1, 2, 3, 4, 5)}, []), [{"n": [1, 2, 3, 4, 5]}, [], {}]),
+        (ReadCounts({}, [], {"n": ["k"]}), [{}, [], {"n": ["k"]}]),
         (locks.Acquire("a", "r", 1.0, 0.5), ["acquire", "a", "r", 1.0, 0.5]),
         (locks.Renew(7), ["renew", 7]),
         (locks.Release("a", "r"), ["release", "a", "r"]),
@@ -130,7 +130,7 @@ def test_a_request_of_a_client_has_its_bytes(request_, plain):
 
 async def test_the_questions_of_a_worker_have_their_bytes(monkeypatch):
     empty = QUESTION + b'"jobs": [], "reads": {}}'
-    assert questions.encode(questions.Question()) == empty
+    assert questions.encode(questions.WorkerQuestion()) == empty
     monkeypatch.setattr(worker_parts, "_REPORT_SECONDS", 0.05)
     sent = []
     async with WorkerNode(Empty) as node:

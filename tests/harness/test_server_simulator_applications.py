@@ -7,7 +7,7 @@ from harness.server_simulator.locks import simulate_locks
 from harness.server_simulator.upgrades import simulate_upgrade
 from rafthttp.features.locks import leases
 from rafthttp.features.locks.keeper import LockKeeper
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.state.replica.rules import ExactRules
 from rafthttp.state.values.writer import Writer
 
@@ -54,7 +54,7 @@ def test_a_deadline_that_ends_with_the_renewing_task_is_found(
 
 
 def test_a_task_that_ends_unseen_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Supervisor, "_is_expected", lambda *_: True)
+    monkeypatch.setattr(BackgroundTasks, "_is_expected", lambda *_: True)
     with pytest.raises(InvariantError, match=r"seems healthy without .*renews locks"):
         simulate_locks(0)
 

@@ -8,13 +8,13 @@ from harness.server_simulator.local_reads import simulate_local_reads
 from harness.server_simulator.local_reads_ledger import Ledger
 from rafthttp.features.cache import operations
 from rafthttp.features.cache.local import entries, keeper
-from rafthttp.features.cache.local.table import Table
+from rafthttp.features.cache.local.table import SharedTable
 from rafthttp.features.cache.state import CacheState
-from rafthttp.member.assembly import _Stored
+from rafthttp.member.assembly import _StoredAtStart
 from rafthttp.raft.core.host_leases import HostLeases
 from rafthttp.raft.core.leadership import Leadership
 from rafthttp.raft.core.lease_holders import Holders
-from rafthttp.raft.leasing import Leases
+from rafthttp.raft.leasing import ServerLeases
 from rafthttp.raft.runtime.commands.applier import Applier
 
 pytestmark = pytest.mark.slow
@@ -48,11 +48,11 @@ def nothing(*_):
 
 
 def remove_no_key_at_its_arrival(patch):
-    patch.setattr(Table, "remove", nothing)
+    patch.setattr(SharedTable, "remove", nothing)
 
 
 def fill_in_unsettled_keys(patch):
-    patch.setattr(Leases, "is_settled", lambda *_: True)
+    patch.setattr(ServerLeases, "is_settled", lambda *_: True)
 
 
 def ignore_the_leases_of_earlier_leaders(patch):
@@ -64,7 +64,7 @@ def ignore_the_lease_of_an_earlier_process(patch):
 
 
 def ignore_a_stored_entry_that_shares(patch):
-    patch.setattr(_Stored, "last_call", lambda *_: 0)
+    patch.setattr(_StoredAtStart, "last_call", lambda *_: 0)
 
 
 def keep_the_table_at_a_snapshot(patch):
@@ -80,7 +80,7 @@ def remove_a_holder_without_waiting(patch):
 
 
 def never_raise_the_horizon(patch):
-    patch.setattr(Table, "raise_horizon", nothing)
+    patch.setattr(SharedTable, "raise_horizon", nothing)
 
 
 def keep_evicted_keys(patch):

@@ -13,11 +13,11 @@ from rafthttp.contrib.clients import cluster_for
 from rafthttp.host.guesses import callers, runners, stacks
 from rafthttp.host.role import (
     WITH_MEMBER,
-    Caller,
     Facts,
     Guesses,
     Occasion,
-    Role,
+    ProcessRole,
+    ProgramKind,
     decide,
     given_role,
 )
@@ -82,10 +82,10 @@ call      test        data                    client
 @pytest.mark.parametrize("row", TABLE.strip().splitlines(), ids=lambda row: "-".join(row.split()))
 def test_the_table_of_roles(row):
     (occasion, caller, *words), expected = row.rpartition("  ")[0].split(), row.rpartition("  ")[2]
-    guesses = Guesses(Caller[caller.upper()], "tests" in words, "blocks" in words)
+    guesses = Guesses(ProgramKind[caller.upper()], "tests" in words, "blocks" in words)
     known = {key: one for word in words for key, one in WORDS.get(word, {}).items()}
     facts = Facts(Occasion[occasion.upper()], guesses=guesses, **known)
-    if expected in set(Role):
+    if expected in set(ProcessRole):
         assert decide(facts).role == expected
     else:
         with pytest.raises((ConfigError, StorageError), match=expected):
@@ -94,7 +94,7 @@ def test_the_table_of_roles(row):
 
 def all_facts():
     for occasion, caller, workers, *flags in itertools.product(
-        Occasion, Caller, (None, False, True), *[(False, True)] * 7
+        Occasion, ProgramKind, (None, False, True), *[(False, True)] * 7
     ):
         is_test, blocks, has_data, *others = flags
         guesses = Guesses(caller, is_test, blocks)
@@ -111,11 +111,15 @@ def role_for(facts):
 def test_no_facts_give_a_marked_directory_a_member_or_a_real_process_a_state_in_memory():
     for facts in all_facts():
         role = role_for(facts)
-        assert not (facts.is_marked and facts.data_dir and role is Role.MEMBER), facts
-        assert not (facts.has_reached_member and role is Role.TEST), facts
-        is_script_with_client = facts.guesses[:2] == (Caller.TEST, False)
+        assert not (facts.is_marked and facts.data_dir and role is ProcessRole.MEMBER), facts
+        assert not (facts.has_reached_member and role is ProcessRole.TEST), facts
+        is_script_with_client = facts.guesses[:2] == (ProgramKind.TEST, False)
         if is_script_with_client and facts.data_dir and facts.occasion is not Occasion.START:
-            assert role not in (*WITH_MEMBER, Role.WORKER, Role.WORKER_WITHOUT_COPY), facts
+            assert role not in (
+                *WITH_MEMBER,
+                ProcessRole.WORKER,
+                ProcessRole.WORKER_WITHOUT_COPY,
+            ), facts
 
 
 @pytest.mark.parametrize(
@@ -130,8 +134,8 @@ def test_no_facts_give_a_marked_directory_a_member_or_a_real_process_a_state_in_
 )
 def test_a_given_role_comes_before_every_guess(given, roles):
     for occasion, role in zip(Occasion, roles, strict=True):
-        for caller in Caller:
-            facts = Facts(occasion, Role(given), Guesses(caller, True), data_dir="/d")
+        for caller in ProgramKind:
+            facts = Facts(occasion, ProcessRole(given), Guesses(caller, True), data_dir="/d")
             assert role_for(facts) == role
             assert role_for(replace(facts, is_marked=True)) == (None if given == "member" else role)
 

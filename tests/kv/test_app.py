@@ -12,7 +12,7 @@ from starlette.applications import Starlette
 from starlette.routing import Mount
 
 from harness.sizes import some_quick
-from rafthttp.admin.access import Guard, JSONLine
+from rafthttp.admin.access import AccessMiddleware, JSONLine
 from rafthttp.kv.app import create_app
 from rafthttp.kv.client import KVClient
 from rafthttp.kv.model import KEY_SIZE_BYTES_MAX
@@ -362,7 +362,7 @@ async def test_without_a_token_a_foreign_name_for_this_machine_is_refused(
 
 async def test_the_name_of_the_node_and_any_name_with_a_token_are_accepted() -> None:
     async def status(host: str, node: str, token: str | None) -> int:
-        guard = Guard(JSONLine({}), address=lambda: f"{node}:8101", token=token)
+        guard = AccessMiddleware(JSONLine({}), address=lambda: f"{node}:8101", token=token)
         transport = httpx.ASGITransport(app=guard)
         headers = {"Authorization": "Bearer t"}
         async with httpx.AsyncClient(transport=transport, headers=headers) as client:

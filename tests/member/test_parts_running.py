@@ -12,7 +12,7 @@ from harness.memory_cluster import Recorder
 from harness.servers.in_process import address_of, loopback_listener, served
 from harness.waiting import until
 from rafthttp import Node, StateMachine, command
-from rafthttp.member.forwarding.requests import Requests
+from rafthttp.member.forwarding.requests import MemberRequests
 from rafthttp.member.membership import member as membership
 from rafthttp.member.monitoring.poll import Monitor
 
@@ -49,7 +49,9 @@ def only_member(listener, tmp_path):
 async def test_a_task_that_keeps_failing_fails_the_probes_if_the_node_needs_it(
     tmp_path, monkeypatch, caplog, is_needed
 ):
-    monkeypatch.setattr(*((Requests, "watch_leader") if is_needed else (Monitor, "run")), fail)
+    monkeypatch.setattr(
+        *((MemberRequests, "watch_leader") if is_needed else (Monitor, "run")), fail
+    )
     monkeypatch.setattr(membership, "EMPTY_SECONDS", 0.0)
     listener = loopback_listener()
     node = only_member(listener, tmp_path)

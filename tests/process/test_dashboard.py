@@ -23,7 +23,7 @@ from harness.servers.ports import free_ports
 from harness.servers.processes import ServeCluster, ServeProcess
 from harness.waiting import TIMEOUT_SECONDS
 from rafthttp.features.cache.report import local_reads_of
-from rafthttp.raft.core.lease_holders import Refusal
+from rafthttp.raft.core.lease_holders import LeaseRefusal
 
 TOKEN = "a-token-for-the-dashboard"
 PICTURES = os.environ.get("RAFTHTTP_PICTURES")
@@ -387,7 +387,9 @@ def test_the_page_shows_who_has_a_lease_and_why_not(page: Page, tmp_path: Path) 
         overview = page.evaluate("fetch('servers').then(answer => answer.json())")
         overview["cache"]["local_reads"] = [
             asdict(local_reads_of("n1", {"hits": 9, "misses": 1, "reason": None})),
-            asdict(local_reads_of("n2", {"hits": 0, "misses": 7, "reason": Refusal.STALLED.value})),
+            asdict(
+                local_reads_of("n2", {"hits": 0, "misses": 7, "reason": LeaseRefusal.STALLED.value})
+            ),
             asdict(local_reads_of("<img src=x>", {"hits": 0, "misses": 0, "reason": "<img>"})),
             asdict(local_reads_of("n4", None)),
         ]
@@ -396,7 +398,7 @@ def test_the_page_shows_who_has_a_lease_and_why_not(page: Page, tmp_path: Path) 
         expect(rows.nth(1).locator("span")).to_have_text(["n2", "none", "7", "0 %"])
         expect(rows.last).to_contain_text("not known")
         expect(rows.locator("small")).to_have_text(
-            [Refusal.STALLED.value, "<img>", "it does not answer"]
+            [LeaseRefusal.STALLED.value, "<img>", "it does not answer"]
         )
         expect(page.locator("img")).to_have_count(0)
         assert_fits(page, tmp_path, "local-reads")

@@ -26,7 +26,7 @@ App: TypeAlias = Callable[[Scope, Receive, Send], Awaitable[None]]
 Network: TypeAlias = IPv4Network | IPv6Network
 
 CLIENT: Final = "rafthttp.client"
-"""The key in an ASGI scope under which `Guard` stores the name of the client, from its token."""
+"""The key in an ASGI scope under which `AccessMiddleware` stores the name in a client's token."""
 
 # Only these accept the token as the password of a browser's login. A browser sends that password
 # with the requests of other sites' pages, too, so it must not give access to data.
@@ -63,7 +63,7 @@ def route_path(scope: Mapping[str, Any]) -> str:
     return path[len(root) :] if root and path.startswith(root) else path
 
 
-class Guard:
+class AccessMiddleware:
     """ASGI middleware that checks the token and the client's address.
 
     Browsers send requests of web pages without their user's knowledge, and pages have no token:

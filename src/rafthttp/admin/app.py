@@ -18,7 +18,7 @@ from starlette.responses import Response
 from starlette.routing import BaseRoute, Route
 
 from rafthttp import Node, RaftError
-from rafthttp.admin.access import Guard, JSONLine, Network, error_response
+from rafthttp.admin.access import AccessMiddleware, JSONLine, Network, error_response
 from rafthttp.admin.dashboard import dashboard_routes
 from rafthttp.admin.status import status
 from rafthttp.http import Tokens
@@ -45,13 +45,13 @@ def admin_app(
         allow: the networks that may use the application. If empty, all may.
     """
     guard = Middleware(
-        Guard, address=lambda: node.address, token=token, allow=allow, open_paths=PROBES
+        AccessMiddleware, address=lambda: node.address, token=token, allow=allow, open_paths=PROBES
     )
     return Starlette(routes=admin_routes(node), middleware=[guard])
 
 
 def admin_routes(node: Node) -> list[BaseRoute]:
-    """Return the routes of `admin_app`, for an application that has a `Guard` of its own."""
+    """Return the routes of `admin_app`, for an application with its own `AccessMiddleware`."""
 
     def route(path: str, answer: Callable[[Node, Request], Awaitable[Response]]) -> Route:
         async def endpoint(request: Request) -> Response:

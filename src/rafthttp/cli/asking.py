@@ -15,7 +15,7 @@ from rafthttp import MembershipError, Outcome, RaftError, RaftHttpError
 from rafthttp.cli.options import DEFAULT_URL, add_secret_file, add_timeout, add_tls, word
 from rafthttp.cli.output import CommandFailedError, ExitCode
 from rafthttp.cli.parser import Parser
-from rafthttp.cli.targets import Target, read_targets
+from rafthttp.cli.targets import MemberTarget, read_targets
 from rafthttp.http import Administrator, dial_tcp, dial_tls, read_secrets
 from rafthttp.raft.errors import PeerUnreachableError
 
@@ -48,8 +48,8 @@ def add_request_options(parser: Parser, timeout: float = _CHANGE_SECONDS) -> Non
 
 
 def find_member(
-    targets: Sequence[Target], ask_for_overview: Callable[[Target], dict[str, Any]]
-) -> tuple[Target, dict[str, Any]]:
+    targets: Sequence[MemberTarget], ask_for_overview: Callable[[MemberTarget], dict[str, Any]]
+) -> tuple[MemberTarget, dict[str, Any]]:
     """Return the first member that is in touch with the leader, and its overview of the cluster.
 
     A server that has left or is cut off answers, too, and may name the leader. It is the last
@@ -89,7 +89,7 @@ def _is_in_touch(overview: dict[str, Any]) -> bool:
     )
 
 
-def _choose_member(options: Namespace) -> Target:
+def _choose_member(options: Namespace) -> MemberTarget:
     targets = read_targets(options)
     if len(targets) == 1:
         return targets[0]
@@ -101,7 +101,7 @@ def _choose_member(options: Namespace) -> Target:
 def administer(
     options: Namespace,
     request: Callable[[Administrator, str], Awaitable[_T]],
-    target: Target | None = None,
+    target: MemberTarget | None = None,
     connect: Callable[..., Administrator] | None = None,
 ) -> _T:
     """Send a request to one member.

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from rafthttp.cli.parser import Parser
 
 
-class Command(NamedTuple):
+class CommandRow(NamedTuple):
     """A row of the table. Only the module of the command that runs is imported.
 
     For a command that ends with the word `NAME`, it has two functions: `NAME_options` adds the
@@ -22,37 +22,45 @@ class Command(NamedTuple):
 
 
 COMMANDS: Final = {
-    "member": Command("commands.member", "Run a member, by itself or with your application."),
-    "worker": Command("commands.member", "Run your application's tasks, apart from its member."),
-    "reload": Command("commands.member", "Make a running `member` or `worker` load new code."),
-    "dev": Command("commands.dev", "Run your application as several processes, to try failures."),
-    "secret": Command("commands.secret", "Make a new random secret for the members of a cluster."),
-    "status": Command("commands.status", "Show leader, servers, jobs, locks, cache and queues."),
-    "transfer": Command("commands.members", "Let another voter lead."),
-    "leave": Command("commands.members", "Make a running member leave its cluster."),
-    "remove": Command("commands.members", "Remove a server that is lost for good."),
-    "snapshot": Command("commands.members", "Make a member take a snapshot, and shorten its log."),
-    "repair": Command("commands.members", "Give a member the state of another, with a backup."),
-    "backup": Command("commands.backup", "Write one consistent state of a cluster to a file."),
-    "restore": Command("commands.restore", "Begin a new cluster from a backup, on one server."),
-    "recover": Command("commands.recover", "Change a stopped node's members, if most are lost."),
-    "inspect": Command("commands.inspect", "Check a backup, or the data of a stopped server."),
-    "release hold": Command(
+    "member": CommandRow("commands.member", "Run a member, by itself or with your application."),
+    "worker": CommandRow("commands.member", "Run your application's tasks, apart from its member."),
+    "reload": CommandRow("commands.member", "Make a running `member` or `worker` load new code."),
+    "dev": CommandRow(
+        "commands.dev", "Run your application as several processes, to try failures."
+    ),
+    "secret": CommandRow(
+        "commands.secret", "Make a new random secret for the members of a cluster."
+    ),
+    "status": CommandRow("commands.status", "Show leader, servers, jobs, locks, cache and queues."),
+    "transfer": CommandRow("commands.members", "Let another voter lead."),
+    "leave": CommandRow("commands.members", "Make a running member leave its cluster."),
+    "remove": CommandRow("commands.members", "Remove a server that is lost for good."),
+    "snapshot": CommandRow(
+        "commands.members", "Make a member take a snapshot, and shorten its log."
+    ),
+    "repair": CommandRow("commands.members", "Give a member the state of another, with a backup."),
+    "backup": CommandRow("commands.backup", "Write one consistent state of a cluster to a file."),
+    "restore": CommandRow("commands.restore", "Begin a new cluster from a backup, on one server."),
+    "recover": CommandRow("commands.recover", "Change a stopped node's members, if most are lost."),
+    "inspect": CommandRow("commands.inspect", "Check a backup, or the data of a stopped server."),
+    "release hold": CommandRow(
         "commands.release", "Keep the active release, so that you can go back."
     ),
-    "release activate": Command("commands.release", "Make the new release final; end the hold."),
-    "queue list": Command("commands.queue", "Show the figures of each queue."),
-    "queue show": Command("commands.queue", "Show the messages or the dead letters of a queue."),
-    "queue revive": Command("commands.queue", "Put dead letters back into their queue."),
-    "queue purge": Command("commands.queue", "Remove the messages or the dead letters of a queue."),
-    "queue limit": Command("commands.queue", "Set the limit in bytes of one queue, or of all."),
-    "serve": Command("service.serve", "Run one node of the key-value service."),
-    "cluster": Command("service.cluster", "Start several nodes on this machine, until Ctrl-C."),
-    "migrate": Command("service.migrate", "Write a backup of data of release 0.1."),
-    "kv get": Command("service.kv", "Write a value to stdout."),
-    "kv put": Command("service.kv", "Store a value."),
-    "kv delete": Command("service.kv", "Delete a key. A missing key is not an error."),
-    "kv watch": Command("service.kv", "Print each change as a line of JSON, until Ctrl-C."),
+    "release activate": CommandRow("commands.release", "Make the new release final; end the hold."),
+    "queue list": CommandRow("commands.queue", "Show the figures of each queue."),
+    "queue show": CommandRow("commands.queue", "Show the messages or the dead letters of a queue."),
+    "queue revive": CommandRow("commands.queue", "Put dead letters back into their queue."),
+    "queue purge": CommandRow(
+        "commands.queue", "Remove the messages or the dead letters of a queue."
+    ),
+    "queue limit": CommandRow("commands.queue", "Set the limit in bytes of one queue, or of all."),
+    "serve": CommandRow("service.serve", "Run one node of the key-value service."),
+    "cluster": CommandRow("service.cluster", "Start several nodes on this machine, until Ctrl-C."),
+    "migrate": CommandRow("service.migrate", "Write a backup of data of release 0.1."),
+    "kv get": CommandRow("service.kv", "Write a value to stdout."),
+    "kv put": CommandRow("service.kv", "Store a value."),
+    "kv delete": CommandRow("service.kv", "Delete a key. A missing key is not an error."),
+    "kv watch": CommandRow("service.kv", "Print each change as a line of JSON, until Ctrl-C."),
 }
 
 _GROUPS: Final = {

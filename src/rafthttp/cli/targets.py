@@ -26,7 +26,7 @@ _LAX_URL: Final = re.compile(r"(?i)rafthttp://(?:[^/?]*@)?([^/?,;@\s]+)(?:/[^?,;
 """Unlike the adapters, commands also take one host with a login, any path, or no port."""
 
 
-class Target(NamedTuple):
+class MemberTarget(NamedTuple):
     """A member that a command may ask.
 
     Attributes:
@@ -42,7 +42,7 @@ class Target(NamedTuple):
     key_file: str | None
 
 
-def read_targets(options: Namespace) -> list[Target]:
+def read_targets(options: Namespace) -> list[MemberTarget]:
     """Return the members of `--url`, in its order. Flags come before the URL's options.
 
     Raises:
@@ -54,7 +54,7 @@ def read_targets(options: Namespace) -> list[Target]:
     return parse_targets(options.url, read_tls(options), vars(options).get("path"))
 
 
-def read_only_target(options: Namespace, command: str) -> Target:
+def read_only_target(options: Namespace, command: str) -> MemberTarget:
     """Return the member that a command acts on. Of several, only the user may choose."""
     targets = read_targets(options)
     if len(targets) > 1:
@@ -67,7 +67,7 @@ def read_only_target(options: Namespace, command: str) -> Target:
     return targets[0]
 
 
-def parse_targets(text: str, tls: TLSFiles | None, path: str | None = None) -> list[Target]:
+def parse_targets(text: str, tls: TLSFiles | None, path: str | None = None) -> list[MemberTarget]:
     """Read a cluster's URL, or a list of `[http[s]://]HOST[:PORT][/PREFIX]`.
 
     Raises:
@@ -87,7 +87,9 @@ def parse_targets(text: str, tls: TLSFiles | None, path: str | None = None) -> l
             ExitCode.USAGE,
         ) from None
     tls = None if urls[0].scheme == "http" else tls or TLSFiles()
-    return [Target(url, tls, url.path + path, location.options.get("key_file")) for url in urls]
+    return [
+        MemberTarget(url, tls, url.path + path, location.options.get("key_file")) for url in urls
+    ]
 
 
 def _read_location(text: str) -> Location:

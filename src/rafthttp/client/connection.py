@@ -1,4 +1,4 @@
-"""`Connection`: a client's end of a call stream, which belongs to no thread and no event loop.
+"""`CallConnection`: a client's end of a call stream, which belongs to no thread and no event loop.
 
 It owns a socket that does not block. A thread, a greenlet or a task uses it for one call at a time.
 If that caller stops waiting, for any reason, the connection stays unusable. So a late answer
@@ -61,7 +61,7 @@ class TLS(NamedTuple):
         return b"".join(parts)
 
 
-class Connection:
+class CallConnection:
     """One call at a time. End it with `close`.
 
     Args:

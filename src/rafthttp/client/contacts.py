@@ -13,7 +13,7 @@ from typing import Final
 
 from rafthttp.client.attempts import is_caused_by
 from rafthttp.raft.errors import ForwardError, Outcome, RaftHttpError
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import ServerAddress
 
 HEAD_START_SECONDS: Final = 0.15
@@ -34,7 +34,7 @@ class Contacts:
     def __init__(
         self,
         greet: Callable[[ServerAddress, float], Awaitable[RaftHttpError | None]],
-        tasks: Supervisor,
+        tasks: BackgroundTasks,
     ) -> None:
         self._greet = greet
         self._tasks = tasks

@@ -15,7 +15,7 @@ from typing import Any, Final, Protocol, Self
 
 from rafthttp.client.attempts import REFUSALS, FailedAttempt, answer_in, body_of
 from rafthttp.client.background import Background
-from rafthttp.client.connection import Connection, Frame
+from rafthttp.client.connection import CallConnection, Frame
 from rafthttp.client.errand import closed_during_call
 from rafthttp.client.invocation import Sendable
 from rafthttp.client.pool import Pool
@@ -105,7 +105,7 @@ class _FirstAttempt:
         if is_unknown and isinstance(error, ShutdownError) and not self._background.is_open:
             raise closed_during_call() from None
 
-    def prepare(self) -> tuple[Pool, Connection, bytes, float] | None:
+    def prepare(self) -> tuple[Pool, CallConnection, bytes, float] | None:
         """Return the arguments of `Pool.call`, if the caller can make the first attempt."""
         sender = self._background.sender
         call = self._call

@@ -22,7 +22,7 @@ from rafthttp.state.format1.methods import decode_old_result, encode_request
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.sessions.envelope import SessionRequest
 from rafthttp.state.values.packing import pack
-from rafthttp.state.values.table import Table
+from rafthttp.state.values.table import ClassTable
 
 
 class _CalledClass(NamedTuple):
@@ -82,7 +82,7 @@ class Invocation:
     ) -> None:
         self._class, self._method, self._base = _find_method(function)
         method = self._method
-        self._table: Table = self._class.definition.whole_table
+        self._table: ClassTable = self._class.definition.whole_table
         self.is_query = method.is_query
         self.is_stale = is_stale
         self.needs_number = key is None and not method.is_query

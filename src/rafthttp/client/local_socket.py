@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 import msgspec
 
-from rafthttp.client.connection import Connection, Frame
+from rafthttp.client.connection import CallConnection, Frame
 from rafthttp.client.order import NoMemberError
 from rafthttp.client.pool import Pool
 from rafthttp.host.protocol import client_frames
@@ -41,7 +41,7 @@ class LocalSocket:
         self._connect = connect
         self._note_memory = note_memory
         self._slots = asyncio.Semaphore(CONNECTIONS_MAX)
-        self._watched: tuple[Connection, bytes] | None = None
+        self._watched: tuple[CallConnection, bytes] | None = None
         """Carries no call, so that the end of a member with this `memory` is noticed at once."""
 
     async def attempt(self, body: bytes, seconds: float) -> Frame:
@@ -63,9 +63,9 @@ class LocalSocket:
             if has_slot:
                 self._slots.release()
 
-    async def _open(self, seconds: float) -> Connection | None:
+    async def _open(self, seconds: float) -> CallConnection | None:
         """Return a new connection, or None if that became the watched one."""
-        connection = Connection(self._connect().detach())
+        connection = CallConnection(self._connect().detach())
         try:
             _, body = await connection.call_on_loop(client_frames.greeting(self._hello()), seconds)
             welcome = msgspec.msgpack.decode(body, type=client_frames.ClientWelcome)

@@ -29,7 +29,7 @@ from rafthttp.client.pool import Pool
 from rafthttp.client.remote import Access
 from rafthttp.host.greeting import connect_feature
 from rafthttp.host.place.origin import all_nodes
-from rafthttp.host.place.place import Place
+from rafthttp.host.place.place import MemberPlace
 from rafthttp.host.place.processes import supervisor
 from rafthttp.host.place.signposts import (
     Signpost,
@@ -42,7 +42,7 @@ from rafthttp.http.validation import split_address
 from rafthttp.raft.errors import ConfigError, ForwardError, Outcome
 from rafthttp.raft.support.frames import receive_frame
 from rafthttp.raft.support.inputs import parse_file_path
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import ServerAddress
 
 _ABSENT_SECONDS: Final = 1.0
@@ -79,7 +79,7 @@ class NearbyMember:
         name: str,
         pool: Pool,
         access: Access,
-        tasks: Supervisor,
+        tasks: BackgroundTasks,
     ) -> None:
         self.address: ServerAddress | None = None
         self._addresses = addresses
@@ -212,8 +212,8 @@ class NearbyMember:
             raise FileNotFoundError(_NOT_FOUND)
         return self._signpost
 
-    def _get_place(self) -> Place:
-        return Place(Path(os.fsdecode(self._get_signpost().directory)))
+    def _get_place(self) -> MemberPlace:
+        return MemberPlace(Path(os.fsdecode(self._get_signpost().directory)))
 
     def _make_hello(self) -> ClientHello:
         signpost = self._get_signpost()

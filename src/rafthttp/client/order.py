@@ -1,4 +1,4 @@
-"""`Order`: which member a client asks next.
+"""`MemberOrder`: which member a client asks next.
 
 That is the member of its own host, if it looks for one; then the one that answered last. If
 the host's member fails, the client asks it last, until a probe in the background is answered.
@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Container, Iterator, Sequence
 from typing import Final, Protocol
 
 from rafthttp.raft.errors import ForwardError, RaftError, VersionError
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import ServerAddress
 
 LOCAL: Final = ServerAddress("this host's member")
@@ -41,7 +41,7 @@ class Local(Protocol):
         ...
 
 
-class Order:
+class MemberOrder:
     """Remembers which members have answered or failed, and lists them in the order to try.
 
     Args:
@@ -61,7 +61,7 @@ class Order:
         addresses: Sequence[ServerAddress],
         local: Local | None,
         probe: Callable[[ServerAddress], Awaitable[RaftError | None]],
-        tasks: Supervisor,
+        tasks: BackgroundTasks,
         home: str | None = None,
         *,
         trusts_absence: bool = False,

@@ -25,7 +25,7 @@ from rafthttp.features.feature import Features
 from rafthttp.host.greeting import connect_feature
 from rafthttp.host.guesses.stacks import DURING_START_UP, is_django_starting
 from rafthttp.host.protocol.client_frames import ClientHello
-from rafthttp.host.role import START_ADVICE, Role
+from rafthttp.host.role import START_ADVICE, ProcessRole
 from rafthttp.http.headers import Headers
 from rafthttp.http.messages import NOTHING_DONE, ForwardRequest, ForwardResponse
 from rafthttp.http.security.access import Principal
@@ -127,7 +127,7 @@ class OwnHost:
     @property
     def shared_address(self) -> ServerAddress | None:
         """The member's address, if a call that waits may keep this process from accepting there."""
-        may_block = self._process.role is Role.WORKER_WITHOUT_COPY or self._blocks_worker
+        may_block = self._process.role is ProcessRole.WORKER_WITHOUT_COPY or self._blocks_worker
         if not (self.address and may_block) or self._process.is_on_thread:
             return None
         return ServerAddress(self.address)
@@ -188,7 +188,7 @@ class OwnHost:
     @property
     def can_await_restart(self) -> bool:
         """Whether the member can come back while a call of this process waits for it."""
-        is_in_the_way = self.delays_member or self._process.role is Role.MEMBER_PROCESS
+        is_in_the_way = self.delays_member or self._process.role is ProcessRole.MEMBER_PROCESS
         return not (is_in_the_way or self._socket.is_refused)
 
     def close(self) -> None:
@@ -236,7 +236,7 @@ class OwnHost:
         return _REMEDY
 
     def _is_starting(self) -> bool:
-        if IS_WINDOWS or self._process.role is Role.MEMBER_PROCESS:
+        if IS_WINDOWS or self._process.role is ProcessRole.MEMBER_PROCESS:
             return False  # a member that calls during its imports would wait for itself
         with suppress(ConfigError):
             return self._process.place().expects_member()

@@ -12,12 +12,12 @@ from typing import Final
 from weakref import WeakSet
 
 from rafthttp.client.attempts import REFUSALS
-from rafthttp.client.connection import Connection, Frame
+from rafthttp.client.connection import CallConnection, Frame
 from rafthttp.http.outgoing.requests import CONNECTIONS_MAX, IDLE_CONNECTIONS_MAX
 from rafthttp.http.streams.call_frames import CLIENT_OPERATIONS, frame
 from rafthttp.raft.support import green_threads
 from rafthttp.raft.support.generations import generation
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 
 IDLE_SECONDS_MAX: Final = 15.0
 """Firewalls and load balancers silently drop idle connections, some after only 30 s."""
@@ -36,12 +36,12 @@ class Pool:
         refused_at: the monotonic time at which the member last refused a call on a stream.
     """
 
-    def __init__(self, tasks: Supervisor) -> None:
+    def __init__(self, tasks: BackgroundTasks) -> None:
         self.refused_at = float("-inf")
         self._tasks = tasks
         self._generation = generation()
-        self._idle: list[Connection] = []
-        self._open: WeakSet[Connection] = WeakSet()
+        self._idle: list[CallConnection] = []
+        self._open: WeakSet[CallConnection] = WeakSet()
         self._mutex = green_threads.thread_lock()
         """Keeps `close` from interrupting a descriptor that has just been given out again."""
         self._sweeper: asyncio.Task[None] | None = None
@@ -50,14 +50,14 @@ class Pool:
     def __len__(self) -> int:
         return len(self._open)
 
-    def add(self, connection: Connection) -> None:
+    def add(self, connection: CallConnection) -> None:
         """Count a new connection. Its owner passes it to `give_back` or `call_on_loop`."""
         with self._mutex:
             self._open.add(connection)
         if self._sweeper is None or self._sweeper.done():
             self._sweeper = self._tasks.start("closes idle connections", self._sweep())
 
-    def take(self, *, is_bounded: bool = True) -> Connection | None:
+    def take(self, *, is_bounded: bool = True) -> CallConnection | None:
         """Return an idle connection for `call`, or None.
 
         Args:
@@ -78,7 +78,7 @@ class Pool:
             self._discard(connection)
         return None
 
-    def give_back(self, connection: Connection) -> None:
+    def give_back(self, connection: CallConnection) -> None:
         """Keep a connection for the next call, or close it."""
         now = time.monotonic()
         connection.idle_since = now
@@ -91,14 +91,14 @@ class Pool:
             if connection.is_cut:  # whatever has cut this one has probably cut them, too
                 self.close_idle()
 
-    def call(self, connection: Connection, body: bytes, seconds: float) -> Frame:
-        """Send a request once, and give the connection back; see `Connection.call`."""
+    def call(self, connection: CallConnection, body: bytes, seconds: float) -> Frame:
+        """Send a request once, and give the connection back; see `CallConnection.call`."""
         try:
             return self._check_refusal(connection, connection.call(frame(_CALL, body), seconds))
         finally:
             self.give_back(connection)
 
-    async def call_on_loop(self, connection: Connection, body: bytes, seconds: float) -> Frame:
+    async def call_on_loop(self, connection: CallConnection, body: bytes, seconds: float) -> Frame:
         """Do the same as `call`, and let the running event loop wait."""
         try:
             answer = await connection.call_on_loop(frame(_CALL, body), seconds)
@@ -127,7 +127,7 @@ class Pool:
             for connection in list(self._open):
                 connection.interrupt()
 
-    def _check_refusal(self, connection: Connection, answer: Frame) -> Frame:
+    def _check_refusal(self, connection: CallConnection, answer: Frame) -> Frame:
         code, _ = answer
         if code in REFUSALS:  # the member may close it next
             connection.is_usable = False
@@ -135,16 +135,16 @@ class Pool:
             self.close_idle()
         return answer
 
-    def _discard(self, connection: Connection) -> None:
+    def _discard(self, connection: CallConnection) -> None:
         if self._generation != generation():  # a thread of the parent may have held the mutex
             return
         green_threads.call_locked(self._mutex, self._remove, connection)
 
-    def _remove(self, connection: Connection) -> None:
+    def _remove(self, connection: CallConnection) -> None:
         self._open.discard(connection)
         connection.close()
 
-    def _take_if_idle(self, connection: Connection) -> bool:
+    def _take_if_idle(self, connection: CallConnection) -> bool:
         try:
             self._idle.remove(connection)
         except ValueError:

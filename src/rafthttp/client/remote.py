@@ -39,7 +39,7 @@ from rafthttp.raft.errors import (
     RaftHttpError,
 )
 from rafthttp.raft.storage.system import IS_WINDOWS
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import ServerAddress
 
 _REQUEST_SIZE_BYTES_MAX: Final = 1_000_000
@@ -64,7 +64,7 @@ class Access:
         self,
         settings: ClientSettings,
         tls: TLSFiles | None,
-        tasks: Supervisor,
+        tasks: BackgroundTasks,
         pools: Iterable[Pool],
     ) -> None:
         self.http: MemberClient | None = None

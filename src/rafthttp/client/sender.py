@@ -36,11 +36,11 @@ from rafthttp.client.attempts import (
     body_of,
     is_caused_by,
 )
-from rafthttp.client.connection import Connection
+from rafthttp.client.connection import CallConnection
 from rafthttp.client.contacts import Contacts
 from rafthttp.client.invocation import Invocation, Sendable
 from rafthttp.client.mismatches import warn_of_mismatch
-from rafthttp.client.order import LOCAL, NoMemberError, Order
+from rafthttp.client.order import LOCAL, MemberOrder, NoMemberError
 from rafthttp.client.pool import Pool
 from rafthttp.client.remote import Access, RemoteMember
 from rafthttp.client.session import SharedNumbering
@@ -49,10 +49,10 @@ from rafthttp.client.starvation import Starvation
 from rafthttp.features.probes import CONFIRMED_READ, LOCAL_READ
 from rafthttp.features.requests import PlainRequest
 from rafthttp.host.guesses.runners import note_real_member
-from rafthttp.member.forwarding.admission import Admission
+from rafthttp.member.forwarding.admission import CommandAdmission
 from rafthttp.member.operations.client_format import SECONDS_MAX, ClientRequest, Open
 from rafthttp.raft.errors import RaftError, RaftHttpError
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import ServerAddress
 from rafthttp.state.sessions.attempts import Effect
 from rafthttp.state.sessions.client import ClientSession
@@ -121,7 +121,7 @@ class Sender:
         addresses, tls = settings.find_members()
         host = re.sub(r"[^A-Za-z0-9.-]", "-", socket.gethostname())[:64]
         name = f"client-{os.getpid()}@{host}"
-        self.tasks = Supervisor(name)
+        self.tasks = BackgroundTasks(name)
         self.own_host: OwnHost | None = None
         self._starvation: Starvation | None = None
         self._pools = {address: Pool(self.tasks) for address in (LOCAL, *addresses)}
@@ -147,14 +147,14 @@ class Sender:
                 addresses, settings.path, name, self._pools[LOCAL], self._access, self.tasks
             )
         probe = partial(self._probe, seconds=_ATTEMPT_SECONDS, is_stale=False)
-        self._order = Order(
+        self._order = MemberOrder(
             addresses, self.local, probe, self.tasks, trusts_absence=self.own_host is None
         )
         self._stale_order = self._order
         if self.own_host is not None:
             # A member that is cut off still answers the stale queries of its host.
             probe = partial(self._probe, seconds=_ATTEMPT_SECONDS, is_stale=True)
-            self._stale_order = Order(
+            self._stale_order = MemberOrder(
                 addresses, self.own_host, probe, self.tasks, self.own_host.address
             )
         self.first_attempt_seconds = min(_ATTEMPT_SECONDS, self.timeout / 2)
@@ -163,7 +163,7 @@ class Sender:
             self.first_attempt_seconds = min(self.timeout, SECONDS_MAX)
         self.contacts = Contacts(self._greet, self.tasks)
         self.numbering = SharedNumbering()
-        self.admission = Admission(self.timeout)
+        self.admission = CommandAdmission(self.timeout)
         self.direct_calls: set[Sendable] = set()
         self._repetition_budget = asyncio.Semaphore(_REPEATING_MAX)
         self._opening = asyncio.Lock()
@@ -214,7 +214,7 @@ class Sender:
         """How often a member of this host has ended that had its state only in memory."""
         return 0 if self.own_host is None else self.own_host.states_lost
 
-    def take_stream(self, call: Sendable) -> tuple[ServerAddress, Pool, Connection] | None:
+    def take_stream(self, call: Sendable) -> tuple[ServerAddress, Pool, CallConnection] | None:
         """Take an idle stream to the member that gets a call first. Any thread may call this."""
         if self.own_host is not None and self.own_host.runs_here:
             return None
@@ -382,7 +382,7 @@ class Sender:
             None if request.is_renewal else self._starvation,
         )
 
-    def _rules_for(self, call: Sendable) -> tuple[Order, Starvation | None]:
+    def _rules_for(self, call: Sendable) -> tuple[MemberOrder, Starvation | None]:
         """Return the order of the members, and what may refuse the call."""
         if call.is_stale:
             return self._stale_order, None  # it waits for no leader
@@ -393,7 +393,7 @@ class Sender:
         attempt: Callable[[ServerAddress, float], Awaitable[Any]],
         attempt_seconds: float,
         rounds: Rounds,
-        order: Order,
+        order: MemberOrder,
         starvation: Starvation | None,
         failed: FailedAttempt | None = None,
         place: BudgetPlace | None = None,
@@ -452,7 +452,7 @@ class Sender:
     def _note_failure(
         self,
         rounds: Rounds,
-        order: Order,
+        order: MemberOrder,
         starvation: Starvation | None,
         address: ServerAddress,
         error: RaftError,
@@ -487,7 +487,7 @@ class Sender:
         return not (address == LOCAL and self.own_host is not None and self.own_host.runs_here)
 
     async def _choose_member(
-        self, address: ServerAddress, order: Order, rounds: Rounds, seconds: float
+        self, address: ServerAddress, order: MemberOrder, rounds: Rounds, seconds: float
     ) -> ServerAddress:
         """Return this member, or a faster one that has not failed the request yet."""
         list_others = partial(order.list_addresses, but={address, *rounds.reasons})

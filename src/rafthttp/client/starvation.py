@@ -29,7 +29,7 @@ from rafthttp.client.order import LOCAL, NoMemberError
 from rafthttp.features.probes import CONFIRMED_READ, LOCAL_READ
 from rafthttp.member.operations.client_format import ClientRequest
 from rafthttp.raft.errors import Outcome, OverloadedError, RaftError, ShutdownError
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import ServerAddress
 
 if TYPE_CHECKING:  # a client without a node does not load it
@@ -58,7 +58,7 @@ _CAUSE: Final = (
 )
 
 
-class _Refusal(NamedTuple):
+class _FailFastPeriod(NamedTuple):
     """Calls fail at once until a monotonic time.
 
     Attributes:
@@ -69,10 +69,10 @@ class _Refusal(NamedTuple):
     why_stopped: str | None
 
 
-_refusals: Final[WeakKeyDictionary[object, _Refusal]] = WeakKeyDictionary()
+_refusals: Final[WeakKeyDictionary[object, _FailFastPeriod]] = WeakKeyDictionary()
 """The key is the node, because a view may create a client per request."""
 
-_NO_REFUSAL: Final = _Refusal(0.0, None)
+_NO_REFUSAL: Final = _FailFastPeriod(0.0, None)
 
 
 class StarvedError(OverloadedError):
@@ -103,7 +103,7 @@ class Starvation:
         worker: OwnHost,
         addresses: Sequence[ServerAddress],
         ask: Callable[[ServerAddress, ClientRequest, float], Coroutine[Any, Any, RaftError | None]],
-        tasks: Supervisor,
+        tasks: BackgroundTasks,
     ) -> None:
         self._node = node
         self._worker = worker
@@ -158,7 +158,9 @@ class Starvation:
                 _log.warning("%s", _CAUSE)
         self._next_refusal_at = time.monotonic() + _AGAIN_SECONDS
         for failed_reads in itertools.count():
-            _refusals[self._node] = _Refusal(time.monotonic() + _REFUSAL_SECONDS, why_stopped)
+            _refusals[self._node] = _FailFastPeriod(
+                time.monotonic() + _REFUSAL_SECONDS, why_stopped
+            )
             asked = others if failed_reads >= _OWN_READS else ()
             if (error := await self._why_no_read(asked, _KNOCK_SECONDS)) is None:
                 break

@@ -16,13 +16,13 @@ import time
 from dataclasses import dataclass
 from typing import Any, Final
 
-from rafthttp.client.connection import TLS, Connection
+from rafthttp.client.connection import TLS, CallConnection
 from rafthttp.client.pool import IDLE_SECONDS_MAX, Pool
 from rafthttp.http.outgoing.requests import CONNECTIONS_MAX, MemberClient
 from rafthttp.http.streams.call_frames import CLIENT_QUERY, NoCallStreamError
 from rafthttp.http.streams.handshake import ClientHandshake
 from rafthttp.raft.errors import HandshakeError, TransportError
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.transport.socket_stream import TransportStream
 from rafthttp.raft.types import ServerAddress, ServerID
 
@@ -46,7 +46,7 @@ _PAUSE_SECONDS_MAX: Final = 600.0
 
 
 @dataclass(slots=True)
-class _Demand:
+class _StreamDemand:
     """What decides on the next handshake with one member."""
 
     requests: int = 0
@@ -65,14 +65,14 @@ class Streams:
         tasks: runs the handshakes in the background.
     """
 
-    def __init__(self, http: MemberClient, tasks: Supervisor) -> None:
+    def __init__(self, http: MemberClient, tasks: BackgroundTasks) -> None:
         self._http = http
         self._tasks = tasks
-        self._demands: dict[ServerAddress, _Demand] = {}
+        self._demands: dict[ServerAddress, _StreamDemand] = {}
 
     def note_request(self, address: ServerAddress, pool: Pool) -> None:
         """Note that a member has answered a signed request for which no stream was idle."""
-        demand = self._demands.setdefault(address, _Demand())
+        demand = self._demands.setdefault(address, _StreamDemand())
         now = time.monotonic()
         is_series = now - demand.requested_at < IDLE_SECONDS_MAX
         demand.requests = demand.requests + 1 if is_series else 1
@@ -82,15 +82,15 @@ class Streams:
 
     async def open_now(
         self, address: ServerAddress, pool: Pool, seconds: float
-    ) -> Connection | None:
+    ) -> CallConnection | None:
         """Take a new stream, unless it takes longer, or the member has none."""
-        demand = self._demands.setdefault(address, _Demand())
+        demand = self._demands.setdefault(address, _StreamDemand())
         self._start_opening(address, demand, pool)
         if demand.opening is not None:
             await asyncio.wait([demand.opening], timeout=seconds)
         return pool.take()
 
-    def _start_opening(self, address: ServerAddress, demand: _Demand, pool: Pool) -> None:
+    def _start_opening(self, address: ServerAddress, demand: _StreamDemand, pool: Pool) -> None:
         is_due = time.monotonic() >= max(demand.due_at, pool.refused_at + _PAUSE_SECONDS)
         is_idle = demand.opening is None or demand.opening.done()
         if is_due and is_idle and len(pool) < CONNECTIONS_MAX:
@@ -98,7 +98,7 @@ class Streams:
                 "opens a call stream", self._add_stream(address, demand, pool)
             )
 
-    async def _add_stream(self, address: ServerAddress, demand: _Demand, pool: Pool) -> None:
+    async def _add_stream(self, address: ServerAddress, demand: _StreamDemand, pool: Pool) -> None:
         pause_min = _PAUSE_SECONDS
         try:
             async with asyncio.timeout(_HANDSHAKE_SECONDS):
@@ -117,7 +117,7 @@ class Streams:
             pool.give_back(connection)
         demand.due_at = time.monotonic() + demand.pause
 
-    async def _open(self, address: ServerAddress, demand: _Demand) -> Connection:
+    async def _open(self, address: ServerAddress, demand: _StreamDemand) -> CallConnection:
         member = await self._member_at(address)
 
         async def upgrade(handshake: type[ClientHandshake]) -> TransportStream:
@@ -127,7 +127,7 @@ class Streams:
 
         if not demand.needs_websocket:
             try:
-                return Connection(*await _take_over(await upgrade(ClientHandshake)))
+                return CallConnection(*await _take_over(await upgrade(ClientHandshake)))
             except HandshakeError as refusal:
                 # A web server may ask for WebSocket, and a proxy may pass no other upgrade.
                 if refusal.status in (None, 401, 403, 503):
@@ -137,7 +137,7 @@ class Streams:
 
         demand.needs_websocket = True
         descriptor, tls = await _take_over(await upgrade(WebSocketHandshake))
-        return Connection(descriptor, tls, Framing(is_client=True))
+        return CallConnection(descriptor, tls, Framing(is_client=True))
 
     async def _member_at(self, address: ServerAddress) -> ServerID | None:
         """Return the id for which to sign a handshake, unless it would go through a stranger.

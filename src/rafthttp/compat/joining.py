@@ -21,7 +21,7 @@ from rafthttp.member.membership.member import Membership
 from rafthttp.member.settings import NodeSettings
 from rafthttp.member.stores import Stores
 from rafthttp.raft.offline.bootstrap import has_existing_state
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 
 _log = logging.getLogger("rafthttp.node")
 
@@ -75,13 +75,15 @@ class FirstReleaseSetup(MemberSetup):
                 config.local_id,
                 stores.location,
             )
-        membership = await _Membership.open(config, address, () if begins else (address,), stores)
-        assert isinstance(membership, _Membership), "`open` returns its own class"
+        membership = await _FirstReleaseMembership.open(
+            config, address, () if begins else (address,), stores
+        )
+        assert isinstance(membership, _FirstReleaseMembership), "`open` returns its own class"
         membership.ask(self._targets)
         return membership
 
     async def identity(
-        self, server_id: ServerID, settings: NodeSettings, tasks: Supervisor
+        self, server_id: ServerID, settings: NodeSettings, tasks: BackgroundTasks
     ) -> Identity | None:
         """Return None, unless the node was given a secret file as well."""
         if settings.secret_file is None:
@@ -89,7 +91,7 @@ class FirstReleaseSetup(MemberSetup):
         return await super().identity(server_id, settings, tasks)
 
 
-class _Membership(Membership):
+class _FirstReleaseMembership(Membership):
     """A member that knows no list: it asks whom it was told to, and adds whoever is admitted."""
 
     def ask(self, targets: Sequence[ServerAddress]) -> None:

@@ -140,7 +140,7 @@ def find_module(name: str) -> ModuleSpec | None:
     """
     if name in _MODULES:
         is_package = name in ("rafthttp.sessions", "rafthttp.testing.sim")
-        return ModuleSpec(name, _Loader(), is_package=is_package)
+        return ModuleSpec(name, _OldModuleLoader(), is_package=is_package)
     package, _, module = name.removeprefix("rafthttp.").partition(".")
     module = module.partition(".")[0]
     if package == "testing" and module == "fuzzing":
@@ -150,7 +150,7 @@ def find_module(name: str) -> ModuleSpec | None:
     return None
 
 
-class _Loader(Loader):
+class _OldModuleLoader(Loader):
     def exec_module(self, module: ModuleType) -> None:
         find: Callable[[str], object] = partial(find_name, module.__name__)
         vars(module).update(__getattr__=find, __all__=_MODULES[module.__name__].split())

@@ -88,7 +88,7 @@ def init(
     for name in _SINCE_ADDED:
         if hasattr(type(node), name):
             vars(node).pop(name, None)
-    vars(node).update(own, sessions=sessions, _first_release=_Endpoint(node))
+    vars(node).update(own, sessions=sessions, _first_release=_FirstReleaseEndpoint(node))
     join_as_first_release(node, bootstrap=bootstrap, join=join, token=token)
 
 
@@ -116,9 +116,9 @@ def lifespan(node: Node[Any]) -> Callable[..., AbstractAsyncContextManager[None]
     return run
 
 
-def asgi(node: Node[Any]) -> _Endpoint:
+def asgi(node: Node[Any]) -> _FirstReleaseEndpoint:
     """Return `Node.asgi`."""
-    endpoint: _Endpoint | None = vars(node).get("_first_release")
+    endpoint: _FirstReleaseEndpoint | None = vars(node).get("_first_release")
     if endpoint is None:
         raise AttributeError("asgi is set by Node.__init__")
     return endpoint
@@ -140,7 +140,7 @@ def mount(_: object, node: Node[Any], /, app: Starlette, path: str | None = None
     return app
 
 
-class _Endpoint:
+class _FirstReleaseEndpoint:
     """Answers 503 while the node does not run. Only a `lifespan` event starts it."""
 
     def __init__(self, node: Node[Any]) -> None:
@@ -155,7 +155,7 @@ class _Endpoint:
             await serve(handle, scope, receive, send)
 
 
-class _OverriddenEndpoint(_Endpoint):
+class _OverriddenEndpoint(_FirstReleaseEndpoint):
     """Calls `Node.asgi`, which a subclass may have overridden with a method."""
 
     async def __call__(self, scope: Any, receive: Any, send: Any) -> None:

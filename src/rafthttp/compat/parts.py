@@ -10,7 +10,7 @@ from rafthttp import ServerID, State, http
 from rafthttp.deprecation import deprecated
 from rafthttp.http.outgoing.changes import Changed
 from rafthttp.member.membership import autopilot
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 
 
 class Autopilot(autopilot.Autopilot):
@@ -18,7 +18,7 @@ class Autopilot(autopilot.Autopilot):
 
     async def run(self) -> None:
         """Manage the members until this is cancelled, or the server is shut down."""
-        tasks = Supervisor(self._raft.id, lambda: self._raft.state is State.SHUTDOWN)
+        tasks = BackgroundTasks(self._raft.id, lambda: self._raft.state is State.SHUTDOWN)
         self.start(tasks)
         try:
             await asyncio.wait(tasks.tasks)

@@ -30,9 +30,9 @@ from rafthttp.contrib.outages import Outage
 from rafthttp.contrib.reports import report_ignored
 from rafthttp.contrib.start_checks import find_key_error, warn_of_missing_key
 from rafthttp.features.cache.handles import AsyncCache, Cache
-from rafthttp.features.cache.local.reader import Reader
+from rafthttp.features.cache.local.reader import TableReader
 from rafthttp.features.cache.pending_writes import PendingWrites
-from rafthttp.features.cache.requests import Request
+from rafthttp.features.cache.requests import CacheRequest
 from rafthttp.features.requests import Decoding
 from rafthttp.host.guesses import callers
 from rafthttp.host.guesses.runners import is_test_process
@@ -72,7 +72,7 @@ class _WorkerReader:
 
     generation: int
     clients: _ClientPair
-    reader: Reader
+    reader: TableReader
 
 
 class AdapterCluster:
@@ -111,7 +111,7 @@ class AdapterCluster:
         """Do the same as `namespace`, for coroutines. No change is applied twice."""
         return AsyncCache(partial(self._send_on_loop, patience=patience)).namespace(name)
 
-    def reader(self) -> Reader | None:
+    def reader(self) -> TableReader | None:
         """Return the reader of this host's shared memory for a blocking call, if there is one.
 
         Finding the members takes a quarter of a local read. A web server's worker has its node for
@@ -130,10 +130,10 @@ class AdapterCluster:
             self._worker_reader = None
         return reader
 
-    def _find_reader_on_loop(self) -> Reader | None:
+    def _find_reader_on_loop(self) -> TableReader | None:
         return reader_of(self._find_clients().on_loop.internals.get_background)
 
-    def _send(self, request: Request[Any], patience: Patience = FAIL_FAST) -> bytes:
+    def _send(self, request: CacheRequest[Any], patience: Patience = FAIL_FAST) -> bytes:
         """Pass a request of the cache to the client, unless it must fail at once in an outage."""
         if patience is OUTLAST_OUTAGE:
             patience = _find_longest_patience()
@@ -155,7 +155,9 @@ class AdapterCluster:
             outage.has_answered = True
         return answer
 
-    async def _send_on_loop(self, request: Request[Any], patience: Patience = FAIL_FAST) -> bytes:
+    async def _send_on_loop(
+        self, request: CacheRequest[Any], patience: Patience = FAIL_FAST
+    ) -> bytes:
         """Pass a request of the cache to the async client, as `_send` does."""
         if patience is OUTLAST_OUTAGE:
             patience = _find_longest_patience()

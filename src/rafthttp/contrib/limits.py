@@ -18,7 +18,7 @@ from typing import Any, Final, TypeVar
 from rafthttp.contrib.clients import cluster_for, cluster_in_memory, expect_blocked_loop
 from rafthttp.contrib.options import qualify_name, read_settings
 from rafthttp.features.cache.records import INTEGER_MAX
-from rafthttp.features.cache.requests import Request, Requests
+from rafthttp.features.cache.requests import CacheRequest, CacheRequests
 from rafthttp.features.cache.windows import MovingWindow, SlidingWindow
 from rafthttp.raft.errors import RaftHttpError
 from rafthttp.raft.support.inputs import parse_switch
@@ -66,7 +66,7 @@ class _Base:
             wrap_exceptions = parse_switch(wrap_exceptions, "wrap_exceptions")
         self.wrap_exceptions = bool(wrap_exceptions)
         namespace = qualify_name(options.get("namespace", "limits"), app)
-        self._requests = Requests.of(namespace, options.get("size_max"))
+        self._requests = CacheRequests.of(namespace, options.get("size_max"))
         if "+memory://" in (uri or "").lower():
             self._cluster = cluster_in_memory()
             self._checks = self._cluster
@@ -81,29 +81,29 @@ class _Base:
         """What `wrap_exceptions` turns into the `StorageError` of `limits`."""
         return RaftHttpError
 
-    def _incr(self, key: str, expiry: float, amount: int) -> Request[int]:
+    def _incr(self, key: str, expiry: float, amount: int) -> CacheRequest[int]:
         return self._requests.incr(_key(int, key), _whole(amount), _bounded(expiry), True)
 
-    def _extend(self, key: str, expiry: float) -> Request[list[str]]:
+    def _extend(self, key: str, expiry: float) -> CacheRequest[list[str]]:
         return self._requests.touch([_key(int, key)], _bounded(expiry))
 
-    def _get(self, key: str) -> Request[Any]:
+    def _get(self, key: str) -> CacheRequest[Any]:
         return self._requests.get(_key(int, key), 0, False)
 
-    def _ttl(self, key: str) -> Request[float | None]:
+    def _ttl(self, key: str) -> CacheRequest[float | None]:
         return self._requests.ttl(_key(int, key))
 
-    def _clear(self, key: str) -> Request[list[str]]:
+    def _clear(self, key: str) -> CacheRequest[list[str]]:
         return self._requests.delete([_key(kind, key) for kind in _PREFIXES])
 
     def _hit(
         self, kind: type[_W], key: str, limit: int, expiry: float, amount: int
-    ) -> Request[bool]:
+    ) -> CacheRequest[bool]:
         limit = min(limit, INTEGER_MAX - 1)
         amount = min(_whole(amount), limit + 1)
         return self._requests.hit(kind, _key(kind, key), _bounded(expiry), limit, amount)
 
-    def _window(self, kind: type[_W], key: str, expiry: float) -> Request[tuple[_W, int]]:
+    def _window(self, kind: type[_W], key: str, expiry: float) -> CacheRequest[tuple[_W, int]]:
         return self._requests.window(kind, _key(kind, key), _bounded(expiry))
 
 
@@ -132,7 +132,7 @@ class Storage(_Base, storage.Storage, storage.MovingWindowSupport, SlidingSuppor
         if self._cluster is not cluster_in_memory():
             expect_blocked_loop()
 
-    def _run(self, request: Request[_T]) -> _T:
+    def _run(self, request: CacheRequest[_T]) -> _T:
         try:
             return self._cluster.blocking.internals.run(request)
         except Exception as error:
@@ -199,7 +199,7 @@ class AsyncStorage(
 
     STORAGE_SCHEME = ["async+rafthttp", "async+rafthttp+memory"]  # noqa: RUF012
 
-    async def _run(self, request: Request[_T]) -> _T:
+    async def _run(self, request: CacheRequest[_T]) -> _T:
         try:
             return await self._cluster.on_loop.internals.run(request)
         except Exception as error:

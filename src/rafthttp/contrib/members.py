@@ -23,7 +23,7 @@ from rafthttp.host.guesses import callers
 from rafthttp.host.guesses.runners import has_reached_member, is_test_process
 from rafthttp.host.guesses.stacks import DURING_START_UP, is_django_starting
 from rafthttp.host.place.origin import all_nodes
-from rafthttp.host.role import Role, given_role
+from rafthttp.host.role import ProcessRole, given_role
 from rafthttp.http.address_lists import parse_addresses, split_list
 from rafthttp.member import web_server
 from rafthttp.raft.errors import ConfigError
@@ -68,7 +68,7 @@ def find_members(listed: Sequence[str], path: str | None) -> Members:
     """
     is_test = is_test_process()
     nodes = _candidates(path)
-    if given_role() is Role.TEST:
+    if given_role() is ProcessRole.TEST:
         return _for_test([node for node in nodes if not node.process.is_worker])
     if listed:
         found = _for_list(listed, [node for node in nodes if not is_test or _is_real_here(node)])
@@ -158,7 +158,7 @@ def _for_test(nodes: Sequence[Node[Any]]) -> Node[Any]:
 
 
 def _has_members(node: Node[Any]) -> bool:
-    return node.process.role is not Role.TEST and bool(node.process.settings().members)
+    return node.process.role is not ProcessRole.TEST and bool(node.process.settings().members)
 
 
 def _would_block(node: Node[Any]) -> bool:

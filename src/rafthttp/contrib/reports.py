@@ -11,7 +11,7 @@ import time
 from collections import Counter
 from typing import TYPE_CHECKING, Any, Final
 
-from rafthttp.host.protocol.questions import REPORT, Question, ask_blocking
+from rafthttp.host.protocol.questions import REPORT, WorkerQuestion, ask_blocking
 from rafthttp.member.monitoring.poll import IGNORED_ERRORS, OUTAGE
 from rafthttp.raft.errors import RaftHttpError
 from rafthttp.raft.support.generations import generation
@@ -57,7 +57,7 @@ def _send(node: Node[Any], count: int) -> bool:
     if (running := process.running) is not None:
         running.monitor.ignored_errors += count
         return True
-    question = Question(reports={IGNORED_ERRORS: count})
+    question = WorkerQuestion(reports={IGNORED_ERRORS: count})
     try:
         ask_blocking(process.place(), REPORT, question, _REPORT_SECONDS)
     except TimeoutError:
@@ -85,7 +85,7 @@ def host_outage(node: Node[Any] | None, seconds: float | None = None) -> float:
     """
     if node is None or not node.process.is_worker:
         return 0
-    question = Question(reports={OUTAGE: seconds})
+    question = WorkerQuestion(reports={OUTAGE: seconds})
     try:
         reply = ask_blocking(node.process.place(), OUTAGE, question, _OUTAGE_SECONDS)
     except (OSError, RaftHttpError):

@@ -9,8 +9,8 @@ from zlib import crc32
 
 from rafthttp.features import load
 from rafthttp.features.answered import Answered
-from rafthttp.features.requests import Request
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.features.requests import TaggedRequest
+from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.state.builtin_client import ClusterClient
 from rafthttp.state.sessions.envelope import SessionRequest
 
@@ -46,7 +46,7 @@ class Feature:
         omits_empty_report: whether they leave that field out if they have nothing to report.
     """
 
-    requests: ClassVar[Sequence[type[Request]]] = ()
+    requests: ClassVar[Sequence[type[TaggedRequest]]] = ()
     counts_key: ClassVar[str] = ""
     report_key: ClassVar[str] = ""
     omits_empty_report: ClassVar[bool] = False
@@ -60,7 +60,9 @@ class Feature:
         `last_call` returns the last stored entry that may call a command of that name, or 0.
         """
 
-    def start(self, tasks: Supervisor, has_leader: Callable[[], bool], raft: Raft | None) -> None:
+    def start(
+        self, tasks: BackgroundTasks, has_leader: Callable[[], bool], raft: Raft | None
+    ) -> None:
         """Start the background tasks. `raft` is the member's server, or None in a worker."""
 
     async def lead(self, members: Mapping[str, bool | None]) -> None:
@@ -189,7 +191,9 @@ class Features:
         feature: _F = self._by_kind[kind]
         return feature
 
-    def start(self, tasks: Supervisor, has_leader: Callable[[], bool], raft: Raft | None) -> None:
+    def start(
+        self, tasks: BackgroundTasks, has_leader: Callable[[], bool], raft: Raft | None
+    ) -> None:
         """Start all of them. `tasks` must end before the server is shut down."""
         for feature in self.by_name.values():
             feature.start(tasks, has_leader, raft)

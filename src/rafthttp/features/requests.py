@@ -17,14 +17,14 @@ _INDEXED: Final = b"\xc1"
 _ANSWER_AT: Final = 9
 
 
-class Request(Struct, array_like=True, tag=str.lower, frozen=True):
+class TaggedRequest(Struct, array_like=True, tag=str.lower, frozen=True):
     """Any request. Its kind is the name of its class, so that name must never change."""
 
     is_renewal: ClassVar[bool] = False
     """Whether it renews a lease. The client sends it on its own, so it holds up no caller."""
 
 
-class Use(Request, frozen=True):
+class Use(TaggedRequest, frozen=True):
     """Read or change a feature, which has its own subclass. A member that lacks it answers 400.
 
     Attributes:
@@ -46,7 +46,7 @@ class Use(Request, frozen=True):
     decoder: ClassVar[msgpack.Decoder[Any]]
 
 
-class PlainRequest(Request, frozen=True):
+class PlainRequest(TaggedRequest, frozen=True):
     """A request of a feature that needs no session, because a repetition changes nothing.
 
     It takes no call stream. If it has a field `wait`, a member may take so many seconds more.

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from rafthttp.features.answered import Answered
 from rafthttp.host.launch import POLL_SECONDS
-from rafthttp.host.place.place import Place
+from rafthttp.host.place.place import MemberPlace
 from rafthttp.host.place.processes import Process
 from rafthttp.host.protocol.client_frames import ClientHello
 from rafthttp.host.protocol.messages import FEATURE, WORKER, Hello, Welcome
@@ -34,7 +34,7 @@ SILENT_SECONDS: Final = 10.0
 
 
 def greet(
-    place: Place,
+    place: MemberPlace,
     hello: Hello,
     stop: threading.Event,
     server: Process | None = None,
@@ -77,7 +77,9 @@ def greet(
     raise ShutdownError("this worker is stopping")
 
 
-def connect_feature(place: Callable[[], Place], hello: ClientHello, name: str) -> socket.socket:
+def connect_feature(
+    place: Callable[[], MemberPlace], hello: ClientHello, name: str
+) -> socket.socket:
     """Return a non-blocking connection to a feature of the member, without waiting.
 
     Raises:
@@ -106,7 +108,7 @@ def kill_silent(occupant: Process) -> None:
 class _Silence:
     """Times a greeting: warns of a silent member, and kills one of an earlier web server."""
 
-    def __init__(self, place: Place, server: Process | None) -> None:
+    def __init__(self, place: MemberPlace, server: Process | None) -> None:
         self._place = place
         self._server = server
         self._began_at = time.monotonic()

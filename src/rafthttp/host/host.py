@@ -27,22 +27,22 @@ from rafthttp.features.answered import Answered
 from rafthttp.host.greeting import LOOK_SECONDS, greet
 from rafthttp.host.guesses.callers import guess
 from rafthttp.host.guesses.runners import has_reached_member
-from rafthttp.host.launch import POLL_SECONDS, Order, import_django_urls, launch
+from rafthttp.host.launch import POLL_SECONDS, LaunchOrder, import_django_urls, launch
 from rafthttp.host.log_lines import follow_log, log_to_server
 from rafthttp.host.place.origin import Origin
-from rafthttp.host.place.place import Mark, Place
+from rafthttp.host.place.place import DirectoryMark, MemberPlace
 from rafthttp.host.place.processes import Process, birth, master, supervisor, tell_supervisor
 from rafthttp.host.protocol.messages import NOTICE, Hello
 from rafthttp.host.role import (
     START_ADVICE,
     WITH_LINK,
     WITH_MEMBER,
-    Caller,
     Decision,
     Facts,
     Guesses,
     Occasion,
-    Role,
+    ProcessRole,
+    ProgramKind,
     decide,
     given_role,
     is_task_worker,
@@ -121,22 +121,22 @@ class Host:
         self._reported_module_count = 0
         self._has_started_up: bool | None = None
         self._refusal: str | None = None
-        self._places_to_tidy: set[Place] = set()
-        self._seen_marks: dict[Place, Mark] = {}
+        self._places_to_tidy: set[MemberPlace] = set()
+        self._seen_marks: dict[MemberPlace, DirectoryMark] = {}
         """A worker remembers the marks that it has seen, because the file vanishes when an operator
         moves the directory for a restore."""
         self._followed_member: tuple[int, Process] | None = None
         """The generation of the worker, and the member process whose lines it logs."""
         self.fixed_role: Decision | None = None
-        self.private_place: Place | None = None
+        self.private_place: MemberPlace | None = None
         self.run_on_thread: Callable[[str | None], None] = lambda _: None
         self.failure: str | None = None
         self.answered: Answered | None = None
         self._creation_generation = generation()
         self._pinned_directory: Path | None = None
-        self._run_roles: dict[int, Role] = {}
+        self._run_roles: dict[int, ProcessRole] = {}
         """While the node starts or runs, this maps the process's generation to its role."""
-        self._logged_role: tuple[int, Role] | None = None
+        self._logged_role: tuple[int, ProcessRole] | None = None
         self._lifelines: dict[int, threading.Event] = {}
         """A worker without a copy has an event under its generation, which is set while the worker
         is attached."""
@@ -144,16 +144,16 @@ class Host:
     # -- the role
 
     @property
-    def run_role(self) -> Role | None:
+    def run_role(self) -> ProcessRole | None:
         """The role of this process while the node runs in it, and else None."""
         return self._run_roles.get(generation())
 
     @property
-    def role(self) -> Role:
+    def role(self) -> ProcessRole:
         """The role that this process has now, whether or not the node runs in it."""
         if (role := self.run_role) is not None:
             return role
-        return Role.WORKER_WITHOUT_COPY if self.is_wsgi_worker else Role.CLIENT
+        return ProcessRole.WORKER_WITHOUT_COPY if self.is_wsgi_worker else ProcessRole.CLIENT
 
     @property
     def is_wsgi_worker(self) -> bool:
@@ -170,12 +170,12 @@ class Host:
         role = self.run_role
         return role not in WITH_MEMBER and (role in WITH_LINK or bool(self._read_workers_setting()))
 
-    def facts(self, occasion: Occasion, caller: Caller | None = None) -> Facts:
+    def facts(self, occasion: Occasion, caller: ProgramKind | None = None) -> Facts:
         """Collect what `decide` needs. Call this in the task that uses the node, as for `guess`."""
         given = None if Host.is_member_process else given_role()
         has_copy = occasion in (Occasion.START, Occasion.LIFESPAN)
         if given is not None:
-            starts_member = given is Role.MEMBER and has_copy
+            starts_member = given is ProcessRole.MEMBER and has_copy
             return Facts(occasion, given, is_marked=starts_member and self.mark() is not None)
         guesses = Guesses() if Host.is_member_process else guess(occasion, caller)
         if guesses.blocks_loop and not self.may_choose_workers():
@@ -189,7 +189,7 @@ class Host:
         if has_copy:
             self._refuse_other_settings()
             facts = replace(facts, workers=self._read_workers_setting())
-        elif guesses.caller in (Caller.SCRIPT, Caller.WEB_SERVER):
+        elif guesses.caller in (ProgramKind.SCRIPT, ProgramKind.WEB_SERVER):
             return facts  # skip the settings, since this may run at each call of a client
         with suppress(ConfigError):  # the start or the call reports it
             settings = self.meeting_settings()
@@ -213,16 +213,16 @@ class Host:
         finally:
             del self._run_roles[own_generation]
 
-    def serve(self, occasion: Occasion, caller: Caller | None = None) -> None:
+    def serve(self, occasion: Occasion, caller: ProgramKind | None = None) -> None:
         """Choose the role for a request or a call, if this process is only a client so far."""
-        if self.role is not Role.CLIENT:
+        if self.role is not ProcessRole.CLIENT:
             return
         decision = self.fixed_role or decide(self.facts(occasion, caller))
-        if decision.role is Role.TEST:
+        if decision.role is ProcessRole.TEST:
             self.run_on_thread(None)
         elif self.private_place is None:  # else the parent of this fork runs the member
             self._log_role(decision)
-            if decision.role is Role.WORKER_WITHOUT_COPY:
+            if decision.role is ProcessRole.WORKER_WITHOUT_COPY:
                 self._start_attach_thread()
 
     def _log_role(self, decision: Decision) -> None:
@@ -282,14 +282,14 @@ class Host:
         """Return the node's arguments with the environment, or raise `ConfigError`."""
         return self._settings.with_environment()
 
-    def place(self) -> Place:
+    def place(self) -> MemberPlace:
         """Return where the member listens, or raise `ConfigError`."""
         # The member has refused this process, so neither calls nor requests may reach it.
         if self._refusal is not None:
             raise ConfigError(self._refusal)
         return self._own_place()
 
-    def _own_place(self) -> Place:
+    def _own_place(self) -> MemberPlace:
         if self.private_place is not None:
             return self.private_place
         settings = self.meeting_settings()
@@ -300,10 +300,10 @@ class Host:
                     self._pinned_directory = read_link(pin)
         if self._pinned_directory is None:
             self._refuse_other_settings()
-            return Place.of(settings, self.origin)
+            return MemberPlace.of(settings, self.origin)
         if settings.data_dir is None:
-            return Place(self._pinned_directory)
-        return Place.of(replace(settings, data_dir=self._pinned_directory), self.origin)
+            return MemberPlace(self._pinned_directory)
+        return MemberPlace.of(replace(settings, data_dir=self._pinned_directory), self.origin)
 
     def _refuse_other_settings(self) -> None:
         """Raise `ConfigError` if only one of this process and its supervisor has a directory."""
@@ -341,13 +341,15 @@ class Host:
         """
         return self._settings.with_environment(loads_tls=False)
 
-    def mark(self) -> Mark | None:
+    def mark(self) -> DirectoryMark | None:
         """Return the mark of `rafthttp member` for this node, or None."""
         if not IS_WINDOWS and self._is_typed and not self._has_own_stores:
             with suppress(ConfigError):
                 place = self._own_place()
                 if (mark := place.mark()) is None:
-                    return self._seen_marks.get(place) if self.role is not Role.CLIENT else None
+                    return (
+                        self._seen_marks.get(place) if self.role is not ProcessRole.CLIENT else None
+                    )
                 self._seen_marks[place] = mark
                 return mark
         return None
@@ -363,7 +365,7 @@ class Host:
         )
 
     def start_progress(self) -> ReplayProgress | None:
-        """See `Place.start_progress`."""
+        """See `MemberPlace.start_progress`."""
         with suppress(ConfigError):
             return self.place().start_progress()
         return None
@@ -426,7 +428,7 @@ class Host:
         stop = stop or threading.Event()
         log_to_server()
         failures = 0
-        is_guest = has_copy and self.run_role in (Role.GUEST, Role.TASK_WORKER)
+        is_guest = has_copy and self.run_role in (ProcessRole.GUEST, ProcessRole.TASK_WORKER)
         wait_seconds = _SUPERVISOR_WAIT_SECONDS if is_first and not is_guest else 0
         wait_deadline = time.monotonic() + wait_seconds
         while not stop.is_set():
@@ -434,14 +436,14 @@ class Host:
                 hello = self.hello(has_copy=has_copy, is_guest=is_guest)
                 sock = self._attach_or_launch(hello, stop)
             except (ConfigError, OSError) as error:
-                is_member_missing = isinstance(error, _NoMemberError)
+                is_member_missing = isinstance(error, _MustNotStartError)
                 if is_member_missing and time.monotonic() < wait_deadline:
                     stop.wait(LOOK_SECONDS)
                     continue
                 # A worker that fails at its start may end a web server that has served so far.
                 has_served = self._pinned_directory is not None
                 is_restart = has_served and isinstance(error, _StartError | OSError)
-                may_come_later = is_member_missing and self.run_role is Role.TASK_WORKER
+                may_come_later = is_member_missing and self.run_role is ProcessRole.TASK_WORKER
                 if is_first and (is_guest or not is_restart) and not may_come_later:
                     raise ConfigError(str(error)) from None
                 if str(error) != self.failure:
@@ -480,7 +482,7 @@ class Host:
                     self._tidy_at_exit(place)
                     modules = tuple(dict.fromkeys((*self._job_modules(), *welcome.modules)))
                     hello_with_modules = msgspec.structs.replace(hello, modules=modules)
-                    order = Order(self.origin, hello_with_modules, tuple(self._job_names()))
+                    order = LaunchOrder(self.origin, hello_with_modules, tuple(self._job_names()))
                     failure = launch(
                         place, order, since=searching_since, greeted=greeted_at, stop=stop
                     )
@@ -495,7 +497,9 @@ class Host:
                 return sock
         raise ShutdownError("this worker is stopping")
 
-    def _attach_only(self, place: Place, hello: Hello, stop: threading.Event) -> socket.socket:
+    def _attach_only(
+        self, place: MemberPlace, hello: Hello, stop: threading.Event
+    ) -> socket.socket:
         """Attach without starting a member. Wait as long as another process will start one."""
         if not hello.is_guest:
             tell_supervisor()
@@ -503,12 +507,12 @@ class Host:
         while sock is None:
             if not place.expects_member():
                 remedy = self.manual_start_advice() or f"{START_ADVICE}, or start the web server"
-                if self.run_role is Role.TASK_WORKER:
-                    raise _NoMemberError(
+                if self.run_role is ProcessRole.TASK_WORKER:
+                    raise _MustNotStartError(
                         f"no member process listens in {place.directory}. {START_ADVICE}, as the"
                         " same user and with the same RAFTHTTP_DATA_DIR"
                     )
-                raise _NoMemberError(f"no member runs here. {remedy}")
+                raise _MustNotStartError(f"no member runs here. {remedy}")
             self.failure = None
             stop.wait(POLL_SECONDS)
             sock, welcome = greet(place, hello, stop, None, self.answered)
@@ -544,13 +548,13 @@ class Host:
             return msgspec.structs.replace(hello, born=0.0, master=None, modules=(), loaded=0.0)
         return hello
 
-    def _tidy_at_exit(self, place: Place) -> None:
+    def _tidy_at_exit(self, place: MemberPlace) -> None:
         """At exit, remove the temporary directory that a failed or killed member may leave."""
         if place not in self._places_to_tidy:
             self._places_to_tidy.add(place)
             atexit.register(place.tidy)
 
-    def _follow_log(self, place: Place, member_pid: int) -> None:
+    def _follow_log(self, place: MemberPlace, member_pid: int) -> None:
         followed = (generation(), Process.of(member_pid))
         if member_pid != os.getpid() and followed != self._followed_member:
             self._followed_member = followed
@@ -575,7 +579,7 @@ class _StartError(ConfigError):
     """A member process was started, and has given up."""
 
 
-class _NoMemberError(ConfigError):
+class _MustNotStartError(ConfigError):
     """There is no member, and this process must not start one."""
 
 

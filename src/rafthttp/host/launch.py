@@ -18,7 +18,7 @@ import msgspec
 from rafthttp.host.log_lines import Levels, levels_now
 from rafthttp.host.place.forks import spawning
 from rafthttp.host.place.origin import Origin, entry_module
-from rafthttp.host.place.place import Place
+from rafthttp.host.place.place import MemberPlace
 from rafthttp.host.place.starting import Starting
 from rafthttp.host.protocol.messages import Hello, Supervision
 
@@ -33,7 +33,7 @@ test_hook: str | None = None
 this process group."""
 
 
-class Order(msgspec.Struct, frozen=True):
+class LaunchOrder(msgspec.Struct, frozen=True):
     """What a new member process reads from its standard input, as one line of JSON.
 
     Attributes:
@@ -43,7 +43,7 @@ class Order(msgspec.Struct, frozen=True):
         jobs: the names of that worker's jobs.
         has_django: whether Django is set up in that worker.
         directory: where that worker expects the member.
-        starting: the descriptor of the locked file `Place.starting`.
+        starting: the descriptor of the locked file `MemberPlace.starting`.
         levels: the levels of that worker's loggers.
         argv: that worker's `sys.argv`.
         path: its `sys.path`.
@@ -106,7 +106,7 @@ def import_django_urls() -> Exception | None:
 
 
 def launch(
-    place: Place, order: Order, *, since: float, greeted: float, stop: threading.Event
+    place: MemberPlace, order: LaunchOrder, *, since: float, greeted: float, stop: threading.Event
 ) -> str | None:
     """Start a member, or wait for another worker's start. The caller then greets again.
 
@@ -157,7 +157,7 @@ def _describe_silent_ends() -> str:
     )
 
 
-def _complete_order(order: Order, place: Place, starting: Starting) -> Order:
+def _complete_order(order: LaunchOrder, place: MemberPlace, starting: Starting) -> LaunchOrder:
     main = sys.modules.get("__main__")
     return msgspec.structs.replace(
         order,
@@ -187,7 +187,7 @@ def member_command(module: str, *, is_task_worker: bool = False) -> list[str]:
     return [python(), *flags, "-m", program, module]
 
 
-def _spawn_member(order: Order) -> None:
+def _spawn_member(order: LaunchOrder) -> None:
     with spawning():
         child = subprocess.Popen(  # noqa: S603 - this interpreter
             member_command(order.origin.module),

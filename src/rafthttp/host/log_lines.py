@@ -18,7 +18,7 @@ from typing import Final
 
 import msgspec
 
-from rafthttp.host.place.place import Place
+from rafthttp.host.place.place import MemberPlace
 from rafthttp.host.protocol.messages import LOG
 from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.support.frames import framed, read_frame
@@ -110,7 +110,7 @@ def _deliver_record(record: logging.LogRecord, handlers: list[logging.Handler]) 
 _TO_SERVER: Final = _ToServer()
 
 
-def follow_log(place: Place) -> threading.Thread:
+def follow_log(place: MemberPlace) -> threading.Thread:
     """Start a thread that logs the lines of the present member, until that member has ended."""
     thread = threading.Thread(
         target=_receive_lines, args=(place,), name="rafthttp-log", daemon=True
@@ -119,7 +119,7 @@ def follow_log(place: Place) -> threading.Thread:
     return thread
 
 
-def _receive_lines(place: Place) -> None:
+def _receive_lines(place: MemberPlace) -> None:
     own_generation = generation()
     poll_count = 0
     sent_levels = levels_now()

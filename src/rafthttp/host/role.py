@@ -20,7 +20,7 @@ VARIABLE: Final = "RAFTHTTP_ROLE"
 START_ADVICE: Final = "Start it with `rafthttp member MODULE:NODE`"
 
 
-class Role(StrEnum):
+class ProcessRole(StrEnum):
     """What a process is for a node."""
 
     MEMBER = "member"
@@ -41,9 +41,15 @@ class Role(StrEnum):
     """It runs a member in memory, whatever the settings are."""
 
 
-WITH_MEMBER: Final = (Role.MEMBER, Role.MEMBER_PROCESS, Role.TEST)
-WITH_LINK: Final = (Role.WORKER, Role.TASK_WORKER, Role.GUEST)
-_SELECTABLE_ROLES: Final = (Role.MEMBER, Role.WORKER, Role.GUEST, Role.CLIENT, Role.TEST)
+WITH_MEMBER: Final = (ProcessRole.MEMBER, ProcessRole.MEMBER_PROCESS, ProcessRole.TEST)
+WITH_LINK: Final = (ProcessRole.WORKER, ProcessRole.TASK_WORKER, ProcessRole.GUEST)
+_SELECTABLE_ROLES: Final = (
+    ProcessRole.MEMBER,
+    ProcessRole.WORKER,
+    ProcessRole.GUEST,
+    ProcessRole.CLIENT,
+    ProcessRole.TEST,
+)
 
 
 class Occasion(Enum):
@@ -59,7 +65,7 @@ class Occasion(Enum):
     """`Client(node)` makes a call, and the node does not run."""
 
 
-class Caller(Enum):
+class ProgramKind(Enum):
     """The kind of program that uses the node."""
 
     WEB_SERVER = auto()
@@ -78,7 +84,7 @@ class Guesses(NamedTuple):
         blocks_loop: whether an adapter may block the loop of a web server that can have workers.
     """
 
-    caller: Caller = Caller.SCRIPT
+    caller: ProgramKind = ProgramKind.SCRIPT
     is_test: bool = False
     blocks_loop: bool = False
 
@@ -100,7 +106,7 @@ class Facts:
     """
 
     occasion: Occasion
-    given: Role | None = None
+    given: ProcessRole | None = None
     guesses: Guesses = Guesses()  # noqa: RUF009 - it cannot be changed
     workers: bool | None = None
     data_dir: str = ""
@@ -114,11 +120,11 @@ class Facts:
 class Decision(NamedTuple):
     """A role, and a reason that can follow the word "because" in a log line."""
 
-    role: Role
+    role: ProcessRole
     reason: str
 
 
-SPARES_LOOP: Final = Decision(Role.WORKER, "calls of an adapter may block its event loop")
+SPARES_LOOP: Final = Decision(ProcessRole.WORKER, "calls of an adapter may block its event loop")
 
 
 def decide(facts: Facts) -> Decision:
@@ -138,52 +144,56 @@ def decide(facts: Facts) -> Decision:
 
 def _decide_in_member_process(facts: Facts, *, has_copy: bool) -> Decision:
     if not has_copy:
-        return Decision(Role.CLIENT, "it is a member process")
+        return Decision(ProcessRole.CLIENT, "it is a member process")
     if facts.workers or facts.is_marked:
         raise ConfigError("the application runs its web server or its node when it is imported")
-    return Decision(Role.MEMBER, "the node has no workers")
+    return Decision(ProcessRole.MEMBER, "the node has no workers")
 
 
-def _decide_as_given(role: Role, facts: Facts, *, has_copy: bool) -> Decision:
+def _decide_as_given(role: ProcessRole, facts: Facts, *, has_copy: bool) -> Decision:
     occasion = facts.occasion
     reason = f"it was given the role {role}"
-    if role is Role.MEMBER and facts.is_marked:
+    if role is ProcessRole.MEMBER and facts.is_marked:
         raise ConfigError(
             f"{VARIABLE} is member, and only `rafthttp member` starts the member of a directory"
             " that it has marked. Choose worker for a web server, and guest for a script"
         )
-    if has_copy and role is Role.CLIENT:
+    if has_copy and role is ProcessRole.CLIENT:
         raise ConfigError(
             f"{VARIABLE} is client, and a client does not start its node. Call `Client(node)`; or"
             " choose worker for a web server, and guest for a script"
         )
-    if has_copy or role is Role.TEST:
+    if has_copy or role is ProcessRole.TEST:
         return Decision(role, reason)
-    if occasion is Occasion.REQUEST and role is Role.MEMBER:
+    if occasion is Occasion.REQUEST and role is ProcessRole.MEMBER:
         raise ConfigError(
             f"{VARIABLE} is member, and this application needs a member process. Choose worker"
         )
-    is_worker = occasion is Occasion.REQUEST and role is Role.WORKER
-    return Decision(Role.WORKER_WITHOUT_COPY if is_worker else Role.CLIENT, reason)
+    is_worker = occasion is Occasion.REQUEST and role is ProcessRole.WORKER
+    return Decision(ProcessRole.WORKER_WITHOUT_COPY if is_worker else ProcessRole.CLIENT, reason)
 
 
 def _decide_with_copy(facts: Facts) -> Decision:
     caller, is_test, blocks_loop = facts.guesses
     if facts.is_marked and (
-        caller is Caller.WEB_SERVER or (caller is Caller.UNKNOWN and not is_test)
+        caller is ProgramKind.WEB_SERVER or (caller is ProgramKind.UNKNOWN and not is_test)
     ):
-        return Decision(Role.WORKER, "a web server runs it, and `rafthttp member` the member")
-    if facts.is_marked and caller is Caller.SCRIPT:
-        return Decision(Role.GUEST, "it is no web server, and `rafthttp member` runs the member")
-    if caller is Caller.WEB_SERVER and facts.workers:
-        return Decision(Role.WORKER, "a web server runs it, and the node has workers")
-    if caller is Caller.WEB_SERVER and facts.workers is None and blocks_loop:
+        return Decision(
+            ProcessRole.WORKER, "a web server runs it, and `rafthttp member` the member"
+        )
+    if facts.is_marked and caller is ProgramKind.SCRIPT:
+        return Decision(
+            ProcessRole.GUEST, "it is no web server, and `rafthttp member` runs the member"
+        )
+    if caller is ProgramKind.WEB_SERVER and facts.workers:
+        return Decision(ProcessRole.WORKER, "a web server runs it, and the node has workers")
+    if caller is ProgramKind.WEB_SERVER and facts.workers is None and blocks_loop:
         return SPARES_LOOP
-    if caller is Caller.SCRIPT and facts.workers and facts.finds_member:
-        return Decision(Role.GUEST, "it is no web server, and a member process runs")
+    if caller is ProgramKind.SCRIPT and facts.workers and facts.finds_member:
+        return Decision(ProcessRole.GUEST, "it is no web server, and a member process runs")
     if facts.data_dir and (facts.is_marked or facts.finds_member):
         raise live_member_error(facts.data_dir)
-    is_test_client = facts.occasion is Occasion.LIFESPAN and caller is Caller.TEST
+    is_test_client = facts.occasion is Occasion.LIFESPAN and caller is ProgramKind.TEST
     if facts.data_dir and is_test_client and not is_test:
         raise ConfigError(
             f"no member runs here, and a test client starts none on the data directory"
@@ -191,19 +201,19 @@ def _decide_with_copy(facts: Facts) -> Decision:
             f" script with {VARIABLE}=member, or with {VARIABLE}=test for a state in memory"
         )
     if facts.workers:
-        return Decision(Role.MEMBER, "it is no web server, and no member process runs")
-    return Decision(Role.MEMBER, "the node has no workers")
+        return Decision(ProcessRole.MEMBER, "it is no web server, and no member process runs")
+    return Decision(ProcessRole.MEMBER, "the node has no workers")
 
 
 def _decide_without_copy(facts: Facts) -> Decision:
     caller, is_test, _ = facts.guesses
     has_real_settings = bool(facts.data_dir) or facts.has_members
-    if caller is Caller.WEB_SERVER or (
-        caller is Caller.UNKNOWN and has_real_settings and not is_test
+    if caller is ProgramKind.WEB_SERVER or (
+        caller is ProgramKind.UNKNOWN and has_real_settings and not is_test
     ):
-        return Decision(Role.WORKER_WITHOUT_COPY, "a web server has passed it a request")
-    if caller is Caller.SCRIPT:
-        return Decision(Role.CLIENT, "it has served no request")
+        return Decision(ProcessRole.WORKER_WITHOUT_COPY, "a web server has passed it a request")
+    if caller is ProgramKind.SCRIPT:
+        return Decision(ProcessRole.CLIENT, "it has served no request")
     if facts.has_reached_member and is_test:
         raise ConfigError(
             "this process has used a real member before its tests began, and a test would change"
@@ -211,12 +221,14 @@ def _decide_without_copy(facts: Facts) -> Decision:
             f" {VARIABLE}=client for the real one"
         )
     if facts.has_reached_member:
-        return Decision(Role.CLIENT, "it has reached a real member before")
+        return Decision(ProcessRole.CLIENT, "it has reached a real member before")
     if is_test:
-        return Decision(Role.TEST, "a test runner has begun")
+        return Decision(ProcessRole.TEST, "a test runner has begun")
     if has_real_settings:
-        return Decision(Role.CLIENT, "a test client runs outside of tests, with real settings")
-    return Decision(Role.TEST, "a test client runs, and the node has no settings")
+        return Decision(
+            ProcessRole.CLIENT, "a test client runs outside of tests, with real settings"
+        )
+    return Decision(ProcessRole.TEST, "a test client runs, and the node has no settings")
 
 
 def live_member_error(data_dir: object) -> DirectoryInUseError:
@@ -228,26 +240,26 @@ def live_member_error(data_dir: object) -> DirectoryInUseError:
     )
 
 
-_given_roles: Final[list[Role]] = []
+_given_roles: Final[list[ProcessRole]] = []
 
 
-def given_role() -> Role | None:
+def given_role() -> ProcessRole | None:
     """Return the role that this process was given, or raise `ConfigError` if it is malformed."""
     if _given_roles:
         return _given_roles[-1]
     text = os.environ.get(VARIABLE)
     if not text or not unquoted(text):
         return None
-    return Role(parse_choice(text, _SELECTABLE_ROLES, VARIABLE))
+    return ProcessRole(parse_choice(text, _SELECTABLE_ROLES, VARIABLE))
 
 
 def is_task_worker() -> bool:
     """Return whether `rafthttp worker` runs this process, also while it imports the node."""
-    return Role.TASK_WORKER in _given_roles
+    return ProcessRole.TASK_WORKER in _given_roles
 
 
 @contextmanager
-def use_role(role: Role) -> Generator[None]:
+def use_role(role: ProcessRole) -> Generator[None]:
     """Give this process a role during a block. Programs that it starts do not inherit the role."""
     _given_roles.append(role)
     try:

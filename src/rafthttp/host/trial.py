@@ -16,10 +16,10 @@ from typing import Final
 import msgspec
 
 from rafthttp.host.copy.snapshot_load import SnapshotLoad
-from rafthttp.host.place.place import Place
+from rafthttp.host.place.place import MemberPlace
 from rafthttp.host.protocol.link_format import Begin, ToMember, ToWorker
 from rafthttp.host.protocol.messages import WORKER, Hello, Welcome
-from rafthttp.host.protocol.questions import OVERVIEW, Question, ask_blocking
+from rafthttp.host.protocol.questions import OVERVIEW, WorkerQuestion, ask_blocking
 from rafthttp.member.given_state import GivenState
 from rafthttp.raft.errors import ConfigError, RaftError, ReplicaFailedError
 from rafthttp.raft.runtime.commands.fsm_calls import apply_entries
@@ -50,7 +50,7 @@ class _OldMember(msgspec.Struct, frozen=True):
 
 
 async def try_code(
-    application: type[StateMachine], place: Place, guest: Hello, silent_seconds: float | None
+    application: type[StateMachine], place: MemberPlace, guest: Hello, silent_seconds: float | None
 ) -> None:
     """Return if this program fits the state of the member at a place, or if none serves there.
 
@@ -83,7 +83,7 @@ async def try_code(
             try:
                 async with asyncio.timeout(_TRIAL_SECONDS_MAX):
                     old_member = await asyncio.to_thread(_ask_for_report, place)
-                    await _Trial(application, sock).run(old_member)
+                    await _TrialCopy(application, sock).run(old_member)
             except (ConnectionError, FileNotFoundError):
                 continue
             except TimeoutError:
@@ -95,10 +95,10 @@ async def try_code(
     )
 
 
-def _ask_for_report(place: Place) -> _OldMember | None:
+def _ask_for_report(place: MemberPlace) -> _OldMember | None:
     """Return the member's own report. It has none unless it belongs to a cluster."""
     with suppress(RaftError):
-        overview = ask_blocking(place, OVERVIEW, Question(), _ANSWER_SECONDS).result()
+        overview = ask_blocking(place, OVERVIEW, WorkerQuestion(), _ANSWER_SECONDS).result()
         for server in overview["servers"]:
             if server["id"] == overview["asked"] and server["report"] is not None:
                 return msgspec.convert(server["report"], _OldMember)
@@ -109,7 +109,7 @@ class _MemberStoppedError(Exception):
     """The old member has failed, so the new one may replace it without a trial."""
 
 
-class _Trial:
+class _TrialCopy:
     """Builds a copy of its own from one connection, so that the node's copy stays unused."""
 
     def __init__(self, application: type[StateMachine], sock: socket.socket) -> None:

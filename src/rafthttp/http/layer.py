@@ -16,7 +16,7 @@ from rafthttp.http.outgoing.changes import Changed, request_change
 from rafthttp.http.outgoing.dial import Dial
 from rafthttp.http.outgoing.foreign_answer import ForeignAnswerLog
 from rafthttp.http.outgoing.requests import MemberClient
-from rafthttp.http.outgoing.spares import Spares, Target
+from rafthttp.http.outgoing.spares import Spares, StreamTarget
 from rafthttp.http.security.access import HeadersFactory
 from rafthttp.http.security.identity import Identity
 from rafthttp.http.streams.call_frames import QUERY
@@ -143,7 +143,7 @@ class Layer:
             PeerUnreachableError: There is no stream. The cause is a HandshakeError if the member
                 refused it.
         """
-        return await self.spares.dial(Target(address, "", peer_id), timeout)
+        return await self.spares.dial(StreamTarget(address, "", peer_id), timeout)
 
     async def dial_calls(
         self, address: ServerAddress, timeout: Duration, peer_id: ServerID | None = None
@@ -154,9 +154,9 @@ class Layer:
             NoCallStreamError: The member runs Go or an earlier version; use `forward`.
         """
         timeout = seconds_of(timeout, "timeout")
-        return await self.spares.dial(Target(address, QUERY, peer_id), timeout)
+        return await self.spares.dial(StreamTarget(address, QUERY, peer_id), timeout)
 
-    async def _dial(self, target: Target, timeout: float) -> OwnStream:
+    async def _dial(self, target: StreamTarget, timeout: float) -> OwnStream:
         address, query, peer_id = target
         if self._closed:
             raise PeerUnreachableError("this server is shutting down")

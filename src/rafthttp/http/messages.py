@@ -20,7 +20,7 @@ from rafthttp.raft.transport.protocols import Stream
 from rafthttp.raft.transport.socket_stream import TransportStream
 
 EXTENSION: Final = "rafthttp.connection"
-"""Key in ASGI's `scope["extensions"]` for a server's `Connection`."""
+"""Key in ASGI's `scope["extensions"]` for a server's `AdapterConnection`."""
 
 CLUSTER_ID_HEADER: Final = "Raft-Cluster-Id"
 """The id of the sender's cluster. Missing while the sender does not know it, and from Go."""

@@ -19,7 +19,7 @@ from starlette.routing import Route
 from starlette.types import ASGIApp
 
 from rafthttp import Node
-from rafthttp.admin.access import Guard, JSONLine, Network
+from rafthttp.admin.access import AccessMiddleware, JSONLine, Network
 from rafthttp.admin.app import PROBES, admin_routes
 from rafthttp.admin.status import status
 from rafthttp.http import Tokens
@@ -37,7 +37,7 @@ LIST_LIMIT_DEFAULT: Final = 1000
 LIST_LIMIT_MAX: Final = 10_000
 
 
-class _Application(Starlette):
+class _KVApplication(Starlette):
     """Leaves unexpected errors to the web server, which answers 500 too, at no cost to the rest."""
 
     def build_middleware_stack(self) -> ASGIApp:
@@ -68,7 +68,7 @@ def create_app(
     path = node.path if path is None else path
     open_paths = [below + probe for below in ("", path) for probe in PROBES]
     guard = partial(
-        Guard,
+        AccessMiddleware,
         address=lambda: node.address,
         token=token,
         allow=allow,
@@ -87,7 +87,7 @@ def create_app(
     async def refuse(_: Request, error: Exception) -> Response:
         return refusal(error, node.leader)
 
-    app = _Application(
+    app = _KVApplication(
         routes=routes,
         middleware=[Middleware(guard), Middleware(Keys, node, bodies)],
         exception_handlers=dict.fromkeys(REFUSED, refuse),

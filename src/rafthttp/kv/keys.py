@@ -15,8 +15,8 @@ from urllib.parse import parse_qsl, unquote_to_bytes
 from rafthttp import Node, SessionRequest
 from rafthttp.admin.access import (
     CLIENT,
+    AccessMiddleware,
     App,
-    Guard,
     Receive,
     Scope,
     Send,
@@ -79,7 +79,9 @@ class Keys:
         await send({"type": "http.response.start", "status": status, "headers": headers})
         await send({"type": "http.response.body", "body": body})
 
-    def answer_small(self, guard: Guard, scope: Scope, body: bytes) -> Awaitable[_Answer] | None:
+    def answer_small(
+        self, guard: AccessMiddleware, scope: Scope, body: bytes
+    ) -> Awaitable[_Answer] | None:
         """Answer a request that has arrived whole, if it is for a key and `guard` admits it."""
         if (
             scope["path"].startswith(_PREFIX)

@@ -27,21 +27,21 @@ from rafthttp.member.copies.judge import Judge
 from rafthttp.member.copies.polling import CHECK, Poll, Poller
 from rafthttp.member.copies.reports import (
     ANSWER_SECONDS,
-    Condition,
-    Question,
+    CopyCondition,
+    ReportRequest,
     Reports,
     StateReport,
 )
 from rafthttp.member.copies.sweeps import Sweeper
 from rafthttp.member.releases.activation import Activator
-from rafthttp.member.releases.hold import Hold, Step
+from rafthttp.member.releases.hold import ReleaseHold, Step
 from rafthttp.member.releases.offer import Offer
 from rafthttp.raft.errors import (
     EntryTooLargeError,
     RaftError,
 )
 from rafthttp.raft.raft import Raft, check_changes_with
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import Index, Leader, Server, ServerAddress, ServerID, State
 from rafthttp.state.replica.dispute import Dispute
 from rafthttp.state.replica.fsm import TypedFSM
@@ -93,7 +93,7 @@ class Agreement:
         fsm: TypedFSM[Any],
         guard: CopyGuard,
         features: Features,
-        hold: Hold,
+        hold: ReleaseHold,
     ) -> None:
         self.hold = hold
         self.deciding = asyncio.Lock()
@@ -123,7 +123,7 @@ class Agreement:
         """What this member knows of copies that differ."""
         return self._guard.dispute
 
-    def start(self, tasks: Supervisor) -> None:
+    def start(self, tasks: BackgroundTasks) -> None:
         """Start the background tasks. The member can serve without them."""
         tasks.keep("changes to format 2", self.offer.follow_upgrades, is_needed=False)
         tasks.keep("compares the whole state", self._sweeper.run, is_needed=False)
@@ -136,19 +136,19 @@ class Agreement:
 
     def report(self, body: bytes) -> bytes:
         """Return this member's `StateReport` for the body of a request, encoded."""
-        question = Question.decode(body)
+        question = ReportRequest.decode(body)
         if question is not None:
             report = self._build_report(question)
             fields = report if question.knows_disputes else report.without_dispute()
             return msgspec.msgpack.encode(fields)
         # The sender may run an earlier release, which can read only the first fields.
         index = int(body) if body.isdigit() else 0
-        report = self._build_report(Question(index))
+        report = self._build_report(ReportRequest(index))
         if self._fsm.rules.is_format_2:
             return msgspec.msgpack.encode((report.digest, report.checksum, report.snapshot_index))
         return msgspec.msgpack.encode((report.digest, report.checksum))
 
-    def _build_report(self, question: Question) -> StateReport:
+    def _build_report(self, question: ReportRequest) -> StateReport:
         """Follow any verdict in the question, and return this member's report."""
         return self._guard.report(self.offer.digest, question)
 
@@ -188,7 +188,7 @@ class Agreement:
         is_new_leader = time.monotonic() < self.activator.leads_since + _EAGER_SECONDS
         if is_new_cluster or (may_activate and rules.differ and is_new_leader):
             return _FIRST_PAUSE_SECONDS
-        if may_activate or self._guard.condition is not Condition.USABLE:
+        if may_activate or self._guard.condition is not CopyCondition.USABLE:
             return min(_SHORT_PAUSE_SECONDS, _PAUSE_SECONDS)
         return _PAUSE_SECONDS
 
@@ -209,11 +209,11 @@ class Agreement:
         fsm = self._fsm
         term = self._raft.current_term
         self.activator.note_leadership(term)
-        if fsm.awaits_round(term) and self._guard.condition is Condition.USABLE:
+        if fsm.awaits_round(term) and self._guard.condition is CopyCondition.USABLE:
             await raft.read_index(timeout=ANSWER_SECONDS)  # the log may have later rules
         index = fsm.history.recent(self._next_index)
         results_after = max(self._judged_index, fsm.history.floor)
-        question = Question(index, after=min(results_after, index))
+        question = ReportRequest(index, after=min(results_after, index))
         async with self.deciding:
             poll = await self._poller.ask_others(question)
             await self.activator.activate_if_due(poll, term)

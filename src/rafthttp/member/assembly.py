@@ -22,7 +22,7 @@ from rafthttp.member.connections import Connections
 from rafthttp.member.copies.own_copy import OwnCopy
 from rafthttp.member.data_dirs import check_relative
 from rafthttp.member.forwarding.batches import BATCH_SIZE_BYTES_MAX
-from rafthttp.member.forwarding.requests import LeaderClient, Requests
+from rafthttp.member.forwarding.requests import LeaderClient, MemberRequests
 from rafthttp.member.given_state import GivenState, SavedInitialState, TypedState
 from rafthttp.member.hand_over import closes_silent_connections
 from rafthttp.member.membership.autopilot import Autopilot, AutopilotConfig
@@ -39,7 +39,7 @@ from rafthttp.member.monitoring.replay_progress import log_replay, replay_progre
 from rafthttp.member.operations.backups import Backups
 from rafthttp.member.operations.table import operation_table
 from rafthttp.member.parts import NodeOfParts, NodeParts
-from rafthttp.member.releases.hold import Hold
+from rafthttp.member.releases.hold import ReleaseHold
 from rafthttp.member.settings import NO_ADDRESS, NodeSettings, open_identity
 from rafthttp.member.stores import SNAPSHOTS, Stores, as_only_process, open_stores
 from rafthttp.raft.config import Config
@@ -50,7 +50,7 @@ from rafthttp.raft.runtime.loading import check_storage
 from rafthttp.raft.runtime.on_disk.fsm import is_on_disk
 from rafthttp.raft.storage.memory import MemoryStore
 from rafthttp.raft.storage.system import IS_WINDOWS
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.transport.network import NetworkTransport
 from rafthttp.raft.types import Index, ServerAddress, ServerID
 from rafthttp.state.machine import NoState
@@ -99,7 +99,7 @@ class MemberSetup:
         return await Membership.open(config, address, settings.members or (), stores)
 
     async def identity(
-        self, server_id: ServerID, settings: NodeSettings, tasks: Supervisor
+        self, server_id: ServerID, settings: NodeSettings, tasks: BackgroundTasks
     ) -> Identity | None:
         """Return the identity that signs requests. With None, only `authorize` checks senders."""
         return await open_identity(server_id, settings, tasks)
@@ -112,12 +112,12 @@ class InMemory(MemberSetup):
         """Return the settings of a node that runs alone."""
         return NodeSettings(settings.id, members=())
 
-    async def identity(self, server_id: ServerID, *_: NodeSettings | Supervisor) -> Identity:
+    async def identity(self, server_id: ServerID, *_: NodeSettings | BackgroundTasks) -> Identity:
         """Return an identity with a random secret, which no other process knows."""
         return Identity(server_id, [new_secret()])
 
 
-class _Stored(NamedTuple):
+class _StoredAtStart(NamedTuple):
     """What the start of a `StateMachine` reads before the server owns the stores."""
 
     marks: list[LogLandmark]
@@ -136,7 +136,7 @@ class _Stored(NamedTuple):
         return max([last_unread, *(mark.log_index for mark in self.marks if mark.name == name)])
 
 
-class _Owner(Protocol):
+class _AssemblyOwner(Protocol):
     """What the assembly needs of a `Runner`."""
 
     arguments: Arguments
@@ -162,7 +162,7 @@ class Assembly:
     """Starts the member of one node in this process, any number of times."""
 
     def __init__(
-        self, owner: _Owner, node: NodeOfParts, state: GivenState, typed: TypedState | None
+        self, owner: _AssemblyOwner, node: NodeOfParts, state: GivenState, typed: TypedState | None
     ) -> None:
         self._owner = owner
         self._node = node
@@ -181,7 +181,7 @@ class Assembly:
         replayed = None if raft is None else replay_progress(raft)
         return replayed or ReplayProgress("it reads its data")
 
-    async def start(self, stack: AsyncExitStack, tasks: Supervisor) -> None:
+    async def start(self, stack: AsyncExitStack, tasks: BackgroundTasks) -> None:
         """Start the parts, each after those that it needs. `stack` stops them in reverse order."""
         self._is_starting = True
         try:
@@ -190,7 +190,7 @@ class Assembly:
             self._is_starting = False
             self._starting_raft = None
 
-    async def _start_parts(self, stack: AsyncExitStack, tasks: Supervisor) -> None:
+    async def _start_parts(self, stack: AsyncExitStack, tasks: BackgroundTasks) -> None:
         owner = self._owner
         connections = owner.member_setup.connections(self._owner.arguments.connections)
         closes_silent = closes_silent_connections()
@@ -295,7 +295,7 @@ class Assembly:
         raft: Raft,
         layer: Layer,
         transport: NetworkTransport,
-        stored: _Stored,
+        stored: _StoredAtStart,
         stack: AsyncExitStack,
     ) -> OwnCopy:
         """Create the copy's guard. Shut the server down if this program does not fit the log."""
@@ -359,7 +359,7 @@ class Assembly:
         transport: NetworkTransport,
         leader_client: LeaderClient,
         membership: Membership,
-        tasks: Supervisor,
+        tasks: BackgroundTasks,
         copy: OwnCopy | None,
     ) -> NodeParts:
         """Create the parts that need a running server."""
@@ -367,7 +367,9 @@ class Assembly:
         typed = self._typed
         agreement = None
         if typed is not None and copy is not None and self._features is not None:
-            hold = Hold(raft, layer, transport.address_of, typed.fsm, self._owner.settings.data_dir)
+            hold = ReleaseHold(
+                raft, layer, transport.address_of, typed.fsm, self._owner.settings.data_dir
+            )
             typed.calls.ask_for_release = hold.ask_for_release
             agreement = Agreement(
                 raft, layer, transport.address_of, typed.fsm, copy.guard, self._features, hold
@@ -380,7 +382,7 @@ class Assembly:
             membership=membership,
             autopilot=Autopilot(raft, self._owner.arguments.autopilot, config.heartbeat_timeout),
             leader_client=leader_client,
-            requests=Requests(
+            requests=MemberRequests(
                 raft,
                 leader_client,
                 command_size_bytes_max=self._state.command_size_bytes_max(
@@ -429,10 +431,10 @@ class Assembly:
         return self._state.fsm
 
 
-def _read_stored(stores: Stores) -> _Stored:
+def _read_stored(stores: Stores) -> _StoredAtStart:
     is_durable = not isinstance(stores.log, MemoryStore)
     marks, marked_after = _find_marks(stores)
-    return _Stored(marks, marked_after, stores.log.get(CHECKPOINTS), is_durable)
+    return _StoredAtStart(marks, marked_after, stores.log.get(CHECKPOINTS), is_durable)
 
 
 def _find_marks(stores: Stores) -> tuple[list[LogLandmark], Index]:

@@ -16,7 +16,7 @@ from rafthttp.features.cluster_state import ClusterState
 from rafthttp.raft.errors import ConfigError, describe_error
 from rafthttp.raft.fsm import FSM
 from rafthttp.state.builtin_client import ClusterClient
-from rafthttp.state.calls import Calls, ReadIndex, Replicate
+from rafthttp.state.calls import ReadIndex, Replicate, StateCalls
 from rafthttp.state.changes import Changes
 from rafthttp.state.expiring import Expiring
 from rafthttp.state.log_clock import LogClock
@@ -91,7 +91,7 @@ class Withheld(NamedTuple):
 
 
 class TypedState:
-    """The parts that only a node with a `StateMachine` has. The arguments are those of `Calls`.
+    """The parts that only a node with a `StateMachine` has. See `StateCalls` for the arguments.
 
     Attributes:
         clock: The clock expires the application's keys. It is None unless the state is `Expiring`.
@@ -103,7 +103,7 @@ class TypedState:
         self, fsm: TypedFSM[Any], replicate: Replicate, read_index: ReadIndex, timeout: float
     ) -> None:
         self.fsm = fsm
-        self.calls = Calls(fsm, replicate, read_index, timeout)
+        self.calls = StateCalls(fsm, replicate, read_index, timeout)
         self.cluster: ClusterClient[ClusterState] = ClusterClient(fsm, self.calls)
         self.changes = Changes(fsm, read_index)
         is_expiring = isinstance(fsm.application, Expiring)

@@ -19,7 +19,7 @@ from rafthttp.http.layer import Layer
 from rafthttp.http.membership import handle_change_requests
 from rafthttp.member.agreement import Agreement
 from rafthttp.member.copies.own_copy import OwnCopy
-from rafthttp.member.forwarding.requests import LeaderClient, Requests
+from rafthttp.member.forwarding.requests import LeaderClient, MemberRequests
 from rafthttp.member.hand_over import hand_over_when_web_server_stops, settle_and_hand_over
 from rafthttp.member.membership.autopilot import Autopilot
 from rafthttp.member.membership.health import ClusterHealth
@@ -35,7 +35,7 @@ from rafthttp.member.settings import NO_ADDRESS
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import ShutdownError
 from rafthttp.raft.raft import Raft, is_only_voter, leases_of, reads_of
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import Leader, ServerAddress, ServerID
 from rafthttp.state.log_clock import LogClock
 from rafthttp.state.sessions.client import ClientSession
@@ -111,13 +111,13 @@ class NodeParts:
     membership: Membership
     autopilot: Autopilot
     leader_client: LeaderClient
-    requests: Requests
+    requests: MemberRequests
     monitor: Monitor
     apply_lag: ApplyLag | None
     """None without `FSM.blocking`."""
     end_streams: Callable[[], None]
     """This function ends the responses that a stopping web server would wait for."""
-    tasks: Supervisor
+    tasks: BackgroundTasks
     features: Features | None
     """None with an `FSM`, whose log cannot hold the commands of features."""
     agreement: Agreement | None
@@ -278,7 +278,7 @@ class NodeParts:
         self.handler.client_streams.stop()
 
 
-async def _finish_tasks(tasks: Supervisor) -> None:
+async def _finish_tasks(tasks: BackgroundTasks) -> None:
     """Wait for the tasks that end with the server, but not for ever."""
     if not tasks.tasks:
         return

@@ -17,7 +17,7 @@ from rafthttp.member.given_state import Withheld
 from rafthttp.member.membership.health import ClusterHealth
 from rafthttp.member.monitoring.obstacles import Obstacle
 from rafthttp.member.monitoring.overview import Overview
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import Leader
 
 
@@ -60,7 +60,7 @@ class Serving(Protocol):
         """The leader that the member knows."""
 
     @property
-    def tasks(self) -> Supervisor:
+    def tasks(self) -> BackgroundTasks:
         """The owner of the background tasks."""
         ...
 

@@ -27,7 +27,7 @@ from rafthttp.http.validation import parse_id, split_address
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.raft.support.inputs import parse_file_path, unquoted
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import ServerAddress, ServerID
 
 _log: Final = logging.getLogger("rafthttp.node")
@@ -178,7 +178,9 @@ class NodeSettings:
             )
 
 
-async def open_identity(server_id: ServerID, settings: NodeSettings, tasks: Supervisor) -> Identity:
+async def open_identity(
+    server_id: ServerID, settings: NodeSettings, tasks: BackgroundTasks
+) -> Identity:
     """Read the members' secret, and follow its changes until `tasks` is closed.
 
     Without a secret file, this user's programs on this machine share one.

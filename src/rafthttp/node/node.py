@@ -16,12 +16,12 @@ from uuid import UUID
 
 from rafthttp.features.cache.feature import CacheFeature
 from rafthttp.features.cache.handles import AsyncCache
-from rafthttp.features.cache.local.reader import Reader
+from rafthttp.features.cache.local.reader import TableReader
 from rafthttp.features.feature import Features
 from rafthttp.features.jobs.jobs import Jobs
 from rafthttp.features.locks.block import LockBlock
 from rafthttp.features.locks.feature import LockFeature
-from rafthttp.features.locks.hold import Hold, watch_enclosing_locks
+from rafthttp.features.locks.hold import LockHold, watch_enclosing_locks
 from rafthttp.features.locks.lock import Lock
 from rafthttp.features.queues.arguments import build_enqueue_call
 from rafthttp.features.queues.feature import QueueFeature
@@ -73,7 +73,7 @@ from rafthttp.raft.support.effects import counted, current_effects
 from rafthttp.raft.support.refusals import refusable
 from rafthttp.raft.transport.protocols import ServerAddressProvider
 from rafthttp.raft.types import Index, Leader, ServerAddress, ServerID
-from rafthttp.state.calls import Calls
+from rafthttp.state.calls import StateCalls
 from rafthttp.state.changes import Change
 from rafthttp.state.encoding.definition import KIND, QUERY
 from rafthttp.state.machine import StateMachine
@@ -516,7 +516,7 @@ class Node(Generic[M]):
         features = self._for_call().features
         if features is None:
             raise TypeError("locks need a StateMachine; an FSM has no place for them in its log")
-        return LockBlock(features[LockFeature].keeper, Hold(name, ttl, timeout))
+        return LockBlock(features[LockFeature].keeper, LockHold(name, ttl, timeout))
 
     async def enqueue(
         self,
@@ -898,7 +898,7 @@ class Node(Generic[M]):
             )
         return features
 
-    def _reader(self) -> Reader | None:
+    def _reader(self) -> TableReader | None:
         if self._runner.serving is None:  # `_use` raises the error
             return None
         return self._features("the cache")[CacheFeature].reader
@@ -960,7 +960,7 @@ class Node(Generic[M]):
         pending_answer = feature.answer(call.operation, self._call_timeout, None, "")
         return await counted(pending_answer, call.operation.is_query)
 
-    def _typed_calls(self) -> Calls:
+    def _typed_calls(self) -> StateCalls:
         if self._typed is None:
             raise TypeError("call() needs a StateMachine; an FSM gets its commands from apply()")
         return self._typed.calls

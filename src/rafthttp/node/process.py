@@ -8,8 +8,8 @@ from typing import Final
 
 from rafthttp.host.host import Host
 from rafthttp.host.place.origin import Origin
-from rafthttp.host.place.place import Place
-from rafthttp.host.role import Decision, Occasion, Role
+from rafthttp.host.place.place import MemberPlace
+from rafthttp.host.role import Decision, Occasion, ProcessRole
 from rafthttp.member.connections import Connections
 from rafthttp.member.given_state import TypedState
 from rafthttp.member.parts import NodeParts
@@ -46,9 +46,9 @@ class NodeProcess:
         self._start_up: StartUp | None = None
 
     @property
-    def role(self) -> Role:
+    def role(self) -> ProcessRole:
         """The present role of this process, such as `"worker"`. A process begins as a client."""
-        return Role.MEMBER_PROCESS if Host.is_member_process else self._host.role
+        return ProcessRole.MEMBER_PROCESS if Host.is_member_process else self._host.role
 
     # -- settings
 
@@ -56,7 +56,7 @@ class NodeProcess:
         """Return the node's arguments with the environment, or raise `ConfigError`."""
         return self._host.settings()
 
-    def place(self) -> Place:
+    def place(self) -> MemberPlace:
         """Return where the member of this host listens, or raise `ConfigError`."""
         return self._host.place()
 
@@ -116,7 +116,7 @@ class NodeProcess:
     @property
     def is_worker(self) -> bool:
         """Whether this process belongs to a web server whose member is another process."""
-        return self._host.is_wsgi_worker or self._host.run_role is Role.WORKER
+        return self._host.is_wsgi_worker or self._host.run_role is ProcessRole.WORKER
 
     @property
     def is_on_thread(self) -> bool:
@@ -185,7 +185,7 @@ class NodeProcess:
 
     def stay_client(self, reason: str) -> None:
         """Keep this process a client of the node, also in a test."""
-        self._host.fixed_role = Decision(Role.CLIENT, reason)
+        self._host.fixed_role = Decision(ProcessRole.CLIENT, reason)
 
     def run_on_thread(self, reason: str | None = None) -> None:
         """Run the member in memory, unless the node runs. A `reason` suppresses the warning."""

@@ -21,15 +21,15 @@ from rafthttp.host.copy.link import Link
 from rafthttp.host.copy.worker_parts import WorkerParts
 from rafthttp.host.guesses.runners import has_test_runner, note_real_member
 from rafthttp.host.host import Host
-from rafthttp.host.protocol.questions import REPORT, MemberStatus, Question, ask_blocking
+from rafthttp.host.protocol.questions import REPORT, MemberStatus, WorkerQuestion, ask_blocking
 from rafthttp.host.role import (
     SPARES_LOOP,
     START_ADVICE,
     WITH_LINK,
-    Caller,
     Facts,
     Occasion,
-    Role,
+    ProcessRole,
+    ProgramKind,
     decide,
     live_member_error,
 )
@@ -44,7 +44,7 @@ from rafthttp.node.lifetime import Lifetime
 from rafthttp.raft.errors import ConfigError, ShutdownError
 from rafthttp.raft.runtime.claims import check_unclaimed
 from rafthttp.raft.support.generations import generation
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import State
 
 _STATUS_SECONDS: Final = 2.0
@@ -134,7 +134,9 @@ class Runner:
     def serves_test_client(self) -> bool:
         """Whether the node is mounted, and a test or its client has started it on their loop."""
         is_on_loop = self.running is not None and self._host.private_place is None
-        is_tested = self._facts.guesses.caller is Caller.TEST or self._facts.given is Role.TEST
+        is_tested = (
+            self._facts.guesses.caller is ProgramKind.TEST or self._facts.given is ProcessRole.TEST
+        )
         return is_on_loop and self.has_mount and is_tested
 
     def use_memory(self, stack: ExitStack | AsyncExitStack) -> None:
@@ -179,7 +181,7 @@ class Runner:
             "is not running: it was never started",
         )
 
-    async def start(self, caller: Caller | None = None) -> None:
+    async def start(self, caller: ProgramKind | None = None) -> None:
         """Start the node for a caller, by default that of this task; see `Node.start`."""
         if self._host.run_role is None:
             is_served = self.caller_starts_jobs or caller is not None
@@ -199,9 +201,9 @@ class Runner:
     def attach_without_copy(self) -> None:
         """Decide the role of an ASGI process that keeps no copy of the state. Idempotent."""
         host = self._host
-        if host.role is Role.CLIENT:
+        if host.role is ProcessRole.CLIENT:
             facts = host.facts(Occasion.REQUEST)
-            if facts.guesses.caller is Caller.TEST and facts.data_dir and host.finds_member():
+            if facts.guesses.caller is ProgramKind.TEST and facts.data_dir and host.finds_member():
                 raise live_member_error(facts.data_dir)
             host.serve(Occasion.REQUEST)
 
@@ -258,7 +260,7 @@ class Runner:
         if host.failure is None:
             host.wait_attached(self.arguments.call_timeout)
         try:
-            reply = ask_blocking(host.place(), REPORT, Question(), _STATUS_SECONDS)
+            reply = ask_blocking(host.place(), REPORT, WorkerQuestion(), _STATUS_SECONDS)
         except OSError as error:
             cause = host.failure or f"{error}. {host.manual_start_advice() or START_ADVICE}"
             raise ShutdownError(f"no member process of this host answers: {cause}") from None
@@ -282,11 +284,11 @@ class Runner:
     async def _start(self, stack: AsyncExitStack) -> None:
         """Start the parts, and the jobs. `stack` stops them in reverse order."""
         host = self._host
-        tasks = Supervisor(self._name, self._is_stopping)
+        tasks = BackgroundTasks(self._name, self._is_stopping)
         if host.run_role is None:  # a member process or a member's thread already has its role
             self._take_role(stack)
         self._jobs.task_settings = (
-            TaskSettings() if host.run_role is Role.TEST else TaskSettings.from_environment()
+            TaskSettings() if host.run_role is ProcessRole.TEST else TaskSettings.from_environment()
         )
         if host.run_role in WITH_LINK:
             await self._start_worker(stack, tasks)
@@ -303,7 +305,9 @@ class Runner:
 
     def _is_in_test(self) -> bool:
         has_test_settings = isinstance(self.member_setup, InMemory)
-        return has_test_settings or self._facts.guesses.caller is Caller.TEST or has_test_runner()
+        return (
+            has_test_settings or self._facts.guesses.caller is ProgramKind.TEST or has_test_runner()
+        )
 
     def _take_role(self, stack: AsyncExitStack) -> None:
         decision = decide(self._facts)
@@ -318,18 +322,18 @@ class Runner:
         if decision.role in WITH_LINK or facts.workers:
             self._host.check()
         stack.enter_context(self._host.running_as(decision))
-        if decision.role is Role.TEST:
+        if decision.role is ProcessRole.TEST:
             self.use_memory(stack)
         elif decision.role in WITH_LINK or (facts.data_dir and not facts.guesses.is_test):
             note_real_member()
-        self._jobs.are_idle = decision.role is Role.GUEST
+        self._jobs.are_idle = decision.role is ProcessRole.GUEST
         stack.callback(setattr, self._jobs, "are_idle", False)
 
-    async def _start_worker(self, stack: AsyncExitStack, tasks: Supervisor) -> None:
+    async def _start_worker(self, stack: AsyncExitStack, tasks: BackgroundTasks) -> None:
         typed = self._typed
         node = self._node
         assert typed is not None, "`Host.check` refuses an FSM"
-        if self._host.mark() is None and self._host.run_role is not Role.TASK_WORKER:
+        if self._host.mark() is None and self._host.run_role is not ProcessRole.TASK_WORKER:
             settings = self.member_setup.complete(
                 self.arguments.settings, keeps_data=False, is_typed=True
             )

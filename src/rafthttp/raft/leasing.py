@@ -7,8 +7,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, Protocol
 
 from rafthttp.raft.calls import CallChecks
-from rafthttp.raft.core.host_leases import Lease, LeaseRequest
-from rafthttp.raft.core.lease_holders import HOLD_NS, Refusal
+from rafthttp.raft.core.host_leases import HostLease, LeaseRequest
+from rafthttp.raft.core.lease_holders import HOLD_NS, LeaseRefusal
 from rafthttp.raft.errors import OverloadedError
 from rafthttp.raft.reading import Reads
 from rafthttp.raft.runtime.clock import boot_ns
@@ -29,13 +29,13 @@ class TableOwner(Protocol):
         """Return why the applied state allows none among the present members, or None."""
 
     def on_arrived(self, logs: list[Log]) -> None:
-        """Remove the keys of new entries from the table, and call `Leases.note` for each."""
+        """Remove the keys of new entries from the table, and call `ServerLeases.note` for each."""
 
     def forget(self) -> None:
         """Empty the table, and end the lease."""
 
 
-class Leases:
+class ServerLeases:
     """The host leases of one server. It is not public.
 
     Attributes:
@@ -97,7 +97,7 @@ class Leases:
         """Return whether the table may get the applied value of a key."""
         return self._is_readable and self._rules.is_settled(row, self._applier.applied)
 
-    async def request(self, horizon_ns: int) -> Lease | None:
+    async def request(self, horizon_ns: int) -> HostLease | None:
         """Return a lease by `boot_ns`, to publish before any `await`; None if it came too late.
 
         Raises:
@@ -130,7 +130,7 @@ class Leases:
             raise OverloadedError(why)
         core, member = driver.core, driver.config.local_id if asker is None else asker.id
         if (refusal := self._rules.grant(member, horizon_ns, self._now_ns())) is not None:
-            if refusal is Refusal.SLOW and core.commit_index == core.last_index:
+            if refusal is LeaseRefusal.SLOW and core.commit_index == core.last_index:
                 timed = driver.propose(LogType.NOOP, b"", b"")  # only an entry shows its speed
                 await self._calls.within(timed, deadline, self._calls.not_applied)
             raise OverloadedError(refusal.value)

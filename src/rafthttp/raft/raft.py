@@ -23,7 +23,7 @@ from rafthttp.raft.errors import (
     RaftError,
 )
 from rafthttp.raft.fsm import FSM, check_fsm
-from rafthttp.raft.leasing import Leases
+from rafthttp.raft.leasing import ServerLeases
 from rafthttp.raft.live_restore import restore_live
 from rafthttp.raft.observer import Observer
 from rafthttp.raft.reading import ForwardRead, Reads
@@ -102,7 +102,7 @@ class Raft:
         self._transport = transport
         self._calls = CallChecks(driver)
         self._reads = Reads(driver, self._calls, forward_read)
-        self._leases = Leases(driver, self._calls, self._reads)
+        self._leases = ServerLeases(driver, self._calls, self._reads)
         self._members = members.Members(driver, self._calls, self._reads, transport)
         self._stop: asyncio.Task[None] | None = None
 
@@ -748,7 +748,7 @@ def reads_of(raft: Raft) -> Reads:
     return raft._reads
 
 
-def leases_of(raft: Raft) -> Leases:
+def leases_of(raft: Raft) -> ServerLeases:
     """Return what requests and grants the host leases of a server. It is for this package only."""
     return raft._leases
 

@@ -8,7 +8,7 @@ from typing import Any, Concatenate, Final, Generic, ParamSpec, TypeVar, cast
 
 from rafthttp.raft.errors import VersionError
 from rafthttp.state.builtin.feature_state import FeatureState
-from rafthttp.state.calls import Calls
+from rafthttp.state.calls import StateCalls
 from rafthttp.state.encoding.methods import MAGIC
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.replica.rules import OR_HELD
@@ -46,7 +46,7 @@ class ClusterClient(Generic[_State_co]):
         read_index: waits until that copy has every change answered before.
     """
 
-    def __init__(self, fsm: TypedFSM[Any], calls: Calls) -> None:
+    def __init__(self, fsm: TypedFSM[Any], calls: StateCalls) -> None:
         self.state = cast("_State_co", fsm.cluster)
         self._waiters = fsm.cluster_waiters
         self.fsm = fsm

@@ -1,4 +1,4 @@
-"""`Calls`: calls commands and queries of the state machines that a node runs.
+"""`StateCalls`: calls commands and queries of the state machines that a node runs.
 
 Knows arguments, results and exceptions. How a log entry reaches the leader is up to the node.
 """
@@ -41,7 +41,7 @@ class ReadIndex(Protocol):
         ...
 
 
-class Calls:
+class StateCalls:
     """Calls commands and queries, which may be of the application or of the library.
 
     Args:

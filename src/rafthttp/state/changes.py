@@ -24,7 +24,7 @@ from rafthttp.state.replica import history
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.values.packing import unpack
 from rafthttp.state.values.plain import as_plain
-from rafthttp.state.values.reader import Reader
+from rafthttp.state.values.reader import ValueReader
 
 Where: TypeAlias = Callable[[str, Mapping[str, Any]], object]
 Prepare: TypeAlias = Callable[[str, dict[str, Any]], dict[str, Any]]
@@ -57,7 +57,7 @@ class Change:
     arguments: dict[str, Any] = field(default_factory=dict[str, Any])
 
 
-class _Call:
+class _DecodedCommand:
     """A decoded command. Readers share its text and bytes, but no list or dictionary."""
 
     def __init__(self, fsm: TypedFSM[Any], entry: bytes, prepare: Prepare | None) -> None:
@@ -68,7 +68,7 @@ class _Call:
         values = unpack(data[len(PLAIN) :]) if form in (PLAIN, WALKED) else decode(data)
         if form == WALKED:
             table = fsm.rules.of[fsm.application._prefix].table
-            Reader(table).values(values)
+            ValueReader(table).values(values)
             values = {key: as_plain(table, value) for key, value in values.items()}
         if prepare is not None:
             values = prepare(self.name, values)
@@ -100,7 +100,7 @@ def _copy(container: Any, copies: dict[int, Any]) -> Any:
 
 
 @dataclass(eq=False, slots=True)
-class _Cursor:
+class _ChangeCursor:
     """A reader.
 
     Attributes:
@@ -113,7 +113,7 @@ class _Cursor:
     where: Where | None
     found: Change | Exception | None = None
 
-    def offer(self, index: int, call: _Call) -> bool:
+    def offer(self, index: int, call: _DecodedCommand) -> bool:
         """Pass a command if the reader wants it or fails on it, and return whether it does."""
         try:
             if index <= self.index or not call.matches(self.where):
@@ -145,9 +145,9 @@ class _Readers:
         self._is_open = True
         self._fsm = fsm
         self._prepare = prepare
-        self._calls = OrderedDict[int, _Call]()
+        self._calls = OrderedDict[int, _DecodedCommand]()
         self._size_bytes = 0
-        self._waiting: dict[_Cursor, asyncio.Future[None]] = {}
+        self._waiting: dict[_ChangeCursor, asyncio.Future[None]] = {}
         self._index = 0
         """The readers that wait want no command up to here."""
         self._task: asyncio.Task[None] | None = None
@@ -160,7 +160,7 @@ class _Readers:
         """Return whether the readers go on."""
         return self._is_open
 
-    def _next_call(self, index: int) -> tuple[int, _Call | None] | None:
+    def _next_call(self, index: int) -> tuple[int, _DecodedCommand | None] | None:
         """Return the command behind an index, if it is known. One that is left out has no call."""
         applied = self._fsm.history.next_after(index)
         if applied is None:
@@ -168,13 +168,13 @@ class _Readers:
         index, entry = applied
         call = self._calls.get(index)
         if call is None and entry:
-            call = self._calls[index] = _Call(self._fsm, entry, self._prepare)
+            call = self._calls[index] = _DecodedCommand(self._fsm, entry, self._prepare)
             self._size_bytes += call.size_bytes
             while len(self._calls) > _DECODED_MAX or self._size_bytes > history.SIZE_BYTES_MAX:
                 self._size_bytes -= self._calls.popitem(last=False)[1].size_bytes
         return index, call
 
-    def find(self, cursor: _Cursor, last: int) -> bool:
+    def find(self, cursor: _ChangeCursor, last: int) -> bool:
         """Move a reader to its next change, or else up to `last`. Return whether it has one."""
         while cursor.found is None and cursor.index < last:
             if (following := self._next_call(cursor.index)) is None:
@@ -185,7 +185,7 @@ class _Readers:
             cursor.index = index
         return cursor.found is not None
 
-    async def wait(self, cursor: _Cursor, due: float | None) -> None:
+    async def wait(self, cursor: _ChangeCursor, due: float | None) -> None:
         """Let a reader that has passed all commands wait for one that it wants, or until a time."""
         self._offer_new_commands()
         if not self._waiting:
@@ -241,7 +241,7 @@ class _Readers:
             for cursor in list(self._waiting):
                 self._wake(cursor)
 
-    def _wake(self, cursor: _Cursor) -> None:
+    def _wake(self, cursor: _ChangeCursor) -> None:
         future = self._waiting.pop(cursor, None)
         if future is not None:
             cursor.index = max(cursor.index, self._index)
@@ -300,7 +300,7 @@ class Changes:
         with self._joined(prepare) as readers:
             await self._read_index()
             due = None if progress is None else loop.time() + progress
-            cursor, step = _Cursor(-1 if index is None else index, where), _BACKLOG_STEP
+            cursor, step = _ChangeCursor(-1 if index is None else index, where), _BACKLOG_STEP
             while readers.is_open():
                 last = min(cursor.index + step, fsm.history.index)
                 while readers.find(cursor, last):

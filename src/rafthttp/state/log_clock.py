@@ -17,7 +17,7 @@ from rafthttp.raft.errors import CommandError, EntryTooLargeError, Outcome, Raft
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.runtime.clock import boot_ns
 from rafthttp.raft.types import State
-from rafthttp.state.calls import Calls
+from rafthttp.state.calls import StateCalls
 from rafthttp.state.expiring import REMOVAL_SIZE_BYTES_MAX, SLOT_NS, Expiring
 from rafthttp.state.sessions.envelope import SessionRequest
 
@@ -49,7 +49,7 @@ class LogClock:
         follows_wall: whether only the time of day counts, which a test may stop or set back.
     """
 
-    def __init__(self, machine: Expiring, calls: Calls) -> None:
+    def __init__(self, machine: Expiring, calls: StateCalls) -> None:
         self._machine = machine
         self._calls = calls
         self.follows_wall = False
@@ -79,7 +79,7 @@ class LogClock:
     async def call(
         self, function: Callable[..., Any], args: Sequence[Any], key: str | SessionRequest | None
     ) -> Any:
-        """Call a command that has the argument `least_ns`. The rest is as for `Calls.call`."""
+        """Call a command that has the argument `least_ns`. The rest is as for `StateCalls.call`."""
         return await self._calls.call(
             function, args, {}, None, key, varying={"least_ns": self.least_ns()}
         )

@@ -18,7 +18,7 @@ from rafthttp.state.replica.inspection import OF_COMMAND
 from rafthttp.state.replica.whole_state import WholeState
 from rafthttp.testing.hosts.copies import state_of_copy
 from rafthttp.testing.hosts.member import Member
-from rafthttp.testing.hosts.roles import Role
+from rafthttp.testing.hosts.roles import HostProcessKind
 
 _ANSWER_SECONDS: Final = 10.0
 
@@ -35,7 +35,7 @@ async def states_of(client: MemberClient, member: Member) -> list[tuple[str, Who
     """
     states = [(member.id, await _whole_state(client, member.environment["RAFTHTTP_ADDRESS"]))]
     group = member.running_group()
-    for pid in group.running(Role.COPY):
+    for pid in group.running(HostProcessKind.COPY):
         state = await state_of_copy(group.directory, pid)
         if state is None:
             raise NotNowError

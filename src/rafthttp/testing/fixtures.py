@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from rafthttp.host.place.origin import all_nodes
-from rafthttp.host.role import Role, use_role
+from rafthttp.host.role import ProcessRole, use_role
 from rafthttp.node.member_process.in_thread import end_unasked_members
 
 
@@ -20,7 +20,7 @@ def raft_in_memory() -> Iterator[None]:
     """
     end_unasked_members()
     if any(
-        node.process.serves_test_client and node.process.role is not Role.TEST
+        node.process.serves_test_client and node.process.role is not ProcessRole.TEST
         for node in all_nodes()
     ):
         pytest.fail(
@@ -29,7 +29,7 @@ def raft_in_memory() -> Iterator[None]:
             " and they share one state in memory",
             pytrace=False,
         )
-    with use_role(Role.TEST):
+    with use_role(ProcessRole.TEST):
         try:
             yield
         finally:

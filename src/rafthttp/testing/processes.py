@@ -197,7 +197,7 @@ class TestCluster:
                 f"{member_id} has {len(pids)} workers now: wait until it is ready, or ask for more"
                 " workers. An ASGI application needs at least 2, or it is a single process"
             )
-        await group.kill_one(roles.Role.WORKER, pids[position])
+        await group.kill_one(roles.HostProcessKind.WORKER, pids[position])
 
     async def kill_member_process(self, member_id: str) -> None:
         """Kill the member process alone. The workers start another, for which `ready` waits.
@@ -212,7 +212,7 @@ class TestCluster:
                 f"{member_id} has no member process now: wait until it is ready. An ASGI"
                 " application has one only with several workers, or with Node(workers=True)"
             )
-        await group.kill_one(roles.Role.MEMBER, pid)
+        await group.kill_one(roles.HostProcessKind.MEMBER, pid)
 
     async def stop(self, member_id: str) -> None:
         """Stop a member as a service manager does (SIGTERM), and wait until it has ended."""

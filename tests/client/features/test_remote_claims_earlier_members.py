@@ -7,7 +7,7 @@ import pytest
 from rafthttp.client.attempts import UnknownRequestError
 from rafthttp.client.features.remote_claims import RemoteClaims
 from rafthttp.features.locks import requests as messages
-from rafthttp.features.locks.claims import Asking, Place
+from rafthttp.features.locks.claims import Asking, ClaimPosition
 from rafthttp.raft.errors import Outcome, OverloadedError, TimedOutError
 
 
@@ -68,7 +68,7 @@ async def test_one_claim_of_a_request_is_refused_alone():
     sender = ScriptedSender({messages.Change: lambda _: [[1, None], "too many"]})
     asked = [Asking("a", "r", 60), Asking("b", "r", 60)]
     granted, refused = await RemoteClaims(sender).change(asked, 60)
-    assert granted == Place(1, None)
+    assert granted == ClaimPosition(1, None)
     assert isinstance(refused, OverloadedError)
 
 

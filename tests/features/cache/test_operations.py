@@ -5,20 +5,20 @@ import pytest
 from harness.cache_copies import Copies, contents
 from rafthttp import EntryTooLargeError
 from rafthttp.features.cache.operations import list_keys, topic_of
-from rafthttp.features.cache.requests import Requests
+from rafthttp.features.cache.requests import CacheRequests
 
 
 def test_their_bytes_and_topics_stay_as_logs_have_them():
     assert (
-        Requests("n").announce("k", b"v", None).data
+        CacheRequests("n").announce("k", b"v", None).data
         == b"\x96\xa8announce\xa1n\x00\x81\xa1k\xc4\x02bv\xc0\xc3"
     )
     assert (
-        Requests("n").append("k", "a", b"v", None, 9).data
+        CacheRequests("n").append("k", "a", b"v", None, 9).data
         == b"\x98\xa6append\xa1n\x00\xa1k\xa1a\xc4\x02bv\xc0\t"
     )
     assert (
-        Requests("n").exchange("k", None, b"v", None).data
+        CacheRequests("n").exchange("k", None, b"v", None).data
         == b"\x97\xa8exchange\xa1n\x00\x81\xa1k\xc4\x02bv\xc0\xc3\xc4\x00"
     )
     assert topic_of("n", "k") == "cache/eb317748ab1468cc9bfa58f362916f3d"

@@ -3,7 +3,7 @@
 from harness.servers.typed_nodes import Empty
 from rafthttp import Client, Node
 from rafthttp.features.cache.feature import CacheFeature
-from rafthttp.features.cache.requests import Requests
+from rafthttp.features.cache.requests import CacheRequests
 
 
 def test_a_copy_that_lacks_a_write_of_the_client_does_not_answer_for_its_key(monkeypatch):
@@ -30,5 +30,5 @@ def test_a_write_tells_its_index_only_to_a_client_that_asks():
             client.internals.own_writes._answered.noted(["key"])
             == node._typed.fsm.cluster.cache_index
         )
-        as_in_release_0_3 = Requests().store("key", 2, None, True)
+        as_in_release_0_3 = CacheRequests().store("key", 2, None, True)
         assert as_in_release_0_3.result(client.internals.use_feature(as_in_release_0_3)) is True

@@ -13,7 +13,7 @@ from rafthttp.features.cache import operations, requests
 from rafthttp.features.cache.arguments import encode_value
 from rafthttp.features.cache.handles import AsyncCache
 from rafthttp.features.cache.local import table
-from rafthttp.features.cache.local.reader import Reader, Tally
+from rafthttp.features.cache.local.reader import TableReader, Tally
 from rafthttp.features.cache.records import NEVER, record_of
 
 SECOND = 10**9
@@ -31,7 +31,7 @@ class Host:
     def __init__(self, monkeypatch):
         self.records = {}
         self.sent = []
-        self.reader = Reader()
+        self.reader = TableReader()
         self.root = AsyncCache(self._send, reader=lambda: self.reader)
         self.cache = refreshing(self.root)
         self.error = None
@@ -143,7 +143,7 @@ async def test_all_handles_of_a_client_know_the_same_pending_writes():
 
 def test_the_option_is_read_as_people_type_it():
     def read(given):
-        return requests.Requests.of("n", None, True, given).refresh_after_ns
+        return requests.CacheRequests.of("n", None, True, given).refresh_after_ns
 
     assert {*map(read, (60, 60.0, "60", " 60s ", "1m", timedelta(minutes=1)))} == {60 * SECOND}
     assert {*map(read, (None, 0, "0"))} == {0}
@@ -152,7 +152,7 @@ def test_the_option_is_read_as_people_type_it():
         with pytest.raises((ConfigError, TypeError), match="refresh_after"):
             read(wrong)
     with pytest.raises(ConfigError, match="Add local_reads=True"):
-        requests.Requests.of("n", None, False, 60)
+        requests.CacheRequests.of("n", None, False, 60)
 
 
 @pytest.mark.parametrize("caller", ["node", "client", "async client"])

@@ -6,7 +6,7 @@ from harness.servers.typed_nodes import Empty
 from harness.waiting import until
 from rafthttp import Node, OverloadedError
 from rafthttp.features.cache import scans
-from rafthttp.features.cache.requests import Requests
+from rafthttp.features.cache.requests import CacheRequests
 from rafthttp.features.cache.scans import Scanner, escaped
 
 KEYS = ["", "a", "ab", "abab", "b", "c", "a*", "a\nb", "[", "^", "-"]
@@ -33,7 +33,7 @@ KEYS = ["", "a", "ab", "abab", "b", "c", "a*", "a\nb", "[", "^", "-"]
     ],
 )
 def test_patterns_are_those_of_redis(pattern, found):
-    scanner = Scanner(Requests(), pattern)
+    scanner = Scanner(CacheRequests(), pattern)
     assert all(key.startswith(scanner.request().operation.prefix) for key in found)
     assert scanner.take((1, 0, KEYS)) == found
 
@@ -43,7 +43,7 @@ async def test_a_scan_finds_each_key_that_stays_while_others_change(monkeypatch)
     async with Node(Empty) as node:
         cache, keys = node.cache, [f"k{number}" for number in range(10)]
         await cache.set_many(dict.fromkeys([*keys, "other"], 1))
-        scanner, steps = Scanner(Requests(), "k*"), []
+        scanner, steps = Scanner(CacheRequests(), "k*"), []
         while not scanner.is_done:
             steps.append(scanner.take(await cache.internals.run(scanner.request())))
             await cache.delete_many([*steps[-1], "k7"])
@@ -64,7 +64,7 @@ async def test_a_scan_that_a_member_has_dropped_begins_anew_but_not_for_ever(mon
             )
             return scanner.take(await node.cache.internals.run(scanner.request()))
 
-        scanner = Scanner(Requests(), "*")
+        scanner = Scanner(CacheRequests(), "*")
         assert [await step(scanner) for _ in range(6)] == [["a"]] * 6
         with pytest.raises(OverloadedError, match="is incomplete"):
             await step(scanner)
@@ -75,7 +75,7 @@ async def test_one_scan_too_many_is_refused_and_the_others_go_on(monkeypatch):
     monkeypatch.setattr(scans, "_KEPT_KEYS_MAX", 4)
     async with Node(Empty) as node:
         await node.cache.set_many({"a": 1, "b": 1})
-        *others, last = (Scanner(Requests(), "*") for _ in range(3))
+        *others, last = (Scanner(CacheRequests(), "*") for _ in range(3))
 
         async def step(scanner):
             return scanner.take(await node.cache.internals.run(scanner.request()))

@@ -15,7 +15,7 @@ from harness.servers.in_process import address_of, loopback_listener, served
 from harness.servers.typed_nodes import Empty
 from harness.waiting import until
 from rafthttp import AsyncClient, Client, ConfigError, Node, TimedOutError
-from rafthttp.features.locks.hold import Hold
+from rafthttp.features.locks.hold import LockHold
 
 NESTED = "holds the lock x already, and would wait for itself"
 
@@ -68,12 +68,12 @@ async def test_names_may_be_long_or_members_of_an_enum():
 
 
 def test_durations_are_seconds_or_timedeltas():
-    hold = Hold("x", timedelta(minutes=1), timedelta(milliseconds=500))
+    hold = LockHold("x", timedelta(minutes=1), timedelta(milliseconds=500))
     assert (hold.ttl, hold.timeout) == (60, 0.5)
     with pytest.raises(ConfigError, match="ttl is 'long'; it must be a number of seconds"):
-        Hold("x", "long", None)
+        LockHold("x", "long", None)
     with pytest.raises(ConfigError, match="timeout is nan"):
-        Hold("x", 1, float("nan"))
+        LockHold("x", 1, float("nan"))
 
 
 async def test_a_task_that_asks_for_its_own_lock_gets_an_error_and_keeps_the_lock():
@@ -182,10 +182,10 @@ async def test_the_same_name_in_another_cluster_is_another_lock():
 
 def test_locks_that_are_given_back_in_their_order_leave_nothing_behind():
     def walk():
-        last = Hold("0", 1, None)
+        last = LockHold("0", 1, None)
         last.enter()
         for number in range(1, 100):
-            hold = Hold(str(number), 1, None)
+            hold = LockHold(str(number), 1, None)
             hold.enter()
             last.leave()
             last = hold

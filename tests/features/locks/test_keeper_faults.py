@@ -12,11 +12,17 @@ from harness.server_simulator.runs import simulated
 from harness.sizes import some_quick
 from rafthttp import CommandError, LockLostError, Outcome, RaftError, TimedOutError
 from rafthttp.features.locks.block import LockBlock
-from rafthttp.features.locks.claims import CHANGES_MAX, FENCES_MAX, Asking, Place, read_clock
-from rafthttp.features.locks.hold import Hold
+from rafthttp.features.locks.claims import (
+    CHANGES_MAX,
+    FENCES_MAX,
+    Asking,
+    ClaimPosition,
+    read_clock,
+)
+from rafthttp.features.locks.hold import LockHold
 from rafthttp.features.locks.keeper import LockKeeper
 from rafthttp.features.locks.state import Locks
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 
 
 class Cluster:
@@ -29,13 +35,13 @@ class Cluster:
         self.leaderless_until = 0.0
         self.renewal_error = None
         self.sizes = {"change": 0, "renew": 0}
-        self.tasks = Supervisor("n1")
+        self.tasks = BackgroundTasks("n1")
         self.keeper = LockKeeper(self, "n1", 10.0)
         self.keeper.start(self.tasks)
         self._looks = {}
 
     def lock(self, name, ttl=10.0, timeout=None):
-        return LockBlock(self.keeper, Hold(name, ttl, timeout))
+        return LockBlock(self.keeper, LockHold(name, ttl, timeout))
 
     async def _send(self, apply, seconds):
         delay = max(0, self.leaderless_until - read_clock()) + self.latency
@@ -49,7 +55,7 @@ class Cluster:
     def _apply(self, change):
         if isinstance(change, Asking):
             fence, is_held = self.locks.acquire(change.name, "n1", change.request, change.ttl)
-            return Place(fence, None if is_held else "n1")
+            return ClaimPosition(fence, None if is_held else "n1")
         release = self.locks.withdraw if change.is_unsure else self.locks.release
         return release(change.name, change.request)
 

@@ -17,7 +17,7 @@ import pytest
 
 from harness.sizes import small_and_full
 from rafthttp.features.locks import leases
-from rafthttp.features.locks.leases import Lease, Leases, Silences
+from rafthttp.features.locks.leases import LockLease, LockLeases, Silences
 from rafthttp.features.locks.state import Locks
 from rafthttp.raft.types import Log, LogType
 from rafthttp.state.machine import command
@@ -57,7 +57,7 @@ class World:
         seed: int,
         faults: Faults,
         locks: type[Locks] = Locks,
-        leases: type[Leases] = Leases,
+        leases: type[LockLeases] = LockLeases,
         silences: type[Silences] = Silences,
     ) -> None:
         self.random = random.Random(seed)
@@ -163,7 +163,7 @@ class Process:
         self.answers: list[Callable[[], None]] = []
         self.pending: dict[str, float] = {}
         """Until when an answer may arrive, for each kind of command."""
-        self.lease: Lease | None = None
+        self.lease: LockLease | None = None
         self.request = ""
         self.rest_until = 0.0
         self.work_until: float | None = None
@@ -231,7 +231,7 @@ class Process:
     def acquired(self, answer: tuple[int, bool], sent: float) -> None:
         self.lease = self.leases.add("x", self.request, TTL, sent, answer)
 
-    def renewed(self, asked: list[Lease], kept: list[int], sent: float) -> None:
+    def renewed(self, asked: list[LockLease], kept: list[int], sent: float) -> None:
         self.leases.confirm(asked, kept, sent, self.clock())
 
 
@@ -271,7 +271,7 @@ class AnyRenewal(Locks):
         return False
 
 
-class FromAnswer(Leases):
+class FromAnswer(LockLeases):
     def confirm(self, asked, kept, sent, now):
         super().confirm(asked, kept, now, now)
 

@@ -12,7 +12,7 @@ from rafthttp.features.locks.claims import read_clock
 from rafthttp.features.queues import listeners, marks, ring
 from rafthttp.features.queues.listeners import Listeners, TopicListener
 from rafthttp.features.queues.operations import TOPICS_MAX
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 
 CLOCK_AHEAD_SECONDS = 10**6
 
@@ -36,7 +36,7 @@ class Member:
     async def ask(self, call):
         topics, after = call.operation.topics, call.operation.after
         assert len(topics or ()) <= TOPICS_MAX
-        heard = ring.Heard(self.ring.last, 0, {}, [])
+        heard = ring.BroadcastBatch(self.ring.last, 0, {}, [])
         for _ in range(0 if after is None else 20):
             heard = self.ring.after(after, topics)
             if heard.broadcasts or (ring.AT_ONCE in (topics or ()) and not self.is_old):
@@ -56,7 +56,7 @@ class Member:
 
 @asynccontextmanager
 async def open_member(is_old=False):
-    tasks = Supervisor("a test")
+    tasks = BackgroundTasks("a test")
     yield Member(tasks, is_old)
     await tasks.close()
 
@@ -136,7 +136,7 @@ async def test_marks_keep_their_place_in_a_process_that_is_cut_off():
         began = read_clock()
         for name in ("join", "leave", "rejoin"):
             member.publish("a")
-            mark = marks.Mark(partial(heard.append, name))
+            mark = marks.ListenerMark(partial(heard.append, name))
             member.listeners.add_mark(listener, mark)
             await mark.is_placed.wait()
         assert read_clock() - began < 1.5 * marks.WAIT_SECONDS

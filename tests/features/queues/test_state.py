@@ -173,13 +173,13 @@ def test_a_snapshot_is_a_gap_only_for_those_behind_its_last_broadcast(copy):
     assert copy.state.ring.after(first, {"a"}).broadcasts == [(second, "a", b"2")]
     copy.put(b"")
     copy.restart()
-    assert copy.state.ring.after(first, {"a"}) == ring.Heard(second, second, {}, [])
+    assert copy.state.ring.after(first, {"a"}) == ring.BroadcastBatch(second, second, {}, [])
 
 
 def test_a_busy_topic_causes_no_gap_in_another(copy, monkeypatch):
     monkeypatch.setattr(ring, "BROADCASTS_MAX", 2)
     indexes = [copy.ask(calls.publish("busy", b"")) for _ in range(5)]
-    assert copy.state.ring.after(0, {"quiet"}) == ring.Heard(indexes[-1], 0, {}, [])
+    assert copy.state.ring.after(0, {"quiet"}) == ring.BroadcastBatch(indexes[-1], 0, {}, [])
     assert copy.state.ring.after(0, None).dropped == {"busy": indexes[2]}
 
 

@@ -221,7 +221,7 @@ async def test_the_status_is_there_when_the_link_is_open_and_calls_are_answered(
         copy = await host.add(Seats)
         assert questions.decode(copy.link.status, questions.MemberStatus).id == node.id
         await until(lambda: questions.decode(copy.link.status, questions.MemberStatus).leader)
-        answer = await copy.link.call("job_names", questions.encode(questions.Question()))
+        answer = await copy.link.call("job_names", questions.encode(questions.WorkerQuestion()))
         assert questions.decode(answer, questions.Reply).result() == []
 
 

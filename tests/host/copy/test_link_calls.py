@@ -7,7 +7,7 @@ import pytest
 
 from rafthttp import Config, Outcome, RaftError
 from rafthttp.host.copy.link_calls import LinkCalls
-from rafthttp.host.protocol.link_format import Answer, Channel, ToMember, ToWorker
+from rafthttp.host.protocol.link_format import Channel, LinkAnswer, ToMember, ToWorker
 
 
 class Wire:
@@ -46,7 +46,7 @@ async def test_a_lone_request_is_sent_at_once_and_further_ones_share_a_message()
 async def test_a_read_is_served_only_from_the_epoch_that_the_leader_has_confirmed() -> None:
     calls = Wire().calls
     served, overtaken = calls.read_index(5.0), calls.read_index(5.0)
-    calls.take_answers([Answer(1, 7, epoch=2, index=7), Answer(2, 9, epoch=2, index=9)])
+    calls.take_answers([LinkAnswer(1, 7, epoch=2, index=7), LinkAnswer(2, 9, epoch=2, index=9)])
     for epoch, index in [(0, 50), (1, 50), (2, 6)]:
         calls.release(epoch, index)
         assert not served.done()
@@ -61,7 +61,9 @@ async def test_a_read_is_served_only_from_the_epoch_that_the_leader_has_confirme
 async def test_a_command_keeps_its_result_if_the_copy_does_not_catch_up() -> None:
     calls = Wire().calls
     command, read = calls.apply(b"a", 0.01), calls.read_index(0.01)
-    calls.take_answers([Answer(1, b"done", epoch=1, index=7), Answer(2, 7, epoch=1, index=7)])
+    calls.take_answers(
+        [LinkAnswer(1, b"done", epoch=1, index=7), LinkAnswer(2, 7, epoch=1, index=7)]
+    )
     assert await command == b"done"
     with pytest.raises(RaftError, match="did not catch up"):
         await read

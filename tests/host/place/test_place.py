@@ -9,14 +9,14 @@ import pytest
 from rafthttp import ConfigError
 from rafthttp.host.place import place as place_module
 from rafthttp.host.place.origin import Origin
-from rafthttp.host.place.place import Place
+from rafthttp.host.place.place import MemberPlace
 from rafthttp.host.place.starting import Starting
 from rafthttp.member.settings import NodeSettings
 
 
 def place_of(tmp_path, data_dir=None):
     origin = Origin("app", str(tmp_path / "app.py"), 0, None, 0.0)
-    return Place.of(NodeSettings.parse(data_dir=data_dir), origin)
+    return MemberPlace.of(NodeSettings.parse(data_dir=data_dir), origin)
 
 
 def test_every_spelling_of_a_data_directory_has_the_same_place(tmp_path, monkeypatch):

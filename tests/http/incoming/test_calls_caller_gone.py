@@ -5,13 +5,13 @@ import asyncio
 from harness.servers.call_streams import listening
 from harness.waiting import until
 from rafthttp.http import ForwardResponse
-from rafthttp.member.forwarding.admission import Admission
+from rafthttp.member.forwarding.admission import CommandAdmission
 
 SIZE = 1 << 20
 
 
 async def test_a_waiting_command_is_dropped_when_its_stream_closes():
-    admission, sent = Admission(60), []
+    admission, sent = CommandAdmission(60), []
 
     async def send(body, _seconds):
         sent.append(body)

@@ -11,12 +11,12 @@ import pytest
 from harness.servers.call_streams import listening
 from harness.waiting import until
 from rafthttp.http.outgoing import spares as module
-from rafthttp.http.outgoing.spares import Spares, Target
+from rafthttp.http.outgoing.spares import Spares, StreamTarget
 from rafthttp.http.streams.call_frames import QUERY
 from rafthttp.raft.errors import ForwardError, Outcome, PeerUnreachableError
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 
-TARGET = Target("n1:80", "", "n1")
+TARGET = StreamTarget("n1:80", "", "n1")
 
 
 class FakeStream:
@@ -31,7 +31,7 @@ class Peer:
         self.streams, self.dials, self.refuses = [], 0, False
         self.accepts = asyncio.Event()
         self.accepts.set()
-        self.spares, self.tasks = Spares(self.dial), Supervisor("the test")
+        self.spares, self.tasks = Spares(self.dial), BackgroundTasks("the test")
 
     async def dial(self, _target, _seconds):
         self.dials += 1
@@ -134,8 +134,8 @@ async def test_no_stream_is_given_out_twice_or_left_open(seed):
 @pytest.mark.parametrize("is_dead", [False, True])
 async def test_a_command_is_sent_only_on_a_spare_that_answers(carrier, is_dead):
     async with listening(carrier=carrier) as pair:
-        spares, tasks = pair.layer.spares, Supervisor("the test")
-        target = Target(pair.address, QUERY, "n1")
+        spares, tasks = pair.layer.spares, BackgroundTasks("the test")
+        target = StreamTarget(pair.address, QUERY, "n1")
         spares.keep({target: 1}, tasks)
         await until(spares._reserves[target].count)
         await tasks.close()

@@ -38,7 +38,7 @@ from rafthttp.member import agreement
 from rafthttp.member.copies import disputes, sweeps
 from rafthttp.member.copies.disputes import next_dispute
 from rafthttp.member.copies.guard import CopyGuard
-from rafthttp.member.copies.reports import Condition, Question, StateReport, Verdict
+from rafthttp.member.copies.reports import CopyCondition, ReportRequest, StateReport, Verdict
 from rafthttp.raft import FileSnapshotStore, SqliteStore
 from rafthttp.raft.errors import ConfigurationChangeError
 from rafthttp.state.replica.dispute import Dispute
@@ -87,7 +87,7 @@ def test_no_changes_of_members_turn_a_tie_into_a_majority(seed):
 
 def test_a_repair_ends_the_dispute_although_a_member_of_the_majority_is_down():
     dispute = compared(None, "abc", {"a": 0, "b": 0, "c": 1})
-    reports = {"c": StateReport(b"", 1, condition=Condition.DIFFERS)}
+    reports = {"c": StateReport(b"", 1, condition=CopyCondition.DIFFERS)}
     dispute = next_dispute([dispute], reports, configuration_of("abc"), 11)
     assert compared(dispute, "abc", {"a": 0, "b": 0}).withheld == {"c"}
     assert not compared(dispute, "abc", {"a": 0, "c": 0})
@@ -317,7 +317,7 @@ async def test_a_member_that_has_lost_its_data_returns_and_turns_no_verdict(tmp_
         await nodes.stop(1)
         await join_afresh(nodes, 1, WRONG)
         await three_rounds(nodes)
-        assert condition(nodes.running[2]) is Condition.DIFFERS
+        assert condition(nodes.running[2]) is CopyCondition.DIFFERS
         assert await orders(nodes.running[0]) == ["large"]
 
 
@@ -332,7 +332,7 @@ async def test_the_last_copy_stays_withheld_until_an_operator_accepts_it(tmp_pat
             assert not await command_line(nodes.running[number], "leave", "--force")
             await nodes.stop(number)
         await three_rounds(nodes)
-        assert len(verdict_of_release_0_6(wrong, Condition.USABLE)) == 9
+        assert len(verdict_of_release_0_6(wrong, CopyCondition.USABLE)) == 9
         await accept_after_restart(nodes, 2, WRONG)
         assert await orders(nodes.running[2]) == ["later"]
 
@@ -357,7 +357,7 @@ async def test_an_application_can_force_a_demotion_which_lifts_no_verdict(tmp_pa
 async def test_a_sole_voter_remembers_a_verdict_on_its_replay(tmp_path):
     async with cluster(tmp_path, RIGHT) as nodes:
         await order_large(nodes)
-        verdict_of_release_0_6(nodes.running[0], Condition.REPLAY_DIFFERS, (1, 0))
+        verdict_of_release_0_6(nodes.running[0], CopyCondition.REPLAY_DIFFERS, (1, 0))
         await accept_after_restart(nodes, 0, RIGHT)
         assert await orders(nodes.running[0]) == ["large", "later"]
 
@@ -366,7 +366,7 @@ def verdict_of_release_0_6(node, found, first_run=None):
     """Give a verdict in a question without `knows_disputes`, and return the report's fields."""
     history = node._typed.fsm.history
     verdict = Verdict(history.checksum, found, history.index, first_run=first_run)
-    report = parts(node).agreement.report(Question(history.index, 0, verdict).encode())
+    report = parts(node).agreement.report(ReportRequest(history.index, 0, verdict).encode())
     return msgspec.msgpack.decode(report)
 
 
@@ -393,7 +393,7 @@ async def test_two_withheld_copies_that_are_left_need_a_repair(tmp_path):
         assert await orders(nodes.running[0]) == ["large"]
         await force_out(nodes, 0)
         await three_rounds(nodes)
-        assert condition(chosen) is condition(other) is Condition.DIFFERS
+        assert condition(chosen) is condition(other) is CopyCondition.DIFFERS
         await other.leave(force=True, timeout=TIMEOUT_SECONDS)
         await nodes.stop(4)
         assert not await command_line(chosen, "repair", "--from", chosen.id)

@@ -78,7 +78,7 @@ async def test_a_member_warns_once_that_it_cannot_go_back(tmp_path, caplog, monk
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux forks")
 @pytest.mark.parametrize("is_killed", [False, True])
 async def test_a_forked_process_checks_a_large_state(tmp_path, caplog, monkeypatch, is_killed):
-    parent, trial, own_checks = os.getpid(), change.Trial, []
+    parent, trial, own_checks = os.getpid(), change.TrialSnapshot, []
 
     def check(rules):
         if is_killed and os.getpid() != parent:
@@ -86,7 +86,7 @@ async def test_a_forked_process_checks_a_large_state(tmp_path, caplog, monkeypat
         own_checks.append(rules)
         return trial(rules)
 
-    monkeypatch.setattr(change, "Trial", check)
+    monkeypatch.setattr(change, "TrialSnapshot", check)
     monkeypatch.setattr(forking, "is_large", lambda _: True)
     members = Members(Notes, format_number=1)
     members.call(Notes.tag)
@@ -113,9 +113,9 @@ async def test_an_outdated_check_is_repeated_when_the_last_member_is_there(
     tmp_path, caplog, monkeypatch, is_fit
 ):
     checks = []
-    trial = change.Trial
+    trial = change.TrialSnapshot
     monkeypatch.setattr(
-        change, "Trial", lambda rules: checks.append(id(rules.machine)) or trial(rules)
+        change, "TrialSnapshot", lambda rules: checks.append(id(rules.machine)) or trial(rules)
     )
     monkeypatch.setattr(change, "_VALID_SECONDS", 0.0)
     nodes = TypedNodes[Any](tmp_path, EmptyFSM)
@@ -137,7 +137,7 @@ async def test_an_outdated_check_is_repeated_when_the_last_member_is_there(
         if not is_fit:  # the last member would find the value in its first check
             monkeypatch.setattr(
                 change,
-                "Trial",
+                "TrialSnapshot",
                 lambda rules: trial(
                     rules if rules.machine in (node.state, other.state) else Rules(Notes())
                 ),

@@ -8,7 +8,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from rafthttp.member.copies import judge
-from rafthttp.member.copies.reports import Question, StateReport
+from rafthttp.member.copies.reports import ReportRequest, StateReport
 from rafthttp.member.copies.sweeps import Sweep
 from rafthttp.raft.types import Configuration, Server, ServerAddress, ServerID
 
@@ -62,7 +62,7 @@ async def test_the_judge_gives_the_verdicts_of_its_example(case, monkeypatch):
     reports = {member_id: row.report_at(ASKED_INDEX) for member_id, row in rows.items()}
 
     leader = judge.Judge(raft, fsm, ask)
-    await leader.compare(Question(ASKED_INDEX, after=COMMON_INDEX), reports, Sweep())
+    await leader.compare(ReportRequest(ASKED_INDEX, after=COMMON_INDEX), reports, Sweep())
 
     assert verdicts == {member_id: row.verdict for member_id, row in rows.items()}
     assert raft.leadership_transfer_to_server.called == (case == "C")

@@ -39,7 +39,7 @@ from rafthttp.cli import run
 from rafthttp.http import Administrator, dial_tcp, read_secrets
 from rafthttp.member.copies.guard import CopyGuard
 from rafthttp.member.copies.judge import Judge
-from rafthttp.member.copies.reports import Condition, Question, StateReport
+from rafthttp.member.copies.reports import CopyCondition, ReportRequest, StateReport
 from rafthttp.member.copies.sweeps import Sweep
 from rafthttp.node.web.metrics import _metrics
 from rafthttp.raft import FileSnapshotStore, SqliteStore
@@ -133,7 +133,9 @@ async def test_if_every_replay_differs_the_members_vote_and_answer_nothing(
         await call(nodes.running[0], "order", "large", 20)
         await crash(nodes, 0, 1, 2)
         for number in range(3):
-            await until_withheld(await nodes.start(number, release(9)), Condition.REPLAY_DIFFERS)
+            await until_withheld(
+                await nodes.start(number, release(9)), CopyCondition.REPLAY_DIFFERS
+            )
         await until(lambda: all(node.leader for node in nodes.running.values()), "a leader")
         for node in nodes.running.values():
             text = await why_not_ready(node)
@@ -186,7 +188,9 @@ async def test_a_member_that_has_missed_the_commands_repairs_no_replay(tmp_path,
         await nodes.stop(2)  # its snapshot hides the checksums of the missed commands
         await (await nodes.start(2, release(**change))).read()
         await asyncio.sleep(1)  # several rounds of a repair
-        assert [condition(nodes.running[one]) for one in (0, 1)] == [Condition.REPLAY_DIFFERS] * 2
+        assert [condition(nodes.running[one]) for one in (0, 1)] == [
+            CopyCondition.REPLAY_DIFFERS
+        ] * 2
         await nodes.stop(0)
         await nodes.start(0, release())
         for number in (0, 1):
@@ -242,7 +246,9 @@ async def test_an_accepted_replay_does_not_undo_the_snapshot_of_another_member(
         taken = snapshot_index(nodes.running[0])
         await crash(nodes, 0, 1, 2)
         for number in range(3):
-            await until_withheld(await nodes.start(number, release(9)), Condition.REPLAY_DIFFERS)
+            await until_withheld(
+                await nodes.start(number, release(9)), CopyCondition.REPLAY_DIFFERS
+            )
         assert snapshot_index(nodes.running[0]) == taken
         text = await why_not_ready(nodes.running[0])
         await nodes.stop(0)
@@ -250,7 +256,7 @@ async def test_an_accepted_replay_does_not_undo_the_snapshot_of_another_member(
         assert await orders(await nodes.start(0, release(9))) == []
         await asyncio.sleep(1)  # several rounds of a repair
         for number in (1, 2):
-            assert condition(nodes.running[number]) is Condition.REPLAY_DIFFERS
+            assert condition(nodes.running[number]) is CopyCondition.REPLAY_DIFFERS
 
 
 async def test_a_failed_repair_leaves_a_copy_withheld_whose_replay_differed_meanwhile(tmp_path):
@@ -260,7 +266,7 @@ async def test_a_failed_repair_leaves_a_copy_withheld_whose_replay_differed_mean
         guard = nodes.running[0]._runner.parts().copy.guard
         with guard.repairing("another"):
             guard._note_replay_difference(Difference(5, 5, ("Shop.order()",)))
-        assert guard.condition is Condition.REPLAY_DIFFERS
+        assert guard.condition is CopyCondition.REPLAY_DIFFERS
 
 
 async def test_a_right_replay_does_not_yield_to_a_canary(tmp_path, monkeypatch):
@@ -354,7 +360,7 @@ async def test_a_snapshot_that_replaces_an_outvoted_copy_is_logged(
 
     def note(guard, verdict, **options):
         follow(guard, verdict, **options)
-        if guard._control.is_held and verdict.condition is Condition.USABLE:
+        if guard._control.is_held and verdict.condition is CopyCondition.USABLE:
             cleared.append(guard.condition)
 
     if is_disk_slow:
@@ -372,7 +378,7 @@ async def test_a_snapshot_that_replaces_an_outvoted_copy_is_logged(
         canary = await nodes.start(number, release(9))
         await until(lambda: "the leader's snapshot has replaced its state" in caplog.text, "a line")
         assert await orders(canary) == ["small", "large", "a", "b", "c"]
-        assert Condition.USABLE not in cleared
+        assert CopyCondition.USABLE not in cleared
 
 
 async def test_checksums_from_before_a_live_restore_outvote_nobody(tmp_path):
@@ -397,7 +403,7 @@ async def test_checksums_from_before_a_live_restore_outvote_nobody(tmp_path):
             reports = {
                 one.id: StateReport(b"", int(one.id == odd)) for one in nodes.running.values()
             }
-            await judge.compare(Question(index), reports, Sweep())
+            await judge.compare(ReportRequest(index), reports, Sweep())
             assert verdicts == expected
 
 
@@ -438,7 +444,7 @@ async def test_an_outvoted_leader_does_not_follow_the_majority_with_its_release(
         first, others = await outvoted_leader(nodes)
         await nodes.stop(first)
         old = await nodes.start(first, release(9))
-        await until_withheld(old, Condition.REPLAY_DIFFERS)
+        await until_withheld(old, CopyCondition.REPLAY_DIFFERS)
         await call(old, "order", "later", 1)
         await asyncio.sleep(1)  # several rounds of a repair
         assert "does not repair itself" in await why_not_ready(old)

@@ -7,7 +7,7 @@ import pytest
 
 from harness.server_simulator.loop import virtual_loop
 from harness.sizes import some_quick
-from rafthttp.member.forwarding.admission import Admission
+from rafthttp.member.forwarding.admission import CommandAdmission
 from rafthttp.raft.errors import Outcome, OverloadedError, RaftError, TimedOutError
 
 SIZE = 128 << 10
@@ -22,7 +22,7 @@ class Link:
 
     def __init__(self, rate, latency=0.002, admissions=None, size=SIZE):
         self.rate, self.latency, self.free_at = rate, latency, 0.0
-        self.admissions = admissions or [Admission(10)]
+        self.admissions = admissions or [CommandAdmission(10)]
         self.size, self.sent, self.longest = size, 0, 0.0
         self.ends = defaultdict(list)
 
@@ -64,7 +64,7 @@ class Link:
     ],
 )
 def test_ten_times_the_load_is_stored_at_the_full_rate_or_refused_soon(rate, latency, size, stages):
-    link, seconds = Link(rate, latency, [Admission(10) for _ in range(stages)], size), 12
+    link, seconds = Link(rate, latency, [CommandAdmission(10) for _ in range(stages)], size), 12
 
     async def main():
         await link.burst(3 * rate)
@@ -108,7 +108,7 @@ def test_a_refusal_further_on_ends_the_wait_of_the_others():
         raise OverloadedError("by the member")
 
     async def main():
-        admission, began = Admission(10), now()
+        admission, began = CommandAdmission(10), now()
         calls = (admission.run(SIZE, refuse, None, 10) for _ in range(100))
         errors = await asyncio.gather(*calls, return_exceptions=True)
         assert {type(error) for error in errors} == {OverloadedError}
@@ -158,7 +158,7 @@ def test_in_an_outage_commands_that_were_not_sent_time_out_as_definite():
 
 
 def test_an_outage_is_no_overload_with_a_short_timeout_either():
-    link = Link(100, admissions=[Admission(1)])
+    link = Link(100, admissions=[CommandAdmission(1)])
 
     async def main():
         await link.burst(2, 1)
@@ -170,7 +170,7 @@ def test_an_outage_is_no_overload_with_a_short_timeout_either():
 
 
 def test_a_low_limit_of_bytes_refuses_no_burst_of_small_commands():
-    link = Link(1000, admissions=[Admission(10, 100_000)], size=20)
+    link = Link(1000, admissions=[CommandAdmission(10, 100_000)], size=20)
     virtual_loop().run(link.burst(300))
     assert list(link.ends) == ["stored"]
 
@@ -191,7 +191,7 @@ def test_a_cancelled_command_is_not_sent_and_keeps_no_place():
 
 
 def test_waiting_commands_count_for_the_limit_of_bytes():
-    link = Link(8, admissions=[Admission(10, bytes_max=6 * SIZE)])
+    link = Link(8, admissions=[CommandAdmission(10, bytes_max=6 * SIZE)])
     virtual_loop().run(link.burst(10))
     assert len(link.ends["stored"]) == 6
     assert len(link.ends[OverloadedError, Outcome.DEFINITE]) == 4

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from harness.server_simulator.loop import virtual_loop
-from rafthttp.member.forwarding.requests import BaseRequests, Requests
+from rafthttp.member.forwarding.requests import BaseRequests, MemberRequests
 from rafthttp.member.forwarding.retries import Retries
 from rafthttp.raft.errors import UnknownLeaderError
 from rafthttp.state.builtin_client import ClusterClient
@@ -59,7 +59,7 @@ def test_a_member_sends_only_a_window_of_its_workers_commands_and_all_small_ones
         requests = Unanswered()
         commands = [bytes(1 << 20)] * 20 + [b"renew"] * 100
         calls = asyncio.gather(
-            *(Requests.attempt_for_worker(requests, one, 10) for one in commands)
+            *(MemberRequests.attempt_for_worker(requests, one, 10) for one in commands)
         )
         await asyncio.sleep(1)
         assert requests.sent == commands[:2] + commands[20:]

@@ -33,7 +33,7 @@ from rafthttp import (
 from rafthttp.member.membership.autopilot import Autopilot, Promote, Remove, decide
 from rafthttp.raft import LatestConfiguration, PeerProgress
 from rafthttp.raft.errors import PeerUnreachableError, RemoteError, UnknownLeaderError
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 
 # -- the decision
 
@@ -456,7 +456,7 @@ async def test_a_dead_server_that_answers_at_the_last_moment_is_not_removed(
     for name, value in changes.items():
         setattr(raft, name, value)
     config = replace(QUICK, update_interval=0.02, dead_server_last_contact_threshold=0.6)
-    tasks = Supervisor(raft.id)
+    tasks = BackgroundTasks(raft.id)
     Autopilot(raft, config, 0.1).start(tasks)
     try:
         await until(lambda: raft.dialled >= 1 + (not is_removed), "it is dialled")
@@ -480,7 +480,7 @@ async def test_a_change_that_is_impossible_does_not_delay_a_removal(
         members = raft.latest.configuration.with_server(joiner)
         raft.latest = LatestConfiguration(members, 7)
     config = replace(QUICK, update_interval=0.02, dead_server_last_contact_threshold=0.6)
-    tasks = Supervisor(raft.id)
+    tasks = BackgroundTasks(raft.id)
     Autopilot(raft, config, 0.1).start(tasks)
     try:
         await until(lambda: raft.removed, "the dead one is removed")
@@ -495,7 +495,7 @@ async def test_no_change_begins_before_the_last_one_is_committed() -> None:
     raft.latest = LatestConfiguration(raft.latest.configuration, 8)
     config = replace(QUICK, update_interval=0.02, dead_server_last_contact_threshold=0.6)
     autopilot = Autopilot(raft, config, 0.1)
-    tasks = Supervisor(raft.id)
+    tasks = BackgroundTasks(raft.id)
     autopilot.start(tasks)
 
     def silent() -> float:

@@ -15,7 +15,7 @@ from rafthttp.member.membership.formation import (
     Form,
     Formation,
     Introduction,
-    Join,
+    JoinCluster,
     Stage,
 )
 from rafthttp.raft.types import ServerAddress, ServerID
@@ -83,13 +83,13 @@ def test_a_server_adopts_a_first_configuration_that_names_its_disk() -> None:
 def test_a_server_that_lost_its_disk_joins_instead() -> None:
     member = replace(N1, stage=Stage.MEMBER, first=FIRST)
     wiped = replace(N2, directory_id="y" * 32)
-    assert Formation().next_step(wiped, answers(member, N3)) == Join(N1.address)
+    assert Formation().next_step(wiped, answers(member, N3)) == JoinCluster(N1.address)
 
 
 def test_a_member_that_is_not_listed_counts_too() -> None:
     """It dialled this server: the list is old."""
     other = replace(empty(9), stage=Stage.MEMBER)
-    assert Formation().next_step(N1, answers(N2, N3, other)) == Join(other.address)
+    assert Formation().next_step(N1, answers(N2, N3, other)) == JoinCluster(other.address)
 
 
 @pytest.mark.parametrize(

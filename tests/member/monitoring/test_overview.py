@@ -15,8 +15,8 @@ from rafthttp import (
     ServerID,
     Suffrage,
 )
-from rafthttp.member.monitoring.overview import Heard, Overview, make_overview
-from rafthttp.member.monitoring.own_report import Report, Times, times
+from rafthttp.member.monitoring.overview import Overview, PollResult, make_overview
+from rafthttp.member.monitoring.own_report import ServerReport, Times, times
 from rafthttp.raft.runtime.reporting.leader_history import TERMS_MAX, LeaderHistory, LeaderTerm
 from rafthttp.raft.runtime.reporting.metrics import Histogram
 
@@ -31,9 +31,9 @@ MEMBERS = Configuration(
 
 def says(
     name: str, leader: str | None, term: int = 2, health: ClusterHealth | None = None, **fields: Any
-) -> Heard:
+) -> PollResult:
     state = "leader" if name == leader else "follower"
-    return Heard(Report(name, "1.0", state, term, leader, **fields), health)
+    return PollResult(ServerReport(name, "1.0", state, term, leader, **fields), health)
 
 
 def c_is_seen(last_contact: float | None, lag: int) -> ClusterHealth:
@@ -41,7 +41,7 @@ def c_is_seen(last_contact: float | None, lag: int) -> ClusterHealth:
     return ClusterHealth(False, 0, (seen,))
 
 
-def judge(*terms: LeaderTerm, **heard: Heard) -> Overview:
+def judge(*terms: LeaderTerm, **heard: PollResult) -> Overview:
     return make_overview("a", MEMBERS, heard, terms, now=100, unix_now=1100)
 
 

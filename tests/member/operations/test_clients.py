@@ -33,7 +33,7 @@ from rafthttp.raft.raft import Raft, reads_of
 from rafthttp.raft.reading import Reads
 from rafthttp.raft.types import LogPosition
 from rafthttp.state.encoding import results
-from rafthttp.state.encoding.callers import Caller, caller_id, describe_caller
+from rafthttp.state.encoding.callers import CallerClass, caller_id, describe_caller
 from rafthttp.state.encoding.methods import PLAIN
 from rafthttp.state.replica.fsm import TypedFSM
 
@@ -291,7 +291,7 @@ async def test_an_answer_is_translated_only_for_a_client_with_other_classes() ->
         assert vars(await ask(node, "total", machine=earlier)) == vars(earlier_total())
         method = Counter._define().methods["total"]
         answer = results.encode_result(method, method.table, Total(1))
-        same = Caller(Counter._define(), describe_caller(Counter._define(), Counter))
+        same = CallerClass(Counter._define(), describe_caller(Counter._define(), Counter))
         assert same.answer(method, method.table, answer) is answer
 
 

@@ -159,7 +159,7 @@ async def test_a_member_that_was_down_or_has_lost_its_disk_gets_the_hold(tmp_pat
 
 @pytest.mark.slow
 async def test_a_leader_passes_its_hold_on_before_it_leaves(tmp_path, monkeypatch):
-    monkeypatch.setattr(hold.Hold, "spread", AsyncMock())  # as before the next round
+    monkeypatch.setattr(hold.ReleaseHold, "spread", AsyncMock())  # as before the next round
     monkeypatch.setattr(agreement, "ANSWER_SECONDS", TIMEOUT_SECONDS)
     async with TypedNodes(tmp_path, Seats, size=2) as nodes:
         await call(nodes.running[0], "book", "a")

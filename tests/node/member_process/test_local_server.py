@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager, suppress
 
 import pytest
 
-from rafthttp.host.place.place import Place
+from rafthttp.host.place.place import MemberPlace
 from rafthttp.node.member_process import local_server
 from rafthttp.node.member_process.local_server import LocalServer
 
@@ -15,7 +15,7 @@ from rafthttp.node.member_process.local_server import LocalServer
 @pytest.fixture
 def place(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)  # the path of a socket must be short
-    return Place(tmp_path.relative_to(tmp_path))
+    return MemberPlace(tmp_path.relative_to(tmp_path))
 
 
 @asynccontextmanager

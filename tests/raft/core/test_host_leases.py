@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 
 from rafthttp.raft.core.consensus import Consensus
-from rafthttp.raft.core.host_leases import Lease, LeaseRequest
+from rafthttp.raft.core.host_leases import HostLease, LeaseRequest
 from rafthttp.raft.core.lease_holders import HOLD_NS, LEASE_NS
 from rafthttp.raft.core.messages import HardState
 from rafthttp.raft.core.ready import CoreConfig, InitialState
@@ -39,7 +39,7 @@ def test_the_entries_of_an_earlier_process_may_change_any_key() -> None:
     assert not leases.is_settled(7, applied=1)
     assert leases.accept(REQUEST, 1, applied=1) is None
     assert leases.is_settled(7, applied=2)
-    assert leases.accept(REQUEST, 1, applied=2) == Lease(LEASE_NS, 5)
+    assert leases.accept(REQUEST, 1, applied=2) == HostLease(LEASE_NS, 5)
 
 
 def test_the_old_state_is_not_served_while_a_snapshot_is_restored() -> None:

@@ -5,7 +5,7 @@ import random
 import pytest
 
 from harness.cores.lease_leader import MS, NEVER_MS, B, C, D, E, Leader
-from rafthttp.raft.core.lease_holders import Refusal
+from rafthttp.raft.core.lease_holders import LeaseRefusal
 
 FREE_MS = 10
 
@@ -27,7 +27,7 @@ def test_a_throttled_follower_stalls_a_few_writes_and_is_barred_until_it_recover
     leader.pauses_ms[C] = 50, 200
     assert any(write_for(leader, 1.5))
     assert not any(write_for(leader, 2))
-    assert [leader.ask(B), leader.ask(C)] == [None, Refusal.STALLED]
+    assert [leader.ask(B), leader.ask(C)] == [None, LeaseRefusal.STALLED]
     del leader.pauses_ms[C]
     leader.wait(1000)
     leader.write_ms()
@@ -55,7 +55,7 @@ def test_a_follower_that_delays_many_of_few_writes_is_barred():
     delays_ms = write_for(leader, 200, gap_ms=1500)
     assert 0 < sum(map(bool, delays_ms)) <= 12  # until the bar outlasts the gaps between writes
     assert not any(write_for(leader, 100, gap_ms=1500))
-    assert leader.ask(C) is Refusal.STALLED
+    assert leader.ask(C) is LeaseRefusal.STALLED
 
 
 @pytest.mark.parametrize("link_ms", [20, 60])
@@ -74,7 +74,7 @@ def test_two_of_five_that_pause_together_are_both_barred():
     leader = Leader(B, C, D, E, size=5)
     leader.pauses_ms = {C: (50, 200), E: (80, 200)}
     write_for(leader, 2)
-    assert [leader.ask(peer) for peer in (B, C, D, E)] == [None, Refusal.STALLED] * 2
+    assert [leader.ask(peer) for peer in (B, C, D, E)] == [None, LeaseRefusal.STALLED] * 2
 
 
 @pytest.mark.parametrize("pause_ms", [30, 300, 1500])
@@ -87,14 +87,14 @@ def test_one_pause_bars_nobody_however_many_writes_wait(pause_ms):
     leader.delay_ms[C] = 1
     write_for(leader, 0.05)
     assert leader.ask(C) is None
-    assert Refusal.STALLED not in leader.answers
+    assert LeaseRefusal.STALLED not in leader.answers
 
 
 def test_pauses_for_which_no_write_waits_bar_nobody():
     leader = Leader(C)
     leader.pauses_ms[C] = 50, 200
     assert not any(write_for(leader, 2, rows=()))
-    assert Refusal.STALLED not in leader.answers
+    assert LeaseRefusal.STALLED not in leader.answers
 
 
 @pytest.mark.slow
@@ -105,7 +105,7 @@ def test_a_follower_on_a_busy_machine_keeps_its_lease(seed):
     for _ in range(3000):
         leader.delay_ms[C] = rng.randint(10, 25) if rng.random() < 0.01 else rng.randint(1, 9)
         leader.write_ms()
-    assert Refusal.STALLED not in leader.answers
+    assert LeaseRefusal.STALLED not in leader.answers
     assert leader.answers.count(None) > 0.98 * len(leader.answers)
 
 

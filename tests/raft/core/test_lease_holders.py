@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from harness.cores.lease_leader import HORIZON_NS, MS, NEVER_MS, A, B, C, D, Leader, voters
-from rafthttp.raft.core.lease_holders import Refusal
+from rafthttp.raft.core.lease_holders import LeaseRefusal
 from rafthttp.raft.types import ServerID
 
 LEASE_MS = 100
@@ -65,7 +65,7 @@ def test_a_held_write_does_not_wait_for_a_batch() -> None:
 def test_a_distant_member_never_gets_a_lease() -> None:
     leader = Leader(C, c_ms=15)
     assert {leader.write_ms() for _ in range(300)} == {1}
-    assert leader.answers[-1] is Refusal.SLOW
+    assert leader.answers[-1] is LeaseRefusal.SLOW
     assert None not in leader.answers
 
 
@@ -76,10 +76,10 @@ def test_a_holder_that_becomes_slow_is_refused_until_it_recovers() -> None:
     times_ms = [leader.write_ms() for _ in range(200)]
     assert times_ms[0] == 20
     assert set(times_ms[9:]) == {1}
-    assert leader.ask(C) is Refusal.SLOW
+    assert leader.ask(C) is LeaseRefusal.SLOW
     leader.wait(50)
     leader.delay_ms[C] = 1
-    assert leader.ask(C) is Refusal.SLOW  # only an entry shows its speed
+    assert leader.ask(C) is LeaseRefusal.SLOW  # only an entry shows its speed
     leader.write_ms()
     leader.wait(5)
     assert leader.ask(C) is None
@@ -102,7 +102,7 @@ def test_a_bar_doubles_with_each_stall_until_the_debt_is_repaid() -> None:
         leader.delay_ms[C] = NEVER_MS
         leader.write_ms()
         leader.delay_ms[C], began = 1, leader.now
-        while leader.ask(C) is Refusal.STALLED:
+        while leader.ask(C) is LeaseRefusal.STALLED:
             leader.wait(10)
         return (leader.now - began) // MS
 
@@ -116,7 +116,7 @@ def test_a_bar_doubles_with_each_stall_until_the_debt_is_repaid() -> None:
 def test_a_horizon_below_an_unheld_entry_is_refused_until_its_commit() -> None:
     leader = Leader(C)
     leader.propose((), HORIZON_NS)
-    assert leader.ask(B, HORIZON_NS - 1) is Refusal.CLOCK
+    assert leader.ask(B, HORIZON_NS - 1) is LeaseRefusal.CLOCK
     leader.commit_ms()
     assert leader.ask(B, HORIZON_NS - 1) is None
 
@@ -126,7 +126,7 @@ def test_a_new_member_gets_no_entry_until_the_leases_have_ended() -> None:
     assert leader.ask(C) is None
     leader.readers, leader.delay_ms[D], began = (), NEVER_MS, leader.now
     leader.core.clients.propose_configuration(voters(A, B, C, D), 10, leader.now)
-    assert leader.ask(D) is Refusal.NOT_READY
+    assert leader.ask(D) is LeaseRefusal.NOT_READY
     leader.wait(200)
     assert [at - began for at, send in leader.sent if send.peer == D] == [HOLD_MS * MS]
 

@@ -18,7 +18,7 @@ from pathlib import Path
 import pytest
 
 from rafthttp.raft.errors import CorruptLogError, DataDirectoryError, StorageError
-from rafthttp.raft.storage.mark import MARK_FILE, Mark, MarkFile
+from rafthttp.raft.storage.mark import MARK_FILE, CommitMark, MarkFile
 from rafthttp.raft.storage.sqlite import DATABASE_FILE, SqliteStore
 from rafthttp.raft.types import LogBatch, LogWrite, ServerID, Term
 
@@ -77,7 +77,7 @@ def refusal(data_dir: Path) -> str:
 def test_the_mark_is_read_as_it_was_written(tmp_path: Path) -> None:
     with closing(MarkFile(tmp_path)) as file:
         assert file.read() is None
-        for mark in (Mark(1, 0), Mark(300, 1 << 40), Mark(2, (1 << 63) - 1)):
+        for mark in (CommitMark(1, 0), CommitMark(300, 1 << 40), CommitMark(2, (1 << 63) - 1)):
             file.write(mark)
             assert file.read() == mark
     assert (tmp_path / MARK_FILE).stat().st_size == 20
@@ -87,7 +87,7 @@ def test_a_damaged_mark_is_ignored(tmp_path: Path) -> None:
     """Each bit flipped, other sizes, and zeros."""
     path = tmp_path / MARK_FILE
     with closing(MarkFile(tmp_path)) as file:
-        file.write(Mark(3, 77))
+        file.write(CommitMark(3, 77))
         sound = path.read_bytes()
         broken = [bytes(20), b"\xff" * 20, *(sound[:size] for size in range(20))]
         for bit in range(160):
@@ -98,7 +98,7 @@ def test_a_damaged_mark_is_ignored(tmp_path: Path) -> None:
             path.write_bytes(damaged)
             assert file.read() is None
         path.write_bytes(sound)
-        assert file.read() == Mark(3, 77)
+        assert file.read() == CommitMark(3, 77)
 
 
 @pytest.mark.parametrize("mark", [None, b"", b"short", b"garbage of 20 bytes.", b"x" * 4096])

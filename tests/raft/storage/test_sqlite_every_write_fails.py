@@ -27,7 +27,7 @@ import pytest
 from rafthttp.raft.errors import CorruptLogError, StorageError, StoragePoisonedError
 from rafthttp.raft.storage import reserve, wal
 from rafthttp.raft.storage import sqlite as sqlite_store
-from rafthttp.raft.storage.mark import Mark, MarkFile
+from rafthttp.raft.storage.mark import CommitMark, MarkFile
 from rafthttp.raft.storage.memory import MemoryStore
 from rafthttp.raft.storage.private_files import sync_directory
 from rafthttp.raft.storage.protocols import LogStore
@@ -185,7 +185,7 @@ def faulty(disk: Disk) -> Generator[None]:
     """Let stores that are opened in this context use the disk."""
 
     class FaultyMark(MarkFile):
-        def write(self, mark: Mark) -> None:
+        def write(self, mark: CommitMark) -> None:
             disk.call(allocates=False)
             super().write(mark)
 

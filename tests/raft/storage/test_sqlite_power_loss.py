@@ -30,7 +30,7 @@ from harness.power_loss import KINDS, Write, surviving
 from rafthttp.raft.errors import CorruptLogError
 from rafthttp.raft.storage import reserve, wal
 from rafthttp.raft.storage import sqlite as sqlite_store
-from rafthttp.raft.storage.mark import MARK_FILE, Mark, MarkFile
+from rafthttp.raft.storage.mark import MARK_FILE, CommitMark, MarkFile
 from rafthttp.raft.storage.memory import MemoryStore
 from rafthttp.raft.storage.protocols import LogStore
 from rafthttp.raft.storage.sqlite import DATABASE_FILE, SqliteStore
@@ -161,7 +161,7 @@ class RecordedMark(MarkFile):
 
     record: Record
 
-    def write(self, mark: Mark) -> None:
+    def write(self, mark: CommitMark) -> None:
         """Note what is written (`MarkFile`)."""
         super().write(mark)
         written = Path(f"/proc/self/fd/{self._descriptor}").read_bytes()

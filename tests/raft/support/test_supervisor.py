@@ -1,4 +1,4 @@
-"""`Supervisor`: every unexpected end of a task is logged, and no expected one."""
+"""`BackgroundTasks`: every unexpected end of a task is logged, and no expected one."""
 
 import asyncio
 import itertools
@@ -9,7 +9,7 @@ import pytest
 from harness.server_simulator import virtual_loop
 from harness.waiting import until
 from rafthttp.raft.errors import ShutdownError
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 
 ERRORS = [KeyError("planted"), SystemExit(3), asyncio.CancelledError(), ShutdownError("planted")]
 
@@ -45,7 +45,7 @@ class Work:
 
 @pytest.mark.parametrize("error", ERRORS, ids=repr)
 async def test_kept_work_that_raises_is_logged_and_started_again(caplog, error):
-    tasks, work = Supervisor("n1"), Work([fail(error)])
+    tasks, work = BackgroundTasks("n1"), Work([fail(error)])
     tasks.keep("counts", work)
     await until(lambda: len(work.starts) == 2)
     await tasks.close()
@@ -56,7 +56,7 @@ async def test_kept_work_that_raises_is_logged_and_started_again(caplog, error):
 
 
 async def test_kept_work_that_returns_is_logged_and_started_again(caplog):
-    tasks, work = Supervisor("n1"), Work([asyncio.sleep(0)])
+    tasks, work = BackgroundTasks("n1"), Work([asyncio.sleep(0)])
     tasks.keep("counts", work)
     await until(lambda: len(work.starts) == 2)
     await tasks.close()
@@ -68,14 +68,14 @@ async def test_kept_work_is_started_again_after_an_error_in_its_task_group():
         async with asyncio.TaskGroup() as group:
             group.create_task(fail(KeyError()))
 
-    tasks, work = Supervisor("n1"), Work([with_group(), with_group()])
+    tasks, work = BackgroundTasks("n1"), Work([with_group(), with_group()])
     tasks.keep("counts", work)
     await until(lambda: len(work.starts) == 3)
     await tasks.close()
 
 
 async def test_a_kept_task_that_other_code_cancels_is_replaced(caplog):
-    tasks, work = Supervisor("n1", lambda: False), Work()
+    tasks, work = BackgroundTasks("n1", lambda: False), Work()
     task = tasks.keep("counts", work)
     await until(lambda: work.starts)
     task.cancel()
@@ -87,7 +87,7 @@ async def test_a_kept_task_that_other_code_cancels_is_replaced(caplog):
 
 
 async def test_expected_ends_are_not_logged(caplog):
-    alone, stopping = Supervisor("client"), Supervisor("n1", lambda: True)
+    alone, stopping = BackgroundTasks("client"), BackgroundTasks("n1", lambda: True)
     cancelled = [
         alone.keep("counts", for_ever),
         alone.start("has not begun", for_ever()),
@@ -106,7 +106,7 @@ async def test_expected_ends_are_not_logged(caplog):
 
 
 async def test_stop_ends_the_named_tasks_and_close_those_that_begin_meanwhile(caplog):
-    tasks = Supervisor("n1", lambda: False)
+    tasks = BackgroundTasks("n1", lambda: False)
 
     async def start_another():
         try:
@@ -134,7 +134,7 @@ async def test_an_error_during_the_close_is_logged_and_starts_nothing(caplog):
         finally:
             raise KeyError("planted")
 
-    tasks, work = Supervisor("n1"), Work([fail_at_the_end()])
+    tasks, work = BackgroundTasks("n1"), Work([fail_at_the_end()])
     tasks.keep("counts", work)
     await until(lambda: work.starts)
     await tasks.close()
@@ -143,7 +143,7 @@ async def test_an_error_during_the_close_is_logged_and_starts_nothing(caplog):
 
 @pytest.mark.parametrize("error", ERRORS, ids=repr)
 async def test_work_that_runs_once_is_a_failure_only_if_its_owner_depends_on_it(caplog, error):
-    tasks = Supervisor("n1")
+    tasks = BackgroundTasks("n1")
     await tasks.start("asks", fail(error))
     assert tasks.failure is None
     await tasks.depend_on("joins", fail(error))
@@ -152,7 +152,7 @@ async def test_work_that_runs_once_is_a_failure_only_if_its_owner_depends_on_it(
 
 
 async def test_it_is_a_failure_if_other_code_cancels_work_that_the_owner_depends_on():
-    tasks = Supervisor("n1", lambda: False)
+    tasks = BackgroundTasks("n1", lambda: False)
     tasks.depend_on("joins", for_ever()).cancel()
     assert "joins has failed (CancelledError)" in await until(lambda: tasks.failure)
 
@@ -160,7 +160,7 @@ async def test_it_is_a_failure_if_other_code_cancels_work_that_the_owner_depends
 @pytest.mark.parametrize("is_needed", [True, False])
 def test_work_that_keeps_failing_pauses_longer_logs_little_and_can_recover(caplog, is_needed):
     async def main():
-        tasks, work = Supervisor("n1"), Work(fail(KeyError()) for _ in range(20))
+        tasks, work = BackgroundTasks("n1"), Work(fail(KeyError()) for _ in range(20))
         tasks.keep("counts", work, is_needed=is_needed)
         await until(lambda: len(work.starts) == 4)
         assert tasks.failure is None
@@ -184,7 +184,7 @@ def test_failures_that_are_far_apart_do_not_add_up(caplog):
         raise KeyError
 
     async def main():
-        tasks = Supervisor("n1")
+        tasks = BackgroundTasks("n1")
         tasks.keep("counts", fail_late)
         await asyncio.sleep(70)
         assert tasks.failure is None
@@ -196,7 +196,7 @@ def test_failures_that_are_far_apart_do_not_add_up(caplog):
 
 def test_ctrl_c_in_a_task_still_ends_the_program():
     async def main():
-        tasks = Supervisor("n1")
+        tasks = BackgroundTasks("n1")
         tasks.keep("counts", lambda: fail(KeyboardInterrupt()))
         try:
             await for_ever()

@@ -19,10 +19,10 @@ from rafthttp.raft.types import ServerAddress, ServerID
 from rafthttp.raft.wire.entries import encode_logs
 from rafthttp.raft.wire.limits import WireLimits
 from rafthttp.raft.wire.records import (
-    Answer,
     InstallSnapshotRequest,
     Request,
     RequestVoteRequest,
+    RpcAnswer,
     RPCHeader,
     TimeoutNowRequest,
 )
@@ -45,7 +45,7 @@ def _golden(name: str) -> bytes:
     return bytes.fromhex((_WIRE / f"{name}.req.hex").read_text().strip())
 
 
-def _answers(data: bytes, rpcs: list[int]) -> list[Answer]:
+def _answers(data: bytes, rpcs: list[int]) -> list[RpcAnswer]:
     decoder = ResponseDecoder()
     for rpc in rpcs:
         decoder.expect(rpc)
@@ -383,7 +383,7 @@ async def test_the_rest_of_a_refused_snapshot_is_skipped(raw_client: Make, kind:
             await asyncio.sleep(0)
         end.stream.write(_vote(1))
         await until(lambda: len(_answers(end.data, [2, 1])) == 2)
-        assert _answers(end.data, [2, 1])[0] == Answer("no", None)
+        assert _answers(end.data, [2, 1])[0] == RpcAnswer("no", None)
 
 
 @pytest.mark.parametrize("kind", ["memory", "tcp"])  # megabytes: not byte by byte

@@ -12,7 +12,7 @@ from typing import Any, cast
 import pytest
 
 from rafthttp.raft.types import Log, LogType, ServerAddress, ServerID
-from rafthttp.raft.wire.records import Answer, Request, RPCHeader
+from rafthttp.raft.wire.records import Request, RpcAnswer, RPCHeader
 from rafthttp.raft.wire.stream import RequestDecoder, ResponseDecoder
 
 TESTDATA = Path(__file__).parent / "testdata"
@@ -139,14 +139,14 @@ def read_requests() -> Callable[..., tuple[list[Request], bytes]]:
 
 
 @pytest.fixture(scope="session")
-def read_answers() -> Callable[..., list[Answer]]:
+def read_answers() -> Callable[..., list[RpcAnswer]]:
     """Decodes bytes, fed in pieces, to the responses to requests of these types."""
 
-    def read(data: bytes, rpcs: list[int], piece_bytes: int = 0) -> list[Answer]:
+    def read(data: bytes, rpcs: list[int], piece_bytes: int = 0) -> list[RpcAnswer]:
         decoder = ResponseDecoder()
         for rpc in rpcs:
             decoder.expect(rpc)
-        answers: list[Answer] = []
+        answers: list[RpcAnswer] = []
         for piece in _pieces(data, piece_bytes):
             decoder.feed(piece)
             while (answer := decoder.next()) is not None:

@@ -14,11 +14,11 @@ from rafthttp.raft.errors import ProtocolError
 from rafthttp.raft.types import LogType, ServerAddress, ServerID
 from rafthttp.raft.wire.entries import decode_records, encode_log, encode_logs
 from rafthttp.raft.wire.records import (
-    Answer,
     AppendEntriesRequest,
     InstallSnapshotRequest,
     Request,
     RequestVoteRequest,
+    RpcAnswer,
     RPCHeader,
 )
 from rafthttp.raft.wire.rpc import AppendEncoder, encode_request
@@ -29,7 +29,7 @@ _NS = 1_714_979_289_123_456_789
 _TIME = encode_log(1, 1, LogType.NOOP, b"", b"", _NS)[13:28]
 
 ReadRequests = Callable[..., tuple[list[Request], bytes]]
-ReadAnswers = Callable[..., list[Answer]]
+ReadAnswers = Callable[..., list[RpcAnswer]]
 
 
 # -- what Go accepts

@@ -16,7 +16,6 @@ from rafthttp.raft.wire.entries import decode_records, encode_log
 from rafthttp.raft.wire.records import (
     APPEND_ENTRIES,
     REQUEST_VOTE,
-    Answer,
     AppendEntriesRequest,
     AppendEntriesResponse,
     InstallSnapshotRequest,
@@ -27,6 +26,7 @@ from rafthttp.raft.wire.records import (
     RequestVoteRequest,
     RequestVoteResponse,
     Response,
+    RpcAnswer,
     RPCHeader,
     TimeoutNowRequest,
     TimeoutNowResponse,
@@ -39,7 +39,7 @@ _NS = 1_714_979_289_123_456_789
 _TIME = encode_log(1, 1, LogType.NOOP, b"", b"", _NS)[13:28]
 
 ReadRequests = Callable[..., tuple[list[Request], bytes]]
-ReadAnswers = Callable[..., list[Answer]]
+ReadAnswers = Callable[..., list[RpcAnswer]]
 
 
 # -- golden pairs
@@ -184,11 +184,11 @@ def test_a_response_may_have_any_form_that_go_accepts(read_answers: ReadAnswers)
     ):
         for piece_bytes in (0, 1):
             assert read_answers(error + body, [REQUEST_VOTE], piece_bytes) == [
-                Answer(text, granted)
+                RpcAnswer(text, granted)
             ]
     zero = RequestVoteResponse(RPCHeader(0), 0, False)
-    assert read_answers(b"\xa0\xc0", [REQUEST_VOTE]) == [Answer("", zero)]
-    assert read_answers(b"\xa0\x80", [REQUEST_VOTE]) == [Answer("", zero)]
+    assert read_answers(b"\xa0\xc0", [REQUEST_VOTE]) == [RpcAnswer("", zero)]
+    assert read_answers(b"\xa0\x80", [REQUEST_VOTE]) == [RpcAnswer("", zero)]
 
 
 def test_responses_may_differ_from_those_before(read_answers: ReadAnswers) -> None:

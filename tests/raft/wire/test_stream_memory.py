@@ -15,20 +15,20 @@ from rafthttp.raft.errors import ProtocolError
 from rafthttp.raft.types import LogType, ServerAddress, ServerID
 from rafthttp.raft.wire.entries import encode_log
 from rafthttp.raft.wire.records import (
-    Answer,
     AppendEntriesRequest,
     AppendEntriesResponse,
     RequestPreVoteResponse,
     RequestVoteResponse,
+    RpcAnswer,
     RPCHeader,
 )
 from rafthttp.raft.wire.rpc import encode_failure, encode_request, encode_response
 from rafthttp.raft.wire.stream import RequestDecoder, ResponseDecoder
 
 
-def _read_all(decoder: ResponseDecoder, data: bytes) -> tuple[list[Answer], bool]:
+def _read_all(decoder: ResponseDecoder, data: bytes) -> tuple[list[RpcAnswer], bool]:
     """Return what is decoded, and whether it ended in a ProtocolError."""
-    seen: list[Answer] = []
+    seen: list[RpcAnswer] = []
     decoder.feed(data)
     try:
         while (answer := decoder.next()) is not None:

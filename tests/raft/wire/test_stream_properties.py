@@ -17,7 +17,6 @@ from rafthttp.raft.types import LogType, ServerAddress, ServerID
 from rafthttp.raft.wire.appended_at import encode_time
 from rafthttp.raft.wire.entries import decode_log, encode_log
 from rafthttp.raft.wire.records import (
-    Answer,
     AppendEntriesRequest,
     AppendEntriesResponse,
     InstallSnapshotRequest,
@@ -28,6 +27,7 @@ from rafthttp.raft.wire.records import (
     RequestVoteRequest,
     RequestVoteResponse,
     Response,
+    RpcAnswer,
     RPCHeader,
     TimeoutNowRequest,
     TimeoutNowResponse,
@@ -182,16 +182,16 @@ def test_responses_are_decoded_from_pieces_of_any_size(
 ) -> None:
     decoder = ResponseDecoder()
     data = b""
-    expected: list[Answer] = []
+    expected: list[RpcAnswer] = []
     for (rpc, response), error, nil in answers:
         decoder.expect(rpc)
         if nil and error:
             data += encode_failure(error)
-            expected.append(Answer(error, None))
+            expected.append(RpcAnswer(error, None))
         else:
             data += encode_response(response, error)
-            expected.append(Answer(error, response))
-    seen: list[Answer] = []
+            expected.append(RpcAnswer(error, response))
+    seen: list[RpcAnswer] = []
     for piece in _cut(data, cuts):
         decoder.feed(piece)
         while (answer := decoder.next()) is not None:

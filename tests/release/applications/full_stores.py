@@ -14,11 +14,15 @@ from zlib import crc32
 
 from harness.any_release import make_copy
 from rafthttp import Log, StateMachine
-from rafthttp.features.cache.requests import Requests
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.operations import Limit, encode
 from rafthttp.raft.types import LogType
 from rafthttp.state.replica.comparison import StateDivider
+
+try:
+    from rafthttp.features.cache.requests import CacheRequests
+except ImportError:  # up to 0.7
+    from rafthttp.features.cache.requests import Requests as CacheRequests
 
 NAMESPACES = [
     "django/pages",
@@ -59,7 +63,7 @@ def call(function, *arguments):
 def overfill(seed):
     rng = random.Random(seed)
     for _ in range(1000):
-        namespace = Requests.of(rng.choice(NAMESPACES), LIMIT_BYTES)
+        namespace = CacheRequests.of(rng.choice(NAMESPACES), LIMIT_BYTES)
         value = b"x" * int(50 * 200 ** rng.random() ** 2)
         store = namespace.store(f"key{rng.randrange(300)}", value, rng.choice([None, 60]), True)
         call(ClusterState.change_cache, 0, store.data)

@@ -8,7 +8,7 @@ from fastapi import FastAPI
 
 from harness.servers.in_process import address_of, loopback_listener, served
 from rafthttp import AsyncClient, Node, StateMachine, VersionError, command, query
-from rafthttp.state.encoding.callers import Caller, describe_caller
+from rafthttp.state.encoding.callers import CallerClass, describe_caller
 
 
 def machine(name, fields, commands):
@@ -39,7 +39,7 @@ def machine(name, fields, commands):
 )
 def test_only_a_class_that_is_evidently_of_another_program_is_refused(client, is_foreign):
     own, other = machine("Shop", "prices stock", "add clear sell"), machine(*client)
-    caller = Caller(own._define(), describe_caller(other._define(), other))
+    caller = CallerClass(own._define(), describe_caller(other._define(), other))
     assert (caller.refusal is not None) is is_foreign
 
 

@@ -19,7 +19,7 @@ from rafthttp.member.copies.snapshot_times import SnapshotTimes
 from rafthttp.raft import MemorySnapshotStore
 from rafthttp.raft.errors import ConfigError, ShutdownError, SnapshotError
 from rafthttp.raft.fsm import CaptureLostError
-from rafthttp.raft.runtime.snapshots.copying import Target, TransferProgress, write_copy
+from rafthttp.raft.runtime.snapshots.copying import SnapshotTarget, TransferProgress, write_copy
 from rafthttp.raft.support import object_graphs
 from rafthttp.raft.types import Configuration
 from rafthttp.state.replica import child_process, forking, memory
@@ -232,7 +232,7 @@ async def test_the_copy_before_an_install_is_repeated_after_a_killed_child(
 ):
     before_capture_in_child(monkeypatch, lambda sink: (sink.write(bytes(1 << 20)), os._exit(0)))
     async with large_node(tmp_path) as node:
-        fsm, copy = node._given.fsm, Target(MemorySnapshotStore(), 1, 1, Configuration(), 1)
+        fsm, copy = node._given.fsm, SnapshotTarget(MemorySnapshotStore(), 1, 1, Configuration(), 1)
         write_copy(fsm.snapshot, copy, TransferProgress(1))
         assert copy.read_back().read() == written(SessionFSM.snapshot(fsm))
         assert len(children) == 1

@@ -24,7 +24,7 @@ from rafthttp import (
 )
 from rafthttp.contrib.clients import cluster_for
 from rafthttp.features.cache.feature import CacheFeature
-from rafthttp.features.locks.leases import Lease
+from rafthttp.features.locks.leases import LockLease
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.feature import QueueFeature
 from rafthttp.member.forwarding.requests import BaseRequests
@@ -274,7 +274,7 @@ async def test_a_command_waits_only_while_its_lock_is_held(caller, faults, monke
         with patiently(), monkeypatch.context() as patch:
             faults += ["refused", None, "refused"]
             assert await shop.call(Receipts.add) == 1
-            patch.setattr(Lease, "is_held", lambda *_: False)
+            patch.setattr(LockLease, "is_held", lambda *_: False)
             with pytest.raises(OverloadedError):
                 await shop.call(Receipts.add)
 

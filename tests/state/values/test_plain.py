@@ -1,9 +1,9 @@
 """Values as plain values, for display, where format 1 has no form for them."""
 
 from rafthttp.state.values.plain import as_plain
-from rafthttp.state.values.table import Table
+from rafthttp.state.values.table import ClassTable
 
-TABLE = Table({}, {})
+TABLE = ClassTable({}, {})
 
 
 class Unknown:

@@ -20,7 +20,7 @@ from rafthttp.cli.asking import OVERVIEW_SECONDS, add_member_options, administer
 from rafthttp.cli.options import add_token_file, read_token
 from rafthttp.cli.output import CommandFailedError, ExitCode, out
 from rafthttp.cli.parser import Parser
-from rafthttp.cli.targets import Target, read_targets
+from rafthttp.cli.targets import MemberTarget, read_targets
 from rafthttp.features import load
 from rafthttp.features.text import size_text, table, time_text
 
@@ -122,7 +122,7 @@ def _ask(options: Namespace) -> dict[str, Any]:
     return find_member(read_targets(options), lambda target: _ask_member(options, target))[1]
 
 
-def _ask_member(options: Namespace, target: Target) -> dict[str, Any]:
+def _ask_member(options: Namespace, target: MemberTarget) -> dict[str, Any]:
     # The endpoint's path does not show how much of it is a proxy's prefix.
     prefix = target.path.rpartition("/")[0]
     status, body = _get_servers(options, target, prefix)
@@ -160,7 +160,7 @@ def _may_be_wrong_prefix(status: int, body: bytes) -> bool:
     return HTTPStatus.OK < status < HTTPStatus.INTERNAL_SERVER_ERROR
 
 
-def _get_servers(options: Namespace, target: Target, prefix: str) -> tuple[int, bytes]:
+def _get_servers(options: Namespace, target: MemberTarget, prefix: str) -> tuple[int, bytes]:
     address = target.url.address
     tls = target.tls
     token = read_token(options)

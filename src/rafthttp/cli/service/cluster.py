@@ -49,7 +49,7 @@ _IN_USE: Final = os.strerror(errno.EADDRINUSE).lower()
 
 
 @dataclass(slots=True)
-class _Child:
+class _NodeChild:
     """One node's process."""
 
     node_id: str
@@ -169,8 +169,8 @@ async def _run(nodes: int, port: int, data_dir: Path | None) -> None:
 
 
 @asynccontextmanager
-async def _started(nodes: int, port: int, data_dir: Path) -> AsyncGenerator[list[_Child]]:
-    children: list[_Child] = []
+async def _started(nodes: int, port: int, data_dir: Path) -> AsyncGenerator[list[_NodeChild]]:
+    children: list[_NodeChild] = []
     try:
         addresses = [f"{_HOST}:{port + number}" for number in range(nodes)]
         for settings in await asyncio.to_thread(_form, data_dir, addresses):
@@ -188,7 +188,7 @@ def _form(data_dir: Path, addresses: list[str]) -> list[dict[str, str]]:
         raise CommandFailedError(f"cannot write to {data_dir}: {error.strerror}") from None
 
 
-async def _start(settings: dict[str, str], data_dir: Path) -> _Child:
+async def _start(settings: dict[str, str], data_dir: Path) -> _NodeChild:
     """Start one node with these environment variables."""
     node_id, address = settings["RAFTHTTP_ID"], settings["RAFTHTTP_ADDRESS"]
     log = data_dir / f"{node_id}.log"
@@ -206,10 +206,10 @@ async def _start(settings: dict[str, str], data_dir: Path) -> _Child:
             stderr=output,
             start_new_session=True,  # Ctrl-C is for this process; it stops the others
         )
-    return _Child(node_id, f"http://{address}", log, process)
+    return _NodeChild(node_id, f"http://{address}", log, process)
 
 
-async def _stop(children: list[_Child]) -> None:
+async def _stop(children: list[_NodeChild]) -> None:
     running = [child.process for child in children if child.process.returncode is None]
     for process in running:
         with suppress(ProcessLookupError):
@@ -224,14 +224,14 @@ async def _stop(children: list[_Child]) -> None:
         await asyncio.gather(*(process.wait() for process in running))
 
 
-async def _watch(children: list[_Child]) -> None:
+async def _watch(children: list[_NodeChild]) -> None:
     """Report each process that ends.
 
     Raises:
         CommandFailedError: all of them have ended.
     """
 
-    async def report(child: _Child) -> None:
+    async def report(child: _NodeChild) -> None:
         await child.process.wait()
         if child.process.returncode == 0:
             out(f"{child.node_id} has left the cluster and stopped")
@@ -242,7 +242,7 @@ async def _watch(children: list[_Child]) -> None:
     raise CommandFailedError("all nodes have ended")
 
 
-async def _ready(children: list[_Child]) -> str:
+async def _ready(children: list[_NodeChild]) -> str:
     """Wait until all nodes are members of one cluster, and return the leader's id."""
     import httpx
 
@@ -264,7 +264,7 @@ async def _ready(children: list[_Child]) -> str:
             ) from None
 
 
-def _check_alive(children: list[_Child]) -> None:
+def _check_alive(children: list[_NodeChild]) -> None:
     for child in children:
         if child.process.returncode is not None:
             line = child.last_line()
@@ -272,7 +272,7 @@ def _check_alive(children: list[_Child]) -> None:
             raise CommandFailedError(f"{child.end()}: {line}{hint}")
 
 
-async def _leader_of(client: httpx.AsyncClient, child: _Child, voters: int) -> str | None:
+async def _leader_of(client: httpx.AsyncClient, child: _NodeChild, voters: int) -> str | None:
     """Return the leader that this node follows, or None until it sees all voters."""
     import httpx
 
@@ -287,7 +287,7 @@ async def _leader_of(client: httpx.AsyncClient, child: _Child, voters: int) -> s
         return None
 
 
-def _print_introduction(children: list[_Child], leader: str) -> None:
+def _print_introduction(children: list[_NodeChild], leader: str) -> None:
     out(f"{leader} leads a cluster of {len(children)}.")
     out()
     for child in children:

@@ -11,7 +11,7 @@ from rafthttp.client.background import Background
 from rafthttp.client.features.remote_claims import RemoteClaims
 from rafthttp.client.sender import Sender
 from rafthttp.features.locks.block import Canceller
-from rafthttp.features.locks.hold import Hold, works_under_lock
+from rafthttp.features.locks.hold import LockHold, works_under_lock
 from rafthttp.features.locks.keeper import LockKeeper
 from rafthttp.features.locks.lock import Lock
 from rafthttp.raft.errors import ShutdownError
@@ -53,7 +53,7 @@ def block(
     timeout: Duration | None,
 ) -> Generator[Lock]:
     """Do what `Client.lock` says."""
-    hold = Hold(name, ttl, timeout)
+    hold = LockHold(name, ttl, timeout)
     hold.client = client
     background = get_background()
     keeper = _get_keeper(background)
@@ -83,7 +83,7 @@ async def async_block(
 ) -> AsyncGenerator[Lock]:
     """Do what `AsyncClient.lock` says. `creator` is the task that has called it."""
     loop = asyncio.get_running_loop()
-    hold = Hold(name, ttl, timeout)
+    hold = LockHold(name, ttl, timeout)
     hold.client = client
     background = get_background()
     keeper = _get_keeper(background)
@@ -115,19 +115,19 @@ def _get_keeper(background: Background) -> LockKeeper:
     return cast("LocksOfClient", background.parts[LocksOfClient]).keeper
 
 
-def _raise_if_lost(hold: Hold) -> None:
+def _raise_if_lost(hold: LockHold) -> None:
     if hold.is_lost() or hold.is_cancelled:
         raise hold.lost_error() from None
 
 
-def release_hold(background: Background, keeper: LockKeeper, hold: Hold) -> None:
+def release_hold(background: Background, keeper: LockKeeper, hold: LockHold) -> None:
     """End a block of `Client.lock`. Idempotent."""
     if hold.leave():
         with suppress(ShutdownError):
             background.run(lambda _: _release(keeper, hold), cancels=False)
 
 
-async def _release(keeper: LockKeeper, hold: Hold) -> None:
+async def _release(keeper: LockKeeper, hold: LockHold) -> None:
     """Release a lock, and wait for that unless the cluster is silent: the program may end next."""
     released = keeper.give_back(hold)
     if released is not None and (hold.lease is not None or not keeper.is_silent):

@@ -26,7 +26,7 @@ class _HasBackground(Protocol):
     def get_background(self) -> Background: ...
 
 
-class _Client(Protocol):
+class _QueueClient(Protocol):
     @property
     def internals(self) -> _HasBackground: ...
 
@@ -57,13 +57,13 @@ def _get_queues(background: Background) -> QueuesOfClient:
     return cast("QueuesOfClient", background.parts[QueuesOfClient])
 
 
-def get_listener_loop(client: _Client, *, blocks: bool) -> ListenerLoop:
+def get_listener_loop(client: _QueueClient, *, blocks: bool) -> ListenerLoop:
     """Return access to the loop of a client's listeners. With `blocks`, its `run` blocks."""
     background = client.internals.get_background()
     run: Any = background.run if blocks else background.run_on_loop
 
     # The default argument keeps the client alive. Its collection would end the thread.
-    def run_on_thread(work: Callable[[], object], _client: _Client = client) -> Any:
+    def run_on_thread(work: Callable[[], object], _client: _QueueClient = client) -> Any:
         return run(lambda _sender: work())
 
     listeners = _get_queues(background).listeners
@@ -77,7 +77,7 @@ class ClientListener:
     """
 
     def __init__(
-        self, client: _Client, topic: str, on_broadcast: Callable[[bytes | None], object]
+        self, client: _QueueClient, topic: str, on_broadcast: Callable[[bytes | None], object]
     ) -> None:
         topic = calls.check_name(topic, "the topic")
         self._listener = TopicListener(topic, lambda _, body: on_broadcast(body))
@@ -104,7 +104,7 @@ class ClientConsumer(QueueConsumer):
 
     def __init__(
         self,
-        client: _Client,
+        client: _QueueClient,
         on_delivery: Callable[[Delivery], object],
         on_lost: Callable[[], object] | None = None,
         ttl: Duration = 10.0,

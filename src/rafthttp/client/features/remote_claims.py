@@ -18,8 +18,8 @@ from rafthttp.client.attempts import UnknownRequestError
 from rafthttp.client.sender import Sender
 from rafthttp.client.starvation import StarvedError, StoppedError
 from rafthttp.features.locks import requests as messages
-from rafthttp.features.locks.claims import Asking, Leaving, Place, Queue, read_clock
-from rafthttp.features.locks.leases import Lease
+from rafthttp.features.locks.claims import Asking, ClaimPosition, Leaving, LockQueue, read_clock
+from rafthttp.features.locks.leases import LockLease
 from rafthttp.http.outgoing.requests import CONNECTIONS_MAX
 from rafthttp.raft.errors import OverloadedError, RaftError
 
@@ -53,12 +53,12 @@ class RemoteClaims:
         self._sender = sender
         self._old_until = -math.inf
         self._slots = asyncio.Semaphore(CONNECTIONS_MAX // 4)
-        self._wakes: dict[Lease, Callable[[], None]] = {}
-        self._queues: dict[str, list[Lease]] = {}
+        self._wakes: dict[LockLease, Callable[[], None]] = {}
+        self._queues: dict[str, list[LockLease]] = {}
         """The claims that wait, by their locks, in the order of their fences."""
         self._changed_names: dict[str, None] = {}
         """Locks whose earliest claim may be in no request."""
-        self._asked: set[Lease] = set()
+        self._asked: set[LockLease] = set()
         self._waiting_requests = 0
         self._has_changed = asyncio.Event()
 
@@ -68,7 +68,7 @@ class RemoteClaims:
 
     async def change(
         self, changes: Sequence[Asking | Leaving], seconds: float
-    ) -> Sequence[Place | RaftError | None]:
+    ) -> Sequence[ClaimPosition | RaftError | None]:
         """Send changes in one request (`Claims.change`)."""
         requests = [
             messages.Acquire(*change, wait=0)
@@ -84,7 +84,7 @@ class RemoteClaims:
             answers = await self._send_each(requests, seconds, ttl)
         return [_read_answer(answer) for answer in answers]
 
-    async def renew(self, leases: Sequence[Lease], seconds: float) -> list[int]:
+    async def renew(self, leases: Sequence[LockLease], seconds: float) -> list[int]:
         """Renew claims in one request (`Claims.renew`)."""
         fences = [lease.fence for lease in leases]
         ttl = min(lease.ttl for lease in leases)
@@ -98,13 +98,13 @@ class RemoteClaims:
                 raise answer
         return [fence for fence, exists in zip(fences, answers, strict=True) if exists]
 
-    def watch(self, lease: Lease, wake: Callable[[], None]) -> None:
+    def watch(self, lease: LockLease, wake: Callable[[], None]) -> None:
         """Ask members about a claim (`Claims.watch`)."""
         self._wakes[lease] = wake
         insort(self._queues.setdefault(lease.name, []), lease, key=_fence_of)
         self._note_change(lease)
 
-    def unwatch(self, lease: Lease) -> None:
+    def unwatch(self, lease: LockLease) -> None:
         """Undo `watch`."""
         del self._wakes[lease]
         queue = self._queues[lease.name]
@@ -114,14 +114,14 @@ class RemoteClaims:
         else:
             del self._queues[lease.name]
 
-    async def queue(self, name: str, fence: int, *, is_current: bool) -> Queue | None:
+    async def queue(self, name: str, fence: int, *, is_current: bool) -> LockQueue | None:
         """Ask a member for the queue of a lock (`Claims.queue`)."""
         seconds = self._sender.timeout if is_current else _LOOK_SECONDS
         try:
             answer = await self._send_new(messages.Look(name, fence, is_current), seconds, math.inf)
         except RaftError:
             return None
-        return None if answer is None else Queue(*answer[:3])
+        return None if answer is None else LockQueue(*answer[:3])
 
     # -- requests
 
@@ -157,7 +157,7 @@ class RemoteClaims:
 
     # -- waiting
 
-    def _note_change(self, lease: Lease) -> None:
+    def _note_change(self, lease: LockLease) -> None:
         self._changed_names[lease.name] = None
         self._has_changed.set()
 
@@ -182,20 +182,20 @@ class RemoteClaims:
                 await asyncio.wait({self._start_asking(leases, waits=False)})
             await self._has_changed.wait()
 
-    def _start_asking(self, leases: list[Lease], *, waits: bool) -> asyncio.Task[None]:
+    def _start_asking(self, leases: list[LockLease], *, waits: bool) -> asyncio.Task[None]:
         task = self._sender.tasks.start("asks whose turn it is", self._ask(leases, waits))
         task.add_done_callback(partial(self._end_asking, leases))
         self._asked.update(leases)
         self._waiting_requests += 1
         return task
 
-    def _end_asking(self, leases: list[Lease], _: object) -> None:
+    def _end_asking(self, leases: list[LockLease], _: object) -> None:
         self._waiting_requests -= 1
         self._asked.difference_update(leases)
         for lease in leases:
             self._note_change(lease)
 
-    async def _ask(self, leases: list[Lease], waits: bool) -> None:
+    async def _ask(self, leases: list[LockLease], waits: bool) -> None:
         """Ask a member once, and pause for as long as nothing can have changed."""
         ttl = min(lease.ttl for lease in leases)
         wait = min(ttl / _ATTEMPTS, messages.WAIT_SECONDS_MAX) if waits else 0.0
@@ -227,7 +227,7 @@ class RemoteClaims:
         await asyncio.sleep(pause if waits else _POLL_SECONDS)
 
     async def _ask_old(
-        self, leases: list[Lease], wait: float, ttl: float
+        self, leases: list[LockLease], wait: float, ttl: float
     ) -> tuple[list[int], list[int], float]:
         """Get the answer of `Wait` from members that only wait as part of `Acquire`."""
         wait = wait if len(leases) == 1 else 0.0
@@ -238,15 +238,15 @@ class RemoteClaims:
         first: list[int] = []
         removed: list[int] = []
         for lease, answer in zip(leases, map(_read_answer, answers), strict=True):
-            if isinstance(answer, Place) and answer.fence != lease.fence:
+            if isinstance(answer, ClaimPosition) and answer.fence != lease.fence:
                 removed.append(lease.fence)
-            elif isinstance(answer, Place) and answer.holder is None:
+            elif isinstance(answer, ClaimPosition) and answer.holder is None:
                 first.append(lease.fence)
         return first, removed, 0.0 if first or removed else _PAUSE_SECONDS
 
 
-def _read_answer(answer: Any) -> Place | RaftError | None:
+def _read_answer(answer: Any) -> ClaimPosition | RaftError | None:
     """Convert the answer to an `Acquire` or a `Release`, alone or in a `Change`."""
     if isinstance(answer, str):
         return OverloadedError(answer)
-    return answer if answer is None or isinstance(answer, RaftError) else Place(*answer[:2])
+    return answer if answer is None or isinstance(answer, RaftError) else ClaimPosition(*answer[:2])

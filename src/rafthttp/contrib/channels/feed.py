@@ -7,7 +7,7 @@ from functools import partial
 from rafthttp.contrib.channels.inboxes import Broadcast, Inboxes
 from rafthttp.features.locks.claims import read_clock
 from rafthttp.features.queues.audience import TopicListener
-from rafthttp.features.queues.marks import Mark
+from rafthttp.features.queues.marks import ListenerMark
 from rafthttp.features.queues.subscription import ListenerLoop
 from rafthttp.raft.errors import ShutdownError
 
@@ -35,11 +35,11 @@ class LayerFeed:
     async def change_group(self, change: Broadcast) -> None:
         """Add a channel of this process to a group or remove it, without a log entry.
 
-        A `Mark` is a callback at a position in the stream of broadcasts. It delays the change until
-        all messages that were sent before have been delivered. This call waits only until the
-        position is known. The change takes effect even if the call is cancelled.
+        A `ListenerMark` is a callback at a position in the stream of broadcasts. It delays the
+        change until all messages that were sent before have been delivered. This call waits only
+        until the position is known. The change takes effect even if the call is cancelled.
         """
-        mark = Mark(self._inboxes.prepare_change(change))
+        mark = ListenerMark(self._inboxes.prepare_change(change))
         self._listener_loop.post(partial(self._listeners.add_mark, self._listener, mark))
         try:
             await self._listener_loop.run(mark.is_placed.wait)

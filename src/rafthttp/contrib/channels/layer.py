@@ -28,7 +28,7 @@ from rafthttp.contrib.channels.inboxes import Broadcast, Inboxes, current_channe
 from rafthttp.contrib.channels.logs import log, warn_of_full_channel, warning_limit
 from rafthttp.contrib.channels.readers import ReaderPool
 from rafthttp.contrib.start_checks import check_addresses
-from rafthttp.features.cache.requests import Requests
+from rafthttp.features.cache.requests import CacheRequests
 from rafthttp.features.cache.scans import Scanner, escaped
 from rafthttp.features.queues import calls
 from rafthttp.raft.errors import ConfigError, QueueFullError, RaftError
@@ -325,7 +325,7 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
 
         A plain channel has no `!` in its name. It is a queue that any process may read.
         """
-        scanner = Scanner(Requests.of(self._topic, None), f"{escaped(group)}/*")
+        scanner = Scanner(CacheRequests.of(self._topic, None), f"{escaped(group)}/*")
         keys: list[str] = []
         while not scanner.is_done:
             keys += scanner.take(await self._memberships.internals.run(scanner.request()))

@@ -14,7 +14,7 @@ from django.utils.module_loading import import_string
 
 from rafthttp.contrib.clients import AdapterCluster, cluster_for, cluster_in_memory
 from rafthttp.contrib.django import plans
-from rafthttp.contrib.django.calls import Calls
+from rafthttp.contrib.django.calls import CachePlans
 from rafthttp.contrib.django.layout import Layout
 from rafthttp.contrib.django.locks import CacheLock
 from rafthttp.contrib.options import read_settings, warn_of_ignored_options
@@ -101,7 +101,9 @@ class Cache(BaseCache):
         reverse_key = params.get("REVERSE_KEY_FUNCTION")
         if isinstance(reverse_key, str):
             reverse_key = import_string(reverse_key)
-        self._calls = Calls(self, layout, self._cluster, ignores=ignores, reverse_key=reverse_key)
+        self._calls = CachePlans(
+            self, layout, self._cluster, ignores=ignores, reverse_key=reverse_key
+        )
         _warn_of_shared_keys()
         _warn_of_django_redis_settings()
 

@@ -1,4 +1,4 @@
-"""`Calls`: chooses the plan for each call of a back end, and its result if the cluster fails."""
+"""`CachePlans`: the plan for each call of a back end, and its result if the cluster fails."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
 from rafthttp.contrib.clients import AdapterCluster
 from rafthttp.contrib.django import extras, plans
 from rafthttp.contrib.django.ignoring import ignoring
-from rafthttp.contrib.django.layout import Layout, Place, may_match_only_copy
+from rafthttp.contrib.django.layout import KeyPlace, Layout, may_match_only_copy
 from rafthttp.contrib.django.sessions import SessionReads, UnusedCopies
 from rafthttp.contrib.plans import (
     Plan,
@@ -28,7 +28,7 @@ from rafthttp.raft.support.green_threads import let_others_run
 _T = TypeVar("_T")
 
 
-class Calls:
+class CachePlans:
     """The plans of one back end. `Cache` documents the calls.
 
     Args:
@@ -56,7 +56,7 @@ class Calls:
         self._sessions = SessionReads()
         self._copies = UnusedCopies()
 
-    def place(self, key: Any, version: int | None) -> Place:
+    def place(self, key: Any, version: int | None) -> KeyPlace:
         """Return where a key is kept."""
         made = self._backend.make_key(key, version)
         self._backend.validate_key(made)
@@ -68,7 +68,7 @@ class Calls:
             return self._backend.default_timeout
         return timeout if timeout is None or isinstance(timeout, timedelta) else float(timeout)
 
-    def _add_fallback(self, result: object, plan: Plan[_T], *places: Place) -> Plan[_T]:
+    def _add_fallback(self, result: object, plan: Plan[_T], *places: KeyPlace) -> Plan[_T]:
         """With `IGNORE_EXCEPTIONS`, let a plan return `result` if the cluster fails.
 
         The plan still raises the error if one of its places is a session that no database has.
@@ -80,10 +80,10 @@ class Calls:
     def _add_scan_fallback(self, result: object, plan: Plan[_T], pattern: str) -> Plan[_T]:
         return plan if may_match_only_copy(pattern) else self._add_fallback(result, plan)
 
-    def _is_unused_copy(self, place: Place) -> bool:
+    def _is_unused_copy(self, place: KeyPlace) -> bool:
         return self._ignores and place.is_session and not place.is_only_copy
 
-    def look_up(self, place: Place, default: object) -> tuple[Any] | None:
+    def look_up(self, place: KeyPlace, default: object) -> tuple[Any] | None:
         """Return the result of a blocking `get` if this host's table has it, without a plan."""
         space = place.space
         if not space.local_reads or (self._ignores and self._is_unused_copy(place)):
@@ -100,7 +100,7 @@ class Calls:
         stored = None if found[0] is None else plans.trusted(place, decode_value(found[0]))
         return (default if stored is None else decode(stored),)
 
-    def get(self, place: Place, default: object) -> Plan[Any]:
+    def get(self, place: KeyPlace, default: object) -> Plan[Any]:
         """Read a value. `look_up` must give the same results."""
         if place.is_only_copy:
             return self._sessions.get(place, default)

@@ -6,15 +6,15 @@ import math
 from collections.abc import Callable, Iterable
 
 from rafthttp.contrib.django import plans
-from rafthttp.contrib.django.layout import Place
+from rafthttp.contrib.django.layout import KeyPlace
 from rafthttp.contrib.plans import (
     Plan,
 )
-from rafthttp.features.cache.requests import Requests
+from rafthttp.features.cache.requests import CacheRequests
 from rafthttp.features.cache.scans import Scanner
 
 
-def ttl(place: Place) -> Plan[int | None]:
+def ttl(place: KeyPlace) -> Plan[int | None]:
     """Return the seconds that a key has left: None for ever, and 0 if it is missing."""
     if not (yield from plans.has_key(place._replace(is_stale=False))):
         return 0
@@ -22,7 +22,7 @@ def ttl(place: Place) -> Plan[int | None]:
     return None if math.isinf(seconds) else round(seconds)
 
 
-def persist(place: Place) -> Plan[bool]:
+def persist(place: KeyPlace) -> Plan[bool]:
     """Let a key stay for ever, and return whether it had a timeout."""
     if (yield place.space.ttl(place.key)) in (None, math.inf):
         return False
@@ -30,7 +30,7 @@ def persist(place: Place) -> Plan[bool]:
 
 
 def keys(
-    spaces: Iterable[Requests], pattern: str, reverse: Callable[[str], str]
+    spaces: Iterable[CacheRequests], pattern: str, reverse: Callable[[str], str]
 ) -> Plan[list[str]]:
     """Return what `reverse` makes of each stored name that matches a pattern."""
     matches: dict[str, None] = {}

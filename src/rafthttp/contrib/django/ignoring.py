@@ -15,7 +15,7 @@ from rafthttp.contrib.clients import AdapterCluster
 from rafthttp.contrib.plans import (
     Plan,
 )
-from rafthttp.features.cache.requests import Request
+from rafthttp.features.cache.requests import CacheRequest
 from rafthttp.raft.errors import EntryTooLargeError, RaftError, VersionError
 from rafthttp.raft.support.log_limit import BURST_LINES, LogLimit
 
@@ -59,7 +59,7 @@ def ignoring(plan: Plan[Any], fallback: Callable[[], object], cluster: AdapterCl
             try:
                 result = yield step
             except Exception as error:  # noqa: BLE001 - the plan handles or raises it
-                if isinstance(step, Request):
+                if isinstance(step, CacheRequest):
                     failed = error
                     name = step.operation.namespace
                 step = plan.throw(error)

@@ -14,7 +14,7 @@ from django.conf import settings
 from rafthttp.contrib.options import qualify_name
 from rafthttp.contrib.signing import hashed, storable
 from rafthttp.features.cache.arguments import refresh_after_ns_of
-from rafthttp.features.cache.requests import Requests
+from rafthttp.features.cache.requests import CacheRequests
 from rafthttp.raft.errors import ConfigError
 
 _KINDS: Final = ("sessions", "counters", "pages", "other")
@@ -22,7 +22,7 @@ _PREFIX_LENGTH_MAX: Final = 100
 _CACHE_ENGINE: Final = "django.contrib.sessions.backends.cache"
 
 
-class Place(NamedTuple):
+class KeyPlace(NamedTuple):
     """Where a key is kept.
 
     Attributes:
@@ -33,7 +33,7 @@ class Place(NamedTuple):
         is_only_copy: whether it is a session that no database has.
     """
 
-    space: Requests
+    space: CacheRequests
     key: str
     is_stale: bool = False
     is_session: bool = False
@@ -79,7 +79,7 @@ class Layout:
         local_kinds = [kind for kind in _KINDS if local_reads and kind != "counters"]
         # The end of a name decides its pool, so one application never evicts another's keys.
         self.spaces = [
-            Requests.of(
+            CacheRequests.of(
                 qualify_name(f"{namespace}/{kind}", app),
                 sizes.get(kind),
                 kind in local_kinds,
@@ -96,21 +96,21 @@ class Layout:
         """Return the namespaces that another `KEY_PREFIX` has. Their limits stay as they are."""
         return Layout(key_prefix, self._given_namespace, app=self._app)
 
-    def place(self, given: str, made: str) -> Place:
+    def place(self, given: str, made: str) -> KeyPlace:
         """Return the place of a key, from its text before and after `KEY_FUNCTION`."""
         sessions, counters, pages, other = self.spaces
         key = storable(made)
         if given.startswith("django.contrib.sessions."):
             is_only_copy = not given.startswith("django.contrib.sessions.cached_db")
-            return Place(sessions, key, is_session=True, is_only_copy=is_only_copy)
+            return KeyPlace(sessions, key, is_session=True, is_only_copy=is_only_copy)
         prefix, has_table = _own_sessions()
         if prefix and given.startswith(prefix):
-            return Place(sessions, key, is_session=True, is_only_copy=not has_table)
+            return KeyPlace(sessions, key, is_session=True, is_only_copy=not has_table)
         if given.startswith(("views.decorators.cache.", "template.cache.")):
-            return Place(pages, key, self._stale)
+            return KeyPlace(pages, key, self._stale)
         if given.startswith(self._counters):
-            return Place(counters, key)
-        return Place(other, key, self._stale)
+            return KeyPlace(counters, key)
+        return KeyPlace(other, key, self._stale)
 
 
 def may_match_only_copy(pattern: str) -> bool:

@@ -22,7 +22,7 @@ from rafthttp.client.features.locks import LocksOfClient, release_hold
 from rafthttp.client.sender import Sender
 from rafthttp.contrib.clients import AdapterCluster, never_definite
 from rafthttp.features.locks.claims import TTL_SECONDS_MIN
-from rafthttp.features.locks.hold import Hold
+from rafthttp.features.locks.hold import LockHold
 from rafthttp.features.locks.keeper import LockKeeper
 from rafthttp.features.locks.requests import Look
 from rafthttp.features.probes import CONFIRMED_READ
@@ -45,11 +45,11 @@ class LockNotOwnedError(LockError):
 
 
 @dataclass
-class _Held:
+class _Acquisition:
     """One acquisition. Only the client's thread changes it."""
 
     background: Background
-    hold: Hold
+    hold: LockHold
     ends: float = math.inf
     timer: asyncio.TimerHandle | None = None
 
@@ -142,10 +142,10 @@ class CacheLock:
         if not (self.blocking if blocking is None else blocking):
             wait = 0
         wait = None if wait is None else max(wait, 0)
-        hold = Hold(self.name, max(self.timeout or _TTL_SECONDS, TTL_SECONDS_MIN), wait)
+        hold = LockHold(self.name, max(self.timeout or _TTL_SECONDS, TTL_SECONDS_MIN), wait)
         client = self._cluster.client
         hold.client = client
-        held = _Held(client.internals.get_background(), hold)
+        held = _Acquisition(client.internals.get_background(), hold)
         try:
             is_taken = self._run(held.background, lambda _: held.take(self.timeout))
         except BaseException:  # after a signal's exception, it could be renewed for ever
@@ -188,7 +188,7 @@ class CacheLock:
 
     def owned(self) -> bool:
         """Return whether this object holds the lock."""
-        held: _Held | None = getattr(self._local, "held", None)
+        held: _Acquisition | None = getattr(self._local, "held", None)
         return held is not None and held.is_owned
 
     @never_definite()
@@ -213,8 +213,8 @@ class CacheLock:
             )
         )
 
-    def _held(self) -> _Held:
-        held: _Held | None = getattr(self._local, "held", None)
+    def _held(self) -> _Acquisition:
+        held: _Acquisition | None = getattr(self._local, "held", None)
         if held is None:
             raise LockError(f"the lock {self.name!r} was not acquired here, or is released already")
         return held

@@ -12,7 +12,7 @@ from django.conf import settings
 from django.core.exceptions import SynchronousOnlyOperation
 from django.utils.encoding import force_bytes
 
-from rafthttp.contrib.django.layout import Place
+from rafthttp.contrib.django.layout import KeyPlace
 from rafthttp.contrib.plans import (
     Plan,
     delete_keys,
@@ -23,7 +23,7 @@ from rafthttp.contrib.plans import (
 from rafthttp.contrib.signing import Signer, UntrustedValueError, decode
 from rafthttp.features.cache.arguments import Value, checked_integer
 from rafthttp.features.cache.internals import AsyncCacheInternals
-from rafthttp.features.cache.requests import Request, Requests
+from rafthttp.features.cache.requests import CacheRequest, CacheRequests
 from rafthttp.raft.errors import EntryTooLargeError, RaftError
 from rafthttp.raft.support.durations import Duration
 from rafthttp.raft.support.effects import note_effect
@@ -51,7 +51,7 @@ async def run_plan_on_loop(cache: AsyncCacheInternals, plan: Plan[_T]) -> _T:
         while True:
             try:
                 result = await (
-                    cache.run(step) if isinstance(step, Request) else sync_to_async(step)()
+                    cache.run(step) if isinstance(step, CacheRequest) else sync_to_async(step)()
                 )
             except Exception as error:  # noqa: BLE001 - the plan handles or raises it
                 step = plan.throw(error)
@@ -71,18 +71,18 @@ def just(result: _T) -> Plan[_T]:
     return result
 
 
-def get(place: Place, default: object) -> Plan[Any]:
+def get(place: KeyPlace, default: object) -> Plan[Any]:
     """Return a value, or `default`."""
     verified = trusted(place, (yield place.space.get(place.key, None, place.is_stale)))
     return default if verified is None else (yield from _convert_value(decode, verified))
 
 
-def has_key(place: Place) -> Plan[bool]:
+def has_key(place: KeyPlace) -> Plan[bool]:
     """Return whether `get` would find a value."""
     return trusted(place, (yield place.space.get(place.key, None, place.is_stale))) is not None
 
 
-def store(place: Place, value: object, ttl: _Ttl) -> Plan[None]:
+def store(place: KeyPlace, value: object, ttl: _Ttl) -> Plan[None]:
     """Store a value, or remove the old one if the new one is too large."""
     encoded = yield from _encode_value(place, value)
     try:
@@ -92,7 +92,7 @@ def store(place: Place, value: object, ttl: _Ttl) -> Plan[None]:
         yield place.space.delete([place.key])
 
 
-def add(place: Place, value: object, ttl: _Ttl) -> Plan[bool]:
+def add(place: KeyPlace, value: object, ttl: _Ttl) -> Plan[bool]:
     """Store a value unless the key has a trusted one, and return whether it was stored."""
     encoded = yield from _encode_value(place, value)
     stored = yield place.space.get(place.key, None, False)
@@ -107,7 +107,7 @@ def add(place: Place, value: object, ttl: _Ttl) -> Plan[bool]:
         return False
 
 
-def get_or_set(place: Place, default: object, ttl: _Ttl) -> Plan[Any]:
+def get_or_set(place: KeyPlace, default: object, ttl: _Ttl) -> Plan[Any]:
     """Return a value. If it is missing, add `default` or what that returns."""
     value = yield from get(place, _MISSING)
     if value is not _MISSING:
@@ -118,19 +118,19 @@ def get_or_set(place: Place, default: object, ttl: _Ttl) -> Plan[Any]:
     return (yield from get(_forbid_stale(place), value))
 
 
-def touch(place: Place, ttl: _Ttl) -> Plan[bool]:
+def touch(place: KeyPlace, ttl: _Ttl) -> Plan[bool]:
     """Give a trusted value a new ttl, and return whether there is one."""
     if not (yield from has_key(_forbid_stale(place))):
         return False
     return bool((yield place.space.touch([place.key], ttl)))
 
 
-def delete(place: Place) -> Plan[bool]:
+def delete(place: KeyPlace) -> Plan[bool]:
     """Remove a key, and return whether it existed."""
     return bool((yield place.space.delete([place.key])))
 
 
-def incr(place: Place, delta: int) -> Plan[int]:
+def incr(place: KeyPlace, delta: int) -> Plan[int]:
     """Add to an integer, and return the sum."""
     delta = checked_integer(delta)
     try:
@@ -146,7 +146,7 @@ def incr(place: Place, delta: int) -> Plan[int]:
     raise _not_found(place)
 
 
-def move(old: Place, new: Place, ttl: _Ttl) -> Plan[None]:
+def move(old: KeyPlace, new: KeyPlace, ttl: _Ttl) -> Plan[None]:
     """Give a value another key. The signature covers the key, so the value is signed again."""
     value = yield from get(_forbid_stale(old), _MISSING)
     if value is _MISSING:
@@ -156,9 +156,9 @@ def move(old: Place, new: Place, ttl: _Ttl) -> Plan[None]:
         yield from delete(old)
 
 
-def get_many(keys: Mapping[Place, _T]) -> Plan[dict[_T, Any]]:
+def get_many(keys: Mapping[KeyPlace, _T]) -> Plan[dict[_T, Any]]:
     """Return the values that exist, each under the caller's name for its place."""
-    values: dict[Place, object] = {}
+    values: dict[KeyPlace, object] = {}
     for space, places in _group_by_namespace(keys).items():
         is_stale = next(iter(places.values())).is_stale  # it is the same in a whole namespace
         stored = yield from read_keys(space, places, is_stale=is_stale)
@@ -168,14 +168,16 @@ def get_many(keys: Mapping[Place, _T]) -> Plan[dict[_T, Any]]:
     return {name: values[place] for place, name in keys.items() if place in values}
 
 
-def store_many(values: Mapping[Place, object], ttl: _Ttl) -> Plan[list[Place]]:
+def store_many(values: Mapping[KeyPlace, object], ttl: _Ttl) -> Plan[list[KeyPlace]]:
     """Store values. Remove the old value where the new one is too large, and return such places."""
-    encoded: dict[Place, Value] = {}
+    encoded: dict[KeyPlace, Value] = {}
     for place, value in values.items():
         encoded[place] = yield from _encode_value(place, value)
-    refused: list[Place] = []
+    refused: list[KeyPlace] = []
 
-    def refuse_value(places: dict[str, Place], key: str, error: EntryTooLargeError) -> Plan[None]:
+    def refuse_value(
+        places: dict[str, KeyPlace], key: str, error: EntryTooLargeError
+    ) -> Plan[None]:
         _report_too_large(places[key], error, deletes_key=True)
         refused.append(places[key])
         yield from delete(places[key])
@@ -186,32 +188,32 @@ def store_many(values: Mapping[Place, object], ttl: _Ttl) -> Plan[list[Place]]:
     return refused
 
 
-def delete_many(places: Iterable[Place]) -> Plan[None]:
+def delete_many(places: Iterable[KeyPlace]) -> Plan[None]:
     """Remove keys."""
     for space, keys in _group_by_namespace(places).items():
         yield from delete_keys(space, keys)
 
 
-def clear(spaces: Iterable[Requests]) -> Plan[bool]:
+def clear(spaces: Iterable[CacheRequests]) -> Plan[bool]:
     """Remove all keys of some namespaces, and return True, as the back end for Redis does."""
     for space in spaces:
         yield space.clear()
     return True
 
 
-def _group_by_namespace(places: Iterable[Place]) -> dict[Requests, dict[str, Place]]:
+def _group_by_namespace(places: Iterable[KeyPlace]) -> dict[CacheRequests, dict[str, KeyPlace]]:
     """Return the places of each namespace by their keys. A request concerns only one namespace."""
-    groups: dict[Requests, dict[str, Place]] = {}
+    groups: dict[CacheRequests, dict[str, KeyPlace]] = {}
     for place in places:
         groups.setdefault(place.space, {})[place.key] = place
     return groups
 
 
-def _forbid_stale(place: Place) -> Place:
+def _forbid_stale(place: KeyPlace) -> KeyPlace:
     return place._replace(is_stale=False)
 
 
-def _encode_value(place: Place, value: object) -> Plan[Value]:
+def _encode_value(place: KeyPlace, value: object) -> Plan[Value]:
     return _convert_value(_signer.encode, place.space.name, place.key, value)
 
 
@@ -224,7 +226,7 @@ def _convert_value(convert: Callable[..., _T], *args: object) -> Plan[_T]:
         return converted
 
 
-def trusted(place: Place, stored: Value | None) -> int | memoryview | None:
+def trusted(place: KeyPlace, stored: Value | None) -> int | memoryview | None:
     """Return what `decode` takes, or None for a value that is missing or has another signature."""
     try:
         return None if stored is None else _signer.verify(place.space.name, place.key, stored)
@@ -233,7 +235,7 @@ def trusted(place: Place, stored: Value | None) -> int | memoryview | None:
         return None
 
 
-def _report_too_large(place: Place, error: EntryTooLargeError, *, deletes_key: bool) -> None:
+def _report_too_large(place: KeyPlace, error: EntryTooLargeError, *, deletes_key: bool) -> None:
     """Log that a value is not cached, or raise the error if the value would then be lost."""
     if place.is_only_copy:
         raise error
@@ -241,5 +243,5 @@ def _report_too_large(place: Place, error: EntryTooLargeError, *, deletes_key: b
     _log_limit.warn(_log, "The value of %s is too large, and is not cached: %s.", str(place), cause)
 
 
-def _not_found(place: Place) -> ValueError:
+def _not_found(place: KeyPlace) -> ValueError:
     return ValueError(f"Key {place.key!r} not found")

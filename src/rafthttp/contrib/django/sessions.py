@@ -6,7 +6,7 @@ from collections.abc import MutableMapping
 from typing import Any, NoReturn
 
 from rafthttp.contrib.django import plans
-from rafthttp.contrib.django.layout import Place
+from rafthttp.contrib.django.layout import KeyPlace
 from rafthttp.contrib.plans import (
     Plan,
 )
@@ -14,7 +14,7 @@ from rafthttp.raft.errors import RaftHttpError
 
 
 class _Unread(MutableMapping[str, Any]):
-    def __init__(self, place: Place, error: Exception) -> None:
+    def __init__(self, place: KeyPlace, error: Exception) -> None:
         self.place = place
         self.error = error
 
@@ -35,7 +35,7 @@ class SessionReads:
     def __init__(self) -> None:
         self.failed: _Unread | None = None
 
-    def get(self, place: Place, default: object) -> Plan[Any]:
+    def get(self, place: KeyPlace, default: object) -> Plan[Any]:
         """Return a session, `default`, or an object that raises the error of the read."""
         try:
             session = yield from plans.get(place, default)
@@ -46,7 +46,7 @@ class SessionReads:
             self.failed = None
         return session
 
-    def check_write(self, place: Place) -> None:
+    def check_write(self, place: KeyPlace) -> None:
         """Raise the error of the last read, if that was a read of this session.
 
         Django reads a session just before it saves it, so that it does not undo a logout. It would
@@ -67,14 +67,14 @@ class UnusedCopies:
     """
 
     def __init__(self) -> None:
-        self._missed: Place | None = None
+        self._missed: KeyPlace | None = None
 
-    def get(self, place: Place, default: object) -> Plan[Any]:
+    def get(self, place: KeyPlace, default: object) -> Plan[Any]:
         """Return `default`."""
         self._missed = place
         return plans.just(default)
 
-    def store(self, place: Place) -> Plan[None]:
+    def store(self, place: KeyPlace) -> Plan[None]:
         """Remove the copy of a changed session, because a host without the option may read it.
 
         The first write after a miss is no change: Django stores what it has read in the database.

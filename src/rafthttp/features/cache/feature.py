@@ -18,7 +18,7 @@ from rafthttp.features.cache.local import link
 from rafthttp.features.cache.local.entries import SHARE
 from rafthttp.features.cache.local.holder import Holder
 from rafthttp.features.cache.local.keeper import TableKeeper
-from rafthttp.features.cache.local.reader import Reader
+from rafthttp.features.cache.local.reader import TableReader
 from rafthttp.features.cache.local.sharing import SharingLeader
 from rafthttp.features.cache.operations import Clear, Fetch, Get, Operation, Scan
 from rafthttp.features.cache.recent_reads import RecentReads
@@ -29,7 +29,7 @@ from rafthttp.features.feature import Counts, Family, Feature, Features
 from rafthttp.features.requests import split_index
 from rafthttp.raft.errors import EntryTooLargeError
 from rafthttp.raft.raft import Raft, leases_of
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.state.builtin_client import ClusterClient
 from rafthttp.state.sessions.envelope import SessionRequest
 
@@ -66,7 +66,7 @@ class CacheFeature(Feature):
         self._answered = features.answered
         self._has_leader: Callable[[], bool] = lambda: False
         self._connect = features.connect
-        self.reader = None if features.is_in_memory else Reader()
+        self.reader = None if features.is_in_memory else TableReader()
         self._holder: Holder | None = None
         self._sharing: SharingLeader | None = None
 
@@ -79,7 +79,9 @@ class CacheFeature(Feature):
             )
             self._sharing = SharingLeader(self._cluster, leases_of(raft))
 
-    def start(self, tasks: Supervisor, has_leader: Callable[[], bool], raft: Raft | None) -> None:
+    def start(
+        self, tasks: BackgroundTasks, has_leader: Callable[[], bool], raft: Raft | None
+    ) -> None:
         """In a member, remove expired keys, and warn of evictions (`Feature.start`)."""
         self._has_leader = has_leader
         if raft is None:

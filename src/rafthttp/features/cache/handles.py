@@ -8,10 +8,10 @@ from typing import Any, TypeVar, overload
 
 from rafthttp.features.cache.arguments import Value
 from rafthttp.features.cache.internals import AsyncCacheInternals, CacheInternals
-from rafthttp.features.cache.local.reader import Reader
+from rafthttp.features.cache.local.reader import TableReader
 from rafthttp.features.cache.operations import Get, Scan
 from rafthttp.features.cache.pending_writes import PendingWrites
-from rafthttp.features.cache.requests import Request, Requests
+from rafthttp.features.cache.requests import CacheRequest, CacheRequests
 from rafthttp.raft.support.durations import Duration
 from rafthttp.raft.support.green_threads import let_others_run
 
@@ -41,17 +41,17 @@ class Cache:
 
     def __init__(
         self,
-        send: Callable[[Request[Any]], bytes],
-        requests: Requests | None = None,
-        reader: Callable[[], Reader | None] = lambda: None,
+        send: Callable[[CacheRequest[Any]], bytes],
+        requests: CacheRequests | None = None,
+        reader: Callable[[], TableReader | None] = lambda: None,
         pending: PendingWrites | None = None,
     ) -> None:
         self._send = send
-        self._requests = requests or Requests()
+        self._requests = requests or CacheRequests()
         self._reader = reader
         self._pending = pending or PendingWrites()
 
-    def _run(self, request: Request[_T]) -> _T:
+    def _run(self, request: CacheRequest[_T]) -> _T:
         if found := request.look_up(self._reader, self._pending):
             let_others_run()
             return found[0]
@@ -94,7 +94,7 @@ class Cache:
                 than this and than a tenth of the ttl. A key may so expire that much earlier. For
                 eviction, such a call counts as a read. A call that shortens a deadline writes.
         """
-        requests = Requests.of(name, size_max, local_reads, refresh_after)
+        requests = CacheRequests.of(name, size_max, local_reads, refresh_after)
         return Cache(self._send, requests, self._reader, self._pending)
 
     @overload
@@ -188,17 +188,17 @@ class AsyncCache:
 
     def __init__(
         self,
-        send: Callable[[Request[Any]], Awaitable[bytes]],
-        requests: Requests | None = None,
-        reader: Callable[[], Reader | None] = lambda: None,
+        send: Callable[[CacheRequest[Any]], Awaitable[bytes]],
+        requests: CacheRequests | None = None,
+        reader: Callable[[], TableReader | None] = lambda: None,
         pending: PendingWrites | None = None,
     ) -> None:
         self._send = send
-        self._requests = requests or Requests()
+        self._requests = requests or CacheRequests()
         self._reader = reader
         self._pending = pending or PendingWrites()
 
-    async def _run(self, request: Request[_T]) -> _T:
+    async def _run(self, request: CacheRequest[_T]) -> _T:
         if found := request.look_up(self._reader, self._pending):
             await asyncio.sleep(0)  # a task that polls a key must not block the one that writes it
             return found[0]
@@ -222,7 +222,7 @@ class AsyncCache:
         refresh_after: Duration | None = None,
     ) -> AsyncCache:
         """Return the cache with the keys of another namespace; see `Cache.namespace`."""
-        requests = Requests.of(name, size_max, local_reads, refresh_after)
+        requests = CacheRequests.of(name, size_max, local_reads, refresh_after)
         return AsyncCache(self._send, requests, self._reader, self._pending)
 
     @overload

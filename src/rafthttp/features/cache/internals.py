@@ -6,18 +6,18 @@ from dataclasses import dataclass
 from typing import Protocol, TypeVar
 
 from rafthttp.features.cache.arguments import Value
-from rafthttp.features.cache.requests import Request, Requests
+from rafthttp.features.cache.requests import CacheRequest, CacheRequests
 from rafthttp.raft.support.durations import Duration
 
 _T = TypeVar("_T")
 
 
 class _RunRequest(Protocol):
-    def __call__(self, request: Request[_T]) -> _T: ...
+    def __call__(self, request: CacheRequest[_T]) -> _T: ...
 
 
 class _RunRequestOnLoop(Protocol):
-    async def __call__(self, request: Request[_T]) -> _T: ...
+    async def __call__(self, request: CacheRequest[_T]) -> _T: ...
 
 
 @dataclass(slots=True)
@@ -30,7 +30,7 @@ class CacheInternals:
     """
 
     run: _RunRequest
-    requests: Requests
+    requests: CacheRequests
 
     def announce(self, key: str, value: bytes, ttl: Duration | None) -> None:
         """Store a value, and broadcast that the key has changed."""

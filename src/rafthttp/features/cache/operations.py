@@ -93,12 +93,12 @@ class Scan(_Operation):
     since: ClassVar[int] = BY_SIZE
 
 
-class _Change(_Operation):
+class _WriteOperation(_Operation):
     size_bytes_max: _Count
     """For `Namespace.ask_for_limit`; 0 leaves the limit as it is."""
 
 
-class Store(_Change):
+class Store(_WriteOperation):
     """Store values. The result has a byte for each key: whether it was stored."""
 
     values: Annotated[dict[_Key, _Value], Meta(max_length=KEYS_MAX)]
@@ -114,7 +114,7 @@ class Store(_Change):
         return bytes(stored)
 
 
-class Increase(_Change):
+class Increase(_WriteOperation):
     """Add to integers. The result has their new values."""
 
     amounts: Annotated[dict[_Key, _Integer], Meta(max_length=KEYS_MAX)]
@@ -142,7 +142,7 @@ class Increase(_Change):
         return numbers
 
 
-class Touch(_Change):
+class Touch(_WriteOperation):
     """Give keys a new ttl. The result has a byte for each key: whether it exists."""
 
     keys: _Keys
@@ -156,7 +156,7 @@ class Touch(_Change):
         return bytes([found[key] is not None for key in self.keys])
 
 
-class Delete(_Change):
+class Delete(_WriteOperation):
     """Remove keys. The result has a byte for each key: whether it existed."""
 
     keys: _Keys
@@ -166,7 +166,7 @@ class Delete(_Change):
         return bytes([key in space.records and space.remove(key) > now_ns for key in self.keys])
 
 
-class Clear(_Change):
+class Clear(_WriteOperation):
     """Remove all keys. The result is their number, with expired ones that were not yet removed."""
 
     def apply(self, space: Namespace, now_ns: int) -> int:
@@ -176,7 +176,7 @@ class Clear(_Change):
         return count
 
 
-class Hit(_Change):
+class Hit(_WriteOperation):
     """Count a hit of a rate limit if it fits (`windows.py`). The result is whether it did."""
 
     key: _Key
@@ -225,7 +225,7 @@ class Exchange(Announce):
         return super().apply(space, now_ns)
 
 
-class Append(_Change):
+class Append(_WriteOperation):
     """Add an item to a list, unless it has one of that name. The result is the list's length.
 
     The list's key has its length, `list_keys` have the keys of the items, and those the values.

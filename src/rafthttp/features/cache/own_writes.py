@@ -7,7 +7,7 @@ from typing import Any
 from rafthttp.features.answered import Answered
 from rafthttp.features.cache.operations import Clear, Get, Scan, keys_of
 from rafthttp.features.cache.pending_writes import PendingWrites
-from rafthttp.features.cache.requests import Request
+from rafthttp.features.cache.requests import CacheRequest
 from rafthttp.features.requests import split_index
 
 
@@ -22,14 +22,14 @@ class OwnWrites:
         self._answered = Answered()
         self.pending = PendingWrites()
 
-    def prepare(self, request: Request[Any]) -> None:
+    def prepare(self, request: CacheRequest[Any]) -> None:
         """Let a stale read name the log index that a member's copy must have reached."""
         get = request.operation
         request.after = (
             self._answered.noted(get.keys) if request.is_stale and isinstance(get, Get) else 0
         )
 
-    def take_index(self, request: Request[Any], answer: bytes) -> bytes:
+    def take_index(self, request: CacheRequest[Any], answer: bytes) -> bytes:
         """Remember the log index in the answer to a change, and return the rest of the answer."""
         if not isinstance(change := request.operation, (Get, Scan)):
             answer, index = split_index(answer)

@@ -1,4 +1,4 @@
-"""`Requests`: turns each call of the cache into an operation, and its result into Python's.
+"""`CacheRequests`: turns each call of the cache into an operation, and its result into Python's.
 
 It waits for nothing, so blocking and async callers share it.
 """
@@ -19,7 +19,7 @@ from rafthttp.features.cache.arguments import (
     checked_keys,
     ttl_ns_of,
 )
-from rafthttp.features.cache.local.reader import Reader
+from rafthttp.features.cache.local.reader import TableReader
 from rafthttp.features.cache.local.table import READ_KEYS_MAX, clock_range, has_lease
 from rafthttp.features.cache.operations import Change, Fetch, Get, Operation, Store
 from rafthttp.features.cache.pending_writes import PendingWrites
@@ -36,7 +36,7 @@ _REFRESHES_PER_TTL: Final = 10
 """Whatever `refresh_after` is, a key loses less than a tenth of its ttl."""
 
 
-class Request(Generic[_T]):
+class CacheRequest(Generic[_T]):
     """One call, whose arguments were checked and copied. It implements `FeatureCall`."""
 
     __slots__ = ("_convert", "after", "data", "is_stale", "operation")
@@ -54,7 +54,7 @@ class Request(Generic[_T]):
         arguments.check_call_size(len(self.data))
 
     def look_up(
-        self, reader_of: Callable[[], Reader | None], pending: PendingWrites
+        self, reader_of: Callable[[], TableReader | None], pending: PendingWrites
     ) -> tuple[_T] | None:
         """Return the result, if the request need not be sent."""
         return None
@@ -64,7 +64,7 @@ class Request(Generic[_T]):
         return self._convert(operations.result_of(answer))
 
 
-class LocalRead(Request[_T]):
+class LocalRead(CacheRequest[_T]):
     """A read of values that the table of this host may answer."""
 
     __slots__ = ()
@@ -72,7 +72,7 @@ class LocalRead(Request[_T]):
     operation: Get
 
     def look_up(
-        self, reader_of: Callable[[], Reader | None], pending: PendingWrites
+        self, reader_of: Callable[[], TableReader | None], pending: PendingWrites
     ) -> tuple[_T] | None:
         """Return the result if the table has it. Otherwise let the member add the keys."""
         if (reader := reader_of()) is not None:
@@ -86,7 +86,7 @@ class LocalRead(Request[_T]):
         return None
 
 
-class Refresh(Request[_T]):
+class Refresh(CacheRequest[_T]):
     """A `set` that is left out if it would only move deadlines a little further.
 
     It then takes effect at the instant of its local read, which is linearizable. Several keys are
@@ -102,7 +102,7 @@ class Refresh(Request[_T]):
         self._refresh_after_ns = refresh_after_ns
 
     def look_up(
-        self, reader_of: Callable[[], Reader | None], pending: PendingWrites
+        self, reader_of: Callable[[], TableReader | None], pending: PendingWrites
     ) -> tuple[_T] | None:
         """Return the result of the write, if the table shows that it is not needed."""
         values = self.operation.values
@@ -133,7 +133,7 @@ class Refresh(Request[_T]):
 
 
 @dataclass(frozen=True, slots=True)
-class Requests:
+class CacheRequests:
     """Makes the requests for one namespace. `Cache` documents them.
 
     Attributes:
@@ -155,7 +155,7 @@ class Requests:
         size_max: int | str | None,
         local_reads: object = False,
         refresh_after: object = None,
-    ) -> Requests:
+    ) -> CacheRequests:
         """Check the arguments of `Cache.namespace`."""
         size = 0 if size_max is None else arguments.checked_size(size_max)
         if not isinstance(local_reads, bool):
@@ -168,20 +168,20 @@ class Requests:
             )
         return cls(arguments.checked_name(name), size, local_reads, refresh_after_ns)
 
-    def _read(self, key: str, convert: Callable[[bytes | None, int], _T]) -> Request[_T]:
+    def _read(self, key: str, convert: Callable[[bytes | None, int], _T]) -> CacheRequest[_T]:
         operation = Get(self.name, [checked_key(key)])
-        return Request(operation, lambda found: convert(found[1][0], found[0]))
+        return CacheRequest(operation, lambda found: convert(found[1][0], found[0]))
 
-    def get(self, key: str, default: _T, is_stale: bool) -> Request[Value | _T]:
+    def get(self, key: str, default: _T, is_stale: bool) -> CacheRequest[Value | _T]:
         """Return the request for the value of a key."""
-        kind = LocalRead if self.local_reads else Request
+        kind = LocalRead if self.local_reads else CacheRequest
         return kind(
             Get(self.name, [checked_key(key)]),
             lambda found: default if (one := found[1][0]) is None else arguments.decode_value(one),
             bool(is_stale),
         )
 
-    def get_many(self, keys: Iterable[str], is_stale: bool) -> Request[dict[str, Value]]:
+    def get_many(self, keys: Iterable[str], is_stale: bool) -> CacheRequest[dict[str, Value]]:
         """Return the request for the values of keys."""
         checked = checked_keys(keys)
 
@@ -189,25 +189,31 @@ class Requests:
             pairs = zip(checked, found[1], strict=True)
             return {key: arguments.decode_value(one) for key, one in pairs if one is not None}
 
-        kind = LocalRead if self.local_reads and len(checked) <= READ_KEYS_MAX else Request
+        kind = LocalRead if self.local_reads and len(checked) <= READ_KEYS_MAX else CacheRequest
         return kind(Get(self.name, checked), convert, bool(is_stale))
 
-    def ttl(self, key: str) -> Request[float | None]:
+    def ttl(self, key: str) -> CacheRequest[float | None]:
         """Return the request for the seconds that a key has left."""
         return self._read(key, _seconds_left)
 
-    def scan(self, prefix: str, number: int, position: int) -> Request[tuple[int, int, list[str]]]:
+    def scan(
+        self, prefix: str, number: int, position: int
+    ) -> CacheRequest[tuple[int, int, list[str]]]:
         """Return the request for one step of a scan; `scans.Scanner` makes them."""
-        return Request(operations.Scan(self.name, checked_key(prefix), number, position), tuple)
+        return CacheRequest(
+            operations.Scan(self.name, checked_key(prefix), number, position), tuple
+        )
 
-    def store(self, key: str, value: Value, ttl: Duration | None, replaces: bool) -> Request[bool]:
+    def store(
+        self, key: str, value: Value, ttl: Duration | None, replaces: bool
+    ) -> CacheRequest[bool]:
         """Return the request that stores one value."""
         values = {checked_key(key): arguments.encode_value(value)}
         return self._store(values, ttl, replaces, any)
 
     def store_many(
         self, values: Mapping[str, Value], ttl: Duration | None, replaces: bool
-    ) -> Request[list[str]]:
+    ) -> CacheRequest[list[str]]:
         """Return the request that stores values."""
         keys = _keys_of(values)
         encoded = dict(zip(keys, arguments.encode_values(values.values()), strict=True))
@@ -219,72 +225,72 @@ class Requests:
         ttl: Duration | None,
         replaces: bool,
         convert: Callable[[bytes], _T],
-    ) -> Request[_T]:
+    ) -> CacheRequest[_T]:
         store = Store(self.name, self.size_bytes_max, values, ttl_ns_of(ttl), replaces)
         if self.refresh_after_ns and replaces and len(values) <= READ_KEYS_MAX:
             return Refresh(store, convert, self.refresh_after_ns)
-        return Request(store, convert)
+        return CacheRequest(store, convert)
 
-    def announce(self, key: str, value: bytes, ttl: Duration | None) -> Request[bool]:
+    def announce(self, key: str, value: bytes, ttl: Duration | None) -> CacheRequest[bool]:
         """Return the request that stores and broadcasts one value."""
         values, size = {checked_key(key): arguments.encode_value(value)}, self.size_bytes_max
-        return Request(operations.Announce(self.name, size, values, ttl_ns_of(ttl), True), any)
+        return CacheRequest(operations.Announce(self.name, size, values, ttl_ns_of(ttl), True), any)
 
     def exchange(
         self, key: str, old: bytes | None, value: bytes, ttl: Duration | None
-    ) -> Request[bool]:
+    ) -> CacheRequest[bool]:
         """Return the request that announces a value, if the key still has the old one."""
         values = {checked_key(key): arguments.encode_value(value)}
         digest = operations.digest_of(None if old is None else arguments.encode_value(old))
         size = self.size_bytes_max
         operation = operations.Exchange(self.name, size, values, ttl_ns_of(ttl), True, digest)
-        return Request(operation, any)
+        return CacheRequest(operation, any)
 
     def append(
         self, key: str, name: str, value: Value, ttl: Duration | None, room_bytes: int
-    ) -> Request[int]:
+    ) -> CacheRequest[int]:
         """Return the request that adds an item to a list."""
         checked_key(f"{key}={name:20}")  # as long as the longest key that it writes
         fields = key, name, arguments.encode_value(value), ttl_ns_of(ttl), room_bytes
-        return Request(operations.Append(self.name, self.size_bytes_max, *fields), int)
+        return CacheRequest(operations.Append(self.name, self.size_bytes_max, *fields), int)
 
-    def incr(self, key: str, amount: int, ttl: Duration | None, creates: bool) -> Request[int]:
+    def incr(self, key: str, amount: int, ttl: Duration | None, creates: bool) -> CacheRequest[int]:
         """Return the request that adds to one integer."""
         amounts = {checked_key(key): checked_integer(amount)}
-        return Request(self._increase(amounts, ttl, creates), itemgetter(0))
+        return CacheRequest(self._increase(amounts, ttl, creates), itemgetter(0))
 
     def incr_many(
         self, amounts: Mapping[str, int], ttl: Duration | None, creates: bool
-    ) -> Request[dict[str, int]]:
+    ) -> CacheRequest[dict[str, int]]:
         """Return the request that adds to integers."""
         keys = _keys_of(amounts)
         checked = dict(zip(keys, map(checked_integer, amounts.values()), strict=True))
         operation = self._increase(checked, ttl, creates)
-        return Request(operation, lambda numbers: dict(zip(keys, numbers, strict=True)))
+        return CacheRequest(operation, lambda numbers: dict(zip(keys, numbers, strict=True)))
 
     def _increase(self, amounts: dict[str, int], ttl: Duration | None, creates: bool) -> Change:
         size = self.size_bytes_max
         return operations.Increase(self.name, size, amounts, ttl_ns_of(ttl), bool(creates))
 
-    def touch(self, keys: Iterable[str], ttl: Duration | None) -> Request[list[str]]:
+    def touch(self, keys: Iterable[str], ttl: Duration | None) -> CacheRequest[list[str]]:
         """Return the request that gives keys a new ttl."""
         checked = checked_keys(keys)
         operation = operations.Touch(self.name, self.size_bytes_max, checked, ttl_ns_of(ttl))
-        return Request(operation, _selecting(checked))
+        return CacheRequest(operation, _selecting(checked))
 
-    def delete(self, keys: Iterable[str]) -> Request[list[str]]:
+    def delete(self, keys: Iterable[str]) -> CacheRequest[list[str]]:
         """Return the request that removes keys."""
         checked = checked_keys(keys)
         operation = operations.Delete(self.name, self.size_bytes_max, checked)
-        return Request(operation, _selecting(checked))
+        return CacheRequest(operation, _selecting(checked))
 
-    def clear(self) -> Request[int]:
+    def clear(self) -> CacheRequest[int]:
         """Return the request that removes all keys."""
-        return Request(operations.Clear(self.name, self.size_bytes_max), int)
+        return CacheRequest(operations.Clear(self.name, self.size_bytes_max), int)
 
     def hit(
         self, kind: type[_W], key: str, window: Duration, limit: int, amount: int
-    ) -> Request[bool]:
+    ) -> CacheRequest[bool]:
         """Return the request that counts a hit of a rate limit if it fits, and says whether."""
         limit, amount = checked_integer(limit), checked_integer(amount)
         if limit < 0 or amount < 0:
@@ -295,9 +301,9 @@ class Requests:
         operation = operations.Hit(
             self.name, size, checked_key(key), amount, limit, window_ns, is_moving
         )
-        return Request(operation, bool)
+        return CacheRequest(operation, bool)
 
-    def window(self, kind: type[_W], key: str, window: Duration) -> Request[tuple[_W, int]]:
+    def window(self, kind: type[_W], key: str, window: Duration) -> CacheRequest[tuple[_W, int]]:
         """Return the request for the hits of a rate limit, and the time in the log."""
         window_ns = _window_ns(window)
         return self._read(key, lambda record, now_ns: (kind(record, window_ns, now_ns), now_ns))

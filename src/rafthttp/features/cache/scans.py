@@ -15,7 +15,7 @@ from typing import Final
 from rafthttp.features.cache.namespace import Namespace
 from rafthttp.features.cache.operations import Scan
 from rafthttp.features.cache.records import KEY_LENGTH_MAX
-from rafthttp.features.cache.requests import Request, Requests
+from rafthttp.features.cache.requests import CacheRequest, CacheRequests
 from rafthttp.raft.errors import OverloadedError
 
 STEP_KEYS_MAX: Final = 2000
@@ -66,12 +66,12 @@ class Scanner:
         pattern: as in Redis, with `*`, `?`, `[a-c]`, `[^a]`, and a backslash for a plain character.
     """
 
-    def __init__(self, space: Requests, pattern: str) -> None:
+    def __init__(self, space: CacheRequests, pattern: str) -> None:
         self._space, self.is_done = space, False
         self._prefix, self._matches = _prefix_of(pattern), _compiled(pattern).fullmatch
         self._number = self._position = self._restarts = 0
 
-    def request(self) -> Request[tuple[int, int, list[str]]]:
+    def request(self) -> CacheRequest[tuple[int, int, list[str]]]:
         """Return the request for the next step."""
         return self._space.scan(self._prefix, self._number, self._position)
 

@@ -15,7 +15,7 @@ from rafthttp.features.jobs.state import Runs
 from rafthttp.features.jobs.status import JobStatus
 from rafthttp.features.locks.feature import LockFeature
 from rafthttp.raft.raft import Raft
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 
 _NAMES: Final = "job_names"
 """A worker's question for the jobs that its member has declared itself."""
@@ -36,7 +36,9 @@ class JobFeature(Feature):
         self._members_jobs: tuple[int | None, frozenset[str]] = (None, frozenset())
         """The number of a member process, and the jobs that it has declared itself."""
 
-    def start(self, tasks: Supervisor, has_leader: Callable[[], bool], raft: Raft | None) -> None:
+    def start(
+        self, tasks: BackgroundTasks, has_leader: Callable[[], bool], raft: Raft | None
+    ) -> None:
         """Connect the jobs with the locks (`Feature.start`)."""
         locks = self._features[LockFeature]
         state: Runs = self._features.cluster.state

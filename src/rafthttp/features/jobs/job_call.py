@@ -14,7 +14,7 @@ from rafthttp.features.jobs.call import FunctionCall
 from rafthttp.features.jobs.job import Job
 from rafthttp.features.locks.lock import Lock, thread_name_of
 from rafthttp.raft.errors import LockLostError
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 
 _log: Final = logging.getLogger("rafthttp.jobs")
 
@@ -76,7 +76,7 @@ class JobCall(FunctionCall):
         """Whether a thread of `Lock.to_thread` works."""
         return self._call_lock.has_threads
 
-    async def run(self, tasks: Supervisor) -> None:
+    async def run(self, tasks: BackgroundTasks) -> None:
         """Call the function. A cancellation is passed on to it, and raised when it has ended."""
         task = tasks.start(f"calls the job {self._code.name}", self._call_with_lock())
         try:

@@ -27,7 +27,7 @@ from rafthttp.features.locks.lock import Lock
 from rafthttp.raft.errors import ConfigError, LockLostError, RaftError, one_line
 from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.support.log_limit import LogLimit
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.state.builtin_client import ClusterClient
 
 _log: Final = logging.getLogger("rafthttp.jobs")
@@ -69,7 +69,7 @@ class Shared:
 
     cluster: ClusterClient[Runs]
     take_lock: TakeLock
-    tasks: Supervisor
+    tasks: BackgroundTasks
     is_declared: asyncio.Event
     started: Callable[[], float]
     locks: dict[str, Lock]

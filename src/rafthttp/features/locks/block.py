@@ -7,7 +7,7 @@ import logging
 from contextlib import AbstractAsyncContextManager
 from typing import Any, Final
 
-from rafthttp.features.locks.hold import Hold, current_task
+from rafthttp.features.locks.hold import LockHold, current_task
 from rafthttp.features.locks.keeper import LockKeeper
 from rafthttp.features.locks.leases import RELIED_ON
 from rafthttp.features.locks.lock import Lock
@@ -31,7 +31,7 @@ class Canceller:
         has_cancelled: whether `cancel` was called before `end`.
     """
 
-    def __init__(self, hold: Hold, creator: asyncio.Task[Any] | None) -> None:
+    def __init__(self, hold: LockHold, creator: asyncio.Task[Any] | None) -> None:
         self.has_cancelled = False
         self._hold = hold
         self._loop = asyncio.get_running_loop()
@@ -91,7 +91,7 @@ class Canceller:
 class LockBlock(AbstractAsyncContextManager[Lock]):
     """One `async with node.lock(...)`, on the event loop of its keeper."""
 
-    def __init__(self, keeper: LockKeeper, hold: Hold) -> None:
+    def __init__(self, keeper: LockKeeper, hold: LockHold) -> None:
         self._keeper = keeper
         self._hold = hold
         self._creator = current_task()

@@ -12,8 +12,15 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-from rafthttp.features.locks.claims import CHANGES_MAX, Asking, Claims, Leaving, Place, read_clock
-from rafthttp.features.locks.hold import Hold
+from rafthttp.features.locks.claims import (
+    CHANGES_MAX,
+    Asking,
+    ClaimPosition,
+    Claims,
+    Leaving,
+    read_clock,
+)
+from rafthttp.features.locks.hold import LockHold
 from rafthttp.raft.errors import Outcome, OverloadedError, RaftError, ShutdownError, VersionError
 from rafthttp.state.sessions.attempts import NoAccessError
 
@@ -31,7 +38,7 @@ _FINAL: Final = (NoAccessError, OverloadedError, ShutdownError, VersionError)
 class _PendingClaim:
     """A request or a release, until it is answered or given up."""
 
-    hold: Hold
+    hold: LockHold
     is_release: bool
     since: float
     answer: asyncio.Future[Any]
@@ -56,11 +63,11 @@ class ClaimSender:
         self._answered_at = 0.0
         self._closed_with: RaftError | None = None
 
-    def ask(self, hold: Hold) -> asyncio.Future[tuple[float, Place]]:
+    def ask(self, hold: LockHold) -> asyncio.Future[tuple[float, ClaimPosition]]:
         """Ask for a place in the queue of a lock. The result has the time at which it was sent."""
         return self._add(hold, is_release=False)
 
-    def release(self, hold: Hold) -> asyncio.Future[None]:
+    def release(self, hold: LockHold) -> asyncio.Future[None]:
         """Give a claim up. This is tried until the claim has expired, and never fails."""
         return self._add(hold, is_release=True)
 
@@ -84,7 +91,7 @@ class ClaimSender:
         self._closed_with = error
         self._give_up([*self._batch, *self._queue], error, is_final=True)
 
-    def _add(self, hold: Hold, *, is_release: bool) -> asyncio.Future[Any]:
+    def _add(self, hold: LockHold, *, is_release: bool) -> asyncio.Future[Any]:
         change = _PendingClaim(
             hold, is_release, read_clock(), asyncio.get_running_loop().create_future()
         )
@@ -117,7 +124,7 @@ class ClaimSender:
             else:
                 hold.asked += 1
                 changes.append(Asking(hold.name, hold.request, hold.ttl))
-        answers: Sequence[Place | RaftError | None]
+        answers: Sequence[ClaimPosition | RaftError | None]
         try:
             answers = await self._claims.change(changes, min(seconds, self.timeout))
         except RaftError as error:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple, Protocol
 
-from rafthttp.features.locks.leases import Lease
+from rafthttp.features.locks.leases import LockLease
 from rafthttp.raft.errors import ConfigError, OverloadedError, RaftError, one_line
 from rafthttp.raft.runtime.clock import boot_ns
 from rafthttp.raft.support.durations import Duration, seconds_of
@@ -52,7 +52,7 @@ class Leaving(NamedTuple):
     is_unsure: bool
 
 
-class Place(NamedTuple):
+class ClaimPosition(NamedTuple):
     """The answer to `Asking`.
 
     Attributes:
@@ -64,7 +64,7 @@ class Place(NamedTuple):
     holder: str | None
 
 
-class Queue(NamedTuple):
+class LockQueue(NamedTuple):
     """The claims for one lock.
 
     Attributes:
@@ -83,23 +83,23 @@ class Claims(Protocol):
 
     async def change(
         self, changes: Sequence[Asking | Leaving], seconds: float
-    ) -> Sequence[Place | RaftError | None]:
+    ) -> Sequence[ClaimPosition | RaftError | None]:
         """Make changes. Return the answer or the error of each, or raise the error of all."""
         ...
 
-    async def renew(self, leases: Sequence[Lease], seconds: float) -> list[int]:
+    async def renew(self, leases: Sequence[LockLease], seconds: float) -> list[int]:
         """Renew claims. Return the fences of those that still exist, or raise `RaftError`."""
         ...
 
-    def watch(self, lease: Lease, wake: Callable[[], None]) -> None:
+    def watch(self, lease: LockLease, wake: Callable[[], None]) -> None:
         """Set `is_first` or `is_removed` of a lease when that becomes true, and call `wake`."""
         ...
 
-    def unwatch(self, lease: Lease) -> None:
+    def unwatch(self, lease: LockLease) -> None:
         """Undo `watch`."""
         ...
 
-    async def queue(self, name: str, fence: int, *, is_current: bool) -> Queue | None:
+    async def queue(self, name: str, fence: int, *, is_current: bool) -> LockQueue | None:
         """Return the queue of a lock, or None if it is empty or cannot be read soon.
 
         Args:

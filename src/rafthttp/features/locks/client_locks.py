@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from rafthttp.features.locks import requests as messages
-from rafthttp.features.locks.claims import Asking, Leaving, Place
+from rafthttp.features.locks.claims import Asking, ClaimPosition, Leaving
 from rafthttp.features.locks.member_claims import MemberClaims
 from rafthttp.features.locks.state import Locks
 from rafthttp.raft.errors import OverloadedError, RaftError
@@ -104,7 +104,7 @@ def _changes(requests: Sequence[messages.Acquire | messages.Release]) -> list[As
     ]
 
 
-def _plain(answer: Place | RaftError | None) -> object:
+def _plain(answer: ClaimPosition | RaftError | None) -> object:
     """Return one answer in a `Change`. After other errors the client repeats all of it."""
     if isinstance(answer, OverloadedError):
         return str(answer)

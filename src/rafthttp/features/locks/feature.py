@@ -15,7 +15,7 @@ from rafthttp.features.locks.report import LockSummary, lock_metrics, summarize_
 from rafthttp.features.locks.requests import LockRequest
 from rafthttp.features.locks.state import Locks
 from rafthttp.raft.raft import Raft
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import State
 from rafthttp.state.builtin_client import ClusterClient
 
@@ -37,7 +37,9 @@ class LockFeature(Feature):
         self.keeper = LockKeeper(self._claims, features.owner, features.node.timeout)
         self.hidden: list[Callable[[], Iterable[str]]] = []
 
-    def start(self, tasks: Supervisor, has_leader: Callable[[], bool], raft: Raft | None) -> None:
+    def start(
+        self, tasks: BackgroundTasks, has_leader: Callable[[], bool], raft: Raft | None
+    ) -> None:
         """Keep the locks of this process; in a member, also the leader's duties."""
         self.keeper.start(tasks)
         tasks.keep(

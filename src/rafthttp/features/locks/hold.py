@@ -1,4 +1,4 @@
-"""`Hold`: one use of a lock, from its request until its block and its threads have ended.
+"""`LockHold`: one use of a lock, from its request until its block and its threads have ended.
 
 Three parties share it, perhaps on three threads: the block of code, the threads of
 `Lock.to_thread`, and the `LockKeeper`. It also knows inside which other blocks it was made.
@@ -16,13 +16,13 @@ from types import FrameType
 from typing import Any, Final
 
 from rafthttp.features.locks.claims import check_name, check_timeout, check_ttl, read_clock
-from rafthttp.features.locks.leases import RELIED_ON, Lease
+from rafthttp.features.locks.leases import RELIED_ON, LockLease
 from rafthttp.raft.errors import LockLostError, one_line
 from rafthttp.raft.support import green_threads
 from rafthttp.raft.support.durations import Duration
 from rafthttp.raft.support.generations import generation
 
-_innermost: Final[ContextVar[Hold | None]] = ContextVar("rafthttp_lock", default=None)
+_innermost: Final[ContextVar[LockHold | None]] = ContextVar("rafthttp_lock", default=None)
 
 _works_for: Final[ContextVar[tuple[object, ...]]] = ContextVar("rafthttp_lock_worker", default=())
 """A task or thread, and after it all that wait for its end. Tasks that it starts inherit the
@@ -35,7 +35,7 @@ def _nothing() -> None:
     pass
 
 
-class Hold:
+class LockHold:
     """One `with ….lock(…)`. The arguments are those of `Node.lock`.
 
     Attributes:
@@ -61,7 +61,7 @@ class Hold:
         self.ttl = check_ttl(ttl)
         self.timeout = check_timeout(timeout)
         self.request = os.urandom(8).hex()
-        self.lease: Lease | None = None
+        self.lease: LockLease | None = None
         self.asked = self.answered = 0
         self.is_given_back = self.is_cancelled = self.is_abandoned = False
         self.on_lost: Callable[[], None] = _nothing
@@ -71,7 +71,7 @@ class Hold:
         self._is_in_block = False
         self._mutex = green_threads.thread_lock()
         self._generation = generation()
-        self._outer: Hold | None = None
+        self._outer: LockHold | None = None
         self._askers: tuple[object, ...] = ()
         """What asks, and then all that cannot go on until it does. That is a task, or else the
         frame with the `with`: the thread of a pool may go on to other work, and keep the lock."""
@@ -138,7 +138,7 @@ class Hold:
         self._is_in_block = False
         return not self.threads
 
-    def enclosing(self, held: Iterable[Hold]) -> Iterator[tuple[Hold, bool]]:
+    def enclosing(self, held: Iterable[LockHold]) -> Iterator[tuple[LockHold, bool]]:
         """Yield the blocks around this one that have the same name, and hold their lock.
 
         With each comes whether it is certain that it cannot end before this one. A task that the
@@ -192,7 +192,7 @@ class Hold:
 
 def watch_enclosing_locks() -> Callable[[], bool]:
     """Return a function that tells any thread whether a lock around the caller is lost."""
-    holds: list[Hold] = []
+    holds: list[LockHold] = []
     hold = _in_use(_innermost.get())
     while hold is not None:
         holds.append(hold)
@@ -214,7 +214,7 @@ def current_task() -> asyncio.Task[Any] | None:
 
 
 def _waiting() -> tuple[object, ...]:
-    """Return what waits for the end of this task or thread, as far as `Hold.lend` has said."""
+    """Return what waits for the end of this task or thread, as far as `LockHold.lend` has said."""
     worker, *waiting = _works_for.get() or (None,)
     is_worker = worker is not None and worker in (current_task(), threading.current_thread())
     return tuple(waiting) if is_worker else ()
@@ -239,7 +239,7 @@ def _entering_frame() -> FrameType | None:
     return None
 
 
-def _in_use(hold: Hold | None) -> Hold | None:
+def _in_use(hold: LockHold | None) -> LockHold | None:
     while hold is not None and not hold.is_used:
         hold = hold._outer
     return hold

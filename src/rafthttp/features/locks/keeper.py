@@ -1,8 +1,8 @@
 """`LockKeeper`: takes locks for one member or client, renews them, and gives them back.
 
-`Leases` decides for how long a lock is held. Each lock that is held has a timer of its own, which
-cancels its block at that time. It depends on no task, so whatever happens to the renewals, no block
-outlives its lease.
+`LockLeases` decides for how long a lock is held. Each lock that is held has a timer of its own,
+which cancels its block at that time. It depends on no task, so whatever happens to the renewals, no
+block outlives its lease.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ from typing import Final
 from rafthttp.features.locks import claims as limits
 from rafthttp.features.locks.claim_sender import ClaimSender
 from rafthttp.features.locks.claims import FENCES_MAX, Claims, read_clock
-from rafthttp.features.locks.hold import Hold
-from rafthttp.features.locks.leases import Lease, Leases
+from rafthttp.features.locks.hold import LockHold
+from rafthttp.features.locks.leases import LockLease, LockLeases
 from rafthttp.raft.errors import Outcome, RaftError, ShutdownError, TimedOutError, one_line
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 
 _log: Final = logging.getLogger("rafthttp.locks")
 
@@ -59,12 +59,12 @@ class LockKeeper:
         self._claims = claims
         self._owner = owner
         self._sender = ClaimSender(claims, timeout)
-        self._leases = Leases()
-        self._holds: dict[Hold, None] = {}
+        self._leases = LockLeases()
+        self._holds: dict[LockHold, None] = {}
         """From `take` to `give_back`."""
-        self._timers: dict[Hold, asyncio.TimerHandle] = {}
+        self._timers: dict[LockHold, asyncio.TimerHandle] = {}
         """Of those that hold their lock."""
-        self._wakes: dict[Lease, Callable[[], None]] = {}
+        self._wakes: dict[LockLease, Callable[[], None]] = {}
         """Of those that wait."""
         self._releases: dict[str, set[asyncio.Future[None]]] = {}
         self._must_look = asyncio.Event()
@@ -75,12 +75,12 @@ class LockKeeper:
         """Whether the last requests and releases got no answer."""
         return self._sender.is_silent
 
-    def start(self, tasks: Supervisor) -> None:
+    def start(self, tasks: BackgroundTasks) -> None:
         """Start the background tasks."""
         tasks.keep("asks for locks and releases them", self._sender.run)
         tasks.keep("renews locks", partial(self._renew_all, tasks))
 
-    async def take(self, hold: Hold) -> None:
+    async def take(self, hold: LockHold) -> None:
         """Wait until a lock is held. `give_back` must follow, also after an error.
 
         Raises:
@@ -116,7 +116,7 @@ class LockKeeper:
             self._leases.drop(lease)
             lease, holder = await self._ask(hold)
 
-    def give_back(self, hold: Hold) -> asyncio.Future[None] | None:
+    def give_back(self, hold: LockHold) -> asyncio.Future[None] | None:
         """Begin to release a lock, or the place in its queue. Return the end of that, if any."""
         hold.is_given_back = True
         if hold not in self._holds:
@@ -195,12 +195,12 @@ class LockKeeper:
 
     # -- waiting
 
-    def _check_wanted(self, hold: Hold) -> None:
+    def _check_wanted(self, hold: LockHold) -> None:
         # The release of a client comes from another thread, and may be faster than a cancellation.
         if self.is_closed or hold.is_given_back:
             raise ShutdownError(f"{self._owner} is stopping")
 
-    async def _ask(self, hold: Hold) -> tuple[Lease, str | None]:
+    async def _ask(self, hold: LockHold) -> tuple[LockLease, str | None]:
         """Get a place in the queue. Return its lease, and who holds the lock instead."""
         try:
             sent, (fence, holder) = await self._sender.ask(hold)
@@ -214,8 +214,8 @@ class LockKeeper:
         return lease, holder
 
     async def _wait(
-        self, hold: Hold, lease: Lease, deadline: float, suspect: Hold | None
-    ) -> Hold | None:
+        self, hold: LockHold, lease: LockLease, deadline: float, suspect: LockHold | None
+    ) -> LockHold | None:
         """Wait until a claim is the first or has ended, or until the deadline.
 
         Args:
@@ -255,7 +255,7 @@ class LockKeeper:
             self._claims.unwatch(lease)
         return suspect
 
-    async def _refuse_nested(self, hold: Hold, lease: Lease) -> Hold | None:
+    async def _refuse_nested(self, hold: LockHold, lease: LockLease) -> LockHold | None:
         """Raise if the code that asks holds the lock. Return a block for which that is unknown."""
         if hold.timeout is not None and hold.timeout < math.inf:
             return None
@@ -272,7 +272,7 @@ class LockKeeper:
             )
         return None
 
-    async def _why_waiting(self, hold: Hold, lease: Lease, holder: str | None) -> str:
+    async def _why_waiting(self, hold: LockHold, lease: LockLease, holder: str | None) -> str:
         queue = await self._claims.queue(hold.name, lease.fence, is_current=False)
         text = f"{hold.label} is not free"
         if hold.timeout:
@@ -285,7 +285,7 @@ class LockKeeper:
 
     # -- holding
 
-    def _check(self, hold: Hold) -> None:
+    def _check(self, hold: LockHold) -> None:
         """Cancel a block if its lock is lost. Otherwise look again when its lease would end."""
         lease, now = hold.lease, read_clock()
         if lease is None or not lease.is_held(now):
@@ -294,7 +294,7 @@ class LockKeeper:
         seconds = min(lease.valid_until - now, _TIMER_SECONDS_MAX)
         self._timers[hold] = asyncio.get_running_loop().call_later(seconds, self._check, hold)
 
-    def _lose(self, hold: Hold) -> None:
+    def _lose(self, hold: LockHold) -> None:
         if (timer := self._timers.pop(hold, None)) is not None:
             timer.cancel()
         if hold.lease is not None:
@@ -314,7 +314,7 @@ class LockKeeper:
         for hold in [one for one in self._timers if not (one.lease and one.lease.is_held(now))]:
             self._lose(hold)
 
-    async def _renew_all(self, tasks: Supervisor) -> None:
+    async def _renew_all(self, tasks: BackgroundTasks) -> None:
         while True:
             self._must_look.clear()
             now = read_clock()
@@ -327,7 +327,7 @@ class LockKeeper:
                 async with asyncio.timeout(min(self._look_at - now, _TIMER_SECONDS_MAX)):
                     await self._must_look.wait()
 
-    async def _renew(self, leases: list[Lease], sent: float) -> None:
+    async def _renew(self, leases: list[LockLease], sent: float) -> None:
         seconds = min(*(lease.ttl for lease in leases), _RENEW_SECONDS_MAX)
         try:
             kept = await self._claims.renew(leases, seconds)
@@ -359,11 +359,11 @@ class LockKeeper:
             if hold not in self._timers and not hold.is_cancelled:
                 self.give_back(hold)
 
-    def _has_threads(self, hold: Hold) -> bool:
+    def _has_threads(self, hold: LockHold) -> bool:
         """Return whether a lock is kept for a thread, or its last thread has just returned."""
         return hold in self._timers and (hold.threads > 0 or not hold.is_used)
 
-    async def _wait_for_slow_threads(self, holds: list[Hold]) -> None:
+    async def _wait_for_slow_threads(self, holds: list[LockHold]) -> None:
         for hold in holds:
             hold.is_abandoned = True  # no new thread begins, and a loop on `Lock.lost` ends
         holds = [hold for hold in holds if self._has_threads(hold)]
@@ -382,7 +382,7 @@ class LockKeeper:
         if releases := [one for some in self._releases.values() for one in some]:
             await asyncio.wait(releases, timeout=seconds)
 
-    def _give_back_soon(self, loop: asyncio.AbstractEventLoop, hold: Hold) -> None:
+    def _give_back_soon(self, loop: asyncio.AbstractEventLoop, hold: LockHold) -> None:
         with suppress(RuntimeError):  # the event loop has ended, and the claim expires
             loop.call_soon_threadsafe(self.give_back, hold)
 
@@ -393,7 +393,7 @@ class LockKeeper:
             del self._releases[name]
 
 
-def _cancel(hold: Hold) -> None:
+def _cancel(hold: LockHold) -> None:
     if not hold.is_cancelled:
         hold.is_cancelled = True
         hold.on_lost()
@@ -406,12 +406,12 @@ async def _until(condition: Callable[[], bool], seconds: float) -> None:
         pause = _CLOSE_LOOK_SECONDS
 
 
-def _not_taken(hold: Hold, error: RaftError) -> RaftError:
+def _not_taken(hold: LockHold, error: RaftError) -> RaftError:
     text = f"{hold.label} was not taken: {error}"
     return type(error)(text, outcome=Outcome.DEFINITE, leader=error.leader)
 
 
-def _warn_of_nesting(hold: Hold, outer: Hold, seconds: float) -> None:
+def _warn_of_nesting(hold: LockHold, outer: LockHold, seconds: float) -> None:
     if outer.is_used:
         _log.warning(
             "a task or thread has waited %.0f s for %s, which is held by the block that started"

@@ -1,4 +1,4 @@
-"""`Leases`: how long a process may rely on its claims. `Silences`: which claims are abandoned.
+"""`LockLeases`: how long a process may rely on its claims. `Silences`: which claims are abandoned.
 
 No clock is compared with that of another process. Each process measures durations with its own:
 
@@ -49,7 +49,7 @@ _GRACE_SECONDS_MAX: Final = 2.0
 
 
 @dataclass(eq=False, slots=True)
-class Lease:
+class LockLease:
     """A claim of this process.
 
     Attributes:
@@ -83,26 +83,26 @@ class Lease:
         return self.is_held(now + needed_seconds)
 
 
-class Leases:
+class LockLeases:
     """The claims of this process, and when to renew them."""
 
     def __init__(self) -> None:
-        self._own: dict[Lease, None] = {}
+        self._own: dict[LockLease, None] = {}
         self._renew_at = math.inf
         self._shortest_ttl = math.inf
 
     def add(
         self, name: str, request: str, ttl: float, sent: float, answer: tuple[int, bool]
-    ) -> Lease:
+    ) -> LockLease:
         """Return the lease of a claim, from the answer to an `acquire` that was sent at `sent`."""
         fence, is_first = answer
         valid_until, renew_at = sent + RELIED_ON * ttl, sent + ttl / RENEWALS
-        lease = Lease(name, request, fence, ttl, valid_until, renew_at, is_first)
+        lease = LockLease(name, request, fence, ttl, valid_until, renew_at, is_first)
         self._own[lease] = None
         self._plan(lease)
         return lease
 
-    def drop(self, lease: Lease) -> None:
+    def drop(self, lease: LockLease) -> None:
         """Forget a claim that was given up or lost."""
         lease.is_removed = True
         self._own.pop(lease, None)
@@ -111,12 +111,12 @@ class Leases:
         """Return when to call `due` next. A timer may be late by a suspension, so that is soon."""
         return min(self._renew_at, now + self._shortest_ttl / LOOKS)
 
-    def due(self, now: float) -> list[Lease]:
+    def due(self, now: float) -> list[LockLease]:
         """Return the claims to renew now. Those that are half due go along, and stay together."""
         if now < self._renew_at:
             return []
         self._renew_at = self._shortest_ttl = math.inf
-        due: list[Lease] = []
+        due: list[LockLease] = []
         for lease in self._own:
             interval = lease.ttl / RENEWALS
             if now + interval / 2 >= lease.renew_at and interval < math.inf:
@@ -125,7 +125,9 @@ class Leases:
             self._plan(lease)
         return due
 
-    def confirm(self, asked: Iterable[Lease], kept: Iterable[int], sent: float, now: float) -> None:
+    def confirm(
+        self, asked: Iterable[LockLease], kept: Iterable[int], sent: float, now: float
+    ) -> None:
         """Note the answer to a renewal that was sent at `sent`."""
         remaining = set(kept)
         for lease in asked:
@@ -134,13 +136,13 @@ class Leases:
             elif now < lease.valid_until:
                 lease.valid_until = max(lease.valid_until, sent + RELIED_ON * lease.ttl)
 
-    def repeat(self, asked: Iterable[Lease], now: float) -> None:
+    def repeat(self, asked: Iterable[LockLease], now: float) -> None:
         """Note that a renewal has failed."""
         for lease in asked:
             lease.renew_at = min(lease.renew_at, now + lease.ttl / LOOKS)
             self._plan(lease)
 
-    def _plan(self, lease: Lease) -> None:
+    def _plan(self, lease: LockLease) -> None:
         self._renew_at = min(self._renew_at, lease.renew_at)
         self._shortest_ttl = min(self._shortest_ttl, lease.ttl)
 

@@ -10,7 +10,7 @@ from collections.abc import Callable, Coroutine
 from contextvars import ContextVar
 from typing import Any, Final, ParamSpec, TypeAlias, TypeVar
 
-from rafthttp.features.locks.hold import Hold
+from rafthttp.features.locks.hold import LockHold
 from rafthttp.raft.errors import one_line
 from rafthttp.raft.support.thread_call import ThreadCall
 
@@ -42,10 +42,10 @@ class Lock:
         self.name = name
         self.fence = fence
         self._is_lost = is_lost
-        self._hold: Hold | None = None
+        self._hold: LockHold | None = None
 
     @classmethod
-    def _of(cls, hold: Hold) -> Lock:
+    def _of(cls, hold: LockHold) -> Lock:
         assert hold.lease is not None, "the lock was taken"
         lock = cls(hold.name, hold.lease.fence, hold.is_lost)
         lock._hold = hold

@@ -8,8 +8,8 @@ from contextlib import suppress
 from typing import Final
 
 from rafthttp.features.locks import claims
-from rafthttp.features.locks.claims import FENCES_MAX, Asking, Leaving, Place, Queue
-from rafthttp.features.locks.leases import Lease
+from rafthttp.features.locks.claims import FENCES_MAX, Asking, ClaimPosition, Leaving, LockQueue
+from rafthttp.features.locks.leases import LockLease
 from rafthttp.features.locks.state import Locks
 from rafthttp.raft.errors import CommandError, Outcome, RaftError
 from rafthttp.state.builtin_client import ClusterClient
@@ -32,11 +32,11 @@ class MemberClaims:
     def __init__(self, cluster: ClusterClient[Locks], owner: str) -> None:
         self._cluster = cluster
         self._owner = owner
-        self._watched: dict[Lease, Callable[[], None]] = {}
+        self._watched: dict[LockLease, Callable[[], None]] = {}
 
     async def change(
         self, changes: Sequence[Asking | Leaving], seconds: float
-    ) -> list[Place | RaftError | None]:
+    ) -> list[ClaimPosition | RaftError | None]:
         """Send one command for each change, in their order (`Claims.change`)."""
         room = claims.CLAIMS_MAX - len(self._cluster.state.claims)
         if len(changes) == 1:
@@ -47,7 +47,7 @@ class MemberClaims:
             room -= isinstance(change, Asking)
         return await asyncio.gather(*calls)
 
-    async def renew(self, leases: Sequence[Lease], seconds: float) -> list[int]:
+    async def renew(self, leases: Sequence[LockLease], seconds: float) -> list[int]:
         """Renew claims (`Claims.renew`)."""
         return await self.renew_fences([lease.fence for lease in leases], seconds)
 
@@ -58,7 +58,7 @@ class MemberClaims:
         except CommandError as error:  # a repetition whose first answer was not kept
             raise RaftError(str(error), outcome=Outcome.UNKNOWN) from error
 
-    def watch(self, lease: Lease, wake: Callable[[], None]) -> None:
+    def watch(self, lease: LockLease, wake: Callable[[], None]) -> None:
         """Follow a claim in this copy (`Claims.watch`)."""
 
         def look() -> None:
@@ -72,7 +72,7 @@ class MemberClaims:
         self._cluster.state.turns.watch(lease.fence, look)
         look()
 
-    def unwatch(self, lease: Lease) -> None:
+    def unwatch(self, lease: LockLease) -> None:
         """Undo `watch`."""
         self._cluster.state.turns.unwatch(lease.fence, self._watched.pop(lease))
 
@@ -104,7 +104,7 @@ class MemberClaims:
             return None if applied >= fence else False
         return state.is_held(claim.name, fence)
 
-    async def queue(self, name: str, fence: int, *, is_current: bool) -> Queue | None:
+    async def queue(self, name: str, fence: int, *, is_current: bool) -> LockQueue | None:
         """Read the queue of a lock in this copy (`Claims.queue`)."""
         if is_current:
             try:
@@ -113,17 +113,17 @@ class MemberClaims:
                 return None
         return self._queue(name, fence)
 
-    def _queue(self, name: str, fence: int) -> Queue | None:
+    def _queue(self, name: str, fence: int) -> LockQueue | None:
         state = self._cluster.state
         queue = state.queues.get(name)
         first = state.claims.get(queue[0]) if queue else None
         if not queue or first is None or queue[0] == fence:
             return None
-        return Queue(queue[0], first.owner, len(queue) - 1 - (fence in state.claims))
+        return LockQueue(queue[0], first.owner, len(queue) - 1 - (fence in state.claims))
 
     async def _change(
         self, change: Asking | Leaving, seconds: float, *, has_room: bool
-    ) -> Place | RaftError | None:
+    ) -> ClaimPosition | RaftError | None:
         cluster, name, request = self._cluster, change.name, change.request
         try:
             if isinstance(change, Leaving):
@@ -141,6 +141,6 @@ class MemberClaims:
         except CommandError as error:  # as in `renew_fences`
             return RaftError(str(error), outcome=Outcome.UNKNOWN)
         if is_held:
-            return Place(fence, None)
+            return ClaimPosition(fence, None)
         queue = self._queue(name, fence)  # this copy may be behind
-        return Place(fence, "another process" if queue is None else queue.holder)
+        return ClaimPosition(fence, "another process" if queue is None else queue.holder)

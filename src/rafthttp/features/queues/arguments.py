@@ -36,9 +36,9 @@ from rafthttp.state.values.packing import (
     pack,
     unpack,
 )
-from rafthttp.state.values.reader import Reader
+from rafthttp.state.values.reader import ValueReader
 from rafthttp.state.values.resets import filled_attributes, resettable
-from rafthttp.state.values.table import Table
+from rafthttp.state.values.table import ClassTable
 from rafthttp.state.values.writer import Writer
 
 _log: Final = logging.getLogger("rafthttp.node")
@@ -95,7 +95,9 @@ class TaskSignature:
         method.write(arguments, method.table)  # raises if a value does not fit its annotation
         return _encode_body(method.table, (), arguments, _SOURCE_CHECKED)
 
-    def read(self, body: bytes, state_table: Table, *, is_strict: bool = True) -> tuple[Any, ...]:
+    def read(
+        self, body: bytes, state_table: ClassTable, *, is_strict: bool = True
+    ) -> tuple[Any, ...]:
         """Return all arguments in a body by position, or raise `TypeError` if they do not fit.
 
         Args:
@@ -106,7 +108,7 @@ class TaskSignature:
         method = self.method
         try:
             source, trees, kwargs, parts = unpack(body)
-            reader = Reader(state_table if source == _SOURCE_COMMAND else method.table)
+            reader = ValueReader(state_table if source == _SOURCE_COMMAND else method.table)
             args = [reader.value(tree) for tree in trees]
             reader.values(kwargs)
             check_parts(parts if is_strict else {}, method.table)
@@ -136,7 +138,7 @@ def build_enqueue_call(
 
 
 def build_command_put(
-    table: Table,
+    table: ClassTable,
     task: str,
     args: Sequence[Any],
     kwargs: Mapping[str, Any],
@@ -165,7 +167,7 @@ def build_command_put(
     return put
 
 
-def measure_arguments(table: Table, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Measure:
+def measure_arguments(table: ClassTable, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Measure:
     """Return the `Measure` of arguments that `build_command_put` has accepted.
 
     Unlike the encoded body, the measure is the same in each copy of the state.
@@ -179,7 +181,7 @@ def is_written_by_command(queue: str, body: bytes) -> bool:
     return queue.startswith(QUEUE_PREFIX) and body.startswith(_COMMAND_HEAD)
 
 
-def _warn_of_new_attributes(table: Table, task: str, values: list[Any]) -> None:
+def _warn_of_new_attributes(table: ClassTable, task: str, values: list[Any]) -> None:
     """Warn of each attribute that a command has set, but that the task will not receive.
 
     A message leaves out the attributes of a new release until that release is active.
@@ -231,7 +233,7 @@ def build_value_reader(kind: Any) -> Callable[[bytes], Any]:
 
 
 @lru_cache(maxsize=256)
-def _build_class_table(annotations: tuple[Any, ...]) -> Table:
+def _build_class_table(annotations: tuple[Any, ...]) -> ClassTable:
     """Return the table of the classes that some annotations name."""
     types = Types()
     for annotation in annotations:
@@ -255,7 +257,7 @@ def _resolve_task(
 
 
 def _encode_body(
-    table: Table,
+    table: ClassTable,
     args: Sequence[Any],
     kwargs: Mapping[str, Any],
     source: int,

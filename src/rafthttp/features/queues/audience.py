@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
 from rafthttp.features.queues.marks import Marks
-from rafthttp.features.queues.ring import LAYER_PREFIX, Heard
+from rafthttp.features.queues.ring import LAYER_PREFIX, BroadcastBatch
 
 
 @dataclass(eq=False, slots=True)
@@ -86,7 +86,7 @@ class Audience:
             listener.audience = self
             self.by_topic.setdefault(listener.topic, {})[listener] = None
 
-    def pass_on(self, heard: Heard, times: Iterable[float]) -> None:
+    def pass_on(self, heard: BroadcastBatch, times: Iterable[float]) -> None:
         """Give the listeners an answer, with the `TopicListener.sent_at` of each broadcast.
 
         Gaps are reported first. Before each broadcast, a listener's marks run, if they are due:
@@ -120,7 +120,7 @@ class Audience:
             listener.gap = index
             listener.take(index, None)
 
-    def _report_gaps(self, heard: Heard) -> None:
+    def _report_gaps(self, heard: BroadcastBatch) -> None:
         """Report a gap once to each listener whose broadcasts were evicted before it read them."""
         for listener in self.list_listeners():
             gap = heard.find_gap(listener.topic)

@@ -20,12 +20,12 @@ from rafthttp.features.queues.listeners import Listeners
 from rafthttp.features.queues.operations import Count, Join, Listen, Peek, Receive, Update, Work
 from rafthttp.features.queues.records import Figures, Message, Peeked
 from rafthttp.features.queues.refusals import time_refused_ns
-from rafthttp.features.queues.ring import ANSWER_BYTES, AT_ONCE, LAYER_PREFIX, Heard
+from rafthttp.features.queues.ring import ANSWER_BYTES, AT_ONCE, LAYER_PREFIX, BroadcastBatch
 from rafthttp.features.queues.state import ANY_TOPIC, QueueState
 from rafthttp.features.queues.subscription import ListenerLoop
 from rafthttp.raft.errors import VersionError
 from rafthttp.raft.raft import Raft
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.support.tasks import post
 from rafthttp.state.builtin_client import ClusterClient
 from rafthttp.state.sessions.attempts import urgently
@@ -63,7 +63,9 @@ class QueueFeature(Feature):
         self._cluster: ClusterClient[QueueState] = features.cluster
         self._state: QueueState = features.cluster.state
 
-    def start(self, tasks: Supervisor, has_leader: Callable[[], bool], raft: Raft | None) -> None:
+    def start(
+        self, tasks: BackgroundTasks, has_leader: Callable[[], bool], raft: Raft | None
+    ) -> None:
         """Hide the claims of consumers from the list of locks (`Feature.start`)."""
         self._features[LockFeature].hidden.append(lambda: self._state.consumers)
         self.listeners = Listeners(self._features.node._ask, tasks)
@@ -203,7 +205,7 @@ class QueueFeature(Feature):
             size_bytes += len(message.body) + len(message.queue)
         return deliveries
 
-    async def _poll_broadcasts(self, listen: Listen, seconds: float) -> Heard:
+    async def _poll_broadcasts(self, listen: Listen, seconds: float) -> BroadcastBatch:
         """Wait briefly for broadcasts after the log index `listen.after`.
 
         If that is None, return only the index of the last broadcast, from which to listen. The
@@ -228,10 +230,10 @@ class QueueFeature(Feature):
         await cluster.read_index(timeout=seconds - _limit_wait(seconds))
         # The caller is ahead of the log if a member in memory has lost its state.
         if after is None or after > cluster.applied_index:
-            return Heard(until=state.last_broadcast, floor=0, dropped={}, broadcasts=[])
+            return BroadcastBatch(until=state.last_broadcast, floor=0, dropped={}, broadcasts=[])
         return state.ring.after(after, topics)
 
-    async def _read_log_time(self, heard: Heard, seconds: float) -> int:
+    async def _read_log_time(self, heard: BroadcastBatch, seconds: float) -> int:
         """Return the present time of the log's clock, in nanoseconds.
 
         A channel layer expires its messages by this time, and one host's time of day must never
@@ -312,7 +314,7 @@ def _limit_wait(seconds: float) -> float:
     return min(seconds * _WAIT_SHARE, _WAIT_SECONDS_MAX)
 
 
-def _has_news(heard: Heard, after: int) -> bool:
+def _has_news(heard: BroadcastBatch, after: int) -> bool:
     """Return whether an answer has broadcasts, or reports a gap after the log index `after`."""
     return bool(heard.broadcasts or heard.dropped) or heard.floor > after
 

@@ -19,11 +19,11 @@ from msgspec.structs import replace
 from rafthttp.features.locks.claims import read_clock
 from rafthttp.features.queues.audience import Audience, TopicListener
 from rafthttp.features.queues.calls import Ask, QueueCall
-from rafthttp.features.queues.marks import Mark, Marks
+from rafthttp.features.queues.marks import ListenerMark, Marks
 from rafthttp.features.queues.operations import TOPICS_MAX, Listen
 from rafthttp.features.queues.retrier import Retrier
-from rafthttp.features.queues.ring import AT_ONCE, Heard
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.features.queues.ring import AT_ONCE, BroadcastBatch
+from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.support.tasks import start_task
 
 __all__ = ["Listeners", "TopicListener"]
@@ -47,7 +47,7 @@ class Listeners:
     All methods must be called on the event loop of `tasks`.
     """
 
-    def __init__(self, ask: Ask, tasks: Supervisor) -> None:
+    def __init__(self, ask: Ask, tasks: BackgroundTasks) -> None:
         self._ask = ask
         self._retrier = Retrier(
             self._ask_and_sync_clock, f"{tasks.owner}: no broadcast can be received"
@@ -107,7 +107,7 @@ class Listeners:
             problem = "the subscription has not begun"
             raise self._retrier.build_timeout_error(problem, seconds) from None
 
-    def add_mark(self, listener: TopicListener, mark: Mark) -> None:
+    def add_mark(self, listener: TopicListener, mark: ListenerMark) -> None:
         """Schedule a mark's action after the listener's broadcasts that are committed by now.
 
         Concurrent marks share one read. If the listener is not registered, the action runs at once.
@@ -165,7 +165,9 @@ class Listeners:
                 await self._needs_index.wait()
                 continue
             started_at = read_clock()
-            read_present_index = QueueCall[Heard](Listen(topics=None, after=None), Heard)
+            read_present_index = QueueCall[BroadcastBatch](
+                Listen(topics=None, after=None), BroadcastBatch
+            )
             heard = await self._retrier.ask(read_present_index)
             self._latest_index = heard.until
             grace_seconds = _GRACE_ROUND_TRIPS * (read_clock() - started_at)
@@ -240,7 +242,7 @@ class Listeners:
         """
         target_index = self._latest_index
         listen = Listen([*audience.by_topic, AT_ONCE], audience.position)
-        heard = await self._retrier.ask(QueueCall[Heard](listen, Heard))
+        heard = await self._retrier.ask(QueueCall[BroadcastBatch](listen, BroadcastBatch))
         listeners_per_topic = max(map(len, audience.by_topic.values()), default=1)
         broadcasts_per_part = max(_DELIVERIES_MAX // listeners_per_topic, 1)
         for part in _split_answer(heard, broadcasts_per_part):
@@ -281,26 +283,26 @@ class Listeners:
     async def _poll_broadcasts(self, audience: Audience) -> None:
         """Poll once for a group of listeners. If it has too many topics to name, request all."""
         topics = list(audience.by_topic) if len(audience.by_topic) <= TOPICS_MAX else None
-        call = QueueCall[Heard](Listen(topics, audience.position), Heard)
+        call = QueueCall[BroadcastBatch](Listen(topics, audience.position), BroadcastBatch)
         self._deliver_broadcasts(
             audience, await self._retrier.poll(call, lambda heard: heard.broadcasts)
         )
 
-    async def _ask_and_sync_clock(self, call: QueueCall[Heard]) -> Heard:
+    async def _ask_and_sync_clock(self, call: QueueCall[BroadcastBatch]) -> BroadcastBatch:
         """Make a call, and correct the offset between the log's clock and the local clock.
 
         The offset moves only as far as the answer proves it wrong. So an answer that has waited for
         a paused process does not pass for a fresh answer.
         """
         asked_at = read_clock()
-        heard: Heard = await self._ask(call)
+        heard: BroadcastBatch = await self._ask(call)
         if heard.now_ns is not None:
             offset_min = heard.now_ns / _NS_PER_SECOND - read_clock()
             offset_max = heard.now_ns / _NS_PER_SECOND - asked_at
             self._clock_offset = min(max(self._clock_offset, offset_min), offset_max)
         return heard
 
-    def _deliver_broadcasts(self, audience: Audience, heard: Heard) -> None:
+    def _deliver_broadcasts(self, audience: Audience, heard: BroadcastBatch) -> None:
         """Give an answer to an audience, with the local time at which each broadcast was sent.
 
         A member of release 0.6 reports no times, so its broadcasts count as sent now.
@@ -321,7 +323,7 @@ class Listeners:
             marks.run_due(listener.position)
 
 
-def _split_answer(heard: Heard, count: int) -> Iterator[Heard]:
+def _split_answer(heard: BroadcastBatch, count: int) -> Iterator[BroadcastBatch]:
     """Split an answer into parts of about `count` broadcasts, never within one log entry."""
     broadcasts = heard.broadcasts
     indexes = [index for index, _, _ in broadcasts]

@@ -26,7 +26,7 @@ _MARKS_MAX: Final = 100_000
 
 
 @dataclass(eq=False, slots=True)
-class Mark:
+class ListenerMark:
     """An action that waits to run at a certain position among a listener's broadcasts.
 
     Attributes:
@@ -56,12 +56,12 @@ class Marks:
     """The marks of one listener. They act in the order in which they were added."""
 
     def __init__(self) -> None:
-        self.waiting: deque[Mark] = deque()
+        self.waiting: deque[ListenerMark] = deque()
         """These actions wait for their turn among the broadcasts."""
-        self.unread: deque[Mark] = deque()
+        self.unread: deque[ListenerMark] = deque()
         """These waiting actions still need a log index from a read."""
 
-    def add(self, mark: Mark) -> None:
+    def add(self, mark: ListenerMark) -> None:
         """Keep a mark, an action that waits for a read to give it a position among the broadcasts.
 
         If no read answers by its deadline, it is ordered by time. The wait is short if an earlier
@@ -75,7 +75,7 @@ class Marks:
         if len(self.waiting) > _MARKS_MAX:
             self._run_oldest_mark()
 
-    def place(self, marks: list[Mark], index: int) -> None:
+    def place(self, marks: list[ListenerMark], index: int) -> None:
         """Set the log index after which some waiting actions run. A read has returned that index.
 
         `marks` were `unread` when the read began. Those that have run since are skipped.

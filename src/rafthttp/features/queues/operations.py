@@ -259,7 +259,7 @@ class Receive(_Query):
 
 
 class Listen(_Query):
-    """Wait a short time for broadcasts behind a log index. The result is a `Heard`.
+    """Wait a short time for broadcasts behind a log index. The result is a `BroadcastBatch`.
 
     Attributes:
         topics: Only these topics are returned. None means all topics.

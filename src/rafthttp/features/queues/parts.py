@@ -14,14 +14,14 @@ from typing import Any, TypeAlias
 from rafthttp.state.values.checksums import Checksums, opened
 from rafthttp.state.values.packing import SCALARS, pack
 from rafthttp.state.values.reader import load
-from rafthttp.state.values.table import Table, enum_key
+from rafthttp.state.values.table import ClassTable, enum_key
 
 Parts: TypeAlias = dict[str, dict[str, str]]
 """This maps each class's name to its used parts. A field that differs from its default maps to "",
 a member of an enum to its value, and an item of a named tuple to its position."""
 
 
-def parts_in(trees: list[Any], table: Table) -> Parts:
+def parts_in(trees: list[Any], table: ClassTable) -> Parts:
     """Return what encoded values rely on in their classes, by the name of each class.
 
     These parts are fields that differ from their default, members of enums, and items of named
@@ -41,7 +41,7 @@ def parts_in(trees: list[Any], table: Table) -> Parts:
 
 
 def _find_used_parts(
-    table: Table, kind: Any, tree: dict[str, Any], known: dict[str, str]
+    table: ClassTable, kind: Any, tree: dict[str, Any], known: dict[str, str]
 ) -> Iterator[tuple[str, str]]:
     """Yield the parts that one encoded object of the class `kind` relies on, as name and meaning.
 
@@ -64,7 +64,7 @@ def _find_used_parts(
         )
 
 
-def drop_shared_defaults(parts: Parts, values: list[Any], table: Table) -> None:
+def drop_shared_defaults(parts: Parts, values: list[Any], table: ClassTable) -> None:
     """Remove the fields that equal their default in all objects among some values.
 
     `parts_in` takes such a field for used if its tree refers to an object that was written before.
@@ -103,7 +103,7 @@ def drop_shared_defaults(parts: Parts, values: list[Any], table: Table) -> None:
         del parts[table.names[kind]][name]
 
 
-def check_parts(parts: Parts, table: Table) -> None:
+def check_parts(parts: Parts, table: ClassTable) -> None:
     """Raise `TypeError` if the classes of a table would lose a part, or give it another meaning.
 
     `parts` has the fields, members of enums and items of named tuples that a message uses. Another

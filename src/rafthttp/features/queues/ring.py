@@ -45,7 +45,7 @@ Broadcast: TypeAlias = tuple[int, str, bytes]
 _FlowName: TypeAlias = str | tuple[str, str, str]
 
 
-class Heard(Struct, array_like=True):
+class BroadcastBatch(Struct, array_like=True):
     """The broadcasts behind a log index. Release 0.6 knows only the first four fields.
 
     Attributes:
@@ -225,12 +225,12 @@ class Ring:
             _, forgotten = self._dropped.popitem(last=False)
             self._floor = max(self._floor, forgotten)
 
-    def after(self, index: int, topics: Collection[str] | None) -> Heard:
+    def after(self, index: int, topics: Collection[str] | None) -> BroadcastBatch:
         """Return the broadcasts and the gaps after a log index, of some topics or with None all.
 
         A large answer ends early, but never between two broadcasts of one log entry.
         """
-        heard = Heard(max(index, self.last), self._floor, {}, [])
+        heard = BroadcastBatch(max(index, self.last), self._floor, {}, [])
         if self._last_dropped > index:
             for topic in self._dropped if topics is None else topics:
                 if self._dropped.get(topic, 0) > index:

@@ -20,7 +20,7 @@ from rafthttp.features.queues.state import QueueState
 from rafthttp.features.queues.task_call import Task, TaskCall
 from rafthttp.raft.errors import one_line
 from rafthttp.raft.support.log_limit import LogLimit
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.state.builtin_client import ClusterClient
 
@@ -44,7 +44,7 @@ class TaskRunner:
         self,
         tasks_by_queue: Mapping[str, Task],
         cluster: ClusterClient[QueueState],
-        tasks: Supervisor,
+        tasks: BackgroundTasks,
         jobs: Jobs,
     ) -> None:
         self._tasks_by_queue = tasks_by_queue

@@ -43,7 +43,7 @@ from rafthttp.raft.errors import QueueFullError, VersionError
 from rafthttp.state.builtin.feature_state import CHECKED_TASKS
 from rafthttp.state.machine import StateMachine, command
 from rafthttp.state.values.measures import Measure
-from rafthttp.state.values.table import Table
+from rafthttp.state.values.table import ClassTable
 
 ANY_TOPIC = ("topic",)
 """With a topic added, the key in `Turns` for the broadcasts of that topic."""
@@ -117,7 +117,7 @@ class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
         is_due = is_due or self._has_expired_replies(now_ns)
         return is_due or bool(self.undated) or super().has_removal(now_ns)
 
-    def attach(self, application: StateMachine, table: Callable[[], Table]) -> None:
+    def attach(self, application: StateMachine, table: Callable[[], ClassTable]) -> None:
         """Take the messages of `StateMachine.enqueue` (`FeatureState.attach`)."""
         super().attach(application, table)
         application._put = partial(self._enqueue_from_command, application, table)
@@ -283,7 +283,7 @@ class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
     def _enqueue_from_command(
         self,
         application: StateMachine,
-        table: Callable[[], Table],
+        table: Callable[[], ClassTable],
         task: str,
         args: Sequence[Any],
         kwargs: Mapping[str, Any],

@@ -12,7 +12,7 @@ from typing import Any, Final
 from rafthttp.features.jobs.call import FunctionCall
 from rafthttp.features.jobs.job import NamedFunction, is_async
 from rafthttp.features.queues.arguments import TaskSignature
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.support.tasks import post
 from rafthttp.raft.support.thread_call import ThreadCall
 
@@ -61,7 +61,7 @@ class TaskCall(FunctionCall):
         """Whether the thread of a plain function works."""
         return self._is_thread_running
 
-    async def run(self, tasks: Supervisor, on_timeout: Callable[[], None]) -> None:
+    async def run(self, tasks: BackgroundTasks, on_timeout: Callable[[], None]) -> None:
         """Call the function. A timeout or a cancellation leaves its thread running."""
         task = tasks.start(f"calls the task {self._code.name}", self._call())
         await self._supervise(task, on_timeout)

@@ -18,7 +18,7 @@ from rafthttp.features.queues.state import QueueState
 from rafthttp.features.queues.task_call import Task
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.durations import Duration
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.state.builtin_client import ClusterClient
 
 _log: Final = logging.getLogger("rafthttp.queues")
@@ -138,7 +138,7 @@ class TaskRegistry:
             if queue.waiting and not queue.consumers
         ]
 
-    async def _run_tasks(self, supervisor: Supervisor) -> None:
+    async def _run_tasks(self, supervisor: BackgroundTasks) -> None:
         """Run the tasks until cancelled, after a pause if a task may have caused a crash."""
         assert self._cluster is not None, "only then can a task be declared"
         pause_seconds = self._jobs.tasks_paused_until - asyncio.get_running_loop().time()

@@ -33,7 +33,7 @@ from rafthttp.raft.errors import (
     UnknownLeaderError,
 )
 from rafthttp.raft.runtime.worker import Worker
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import Index
 
 _log: Final = logging.getLogger("rafthttp.workers")
@@ -73,7 +73,7 @@ class Link:
         host: Host,
         given: GivenState,
         typed: TypedState,
-        tasks: Supervisor,
+        tasks: BackgroundTasks,
         timeout: float,
         config: Config | None = None,
     ) -> None:

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
 
-from rafthttp.host.protocol.link_format import Answer, Channel, ToMember, ToWorker
+from rafthttp.host.protocol.link_format import Channel, LinkAnswer, ToMember, ToWorker
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import (
     ForwardError,
@@ -30,14 +30,14 @@ this much longer for that answer."""
 
 
 @dataclass(slots=True, eq=False)
-class _Request:
+class _PendingRequest:
     """A request may have several callers: the reads of one event-loop iteration share one."""
 
     number: int
     is_read: bool
     size_bytes: int
     futures: list[asyncio.Future[Any]]
-    answer: Answer | None = None
+    answer: LinkAnswer | None = None
 
 
 class LinkCalls:
@@ -53,11 +53,11 @@ class LinkCalls:
         self._last_sent_number = 0
         """The requests up to this one were written to the connection."""
         self._unanswered_bytes = 0
-        self._unanswered: dict[int, _Request] = {}
-        self._held: deque[tuple[Answer, _Request]] = deque()
+        self._unanswered: dict[int, _PendingRequest] = {}
+        self._held: deque[tuple[LinkAnswer, _PendingRequest]] = deque()
         """These requests are answered, and wait until the copy has reached their index."""
         self._queued = ToMember()
-        self._queued_reads: dict[float, _Request] = {}
+        self._queued_reads: dict[float, _PendingRequest] = {}
         """Unsent reads with the same timeout share a request. A read must not join a request that
         was sent before the read began."""
         self._is_flush_due = False
@@ -83,7 +83,7 @@ class LinkCalls:
         self._queued.calls.append((request.number, timeout, name, body))
         return self._submit_request(request, timeout)
 
-    def take_answers(self, answers: list[Answer]) -> None:
+    def take_answers(self, answers: list[LinkAnswer]) -> None:
         """Complete each answered request, or hold it for the copy. Call `release` afterwards."""
         for answer in answers:
             request = self._pop_unanswered(answer.number)
@@ -130,7 +130,7 @@ class LinkCalls:
             _fail_request(request, error_class, text, self._judge_outcome(request))
         self._unanswered.clear()
 
-    def _add_request(self, size_bytes: int, *, is_read: bool) -> _Request:
+    def _add_request(self, size_bytes: int, *, is_read: bool) -> _PendingRequest:
         count = len(self._unanswered) + len(self._held)
         # Requests that have timed out stay in the buffer while the member does not read.
         used_bytes = max(self._unanswered_bytes, self._channel.transport.get_write_buffer_size())
@@ -143,11 +143,11 @@ class LinkCalls:
             )
         self._last_number += 1
         self._unanswered_bytes += size_bytes
-        request = _Request(self._last_number, is_read, size_bytes, [])
+        request = _PendingRequest(self._last_number, is_read, size_bytes, [])
         self._unanswered[request.number] = request
         return request
 
-    def _submit_request(self, request: _Request, timeout: float) -> asyncio.Future[Any]:
+    def _submit_request(self, request: _PendingRequest, timeout: float) -> asyncio.Future[Any]:
         loop = self._loop
         future = loop.create_future()
         request.futures.append(future)
@@ -169,17 +169,17 @@ class LinkCalls:
         if self._channel.send(queued):
             self._last_sent_number = self._last_number
 
-    def _pop_unanswered(self, number: int) -> _Request | None:
+    def _pop_unanswered(self, number: int) -> _PendingRequest | None:
         request = self._unanswered.pop(number, None)
         if request is not None:
             self._unanswered_bytes -= request.size_bytes
         return request
 
-    def _judge_outcome(self, request: _Request) -> Outcome:
+    def _judge_outcome(self, request: _PendingRequest) -> Outcome:
         is_harmless = request.is_read or request.number > self._last_sent_number
         return Outcome.DEFINITE if is_harmless else Outcome.UNKNOWN
 
-    def _expire_request(self, request: _Request, _: asyncio.Future[Any]) -> None:
+    def _expire_request(self, request: _PendingRequest, _: asyncio.Future[Any]) -> None:
         if request.answer is None:
             self._pop_unanswered(request.number)
             text = "the member process of this host did not answer within the timeout"
@@ -196,7 +196,7 @@ class LinkCalls:
             _complete_request(request, request.answer)
 
 
-def _complete_request(request: _Request, answer: Answer) -> None:
+def _complete_request(request: _PendingRequest, answer: LinkAnswer) -> None:
     for future in request.futures:
         if future.done():
             continue
@@ -211,7 +211,7 @@ def _complete_request(request: _Request, answer: Answer) -> None:
 
 
 def _fail_request(
-    request: _Request, error_class: type[RaftError], text: str, outcome: Outcome
+    request: _PendingRequest, error_class: type[RaftError], text: str, outcome: Outcome
 ) -> None:
     for future in request.futures:
         if not future.done():

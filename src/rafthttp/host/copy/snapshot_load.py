@@ -39,7 +39,7 @@ class SnapshotLoad:
         self._fsm = fsm
         self._typed = typed
         loop = asyncio.get_running_loop()
-        self._pieces = _Pieces(lambda: call_loop(loop, on_progress))
+        self._pieces = _ArrivingFile(lambda: call_loop(loop, on_progress))
         thread = Worker("rafthttp-load")
         self._contents = thread.begin(self._read_contents)
         self._contents.add_done_callback(lambda _: on_progress())
@@ -80,7 +80,7 @@ class SnapshotLoad:
         return table, run_in_context(read_snapshot, rest, self._typed.machines, self._typed.digest)
 
 
-class _Pieces(io.RawIOBase):
+class _ArrivingFile(io.RawIOBase):
     """A file whose reader waits for the next piece."""
 
     def __init__(self, on_taken: Callable[[], object]) -> None:

@@ -16,7 +16,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from rafthttp.host.copy.snapshot_load import SnapshotLoad
-from rafthttp.host.protocol.link_format import Begin, Start, ToWorker, mark_of
+from rafthttp.host.protocol.link_format import Begin, CopyStart, ToWorker, mark_of
 from rafthttp.raft.errors import ReplicaFailedError, describe_error
 from rafthttp.raft.runtime.commands.fsm_calls import apply_entries
 from rafthttp.raft.support.backoff import backoff
@@ -163,7 +163,7 @@ class StateCopy:
             self._load = SnapshotLoad(self._fsm, self._typed, self.resume)
         return self._load
 
-    def _start_epoch(self, start: Start) -> bool:
+    def _start_epoch(self, start: CopyStart) -> bool:
         if not start.is_kept:
             load = self._ensure_load()
             if not load.is_done:

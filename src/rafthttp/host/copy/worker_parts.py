@@ -22,10 +22,10 @@ from rafthttp.features.answered import Answered
 from rafthttp.features.feature import Counts, Features
 from rafthttp.host.copy.link import Link
 from rafthttp.host.greeting import connect_feature
-from rafthttp.host.place.place import Place
+from rafthttp.host.place.place import MemberPlace
 from rafthttp.host.protocol import questions
 from rafthttp.host.protocol.client_frames import ClientHello
-from rafthttp.host.protocol.questions import MemberStatus, Question, Reply, decode, encode
+from rafthttp.host.protocol.questions import MemberStatus, Reply, WorkerQuestion, decode, encode
 from rafthttp.member.given_state import TypedState
 from rafthttp.member.membership.health import ClusterHealth
 from rafthttp.member.monitoring.obstacles import Obstacle
@@ -35,7 +35,7 @@ from rafthttp.member.serving import Standing
 from rafthttp.member.settings import NO_ADDRESS
 from rafthttp.member.web_server import call_while_port_is_closed
 from rafthttp.raft.errors import Outcome, RaftError
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import Index, Leader
 
 _REPORT_SECONDS: Final = 1.0
@@ -70,10 +70,10 @@ class WorkerParts:
         link: Link,
         typed: TypedState,
         node: object,
-        tasks: Supervisor,
+        tasks: BackgroundTasks,
         timeout: float,
         answered: Answered,
-        place: Callable[[], Place],
+        place: Callable[[], MemberPlace],
     ) -> None:
         self._link = link
         self._timeout = timeout
@@ -137,12 +137,14 @@ class WorkerParts:
 
     async def overview(self) -> Overview:
         """Let the member ask all members for their reports."""
-        return msgspec.convert(await self._ask_member(questions.OVERVIEW, Question()), Overview)
+        return msgspec.convert(
+            await self._ask_member(questions.OVERVIEW, WorkerQuestion()), Overview
+        )
 
     async def status_page(self) -> dict[str, Any]:
         """Return the member's page `/status`, and which worker has asked for it."""
         return {
-            **await self._ask_member(questions.STATUS_PAGE, Question()),
+            **await self._ask_member(questions.STATUS_PAGE, WorkerQuestion()),
             "worker_pid": os.getpid(),
         }
 
@@ -153,7 +155,9 @@ class WorkerParts:
         if failure := self.tasks.failure:
             return Obstacle(failure, "must be started again")
         try:
-            reply = await self._fetch_reply(questions.PROBE, Question(must_be_ready=must_be_ready))
+            reply = await self._fetch_reply(
+                questions.PROBE, WorkerQuestion(must_be_ready=must_be_ready)
+            )
             obstacle = reply.obstacle()
             if obstacle is None and must_be_ready:
                 await self.requests.read_index(READ_SECONDS)
@@ -166,12 +170,12 @@ class WorkerParts:
         """Ask the cluster to remove the member."""
         name = questions.FORCED_LEAVE if force else questions.LEAVE
         # The member may first have to finish a join, which has the same timeout.
-        await self._ask_member(name, Question(seconds), 2 * seconds)
+        await self._ask_member(name, WorkerQuestion(seconds), 2 * seconds)
 
     async def transfer_leadership(self, to: str | None, seconds: float | None) -> Leader:
         """Let another member lead; see `Node.leadership_transfer`."""
         leader = await self._ask_member(
-            questions.TRANSFER, Question(seconds, to), seconds or self._timeout
+            questions.TRANSFER, WorkerQuestion(seconds, to), seconds or self._timeout
         )
         return Leader(*leader)
 
@@ -182,8 +186,8 @@ class WorkerParts:
             with suppress(RaftError):
                 await self._send_report(self.take_counts(), min(seconds, _REPORT_SECONDS))
 
-    def take_counts(self) -> Question:
-        """Return the counts since the last report, as a `Question`. Any thread may call this."""
+    def take_counts(self) -> WorkerQuestion:
+        """Return the counts since the last report. Any thread may call this."""
         with self._counts_mutex:
             counts = Counter(
                 {outcome.value: self.requests.failures[outcome] for outcome in Outcome}
@@ -198,7 +202,7 @@ class WorkerParts:
                 for key, counted in self._reported_features.items()
                 if (added := _subtract_counts(before.get(key, {}), counted))
             }
-        return Question(
+        return WorkerQuestion(
             commands=new_calls.pop("commands", 0), failures=dict(new_calls), reports=reports
         )
 
@@ -214,12 +218,14 @@ class WorkerParts:
             if status.standing.withheld is not None:
                 self._typed.end_reads()
 
-    async def _ask_member(self, name: str, question: Question, seconds: float = 0.0) -> Any:
+    async def _ask_member(self, name: str, question: WorkerQuestion, seconds: float = 0.0) -> Any:
         """Ask the member, which may work on the question for these seconds."""
         reply = await self._fetch_reply(name, question, seconds)
         return reply.result()
 
-    async def _fetch_reply(self, name: str, question: Question, seconds: float = 0.0) -> Reply:
+    async def _fetch_reply(
+        self, name: str, question: WorkerQuestion, seconds: float = 0.0
+    ) -> Reply:
         body = await self._link.call(name, encode(question), seconds + _REPLY_SECONDS)
         reply = decode(body, Reply)
         self._note_status(reply.status)
@@ -229,7 +235,7 @@ class WorkerParts:
         # A member of release 0.6 does not know this question. The call that needs the release is
         # then refused.
         with suppress(RaftError):
-            await self._ask_member(questions.RELEASE, Question(seconds), seconds)
+            await self._ask_member(questions.RELEASE, WorkerQuestion(seconds), seconds)
 
     async def _keep_reporting(self) -> None:
         while True:
@@ -248,7 +254,7 @@ class WorkerParts:
 
     async def _collect_and_report(self) -> None:
         reports = {}
-        ask = partial(self._ask_member, question=Question())
+        ask = partial(self._ask_member, question=WorkerQuestion())
         for feature in self.features.by_name.values():
             report = await feature.worker_report(ask, self.member_changes)
             if report:
@@ -256,8 +262,8 @@ class WorkerParts:
         counts = self.take_counts()
         await self._send_report(replace(counts, reports=reports | counts.reports), _REPORT_SECONDS)
 
-    async def _send_report(self, report: Question, seconds: float) -> None:
-        if report != Question():
+    async def _send_report(self, report: WorkerQuestion, seconds: float) -> None:
+        if report != WorkerQuestion():
             await self._link.call(questions.REPORT, encode(report), seconds)
 
 

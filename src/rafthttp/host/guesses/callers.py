@@ -8,7 +8,7 @@ from types import FrameType
 from typing import Final
 
 from rafthttp.host.guesses.runners import has_test_runner, is_in_django_test
-from rafthttp.host.role import Caller, Guesses, Occasion, given_role
+from rafthttp.host.role import Guesses, Occasion, ProgramKind, given_role
 from rafthttp.http.descriptors.listening_socket import served_addresses
 from rafthttp.http.uvicorn_support.server import is_run_without_tls
 from rafthttp.raft.errors import ConfigError
@@ -27,19 +27,19 @@ blocks_loop = False
 """Whether a library may wait for the cache on the web server's event loop, as slowapi does."""
 
 
-def guess(occasion: Occasion, caller: Caller | None = None) -> Guesses:
+def guess(occasion: Occasion, caller: ProgramKind | None = None) -> Guesses:
     """Guess who uses the node in the current task. For a WSGI request, `caller` is known."""
     if occasion is Occasion.CALL:
-        caller = Caller.TEST if is_in_django_test() else Caller.SCRIPT
+        caller = ProgramKind.TEST if is_in_django_test() else ProgramKind.SCRIPT
     caller = caller or _find_caller()
-    if caller is Caller.SCRIPT:
+    if caller is ProgramKind.SCRIPT:
         return Guesses(caller)
-    if caller is Caller.WEB_SERVER:
+    if caller is ProgramKind.WEB_SERVER:
         return Guesses(caller, blocks_loop=_may_block_uvicorn())
     return Guesses(caller, is_test=has_test_runner())
 
 
-def find_caller() -> Caller | None:
+def find_caller() -> ProgramKind | None:
     """Return who runs the current task, for a later `guess`; None if a role was given."""
     with suppress(ConfigError):  # the node's start reports a malformed role
         return None if given_role() else _find_caller()
@@ -51,7 +51,7 @@ def _may_block_uvicorn() -> bool:
     return (blocks_loop or _has_django_cache() or _has_celery_broker()) and is_run_without_tls()
 
 
-def _find_caller() -> Caller:
+def _find_caller() -> ProgramKind:
     """Return who runs the current task, by the modules of its callers.
 
     An unknown program is a web server if it has sent an ASGI event, and has a socket to serve.
@@ -62,7 +62,7 @@ def _find_caller() -> Caller:
     while frame is not None:
         module = f"{frame.f_globals.get('__name__')}."
         if module.startswith(_WEB_SERVERS):
-            return Caller.WEB_SERVER
+            return ProgramKind.WEB_SERVER
         is_test |= module.startswith(_TESTS)
         scope = frame.f_locals.get("scope") if "scope" in frame.f_code.co_varnames else None
         if isinstance(scope, dict) and scope.get("type") in ("lifespan", "http", "websocket"):
@@ -72,11 +72,11 @@ def _find_caller() -> Caller:
             is_test |= "testclient" in (scope.get("client") or ())
         frame = frame.f_back
     if is_test or not has_asgi_event:
-        return Caller.TEST if is_test else Caller.SCRIPT
+        return ProgramKind.TEST if is_test else ProgramKind.SCRIPT
     try:
-        return Caller.WEB_SERVER if served_addresses() else Caller.UNKNOWN
+        return ProgramKind.WEB_SERVER if served_addresses() else ProgramKind.UNKNOWN
     except OSError:
-        return Caller.WEB_SERVER
+        return ProgramKind.WEB_SERVER
 
 
 def _has_celery_broker() -> bool:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import sys
 
 from rafthttp.host.guesses.stacks import is_running
-from rafthttp.host.role import Role, given_role
+from rafthttp.host.role import ProcessRole, given_role
 
 _is_test: bool | None = None
 """True if a test runner was seen first, False if a real member answered first, and else None."""
@@ -31,7 +31,7 @@ def has_test_runner() -> bool:
 def is_test_process() -> bool:
     """Return whether the given role is `test`. Without a role, look for a test runner."""
     given = given_role()
-    return is_under_test_runner() if given is None else given is Role.TEST
+    return is_under_test_runner() if given is None else given is ProcessRole.TEST
 
 
 def note_real_member() -> None:

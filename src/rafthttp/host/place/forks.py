@@ -17,13 +17,13 @@ from typing import Final, Protocol, TypeVar
 from rafthttp.raft.storage.system import after_fork
 
 
-class _Open(Protocol):
+class _OpenFile(Protocol):
     def fileno(self) -> int: ...
 
 
-_O = TypeVar("_O", bound=_Open)
+_O = TypeVar("_O", bound=_OpenFile)
 
-_parent_only_files: Final[weakref.WeakSet[_Open]] = weakref.WeakSet()
+_parent_only_files: Final[weakref.WeakSet[_OpenFile]] = weakref.WeakSet()
 _spawning_threads: Final[set[int]] = set()
 
 

@@ -42,7 +42,7 @@ class LastMember(msgspec.Struct, frozen=True):
     extra_stop_seconds: float = 0.0
 
 
-class Attempt(msgspec.Struct, frozen=True):
+class StartAttempt(msgspec.Struct, frozen=True):
     """The latest start of a member. Times are seconds since 1970.
 
     Attributes:
@@ -66,27 +66,27 @@ class Attempt(msgspec.Struct, frozen=True):
     last_member: LastMember = LastMember()
     replayed_percent: int | None = None
 
-    def following(self, now: float, number: int = 1) -> Attempt:
+    def following(self, now: float, number: int = 1) -> StartAttempt:
         """Return the attempt that begins after this one."""
         is_in_series = now - (self.ended or self.began) < SERIES_SECONDS
         earlier_starts = self.earlier_starts + 1 if is_in_series else 0
-        return Attempt(
+        return StartAttempt(
             now, number, pid=self.pid, earlier_starts=earlier_starts, last_member=self.last_member
         )
 
 
-def read_attempt(path: Path) -> Attempt:
+def read_attempt(path: Path) -> StartAttempt:
     """Return the attempt in a file without locking it, or an empty one if it cannot be read."""
     with suppress(OSError):
         return _decode_attempt(path.read_bytes())
-    return Attempt()
+    return StartAttempt()
 
 
-def _decode_attempt(data: bytes) -> Attempt:
+def _decode_attempt(data: bytes) -> StartAttempt:
     try:
-        return msgspec.json.decode(data, type=Attempt)
+        return msgspec.json.decode(data, type=StartAttempt)
     except (msgspec.MsgspecError, UnicodeError):
-        return Attempt()
+        return StartAttempt()
 
 
 def is_locked(path: Path) -> bool:
@@ -129,7 +129,7 @@ class Starting:
         """Return the descriptor."""
         return self._file.fileno()
 
-    def read(self) -> Attempt:
+    def read(self) -> StartAttempt:
         """Return the latest attempt, or an empty one if the file has none."""
         return _decode_attempt(read_start(self.fileno(), _FILE_BYTES_MAX))
 

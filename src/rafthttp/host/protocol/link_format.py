@@ -59,7 +59,7 @@ class ToMember(msgspec.Struct, omit_defaults=True):
     calls: list[tuple[int, float, str, bytes]] = []
 
 
-class Answer(msgspec.Struct, array_like=True, gc=False):
+class LinkAnswer(msgspec.Struct, array_like=True, gc=False):
     """The result or failure of a request.
 
     The caller gets it once the copy has reached `index` in `epoch`, or at once if `epoch` is 0.
@@ -72,7 +72,7 @@ class Answer(msgspec.Struct, array_like=True, gc=False):
     failure: Failure | None = None
 
 
-class Start(msgspec.Struct, frozen=True):
+class CopyStart(msgspec.Struct, frozen=True):
     """Puts the copy at `index` in `epoch`. The next records follow that index.
 
     Attributes:
@@ -102,12 +102,12 @@ class ToWorker(msgspec.Struct, omit_defaults=True):
     """
 
     piece: bytes = b""
-    start: Start | None = None
+    start: CopyStart | None = None
     records: list[bytes] = []
     checksum: tuple[Index, int] | None = None
     results: int = 0
     is_ready: bool = False
-    answers: list[Answer] = []
+    answers: list[LinkAnswer] = []
     status: bytes | None = None
     failure: str | None = None
 

@@ -120,8 +120,8 @@ class Supervision(msgspec.Struct, frozen=True):
         control: the descriptor of the connection to the supervisor.
         began: when the supervisor started this process, in seconds since 1970.
         released: when the supervisor last got HUP, or 0.
-        restarts_stopped: whether the supervisor knows `Report.stopped_by`. One of release 0.6 does
-            not, and would end its command after a few restarts.
+        restarts_stopped: whether the supervisor knows `ProcessReport.stopped_by`. One of release
+            0.6 does not, and would end its command after a few restarts.
         has_gunicorn: whether the command names gunicorn. At HUP, gunicorn starts new workers
             without waiting for the requests of old ones, and it ends if they cannot boot.
         awaits_worker: whether gunicorn gets HUP once this member serves, and its new workers will
@@ -172,7 +172,7 @@ class Supervision(msgspec.Struct, frozen=True):
         return "the task worker" if self.is_task_worker else "the member process"
 
 
-class Report(msgspec.Struct, frozen=True):
+class ProcessReport(msgspec.Struct, frozen=True):
     """The state of a member process or a task worker. Each report replaces the one before.
 
     Attributes:
@@ -185,7 +185,7 @@ class Report(msgspec.Struct, frozen=True):
         is_stopping: whether it has begun to stop, and reports no more.
         is_replaced: whether it stops for a successor.
         stopped_by: the failure for which it has stopped itself.
-        jobs_in_workers: see `Mark`.
+        jobs_in_workers: see `DirectoryMark`.
         modules: the modules with jobs that a successor must import, too.
         has_notice: whether a worker with a master has sent a `NOTICE`.
         has_new_workers: see `FirstUse`; None from a member of release 0.6.

@@ -12,7 +12,7 @@ from typing import Any, Final, TypeVar
 import msgspec
 
 from rafthttp.features.feature import no_reports
-from rafthttp.host.place.place import Place
+from rafthttp.host.place.place import MemberPlace
 from rafthttp.host.protocol.messages import QUESTION
 from rafthttp.member.forwarding.format import Failure
 from rafthttp.member.membership.health import ClusterHealth
@@ -58,7 +58,7 @@ class MemberStatus(msgspec.Struct, frozen=True):
     directory: int | None = None
 
 
-class Question(msgspec.Struct, frozen=True):
+class WorkerQuestion(msgspec.Struct, frozen=True):
     """The arguments of all questions, and counts that the member adds to its own metrics.
 
     Attributes:
@@ -106,7 +106,7 @@ class Reply(msgspec.Struct, frozen=True):
 def encode(value: object) -> bytes:
     """Return the body for a struct of this module."""
     fields = msgspec.to_builtins(value)
-    if isinstance(value, Question):
+    if isinstance(value, WorkerQuestion):
         fields |= no_reports() | fields.pop("reports")
     return json.dumps(fields).encode()
 
@@ -114,10 +114,10 @@ def encode(value: object) -> bytes:
 def decode(body: bytes, kind: type[_T]) -> _T:
     """Undo `encode`."""
     fields = json.loads(body)
-    return msgspec.convert(fields | {"reports": fields} if kind is Question else fields, kind)
+    return msgspec.convert(fields | {"reports": fields} if kind is WorkerQuestion else fields, kind)
 
 
-def ask_blocking(place: Place, name: str, question: Question, seconds: float) -> Reply:
+def ask_blocking(place: MemberPlace, name: str, question: WorkerQuestion, seconds: float) -> Reply:
     """Ask the member a question over a new connection. Any thread may call this.
 
     Raises:

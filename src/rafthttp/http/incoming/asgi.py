@@ -2,7 +2,7 @@
 
 ASGI has no way to hand over a connection's socket, so streams use WebSocket (`asgi_websocket.py`),
 except under uvicorn (`http/uvicorn_support/connection.py`). A server with an adapter puts a
-`Connection` into `scope["extensions"]` (`http/uvicorn_support/protocol.py`).
+`AdapterConnection` into `scope["extensions"]` (`http/uvicorn_support/protocol.py`).
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ STOP_SECONDS: Final = 1.0
 """How long a stop waits for forwarded calls: the outcome of a cancelled call is unknown."""
 
 
-class Connection(Protocol):
+class AdapterConnection(Protocol):
     """What an adapter provides about the connection of a request."""
 
     @property
@@ -241,9 +241,9 @@ def _request(scope: Scope, receive: Receive) -> Request:
     )
 
 
-def _connection(scope: Scope) -> Connection | None:
+def _connection(scope: Scope) -> AdapterConnection | None:
     extensions: dict[str, Any] = scope.get("extensions") or {}
-    return cast("Connection | None", extensions.get(EXTENSION))
+    return cast("AdapterConnection | None", extensions.get(EXTENSION))
 
 
 def _joined(address: SocketAddress) -> str:

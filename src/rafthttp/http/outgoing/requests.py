@@ -62,7 +62,7 @@ class HeadersError(PeerUnreachableError):
     """The application's function `headers` has failed, or has returned an invalid header."""
 
 
-class _PlainRequest(NamedTuple):
+class _SingleRequest(NamedTuple):
     """A request that does not become a stream; see `MemberClient.call`."""
 
     method: str
@@ -72,7 +72,7 @@ class _PlainRequest(NamedTuple):
     keep_alive: bool
 
 
-_WHO_ARE_YOU: Final = _PlainRequest("GET", "", b"", INTRODUCTION_SIZE_BYTES_MAX, keep_alive=False)
+_WHO_ARE_YOU: Final = _SingleRequest("GET", "", b"", INTRODUCTION_SIZE_BYTES_MAX, keep_alive=False)
 
 
 @dataclass(slots=True)
@@ -279,7 +279,7 @@ class MemberClient:
             PeerUnreachableError: There is no response. `never_sent` says whether the member cannot
                 have received any of the request.
         """
-        request = _PlainRequest(method, query, body, response_size_bytes_max, keep_alive)
+        request = _SingleRequest(method, query, body, response_size_bytes_max, keep_alive)
         deadline = time.monotonic() + timeout
         refused_by = ""
         while True:
@@ -295,7 +295,7 @@ class MemberClient:
             refused_by = receiver_id
 
     async def _exchange(
-        self, address: ServerAddress, receiver_id: str, request: _PlainRequest, timeout: float
+        self, address: ServerAddress, receiver_id: str, request: _SingleRequest, timeout: float
     ) -> tuple[ClientResponse, Signature | None]:
         """Send a request once, signed for the process `receiver_id`, and check the response."""
         method, query, body, response_size_bytes_max, keep_alive = request

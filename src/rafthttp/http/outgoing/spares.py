@@ -17,7 +17,7 @@ from rafthttp.http.streams.call_frames import NoCallStreamError
 from rafthttp.http.streams.carriers import OwnStream
 from rafthttp.raft.errors import TransportError
 from rafthttp.raft.support.backoff import backoff
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.types import ServerAddress, ServerID
 
@@ -34,7 +34,7 @@ _PAUSE_SECONDS: Final = (0.25, 5.0)
 """The first and the longest pause after a failure."""
 
 
-class Target(NamedTuple):
+class StreamTarget(NamedTuple):
     """Where a stream leads, and the query that says what it carries."""
 
     address: ServerAddress
@@ -42,7 +42,7 @@ class Target(NamedTuple):
     peer_id: ServerID | None
 
 
-class _Reserve:
+class _TargetSpares:
     """The spares of one target."""
 
     def __init__(self, size: int) -> None:
@@ -101,12 +101,14 @@ class Spares:
         dial: Opens a new stream within some seconds, or raises `TransportError`.
     """
 
-    def __init__(self, dial: Callable[[Target, float], Coroutine[Any, Any, OwnStream]]) -> None:
+    def __init__(
+        self, dial: Callable[[StreamTarget, float], Coroutine[Any, Any, OwnStream]]
+    ) -> None:
         self._dial = dial
-        self._reserves: dict[Target, _Reserve] = {}
+        self._reserves: dict[StreamTarget, _TargetSpares] = {}
         self._taken: WeakSet[OwnStream] = WeakSet()
 
-    async def dial(self, target: Target, timeout: float) -> OwnStream:
+    async def dial(self, target: StreamTarget, timeout: float) -> OwnStream:
         """Return a new stream, or the newest spare one if the dial hangs."""
         reserve = self._reserves.get(target)
         if reserve is None or not reserve.count():
@@ -130,12 +132,12 @@ class Spares:
         """Return whether `dial` has returned this stream without a sign of life from its peer."""
         return stream in self._taken
 
-    def keep(self, counts: Mapping[Target, int], tasks: Supervisor) -> None:
+    def keep(self, counts: Mapping[StreamTarget, int], tasks: BackgroundTasks) -> None:
         """Begin to open what is missing or old, and close all other spares. Call it regularly."""
         for target in self._reserves.keys() - counts.keys():
             self._reserves.pop(target).close()
         for target, count in counts.items():
-            reserve = self._reserves.setdefault(target, _Reserve(count))
+            reserve = self._reserves.setdefault(target, _TargetSpares(count))
             if (reserve.filling is None or reserve.filling.done()) and reserve.is_due():
                 reserve.filling = tasks.start("opens spare streams", self._fill(target, reserve))
 
@@ -144,7 +146,7 @@ class Spares:
         while self._reserves:
             self._reserves.popitem()[1].close()
 
-    async def _fill(self, target: Target, reserve: _Reserve) -> None:
+    async def _fill(self, target: StreamTarget, reserve: _TargetSpares) -> None:
         """Open one stream at a time. An old one stays until its successor is open."""
         failures = 0
         while reserve.is_due():

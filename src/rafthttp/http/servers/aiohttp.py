@@ -43,7 +43,7 @@ HELD_SIZE_BYTES_MAX: Final = 64 << 10
 _UPGRADES: Final = (RAFT_PROTOCOL, WEBSOCKET)
 
 
-class _Process(Protocol):
+class _NodeProcessParts(Protocol):
     """The part of `NodeProcess` that `setup` uses."""
 
     @property
@@ -69,7 +69,7 @@ class _AiohttpNode(Protocol):
     async def stop(self) -> None: ...
 
     @property
-    def process(self) -> _Process: ...
+    def process(self) -> _NodeProcessParts: ...
 
 
 def setup(app: web.Application, node: _AiohttpNode, path: str | None = None) -> None:

@@ -380,7 +380,7 @@ class RaftH11Protocol(HandOver, H11Protocol):
 
 
 class _Extension:
-    """The object in `scope["extensions"]`; implements `asgi.Connection`.
+    """The object in `scope["extensions"]`; implements `asgi.AdapterConnection`.
 
     It has no reference to the scope that contains it. Otherwise each request would leave a
     reference cycle, and collecting those takes a fifth of a busy service's time.

@@ -22,7 +22,7 @@ _COMMANDS: Final[dict[str, tuple[object, str]]] = {
 }
 
 
-class _KVClient(Protocol):
+class _ClientParts(Protocol):
     """What this module needs of `KVClient`, which imports it."""
 
     _timeout: float
@@ -41,12 +41,12 @@ class _Left(TypedDict):
     id: str
 
 
-class _Leader(_Left):
+class _LeaderAnswer(_Left):
     address: str
 
 
 class _Transferred(TypedDict):
-    leader: _Leader
+    leader: _LeaderAnswer
 
 
 def name_in_commands(name: str) -> object:
@@ -64,7 +64,7 @@ def consistency_of(stale: bool) -> Consistency:
     return Consistency.STALE if stale else Consistency.LINEARIZABLE
 
 
-async def get_with_digest(client: _KVClient, key: str, stale: bool) -> tuple[bytes, str] | None:
+async def get_with_digest(client: _ClientParts, key: str, stale: bool) -> tuple[bytes, str] | None:
     """Return the value, and the SHA-256 that the node has calculated of it."""
     deprecated("KVClient.get_with_digest", "write KVClient.get, and etag(value) for its SHA-256")
     response = await client._read(key, Consistency.STALE if stale else Consistency.LINEARIZABLE)
@@ -73,14 +73,14 @@ async def get_with_digest(client: _KVClient, key: str, stale: bool) -> tuple[byt
     return response.content, response.headers.get("etag", "").strip('"')
 
 
-async def leave(client: _KVClient) -> dict[str, Any]:
+async def leave(client: _ClientParts) -> dict[str, Any]:
     """Ask the node of the first URL, and no other, to leave its cluster."""
     deprecated("KVClient.leave", "write rafthttp.http.Administrator.leave, or run `rafthttp leave`")
     response = await _post(client, client.urls[0], "/leave", {})
     return {**answers.decode(_Left, response), **response.json()}
 
 
-async def transfer(client: _KVClient, to: str | None) -> dict[str, Any]:
+async def transfer(client: _ClientParts, to: str | None) -> dict[str, Any]:
     """Ask the leader to let another member lead, and return that member."""
     deprecated(
         "KVClient.transfer",
@@ -95,7 +95,9 @@ async def transfer(client: _KVClient, to: str | None) -> dict[str, Any]:
     return dict(answers.decode(_Transferred, response)["leader"])
 
 
-async def _post(client: _KVClient, url: str, path: str, params: dict[str, str]) -> httpx.Response:
+async def _post(
+    client: _ClientParts, url: str, path: str, params: dict[str, str]
+) -> httpx.Response:
     """Send a request once, and raise `ServiceError` unless it succeeds."""
     try:
         response = await client._call("POST", url + path, params=params, timeout=client._timeout)

@@ -16,8 +16,8 @@ from rafthttp.http.removal import check_state_lost
 from rafthttp.member.copies.reports import (
     ANSWER_SECONDS,
     Ask,
-    Condition,
-    Question,
+    CopyCondition,
+    ReportRequest,
     Reports,
     StateReport,
 )
@@ -39,7 +39,7 @@ promotion or a forced change. A member that hangs must not use up the timeout of
 _COMPARISONS_MAX: Final = 3
 """Before a removal, the leader compares the copies up to this often while checksums are missing."""
 
-_REFUTED: Final = (Condition.DIFFERS, Condition.REPLAY_DIFFERS)
+_REFUTED: Final = (CopyCondition.DIFFERS, CopyCondition.REPLAY_DIFFERS)
 """A copy in one of these conditions was found to differ, and is withheld for that reason."""
 
 
@@ -62,7 +62,7 @@ class Disputes:
         if not fsm.rules.is_checked:  # harmless results change the checksums
             return Dispute()
         # A change of members may have recorded a dispute since the reports were made.
-        leader_report = await self._ask(raft.id, Question(index))
+        leader_report = await self._ask(raft.id, ReportRequest(index))
         known_disputes = [
             report.dispute
             for report in (leader_report, *reports.values())
@@ -82,7 +82,7 @@ class Disputes:
             for member_id, report in reports.items()
             if report.dispute not in (None, dispute)
         ]
-        question = Question(index, dispute=dispute)
+        question = ReportRequest(index, dispute=dispute)
         for member_id in outdated:
             reports[member_id] = reports[member_id]._replace(dispute=dispute)
         if raft.id in outdated:  # before any other task can record one
@@ -186,12 +186,12 @@ class Disputes:
         report = None
         with suppress(TimeoutError):
             async with asyncio.timeout(_BRIEF_SECONDS if is_silent else seconds):
-                report = await self._ask(member.id, Question(index))
+                report = await self._ask(member.id, ReportRequest(index))
                 if await self._has_no_copy(member, report):
                     return report
                 while _lacks_checksum(report):
                     await asyncio.sleep(_PAUSE_SECONDS)
-                    report = await self._ask(member.id, Question(index))
+                    report = await self._ask(member.id, ReportRequest(index))
         return report
 
     async def _may_be_right(

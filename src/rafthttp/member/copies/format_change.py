@@ -20,7 +20,7 @@ from rafthttp.state.replica.active_rules import encode_activation
 from rafthttp.state.replica.forking import Forker
 from rafthttp.state.replica.format1_rules import OldRules
 from rafthttp.state.replica.fsm import TypedFSM
-from rafthttp.state.replica.snapshots import Trial
+from rafthttp.state.replica.snapshots import TrialSnapshot
 
 _log = logging.getLogger("rafthttp.node")
 
@@ -133,7 +133,7 @@ class FormatChange:
         This writes a trial snapshot and discards it. After `CaptureLostError`, try once more.
         """
         fsm = self._fsm
-        make_trial = partial(Trial, fsm.rules.of[fsm.application._prefix])
+        make_trial = partial(TrialSnapshot, fsm.rules.of[fsm.application._prefix])
         trial = await self._raft._read_state(
             lambda: self._forker.capture(make_trial, fsm.field_values())
         )

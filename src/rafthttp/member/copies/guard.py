@@ -13,7 +13,13 @@ from typing import Final
 
 import msgspec
 
-from rafthttp.member.copies.reports import Condition, Question, Start, StateReport, Verdict
+from rafthttp.member.copies.reports import (
+    CopyCondition,
+    KnownAtStart,
+    ReportRequest,
+    StateReport,
+    Verdict,
+)
 from rafthttp.member.copies.witness import FirstRun, find_objection
 from rafthttp.member.given_state import TypedState, Withheld
 from rafthttp.raft.errors import ReplicaFailedError, ShutdownError
@@ -70,9 +76,11 @@ class CopyGuard:
         self._first_run_checksum = self._replayed_checksum
         """A state that replaces this copy must have had this checksum at `_first_run_index`."""
         last_known_index = max(self._fsm.history.index, self._replay_check.until)
-        self._start = Start(last_known_index, self._stored.answered, tuple(self._stored.late))
+        self._start = KnownAtStart(
+            last_known_index, self._stored.answered, tuple(self._stored.late)
+        )
         """This tells the leader which commands the member had run before this start."""
-        self._condition = Condition.USABLE
+        self._condition = CopyCondition.USABLE
         self._since = 0
         """A withheld copy may differ from this log index on."""
         self._difference: Difference | None = None
@@ -114,9 +122,9 @@ class CopyGuard:
         self._typed.withheld = lambda: None
 
     @property
-    def condition(self) -> Condition:
+    def condition(self) -> CopyCondition:
         """The condition of the copy. A withheld copy is usable once a snapshot has replaced it."""
-        return Condition.USABLE if self._control.withheld is None else self._condition
+        return CopyCondition.USABLE if self._control.withheld is None else self._condition
 
     @property
     def dispute(self) -> Dispute:
@@ -126,21 +134,21 @@ class CopyGuard:
     @property
     def can_accept(self) -> bool:
         """Whether a verdict withholds the copy, and no other voter is left to repair it."""
-        is_refuted = self.condition is Condition.REPLAY_DIFFERS and self._difference is None
-        return (is_refuted or self.condition is Condition.DIFFERS) and is_only_voter(self._raft)
+        is_refuted = self.condition is CopyCondition.REPLAY_DIFFERS and self._difference is None
+        return (is_refuted or self.condition is CopyCondition.DIFFERS) and is_only_voter(self._raft)
 
     def accept(self) -> None:
         """Serve reads from the only voter's withheld copy again, as an operator has decided."""
         _log.warning("%s answers reads: an operator has accepted its state", self._raft.id)
         self._is_confirmed = True
-        self._set_condition(Condition.USABLE, None, 0)
+        self._set_condition(CopyCondition.USABLE, None, 0)
         self._control.store_soon()
         self._fsm.cluster_waiters.wake()
 
     @property
     def awaits_repair(self) -> bool:
         """Whether the replay differs, and the member may take another state without an operator."""
-        return self.condition is Condition.REPLAY_DIFFERS and not self._has_stored_own_answers
+        return self.condition is CopyCondition.REPLAY_DIFFERS and not self._has_stored_own_answers
 
     @property
     def _has_stored_own_answers(self) -> bool:
@@ -150,7 +158,7 @@ class CopyGuard:
     def withheld(self) -> Withheld | None:
         """Return why the copy is withheld, or None."""
         text = self._control.withheld
-        return None if text is None else Withheld(text, self._condition is Condition.DIFFERS)
+        return None if text is None else Withheld(text, self._condition is CopyCondition.DIFFERS)
 
     def why_not_ready(self) -> str | None:
         """Return why this copy keeps the member from being ready, or None."""
@@ -215,7 +223,7 @@ class CopyGuard:
             run, self._fsm.history, self._replay_check.accepted_at, is_late=is_late
         )
 
-    def report(self, digest: bytes, question: Question) -> StateReport:
+    def report(self, digest: bytes, question: ReportRequest) -> StateReport:
         """Follow the verdict in a question, and return this member's report.
 
         The verdict is the leader's decision whether this copy may be used. A dispute, the leader's
@@ -248,9 +256,9 @@ class CopyGuard:
     @property
     def _has_own_answers(self) -> bool:
         """Whether the copy was outvoted, and callers may have had results from it that differ."""
-        if self.condition is Condition.DIFFERS:
+        if self.condition is CopyCondition.DIFFERS:
             return self._has_answered(self._since)
-        return self.condition is Condition.REPLAY_DIFFERS and self._has_stored_own_answers
+        return self.condition is CopyCondition.REPLAY_DIFFERS and self._has_stored_own_answers
 
     def _has_answered(self, since: Index) -> bool:
         """Return whether this member has given a caller a result at or after an index."""
@@ -270,11 +278,11 @@ class CopyGuard:
         if not text:
             text = f"{self._raft.id} answers no reads while it takes the state of {source}"
         since = max(previous_since, 1)  # the log begins at 1
-        self._set_condition(Condition.REPAIRING, text, since)
+        self._set_condition(CopyCondition.REPAIRING, text, since)
         try:
             yield
         finally:
-            if self.condition is Condition.REPAIRING:  # not replaced, and not refuted meanwhile
+            if self.condition is CopyCondition.REPAIRING:  # not replaced, and not refuted meanwhile
                 self._set_condition(previous_condition, previous_text, previous_since)
             self._control.store_soon()
 
@@ -287,18 +295,18 @@ class CopyGuard:
         condition = self.condition
         if verdict.is_confirmed:
             self._is_confirmed = True
-        if condition is Condition.DIFFERS and verdict.condition is Condition.USABLE:
+        if condition is CopyCondition.DIFFERS and verdict.condition is CopyCondition.USABLE:
             if self._control.is_held:  # the checksum may be of a snapshot that is not stored yet
                 return
             configuration = self._raft.get_configuration().configuration
             if not knows_disputes and self.dispute.predates(configuration):
                 return  # a leader of 0.6 counts only the present voters
             _log.warning("%s has the state of a majority again, and answers reads", self._raft.id)
-            self._set_condition(Condition.USABLE, None, 0)
-        elif condition is Condition.USABLE and verdict.condition is Condition.DIFFERS:
+            self._set_condition(CopyCondition.USABLE, None, 0)
+        elif condition is CopyCondition.USABLE and verdict.condition is CopyCondition.DIFFERS:
             self.needs_backup = True
             self._withhold_outvoted(verdict.since)
-        elif condition is Condition.USABLE and verdict.first_run is not None:
+        elif condition is CopyCondition.USABLE and verdict.first_run is not None:
             self.needs_backup = True
             self._first_run_index, self._first_run_checksum = verdict.first_run
             self._withhold_refuted(
@@ -308,7 +316,9 @@ class CopyGuard:
                 " release has changed what one of them does. Keep the old rule for old entries,"
                 " with `version`",
             )
-        elif condition is Condition.USABLE and verdict.condition is Condition.REPLAY_DIFFERS:
+        elif (
+            condition is CopyCondition.USABLE and verdict.condition is CopyCondition.REPLAY_DIFFERS
+        ):
             self.needs_backup = True
             self._withhold_refuted(
                 self._replay_check.first,
@@ -333,7 +343,7 @@ class CopyGuard:
             withheld = frozenset({self._raft.id})
             self._stored.dispute = Dispute(voters, configuration.quorum_size, withheld)
         _log.error("%s", text)
-        self._set_condition(Condition.DIFFERS, text, since)
+        self._set_condition(CopyCondition.DIFFERS, text, since)
 
     def _withhold_refuted(self, since: Index, cause: str) -> None:
         """Withhold a copy whose replay the leader has refuted, and store that finding.
@@ -372,10 +382,10 @@ class CopyGuard:
             )
         if not self._is_only_voter or self._difference is None:  # otherwise the start raises
             _log.error("%s", text)
-        self._set_condition(Condition.REPLAY_DIFFERS, text, since)
+        self._set_condition(CopyCondition.REPLAY_DIFFERS, text, since)
         self._fsm.cluster_waiters.wake()
 
-    def _set_condition(self, condition: Condition, text: str | None, since: Index) -> None:
+    def _set_condition(self, condition: CopyCondition, text: str | None, since: Index) -> None:
         """Record the condition. Refuse reads with `text` as the reason, or allow them if None.
 
         `since` is the first log index at which the copy may differ, or 0 for a usable copy.
@@ -404,14 +414,14 @@ class CopyGuard:
         if history.index > control.snapshot_index:
             point = Checkpoint.of(history, rules, with_sample=is_idle and not control.has_failed)
             self._stored.add(point, max(control.snapshot_index, self.accepted_index))
-        if self._condition is Condition.DIFFERS and control.withheld is None:
-            self._condition = Condition.USABLE
+        if self._condition is CopyCondition.DIFFERS and control.withheld is None:
+            self._condition = CopyCondition.USABLE
             _log.error(
                 "%s was so far behind that the leader's snapshot has replaced its state, which"
                 " differed from that of a majority. Only the backup of that state has its writes",
                 self._raft.id,
             )
-        self._stored.differs_since = self._since if self.condition is Condition.DIFFERS else 0
+        self._stored.differs_since = self._since if self.condition is CopyCondition.DIFFERS else 0
         if self.is_confirmed:
             self._stored.refuted_since = 0
         self._stored.answered = max(self._stored.answered, control.answered_index)

@@ -53,7 +53,14 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from rafthttp.member.copies.guard import REPAIR_ADVICE
-from rafthttp.member.copies.reports import Ask, Condition, Question, Reports, StateReport, Verdict
+from rafthttp.member.copies.reports import (
+    Ask,
+    CopyCondition,
+    ReportRequest,
+    Reports,
+    StateReport,
+    Verdict,
+)
 from rafthttp.member.copies.sweeps import Sweep
 from rafthttp.raft.raft import Raft, applied_reader
 from rafthttp.raft.support.log_limit import LogLimit
@@ -99,7 +106,7 @@ class Judge:
         self._restored_index: Index = 0
         """The last restore was at this index. Members may have different commands before it."""
 
-    async def compare(self, question: Question, reports: Reports, sweep: Sweep) -> None:
+    async def compare(self, question: ReportRequest, reports: Reports, sweep: Sweep) -> None:
         """Judge the reports of one round, send the verdicts, and update `differing`.
 
         Args:
@@ -158,7 +165,7 @@ class Judge:
         self.differing = earlier_findings | differing | withheld
         await self._transfer_leadership_if_due(reports, prevailing)
 
-    async def _judge_late_entries(self, question: Question, reports: Reports) -> bool:
+    async def _judge_late_entries(self, question: ReportRequest, reports: Reports) -> bool:
         """Withhold each copy on which missed commands have had another outcome than at first.
 
         This concerns a member that has stopped before the leader, and returned with it. The
@@ -181,8 +188,8 @@ class Judge:
             witness_was_late = witness_start.has_missed(start.known, index)
             if not witness_has_answered or witness_was_late or not start.is_late(index, index):
                 continue
-            report = await self._ask(member_id, Question(index))
-            witness_report = await self._ask(witness_id, Question(index))
+            report = await self._ask(member_id, ReportRequest(index))
+            witness_report = await self._ask(witness_id, ReportRequest(index))
             if report is None or witness_report is None:
                 return False
             if report.checksum is None or witness_report.checksum is None:
@@ -192,13 +199,13 @@ class Judge:
                     member_id,
                     question,
                     reports,
-                    Condition.REPLAY_DIFFERS,
+                    CopyCondition.REPLAY_DIFFERS,
                     since=start.known + 1,
                     first_run=(index, witness_report.checksum),
                 )
         return True
 
-    async def _judge_replays(self, question: Question, reports: Reports, sweep: Sweep) -> bool:
+    async def _judge_replays(self, question: ReportRequest, reports: Reports, sweep: Sweep) -> bool:
         """Withhold each copy that a replay after a restart has changed, and confirm the others.
 
         The first run of a command counts, even against a majority. So a copy is compared with each
@@ -220,9 +227,9 @@ class Judge:
             }
             is_changed_by_replay = False
             if report.checksum not in witness_checksums.values():
-                after_replay = Question(question.index, after=replay_end)
+                after_replay = ReportRequest(question.index, after=replay_end)
                 for witness_id in witness_checksums:
-                    witness_then = await self._ask(witness_id, Question(replay_end))
+                    witness_then = await self._ask(witness_id, ReportRequest(replay_end))
                     member_now = await self._ask(member_id, after_replay)
                     witness_now = await self._ask(witness_id, after_replay)
                     if witness_then is None or member_now is None or witness_now is None:
@@ -233,16 +240,16 @@ class Judge:
                     if was_same and member_now.results == witness_now.results:
                         is_changed_by_replay = True
             if is_changed_by_replay:
-                await self._send_verdict(member_id, question, reports, Condition.REPLAY_DIFFERS)
+                await self._send_verdict(member_id, question, reports, CopyCondition.REPLAY_DIFFERS)
             elif sweep.covers(replay_end, question):
                 await self._send_verdict(
-                    member_id, question, reports, Condition.USABLE, is_confirmed=True
+                    member_id, question, reports, CopyCondition.USABLE, is_confirmed=True
                 )
         return True
 
     async def _judge_by_majority(
         self,
-        question: Question,
+        question: ReportRequest,
         reports: Reports,
         checksums: Mapping[ServerID, int],
         differing: Mapping[ServerID, Index],
@@ -252,7 +259,7 @@ class Judge:
         `differing` has the last index at which each such copy was still the same.
         """
         for member_id in checksums:
-            condition = Condition.DIFFERS if member_id in differing else Condition.USABLE
+            condition = CopyCondition.DIFFERS if member_id in differing else CopyCondition.USABLE
             if reports[member_id].condition != condition:
                 await self._send_verdict(
                     member_id, question, reports, condition, differing.get(member_id, 0) + 1
@@ -261,9 +268,9 @@ class Judge:
     async def _send_verdict(
         self,
         member_id: ServerID,
-        question: Question,
+        question: ReportRequest,
         reports: Reports,
-        condition: Condition,
+        condition: CopyCondition,
         since: Index = 0,
         *,
         is_confirmed: bool = False,
@@ -278,7 +285,7 @@ class Judge:
         report = reports[member_id]
         assert report.checksum is not None, "the verdict is about that checksum"
         verdict = Verdict(report.checksum, condition, since, is_confirmed, first_run)
-        answer = await self._ask(member_id, Question(question.index, question.after, verdict))
+        answer = await self._ask(member_id, ReportRequest(question.index, question.after, verdict))
         if answer is not None:
             since = answer.since
         elif not since:
@@ -318,7 +325,7 @@ class Judge:
         return max(self._agreed_indexes.get(other_id, 0) for other_id in prevailing)
 
     async def _compare_with_leader(
-        self, member_id: ServerID, question: Question, reports: Reports, sweep: Sweep
+        self, member_id: ServerID, question: ReportRequest, reports: Reports, sweep: Sweep
     ) -> None:
         """Record the last index at which a member had the leader's state and results.
 
@@ -350,7 +357,7 @@ class Judge:
             )
 
     async def _search_last_agreed(
-        self, member_id: ServerID, question: Question, agreed: Index
+        self, member_id: ServerID, question: ReportRequest, agreed: Index
     ) -> Index:
         """Return the last index at which a member had the leader's checksum and results.
 
@@ -364,7 +371,7 @@ class Judge:
         end = len(indexes)  # the answer is before `end`
         while first < end:
             middle = (first + end) // 2
-            probe = Question(indexes[middle], min(question.after, indexes[middle]))
+            probe = ReportRequest(indexes[middle], min(question.after, indexes[middle]))
             leader_report = await self._ask(self._raft.id, probe)
             report = await self._ask(member_id, probe)
             if leader_report is None or report is None or report.checksum is None:

@@ -13,7 +13,7 @@ from rafthttp.member.copies.repair import Repairs
 from rafthttp.member.copies.snapshot_times import SnapshotTimes
 from rafthttp.member.given_state import TypedState
 from rafthttp.raft.raft import Raft
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import Leader, Server, ServerAddress
 
 
@@ -54,7 +54,7 @@ class OwnCopy:
             SnapshotTimes(raft, typed.fsm, guard),
         )
 
-    def start(self, tasks: Supervisor) -> None:
+    def start(self, tasks: BackgroundTasks) -> None:
         """Start the background tasks."""
         tasks.keep("repairs a replay that differs", self.repairs.run)
         tasks.keep("takes snapshots for releases", self.snapshots.run, is_needed=False)

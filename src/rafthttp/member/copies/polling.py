@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 import msgspec
 
 from rafthttp.http.layer import Layer
-from rafthttp.member.copies.reports import ANSWER_SECONDS, STATE, Question, StateReport
+from rafthttp.member.copies.reports import ANSWER_SECONDS, STATE, ReportRequest, StateReport
 from rafthttp.raft.errors import (
     ForwardError,
 )
@@ -53,7 +53,7 @@ class Poller:
         layer: Layer,
         address_of: Callable[[Leader], ServerAddress],
         fsm: TypedFSM[Any],
-        local_report: Callable[[Question], StateReport],
+        local_report: Callable[[ReportRequest], StateReport],
     ) -> None:
         self._raft = raft
         self._layer = layer
@@ -74,7 +74,7 @@ class Poller:
         """Stop waiting for a server to join again."""
         self._rejoining.pop(server.id, None)
 
-    async def ask_others(self, question: Question) -> Poll:
+    async def ask_others(self, question: ReportRequest) -> Poll:
         """Ask all other members at once. A server that is expected to rejoin counts as silent."""
         raft = self._raft
         configuration = raft.get_configuration().configuration
@@ -89,7 +89,7 @@ class Poller:
         )
         return dict(zip(members, reports, strict=True))
 
-    async def ask_member(self, server_id: ServerID, question: Question) -> StateReport | None:
+    async def ask_member(self, server_id: ServerID, question: ReportRequest) -> StateReport | None:
         """Return what a member reports, which may be this one, or None if it does not answer."""
         question = msgspec.structs.replace(question, knows_disputes=True)
         if server_id == self._raft.id:

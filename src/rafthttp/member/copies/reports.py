@@ -13,16 +13,16 @@ from rafthttp.state.replica.dispute import Dispute
 
 STATE: Final = "state"
 """This operation asks a member for its `StateReport`. The body is a log index in decimal digits,
-an encoded `Question`, `polling.CHECK` or `agreement.WHOLE`."""
+an encoded `ReportRequest`, `polling.CHECK` or `agreement.WHOLE`."""
 
 ANSWER_SECONDS: Final = 1.0
 """A member counts as silent if it has not answered within this time."""
 
 _QUESTION: Final = b"?"
-"""This prefix marks the body of a request as an encoded `Question`."""
+"""This prefix marks the body of a request as an encoded `ReportRequest`."""
 
 
-class Condition(IntEnum):
+class CopyCondition(IntEnum):
     """Whether a member uses its copy, and if not, why."""
 
     USABLE = 0
@@ -36,14 +36,14 @@ class Condition(IntEnum):
     @property
     def is_to_be_replaced(self) -> bool:
         """Whether the copy waits for another member's state, so that its checksums do not count."""
-        return self in (Condition.REPLAY_DIFFERS, Condition.REPAIRING)
+        return self in (CopyCondition.REPLAY_DIFFERS, CopyCondition.REPAIRING)
 
 
 class Verdict(msgspec.Struct, array_like=True):
     """What the leader has found. It counts only for the copy that had this checksum.
 
     Attributes:
-        checksum: The member has reported this checksum for `Question.index`.
+        checksum: The member has reported this checksum for `ReportRequest.index`.
         condition: The copy is in this condition from now on.
         since: The copy may differ from this index on.
         is_confirmed: Whether the whole state was compared after the member's replay.
@@ -52,13 +52,13 @@ class Verdict(msgspec.Struct, array_like=True):
     """
 
     checksum: int
-    condition: Condition
+    condition: CopyCondition
     since: int = 0
     is_confirmed: bool = False
     first_run: tuple[int, int] | None = None
 
 
-class Question(msgspec.Struct, array_like=True):
+class ReportRequest(msgspec.Struct, array_like=True):
     """A request for a `StateReport`, once `CHECKED_REPLAYS` is active.
 
     Attributes:
@@ -80,7 +80,7 @@ class Question(msgspec.Struct, array_like=True):
         return _QUESTION + msgspec.msgpack.encode(self)
 
     @classmethod
-    def decode(cls, body: bytes) -> Question | None:
+    def decode(cls, body: bytes) -> ReportRequest | None:
         """Return the question in a body, or None if the body is something else."""
         if not body.startswith(_QUESTION):
             return None
@@ -90,7 +90,7 @@ class Question(msgspec.Struct, array_like=True):
             return None
 
 
-class Start(msgspec.Struct, array_like=True, frozen=True):
+class KnownAtStart(msgspec.Struct, array_like=True, frozen=True):
     """What a member knew when it started.
 
     Attributes:
@@ -131,7 +131,7 @@ class StateReport(NamedTuple):
         checksum: The copy had this checksum at the requested index. None means that it is unknown.
         snapshot_index: The member's last snapshot ends here. It is sent once format 2 is active.
         results: This hash covers the requested results (`History.results_between`). This field and
-            the next ones are sent only in answer to a `Question`.
+            the next ones are sent only in answer to a `ReportRequest`.
         condition: The condition says whether the member uses its copy.
         since: A withheld copy may differ from this index on.
         replayed: The last checkpoint of the member's replay has this index. It is 0 without a
@@ -147,18 +147,18 @@ class StateReport(NamedTuple):
     checksum: int | None
     snapshot_index: int = 0
     results: int | None = None
-    condition: Condition = Condition.USABLE
+    condition: CopyCondition = CopyCondition.USABLE
     since: int = 0
     replayed: int = 0
     replayed_checksum: int = 0
-    start: Start = Start()
+    start: KnownAtStart = KnownAtStart()
     dispute: Dispute | None = None
     has_own_answers: bool = False
 
     @property
     def is_withheld(self) -> bool:
         """Whether the member gives no reads, results or snapshots from its copy."""
-        return self.condition != Condition.USABLE
+        return self.condition != CopyCondition.USABLE
 
     def without_dispute(self) -> tuple[object, ...]:
         """Return the fields that release 0.6 can read."""
@@ -166,5 +166,5 @@ class StateReport(NamedTuple):
 
 
 Reports: TypeAlias = dict[ServerID, StateReport]
-Ask: TypeAlias = Callable[[ServerID, Question], Awaitable[StateReport | None]]
+Ask: TypeAlias = Callable[[ServerID, ReportRequest], Awaitable[StateReport | None]]
 """This function returns the report of any member, even the local one, or None if it is silent."""

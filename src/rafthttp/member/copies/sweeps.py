@@ -17,8 +17,8 @@ from rafthttp.features.cluster_state import ClusterState
 from rafthttp.member.copies.guard import CopyGuard
 from rafthttp.member.copies.reports import (
     ANSWER_SECONDS,
-    Condition,
-    Question,
+    CopyCondition,
+    ReportRequest,
 )
 from rafthttp.raft.errors import (
     RaftError,
@@ -55,7 +55,7 @@ class Sweep(NamedTuple):
     before: Index = 0
     after: Index = 0
 
-    def covers(self, index: Index, question: Question) -> bool:
+    def covers(self, index: Index, question: ReportRequest) -> bool:
         """Return whether the sweep began after `index`, and ended by the index of the question.
 
         If so, the checksums that answer the question show any difference that `index` has left.
@@ -186,7 +186,7 @@ class Sweeper:
         changed_index = self._fsm.changed_index
         if fsm.is_sampled or changed_index == self._sampled_index:
             return
-        if self._guard.condition is not Condition.USABLE:
+        if self._guard.condition is not CopyCondition.USABLE:
             return
         rules = fsm.rules
         is_due = time.time_ns() >= fsm.history.next_sample_ns

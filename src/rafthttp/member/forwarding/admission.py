@@ -1,11 +1,11 @@
-"""`Admission`: lets commands go on as fast as they are served, and refuses an overload.
+"""`CommandAdmission`: lets commands go on as fast as they are served, and refuses an overload.
 
 A client, a worker, a member and the leader each have one. It knows sizes and times, no commands.
 
-Commands of similar size share a `Queue`, so small ones pass large ones. Only a *window* of each
-queue is under way: what is served in a fraction of a second. The other commands wait in order.
-Nothing of them was sent, so a refusal, a timeout or a cancellation is definite. A command keeps its
-part of the window while it is repeated, so the window also bounds the repetitions.
+Commands of similar size share an `AdmissionQueue`, so small ones pass large ones. Only a *window*
+of each queue is under way: what is served in a fraction of a second. The other commands wait in
+order. Nothing of them was sent, so a refusal, a timeout or a cancellation is definite. A command
+keeps its part of the window while it is repeated, so the window also bounds the repetitions.
 
 A burst waits as far as the measured rate serves it within its timeout. If further commands arrive
 behind such a backlog, that is an overload: until it ends, only those wait whose turn comes soon.
@@ -68,7 +68,7 @@ class _Waiter(NamedTuple):
     """How long its caller can wait, perhaps in several attempts."""
 
 
-class Admission:
+class CommandAdmission:
     """The commands of one sender, on one event loop.
 
     Args:
@@ -80,9 +80,9 @@ class Admission:
 
     def __init__(self, timeout: float, bytes_max: float = math.inf) -> None:
         self._bytes_max = bytes_max
-        self._queues = [Queue(timeout) for _ in range(len(_QUEUE_LIMITS_BYTES) + 1)]
+        self._queues = [AdmissionQueue(timeout) for _ in range(len(_QUEUE_LIMITS_BYTES) + 1)]
 
-    def queue_for(self, size: int) -> Queue:
+    def queue_for(self, size: int) -> AdmissionQueue:
         """Return the queue for commands of a size. Any thread may ask."""
         return self._queues[bisect(_QUEUE_LIMITS_BYTES, size)]
 
@@ -120,7 +120,7 @@ class Admission:
         return result
 
 
-class Queue:
+class AdmissionQueue:
     """The commands of similar size. Other threads may read the attributes.
 
     A command counts in `waiting_bytes` until its turn, and then in `under_way_bytes` until it ends.

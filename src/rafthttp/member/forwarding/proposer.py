@@ -19,7 +19,7 @@ from functools import partial
 from typing import Any, Final
 
 from rafthttp.features.cluster_state import is_urgent
-from rafthttp.member.forwarding.admission import SMALL_SIZE_BYTES, Admission
+from rafthttp.member.forwarding.admission import SMALL_SIZE_BYTES, CommandAdmission
 from rafthttp.raft.errors import Outcome, TimedOutError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.types import State
@@ -60,7 +60,7 @@ class Proposer:
     def __init__(
         self, remembered: Callable[[bytes], bytes | None], pending_bytes_max: float = math.inf
     ) -> None:
-        self._admission = Admission(_CALL_SECONDS, pending_bytes_max)
+        self._admission = CommandAdmission(_CALL_SECONDS, pending_bytes_max)
         self._remembered = remembered
         self.typed: TypedFSM[Any] | None = None
         self._proposed = OrderedDict[bytes, None]()

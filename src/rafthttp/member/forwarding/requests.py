@@ -1,7 +1,7 @@
 """Bring the commands and reads of an application to the leader, which may be this very server.
 
-`Requests` decides what may be retried, and for how long. `LeaderClient` finds the leader for one
-attempt. They know no stores and no membership; `format.py` defines the bodies.
+`MemberRequests` decides what may be retried, and for how long. `LeaderClient` finds the leader for
+one attempt. They know no stores and no membership; `format.py` defines the bodies.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from rafthttp.http.layer import Layer
 from rafthttp.http.messages import ForwardResponse
 from rafthttp.http.streams.call_frames import Receipt
 from rafthttp.member.forwarding import format as messages
-from rafthttp.member.forwarding.admission import SIZE_BYTES_MIN, SMALL_SIZE_BYTES, Admission
+from rafthttp.member.forwarding.admission import SIZE_BYTES_MIN, SMALL_SIZE_BYTES, CommandAdmission
 from rafthttp.member.forwarding.batches import Forwarder
 from rafthttp.member.forwarding.once import OnceClient
 from rafthttp.member.forwarding.proposer import Proposer
@@ -66,7 +66,7 @@ class BaseRequests(ABC):
         sessions: If true, each command is applied once, however often it is sent.
         timeout: A request without a timeout of its own gets this many seconds.
         ends_reads: This function returns whether to stop retrying reads, although the server runs.
-        pending_bytes_max: `Admission` gets this limit for the commands that are under way.
+        pending_bytes_max: `CommandAdmission` gets this limit for the commands that are under way.
 
     Attributes:
         commands: This counts the calls of `apply`.
@@ -83,7 +83,7 @@ class BaseRequests(ABC):
         ends_reads: Callable[[], bool],
         pending_bytes_max: float = math.inf,
     ) -> None:
-        self._admission = Admission(timeout, pending_bytes_max)
+        self._admission = CommandAdmission(timeout, pending_bytes_max)
         self._small_queue = self._admission.queue_for(0)
         self._clock = asyncio.get_running_loop().time
         self.commands = 0
@@ -133,7 +133,7 @@ class BaseRequests(ABC):
                 return await self._admission.run(
                     size, self._send, command, seconds, request_id, request_payload
                 )
-            try:  # `Admission.run` does the same, but would cost each command another coroutine
+            try:  # `CommandAdmission.run` would cost each command another coroutine
                 result = await self._send(command, seconds, request_id, request_payload)
             except BaseException as error:
                 small_queue.fail(SIZE_BYTES_MIN, self._clock(), error)
@@ -187,7 +187,7 @@ class BaseRequests(ABC):
         return timeout
 
 
-class Requests(BaseRequests):
+class MemberRequests(BaseRequests):
     """Makes the attempts in a process that runs the Raft server itself."""
 
     def __init__(

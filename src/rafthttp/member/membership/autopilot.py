@@ -45,7 +45,7 @@ from rafthttp.raft.support.durations import (
     seconds_of,
 )
 from rafthttp.raft.support.log_limit import REMINDER_SECONDS, LogLimit
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import (
     Configuration,
     Index,
@@ -227,7 +227,7 @@ class Autopilot:
         """Silent servers that answered when they were dialled. Each is logged once."""
         self._refusal_log_limit = LogLimit(REMINDER_SECONDS)
 
-    def start(self, tasks: Supervisor) -> None:
+    def start(self, tasks: BackgroundTasks) -> None:
         """Manage the members until `tasks` is closed or the server is shut down.
 
         Health is counted in a task of its own, because a change may have to wait.

@@ -21,7 +21,7 @@ from rafthttp.member.membership.formation import (
     Form,
     Formation,
     Introduction,
-    Join,
+    JoinCluster,
     Stage,
 )
 from rafthttp.raft.errors import PeerUnreachableError
@@ -61,7 +61,7 @@ async def find_cluster(
     introduction: Callable[[], Introduction],
     dialled_by: Callable[[], Iterable[ServerAddress]],
     on_wait: Callable[[str], None],
-) -> Adopt | Join | Form:
+) -> Adopt | JoinCluster | Form:
     """Return what this server without state has to do, once that is clear.
 
     Args:

@@ -144,7 +144,7 @@ class Adopt(NamedTuple):
     first: FirstConfiguration
 
 
-class Join(NamedTuple):
+class JoinCluster(NamedTuple):
     """Join the cluster of the server at this address."""
 
     address: ServerAddress
@@ -162,7 +162,7 @@ class AskAgain(NamedTuple):
     reason: str
 
 
-Step: TypeAlias = Adopt | Join | Form | AskAgain
+Step: TypeAlias = Adopt | JoinCluster | Form | AskAgain
 
 
 class Formation:
@@ -196,7 +196,7 @@ class Formation:
         # disk. The list says which one it belongs to now.
         for address, server in sorted(others.items(), key=lambda item: item[0] not in own.members):
             if server.stage is Stage.MEMBER:
-                return Join(address)
+                return JoinCluster(address)
         introductions = {own.address: own, **others}
         obstacle = _find_obstacle(own, answers, introductions)
         if obstacle:

@@ -32,7 +32,7 @@ from rafthttp.member.membership.formation import (
     Adopt,
     FirstConfiguration,
     Introduction,
-    Join,
+    JoinCluster,
     Stage,
 )
 from rafthttp.member.membership.join import end_join, explain_transfer, join
@@ -48,7 +48,7 @@ from rafthttp.raft.offline.cluster_id import CLUSTER_ID, RESTORE, RESTORE_BEGUN,
 from rafthttp.raft.raft import Raft, is_only_voter
 from rafthttp.raft.status import LatestConfiguration
 from rafthttp.raft.support.log_limit import REMINDER_SECONDS, LogLimit
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.transport.network import NetworkTransport
 from rafthttp.raft.types import Configuration, LogPosition, Server, ServerAddress, State
 
@@ -118,7 +118,7 @@ class Membership:
         self._removal: OwnRemoval
         self._layer: Layer
         self._transport: NetworkTransport
-        self._tasks: Supervisor
+        self._tasks: BackgroundTasks
         self._timeout: float
 
     @classmethod
@@ -168,7 +168,7 @@ class Membership:
         layer: Layer,
         transport: NetworkTransport,
         introduction: Callable[[], Introduction],
-        tasks: Supervisor,
+        tasks: BackgroundTasks,
         *,
         timeout: float,
     ) -> None:
@@ -376,7 +376,7 @@ class Membership:
         step = await find_cluster(
             self._ask_server, introduction, self._dialled_by, self._report_wait
         )
-        if isinstance(step, Join):
+        if isinstance(step, JoinCluster):
             # The others as well: this one may be gone when the node asks.
             await self._join((step.address, *self._members))
             return

@@ -14,7 +14,7 @@ from rafthttp.member.membership.formation import CommittedMembers
 from rafthttp.member.membership.notes import Notes
 from rafthttp.raft.raft import Raft, call_when_removed, stop_campaigns
 from rafthttp.raft.runtime.reporting.notifier import event
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import Index, State
 
 _log: Final = logging.getLogger("rafthttp.node")
@@ -36,7 +36,7 @@ class OwnRemoval:
     It logs `text`, which tells the operator what has happened and what to do.
     """
 
-    def __init__(self, raft: Raft, notes: Notes, tasks: Supervisor, text: str) -> None:
+    def __init__(self, raft: Raft, notes: Notes, tasks: BackgroundTasks, text: str) -> None:
         self._raft = raft
         self._notes = notes
         self._tasks = tasks

@@ -11,8 +11,8 @@ from contextlib import suppress
 from statistics import median_low
 from typing import Final
 
-from rafthttp.member.forwarding.requests import Requests
-from rafthttp.member.monitoring.own_report import Report
+from rafthttp.member.forwarding.requests import MemberRequests
+from rafthttp.member.monitoring.own_report import ServerReport
 from rafthttp.member.monitoring.poll import Monitor
 from rafthttp.raft.raft import Raft, copy_control, is_only_voter, reads_of
 from rafthttp.raft.runtime.commands.apply_thread import STALLED_SECONDS
@@ -33,7 +33,7 @@ class ApplyLag:
         self._target_time = 0.0
 
     async def keeps_up(
-        self, raft: Raft, requests: Requests, monitor: Monitor, timeout: float
+        self, raft: Raft, requests: MemberRequests, monitor: Monitor, timeout: float
     ) -> bool:
         """Return whether this member is up to date, or about as far as the others.
 
@@ -70,6 +70,6 @@ class ApplyLag:
         return own_index >= self._target_index or now - self._target_time < STALLED_SECONDS
 
 
-def _get_last_applied(report: Report) -> Index:
+def _get_last_applied(report: ServerReport) -> Index:
     """Return a member's last applied index, even within a batch: members batch differently."""
     return report.applied_index if report.applying_index is None else report.applying_index - 1

@@ -18,7 +18,7 @@ from rafthttp.features.jobs.report import JobSummary
 from rafthttp.features.locks.report import LockSummary
 from rafthttp.features.queues.report import QueueSummary
 from rafthttp.member.membership.health import ClusterHealth, ServerHealth
-from rafthttp.member.monitoring.own_report import Report
+from rafthttp.member.monitoring.own_report import ServerReport
 from rafthttp.member.settings import NO_ADDRESS
 from rafthttp.raft.runtime.commands.apply_thread import STALLED_SECONDS
 from rafthttp.raft.runtime.reporting.leader_history import LeaderTerm
@@ -55,7 +55,7 @@ class ServerOverview(Struct, frozen=True):
     last_contact: float | None
     answers: bool
     report_age: float | None
-    report: Report | None
+    report: ServerReport | None
 
 
 class LeaderChange(Struct, frozen=True):
@@ -115,7 +115,7 @@ class Overview(Struct, frozen=True):
 
 
 @dataclass(frozen=True, slots=True)
-class Heard:
+class PollResult:
     """What is known of one server. With neither report nor error, it runs but sends no reports.
 
     Attributes:
@@ -127,7 +127,7 @@ class Heard:
         statuses: This maps the name of each feature to its `Feature.member_status` at that time.
     """
 
-    report: Report | None = None
+    report: ServerReport | None = None
     health: ClusterHealth | None = None
     time: float = 0.0
     error: str | None = None
@@ -138,7 +138,7 @@ class Heard:
 def make_overview(
     asked: str,
     configuration: Configuration,
-    heard: Mapping[str, Heard],
+    heard: Mapping[str, PollResult],
     terms: Sequence[LeaderTerm],
     *,
     now: float,
@@ -246,7 +246,7 @@ def with_summaries(overview: Overview, summaries: Mapping[str, tuple[Any, str | 
     return replace(overview, **typed, stale_warning=warning, features=to_builtins(untyped) or UNSET)
 
 
-def _describe_releases(reports: Mapping[str, Report]) -> list[str]:
+def _describe_releases(reports: Mapping[str, ServerReport]) -> list[str]:
     """Return sentences about a hold, and about the release that waits."""
     releases = [
         (name, report.release) for name, report in sorted(reports.items()) if report.release
@@ -267,7 +267,7 @@ def _describe_releases(reports: Mapping[str, Report]) -> list[str]:
     return remarks
 
 
-def _find_leader(reports: Mapping[str, Report]) -> tuple[int, str | None]:
+def _find_leader(reports: Mapping[str, ServerReport]) -> tuple[int, str | None]:
     """Return the highest term that has a leader. A leader's own report overrules its followers'."""
     leaders = [
         (report.term, report.leader)
@@ -278,7 +278,7 @@ def _find_leader(reports: Mapping[str, Report]) -> tuple[int, str | None]:
 
 
 def _judge_member(
-    name: str, heard: Heard, contact: ServerHealth | None, leader: str | None
+    name: str, heard: PollResult, contact: ServerHealth | None, leader: str | None
 ) -> tuple[bool | None, str | None]:
     """Return whether a member is healthy, and the most specific reason or remark."""
     report = heard.report
@@ -293,7 +293,7 @@ def _judge_member(
     return True, report.snapshot_error and f"its last snapshot failed: {report.snapshot_error}"
 
 
-def _find_reported_problem(report: Report, leader: str | None) -> str | None:
+def _find_reported_problem(report: ServerReport, leader: str | None) -> str | None:
     if report.failure is not None:
         return f"has stopped: {report.failure}"
     if report.withheld is not None:

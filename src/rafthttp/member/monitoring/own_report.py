@@ -13,7 +13,7 @@ from msgspec import Struct, convert
 
 from rafthttp.http.incoming.admission import Conflict
 from rafthttp.member.membership.health import ClusterHealth
-from rafthttp.member.releases.hold import Hold, ReleaseReport
+from rafthttp.member.releases.hold import ReleaseHold, ReleaseReport
 from rafthttp.raft.raft import Raft, copy_control
 from rafthttp.raft.runtime.reporting.metrics import BOUNDS
 from rafthttp.raft.types import State
@@ -31,7 +31,7 @@ class Times(Struct, frozen=True):
     p99: float
 
 
-class Report(Struct, frozen=True):
+class ServerReport(Struct, frozen=True):
     """What a server reports about itself. For older releases, a new field needs a default.
 
     Attributes:
@@ -100,7 +100,7 @@ class Reporter:
         conflict: Conflict,
         data_dir: Path | None,
         is_format_1: Callable[[], bool],
-        hold: Hold | None,
+        hold: ReleaseHold | None,
     ) -> None:
         self.health = health
         self.version = VERSION
@@ -115,7 +115,7 @@ class Reporter:
         """Note the counts, to compute the load from. Call this every `SAMPLE_SECONDS`."""
         self._samples.append(self._read_counts())
 
-    def report(self) -> Report:
+    def report(self) -> ServerReport:
         """Return the current report."""
         raft = self._raft
         earlier = self._samples[0]
@@ -144,7 +144,7 @@ class Reporter:
             "withheld": copy_control(raft).withheld,
             "release": None if self._hold is None else self._hold.report(),
         }
-        return convert(fields, Report)
+        return convert(fields, ServerReport)
 
     def disk_free_bytes(self) -> int | None:
         """Return the free space. A local file system knows it without waiting for the disk."""

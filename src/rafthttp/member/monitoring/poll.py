@@ -19,13 +19,13 @@ from rafthttp.features.feature import Counts, Features, no_counts
 from rafthttp.http.incoming.handler import ForwardResponse
 from rafthttp.http.layer import Layer
 from rafthttp.member.membership.health import ClusterHealth
-from rafthttp.member.monitoring.overview import Heard, Overview, make_overview, with_summaries
-from rafthttp.member.monitoring.own_report import SAMPLE_SECONDS, Report, Reporter
+from rafthttp.member.monitoring.overview import Overview, PollResult, make_overview, with_summaries
+from rafthttp.member.monitoring.own_report import SAMPLE_SECONDS, Reporter, ServerReport
 from rafthttp.raft.errors import RaftHttpError, ShutdownError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.runtime.peers.reachability import root_cause
 from rafthttp.raft.runtime.reporting.leader_history import LeaderTerm
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import Leader, ServerAddress
 
 REPORT: Final = "report"
@@ -62,7 +62,7 @@ class _ReportAnswer(msgspec.Struct):
     The JSON has a further field for each of `Features.counts`.
     """
 
-    report: Report
+    report: ServerReport
     health: ClusterHealth | None
     clock: float
     terms: list[LeaderTerm]
@@ -84,7 +84,7 @@ class Monitor:
         layer: Layer,
         address_of: Callable[[Leader], ServerAddress],
         reporter: Reporter,
-        tasks: Supervisor,
+        tasks: BackgroundTasks,
         features: Features | None,
     ) -> None:
         self._features = features
@@ -96,7 +96,7 @@ class Monitor:
         self._layer = layer
         self._address_of = address_of
         self._history = raft.metrics().leaders
-        self._heard: dict[str, Heard] = {}
+        self._heard: dict[str, PollResult] = {}
         self._requests: dict[str, asyncio.Task[None]] = {}
         self._overview_mutex = asyncio.Lock()
         self._last_overview: Overview | None = None
@@ -162,7 +162,7 @@ class Monitor:
                 self._last_overview_at = time.monotonic()
             return overview
 
-    async def reports_of_others(self) -> list[Report]:
+    async def reports_of_others(self) -> list[ServerReport]:
         """Return the current reports of the other voters, soon enough for a probe."""
         voters = self._raft.get_configuration().configuration.voters
         others = [Leader(voter.id, voter.address) for voter in voters if voter.id != self._raft.id]
@@ -171,7 +171,7 @@ class Monitor:
                 [self._start_request(other) for other in others], timeout=_WAIT_SECONDS
             )
         oldest = time.monotonic() - _CURRENT_SECONDS
-        heard = [self._heard.get(other.id, Heard()) for other in others]
+        heard = [self._heard.get(other.id, PollResult()) for other in others]
         return [
             answer.report
             for answer in heard
@@ -205,10 +205,10 @@ class Monitor:
             )
         now = time.monotonic()
         self._heard = {
-            other.id: self._heard.get(other.id, Heard(time=_LONG_AGO)) for other in others
+            other.id: self._heard.get(other.id, PollResult(time=_LONG_AGO)) for other in others
         }
-        heard: dict[str, Heard] = {
-            raft.id: Heard(self.reporter.report(), self.reporter.health(), now)
+        heard: dict[str, PollResult] = {
+            raft.id: PollResult(self.reporter.report(), self.reporter.health(), now)
         }
         for name, answer in self._heard.items():
             is_late = answer.error is None and now - answer.time > _CURRENT_SECONDS
@@ -244,7 +244,7 @@ class Monitor:
         finally:
             del self._requests[member.id]
         if error is not None:
-            self._heard[member.id] = replace(self._heard.get(member.id, Heard()), error=error)
+            self._heard[member.id] = replace(self._heard.get(member.id, PollResult()), error=error)
 
     def _receive(self, member: Leader, response: ForwardResponse, sent_at: float) -> str | None:
         """Keep a member's answer, or return what is wrong with it."""
@@ -258,11 +258,11 @@ class Monitor:
             answer = msgspec.convert(fields, _ReportAnswer)
             counts = {key: msgspec.convert(fields.get(key, {}), Counts) for key in no_counts()}
         except (ValueError, msgspec.MsgspecError):
-            self._heard[member.id] = Heard(time=now)
+            self._heard[member.id] = PollResult(time=now)
             return None
         if answer.report.id != member.id:
             return f"another server, {answer.report.id}, answers at its address"
-        self._heard[member.id] = Heard(
+        self._heard[member.id] = PollResult(
             answer.report, answer.health, now, counts=counts, statuses=answer.statuses
         )
         # Converting with `sent_at` makes the times a little early. With `now`, the end of a term
@@ -274,7 +274,7 @@ class Monitor:
         return f"{self._raft.id} cannot reach it: {cause}"
 
 
-def _get_member_status(heard: Heard, feature: str) -> object:
+def _get_member_status(heard: PollResult, feature: str) -> object:
     """Return another member's current `Feature.member_status`; None if it does not answer."""
     if heard.error is not None or time.monotonic() - heard.time > _CURRENT_SECONDS:
         return None

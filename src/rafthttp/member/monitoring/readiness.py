@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from rafthttp.member.forwarding.requests import Requests
+from rafthttp.member.forwarding.requests import MemberRequests
 from rafthttp.member.membership.member import Membership
 from rafthttp.member.monitoring.apply_lag import ApplyLag
 from rafthttp.member.monitoring.obstacles import Obstacle, ReplayProgress
@@ -33,7 +33,11 @@ def why_not_healthy(raft: Raft) -> Obstacle | None:
 
 
 async def why_not_ready(
-    raft: Raft, membership: Membership, requests: Requests, monitor: Monitor, lag: ApplyLag | None
+    raft: Raft,
+    membership: Membership,
+    requests: MemberRequests,
+    monitor: Monitor,
+    lag: ApplyLag | None,
 ) -> Obstacle | None:
     """Return why a healthy member cannot answer with the cluster's state, or None."""
     obstacle = membership.obstacle

@@ -33,7 +33,7 @@ from rafthttp.raft.offline.backup_info import describe
 from rafthttp.raft.runtime.snapshots.repair import CapturedState
 from rafthttp.raft.runtime.worker import Worker
 from rafthttp.raft.storage.protocols import SnapshotMeta, SnapshotStore
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 
 _log: Final = logging.getLogger("rafthttp.node")
 
@@ -102,7 +102,7 @@ class Backups:
         return self._offer_backup(copy.meta, copy, self._node.cluster_id)
 
     async def answer_repair(
-        self, repairs: Repairs, tasks: Supervisor, request: ForwardRequest
+        self, repairs: Repairs, tasks: BackgroundTasks, request: ForwardRequest
     ) -> ForwardResponse:
         """Take the state of the member that the body names. Answer with the backup's path."""
         node_id = self._node.id

@@ -14,7 +14,7 @@ from typing import Annotated, Any, Final, TypeAlias
 
 from msgspec import Meta, Raw, msgpack
 
-from rafthttp.features.requests import PlainRequest, Request, Use
+from rafthttp.features.requests import PlainRequest, TaggedRequest, Use
 from rafthttp.state.sessions.envelope import SessionRequest
 
 CALL: Final = "call"
@@ -23,11 +23,11 @@ SECONDS_MAX: Final = 3600.0
 """The longest time for which a member works on one request."""
 
 
-class Open(Request, frozen=True):
+class Open(TaggedRequest, frozen=True):
     """Open a session. The answer is its key."""
 
 
-class Call(Request, frozen=True):
+class Call(TaggedRequest, frozen=True):
     """Call a command or a query of the application in format 1, as earlier releases do.
 
     Attributes:
@@ -42,7 +42,7 @@ class Call(Request, frozen=True):
     request_id: str | SessionRequest | None
 
 
-class Invoke(Request, frozen=True):
+class Invoke(TaggedRequest, frozen=True):
     """Call a command or a query of the application. `state.encoding.results` has the answer.
 
     The answer is nil if the member needs the `description`; nothing was done then. A member of an
@@ -74,7 +74,7 @@ class Invoke(Request, frozen=True):
 ClientRequest: TypeAlias = Open | Call | Invoke | Use | PlainRequest
 
 
-def request_decoder(feature_requests: Iterable[type[Request]]) -> Callable[[bytes], Any]:
+def request_decoder(feature_requests: Iterable[type[TaggedRequest]]) -> Callable[[bytes], Any]:
     """Return a function that decodes a body into its seconds and its request."""
     request_type: Any = reduce(or_, feature_requests, Open | Call | Invoke)
     return msgpack.Decoder(tuple[Annotated[float, Meta(gt=0, le=SECONDS_MAX)], request_type]).decode

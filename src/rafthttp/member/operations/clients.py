@@ -25,8 +25,8 @@ from rafthttp.raft.errors import (
     VersionError,
     describe_error,
 )
-from rafthttp.state.calls import Calls
-from rafthttp.state.encoding.callers import Caller, caller_id
+from rafthttp.state.calls import StateCalls
+from rafthttp.state.encoding.callers import CallerClass, caller_id
 from rafthttp.state.encoding.methods import Method
 from rafthttp.state.format1.methods import old_method
 from rafthttp.state.replica.fsm import TypedFSM
@@ -50,7 +50,7 @@ class ClientEndpoint:
         self,
         node: NodeOfParts,
         fsm: TypedFSM[Any],
-        calls: Calls,
+        calls: StateCalls,
         features: Features,
         has_usable_copy: Callable[[], bool],
     ) -> None:
@@ -60,7 +60,7 @@ class ClientEndpoint:
         self._features = features.by_request
         self._has_usable_copy = has_usable_copy
         self._decode = messages.request_decoder(features.by_request)
-        self._callers: dict[bytes, Caller] = {}
+        self._callers: dict[bytes, CallerClass] = {}
 
     async def answer(self, request: ForwardRequest) -> ForwardResponse:
         """Return the result or the error of a request, or status 400 if it is malformed."""
@@ -135,7 +135,9 @@ class ClientEndpoint:
             ) from error
         return _check_answer_size(method, caller.answer(method, self._fsm.table_of(method), answer))
 
-    def _decode_call(self, caller: Caller, call: messages.Invoke) -> tuple[Method, dict[str, Any]]:
+    def _decode_call(
+        self, caller: CallerClass, call: messages.Invoke
+    ) -> tuple[Method, dict[str, Any]]:
         """Return the method of a call, and the arguments that the client gave."""
         refusal = caller.refusal or caller.why_hidden(call.base, call.name)
         if refusal is not None:
@@ -146,11 +148,11 @@ class ClientEndpoint:
         except Exception as error:  # noqa: BLE001 - whatever damaged arguments cause
             raise _other_release_error(f"{method.label}: {error}") from None
 
-    def _find_caller(self, call: messages.Invoke) -> Caller | None:
+    def _find_caller(self, call: messages.Invoke) -> CallerClass | None:
         if not call.description:
             return self._callers.get(call.caller)
         try:
-            caller = Caller(self._fsm.application._definition, call.description)
+            caller = CallerClass(self._fsm.application._definition, call.description)
         except Exception as error:  # noqa: BLE001 - whatever a damaged description causes
             raise _other_release_error(
                 f"its class cannot be read: {describe_error(error)}"

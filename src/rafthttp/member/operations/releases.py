@@ -16,7 +16,7 @@ from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
 from rafthttp.member.agreement import Agreement
 from rafthttp.member.operations.administrators import response_for
 from rafthttp.member.parts import NodeOfParts, NodeParts
-from rafthttp.member.releases.hold import HOLD, Hold, Step
+from rafthttp.member.releases.hold import HOLD, ReleaseHold, Step
 from rafthttp.raft.errors import NotLeaderError, RaftError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.types import State
@@ -35,7 +35,7 @@ _SEARCH_SECONDS: Final = 60.0
 """A search for filled fields, or an activation, may take this long. Both may read all state."""
 
 
-class _RefusedError(Exception):
+class _ActivationRefusedError(Exception):
     """The activation was not begun."""
 
     def __init__(self, status: int, cause: str) -> None:
@@ -59,13 +59,13 @@ async def answer(node: NodeOfParts, parts: NodeParts, request: ForwardRequest) -
             return await _activate_release(
                 parts.raft, agreement, filled, force=request.body == b"force"
             )
-    except _RefusedError as error:
+    except _ActivationRefusedError as error:
         return ForwardResponse(error.status, str(error).encode())
     except RaftError as error:
         return response_for(error, node)
 
 
-async def _begin_hold(raft: Raft, hold: Hold) -> ForwardResponse:
+async def _begin_hold(raft: Raft, hold: ReleaseHold) -> ForwardResponse:
     """Give all members the hold. It needs neither a leader nor a quorum."""
     members = raft.get_configuration().configuration
     if members.get(raft.id) is None:
@@ -115,7 +115,9 @@ async def _activate_release(
         filled = filled.union(await hold.filled.search())
         _check_losses(filled, agreement.dispute, force=force)
         if raft.current_term != term or raft.get_configuration().configuration != members:
-            raise _RefusedError(503, "the leader or the members have just changed. Try again")
+            raise _ActivationRefusedError(
+                503, "the leader or the members have just changed. Try again"
+            )
         await agreement.activator.write_activation(activation, term, _SEARCH_SECONDS)
         summary = "The new release is active"
         if filled:
@@ -135,13 +137,15 @@ async def _wait_for_commands(raft: Raft) -> None:
             while raft.applied_index < raft.last_index:
                 await raft.barrier()
     except (TimeoutError, RaftError):
-        raise _RefusedError(503, "earlier commands were not applied in time. Try again") from None
+        raise _ActivationRefusedError(
+            503, "earlier commands were not applied in time. Try again"
+        ) from None
 
 
 def _check_members(obstacles: Collection[str]) -> None:
     if obstacles:
         advice = "Start the same program on every member, or remove a member that is gone"
-        raise _RefusedError(503, f"{', '.join(obstacles)}. {advice}")
+        raise _ActivationRefusedError(503, f"{', '.join(obstacles)}. {advice}")
 
 
 def _check_losses(filled: Collection[str], dispute: Dispute, *, force: bool) -> None:
@@ -158,4 +162,4 @@ def _check_losses(filled: Collection[str], dispute: Dispute, *, force: bool) -> 
             f" {KEEP_WRITES}. To discard the values, add --force"
         )
     if causes and not force:
-        raise _RefusedError(409, ". Also, ".join(causes))
+        raise _ActivationRefusedError(409, ". Also, ".join(causes))

@@ -3,7 +3,7 @@
 Each member offers a digest of what its program knows (`Offer`). When all offer the same one, and it
 is not the active one, the leader writes an *activation*: an entry from which on all members use
 that program. The commands of a new leader wait for its first round (`TypedFSM.awaits_round`), so
-that they follow the activation. A `Hold` puts the activation off.
+that they follow the activation. A `ReleaseHold` puts the activation off.
 """
 
 from __future__ import annotations
@@ -19,8 +19,8 @@ from rafthttp.member.copies.guard import CopyGuard
 from rafthttp.member.copies.polling import CHECK, Poll, Poller
 from rafthttp.member.copies.reports import (
     ANSWER_SECONDS,
-    Condition,
-    Question,
+    CopyCondition,
+    ReportRequest,
 )
 from rafthttp.member.releases.hold import without_hold
 from rafthttp.member.releases.offer import MIXED, Offer
@@ -117,7 +117,7 @@ class Activator:
         """
         deadline = time.monotonic() + _READY_SECONDS
         while True:
-            poll = await self._poller.ask_others(Question(0))
+            poll = await self._poller.ask_others(ReportRequest(0))
             activation = self._build_activation(poll, despite_hold=True)
             if activation:
                 return activation, []
@@ -166,7 +166,7 @@ class Activator:
             return None  # the program is active already, or cannot follow the active one
         if rules.active and None in poll.values():
             return None  # only a cluster's first activation does not wait for silent members
-        if self._guard.condition is not Condition.USABLE:
+        if self._guard.condition is not CopyCondition.USABLE:
             return None
         digests = {
             offered for offered in self.collect_digests(poll).values() if offered is not None

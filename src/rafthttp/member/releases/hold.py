@@ -1,4 +1,4 @@
-"""`Hold`: keeps the active release in force, for an operator or until the new one is used.
+"""`ReleaseHold`: keeps the active release in force, for an operator or until the new one is used.
 
 A member that holds offers its digest with a suffix, so no leader finds that all programs are equal.
 One such member is enough. The leader passes an operator's hold on to every member that lacks it,
@@ -76,7 +76,7 @@ def without_hold(digest: bytes) -> bytes:
     return digest.removesuffix(_HELD).removesuffix(_UNUSED)
 
 
-class Hold:
+class ReleaseHold:
     """The hold of one member, and its requests to the others.
 
     `address_of` returns the address at which to dial a member now. Without `data_dir`, the hold is

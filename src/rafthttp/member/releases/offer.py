@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.member.copies.format_change import FormatChange
-from rafthttp.member.releases.hold import Hold
+from rafthttp.member.releases.hold import ReleaseHold
 from rafthttp.raft.raft import Raft
 from rafthttp.state.replica.fsm import TypedFSM
 
@@ -21,7 +21,7 @@ MIXED: Final = b"+"
 class Offer:
     """Prepares this member for the activation of its program, and reports how far it is."""
 
-    def __init__(self, raft: Raft, fsm: TypedFSM[Any], hold: Hold) -> None:
+    def __init__(self, raft: Raft, fsm: TypedFSM[Any], hold: ReleaseHold) -> None:
         self._raft = raft
         self._fsm = fsm
         self._hold = hold

@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from rafthttp.features.jobs.job import NamedFunction
 from rafthttp.features.jobs.thread_shortage import NoThreadError
-from rafthttp.host.launch import Order, has_django, import_django_urls
+from rafthttp.host.launch import LaunchOrder, has_django, import_django_urls
 from rafthttp.host.place.origin import MAIN_NAMES, all_nodes
 from rafthttp.host.protocol.messages import Supervision
 from rafthttp.node.member_process.django_project import SETTINGS, find_entry, find_settings
@@ -37,10 +37,10 @@ _replaced_main: Final[list[ModuleType]] = []
 
 
 class DjangoUnpreparedError(Exception):
-    """`django.setup()` has failed, and may need what `Order.entry` does before it."""
+    """`django.setup()` has failed, and may need what `LaunchOrder.entry` does before it."""
 
 
-def import_node(order: Order) -> ServedNode:
+def import_node(order: LaunchOrder) -> ServedNode:
     """Import the modules of an order, and return the node, or raise `DjangoUnpreparedError`."""
     sys.argv[:] = order.argv
     sys.path[:] = order.path
@@ -64,7 +64,7 @@ def import_node(order: Order) -> ServedNode:
     return node
 
 
-def _import_origin(order: Order) -> ServedNode:
+def _import_origin(order: LaunchOrder) -> ServedNode:
     # Without the variable, the application configures Django itself.
     if order.has_django and os.environ.get(SETTINGS):
         _set_up_django(order)
@@ -134,7 +134,7 @@ def _import_named(name: str) -> ModuleType:
         ) from None
 
 
-def why_not_started(error: BaseException, order: Order) -> str:
+def why_not_started(error: BaseException, order: LaunchOrder) -> str:
     """Return why a member did not start, with the application's file and line."""
     location = where(traceback.extract_tb(error.__traceback__))
     if isinstance(error, SyntaxError):
@@ -163,8 +163,8 @@ def where(stack: Sequence[traceback.FrameSummary]) -> str:
     return ""
 
 
-def _set_up_django(order: Order) -> None:
-    """Set Django up. Import `Order.entry` only if needed: it may start what only workers need."""
+def _set_up_django(order: LaunchOrder) -> None:
+    """Set Django up. Import `order.entry` only if needed: it may start what only workers need."""
     if order.imports_entry and order.entry is not None:
         importlib.import_module(order.entry)
     try:
@@ -182,7 +182,7 @@ def _call_django_setup() -> None:
     django.setup()
 
 
-def _import_module(name: str, order: Order) -> None:
+def _import_module(name: str, order: LaunchOrder) -> None:
     if name not in MAIN_NAMES:
         importlib.import_module(name)
     elif not _replaced_main and order.main_file is not None:

@@ -13,13 +13,13 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from rafthttp.host.launch import Order
+from rafthttp.host.launch import LaunchOrder
 from rafthttp.host.place.processes import Process
 from rafthttp.host.protocol import messages
 from rafthttp.host.protocol.messages import Hello, Welcome
 from rafthttp.member.monitoring.poll import REPORT
 from rafthttp.node.member_process.local_server import Serve
-from rafthttp.node.member_process.member import TICK_SECONDS, Member
+from rafthttp.node.member_process.member import TICK_SECONDS, HostMember
 from rafthttp.node.served import ServedNode, describe_identity_mismatch
 from rafthttp.raft.errors import ConfigError, RaftError
 
@@ -39,13 +39,15 @@ _REATTACH_SECONDS: Final = 1.0
 """How long a worker that still runs may take to attach again."""
 
 
-class AutomaticMember(Member):
+class AutomaticMember(HostMember):
     """A member that is replaced when a worker has newer code or settings.
 
-    `serve_log` serves the workers' connections for log lines. `Member` has the other arguments.
+    `serve_log` serves the workers' connections for log lines. `HostMember` has the other arguments.
     """
 
-    def __init__(self, node: ServedNode, order: Order, began: float, serve_log: Serve) -> None:
+    def __init__(
+        self, node: ServedNode, order: LaunchOrder, began: float, serve_log: Serve
+    ) -> None:
         super().__init__(node, order, began)
         self._serve_log = serve_log
         self._expected_worker = (Process.of(self._first_hello.pid), math.inf)

@@ -9,7 +9,7 @@ from typing import Final
 
 from rafthttp.features.feature import Feature
 from rafthttp.host.protocol import questions
-from rafthttp.host.protocol.questions import Question, Reply, decode, encode
+from rafthttp.host.protocol.questions import Reply, WorkerQuestion, decode, encode
 from rafthttp.member.forwarding.format import Failure
 from rafthttp.member.monitoring.obstacles import Obstacle
 from rafthttp.member.monitoring.poll import IGNORED_ERRORS, OUTAGE
@@ -24,7 +24,7 @@ async def answer_call(node: ServedNode, name: str, body: bytes) -> bytes:
     """Return the encoded `Reply` to a question. A `RaftHttpError` becomes its `failure`."""
     try:
         parts = node._runner.parts()
-        question = decode(body, Question)
+        question = decode(body, WorkerQuestion)
         _take_report(parts, question)
         value = await _answer_question(parts, name, question)
     except RaftHttpError as error:
@@ -42,7 +42,7 @@ async def serve_question(node: ServedNode, sock: socket.socket, _: list[int]) ->
     await asyncio.get_running_loop().sock_sendall(sock, framed(answer))
 
 
-def _take_report(parts: NodeParts, question: Question) -> None:
+def _take_report(parts: NodeParts, question: WorkerQuestion) -> None:
     """Count a worker's calls as the member's own, so that every worker has the same metrics."""
     parts.requests.commands += question.commands
     parts.monitor.ignored_errors += question.reports.get(IGNORED_ERRORS, 0)
@@ -53,7 +53,7 @@ def _take_report(parts: NodeParts, question: Question) -> None:
         feature.add_counts(question.reports.get(feature.counts_key, {}))
 
 
-async def _answer_question(parts: NodeParts, name: str, question: Question) -> object:
+async def _answer_question(parts: NodeParts, name: str, question: WorkerQuestion) -> object:
     if name in _ANSWERS:
         return await _ANSWERS[name](parts, question)
     for feature in _list_features(parts):
@@ -66,19 +66,19 @@ def _list_features(parts: NodeParts) -> Iterable[Feature]:
     return () if parts.features is None else parts.features.by_name.values()
 
 
-async def _collect_metrics(parts: NodeParts, _: Question) -> object:
+async def _collect_metrics(parts: NodeParts, _: WorkerQuestion) -> object:
     # The late import saves memory in a member whose metrics are never scraped.
     from rafthttp.node.web.metrics import plain_metrics
 
     return plain_metrics(parts)
 
 
-async def _ask_for_release(parts: NodeParts, question: Question) -> None:
+async def _ask_for_release(parts: NodeParts, question: WorkerQuestion) -> None:
     assert parts.agreement is not None, "a node with an FSM has no member process"
     await parts.agreement.hold.ask_for_release(question.seconds or 0.0)
 
 
-_ANSWERS: Final[dict[str, Callable[[NodeParts, Question], Awaitable[object]]]] = {
+_ANSWERS: Final[dict[str, Callable[[NodeParts, WorkerQuestion], Awaitable[object]]]] = {
     questions.OVERVIEW: lambda parts, _: parts.overview(),
     questions.STATUS_PAGE: lambda parts, _: parts.status_page(),
     questions.PROBE: lambda parts, question: parts.obstacle(must_be_ready=question.must_be_ready),

@@ -1,8 +1,8 @@
 """`Control`: a process's end of the connection to `rafthttp member` or `rafthttp worker`.
 
-    process:     a `Report` with its place, after its imports
+    process:     a `ProcessReport` with its place, after its imports
     supervisor:  BEGIN; or the end of the connection, if this process is not needed
-    process:     a `Report` every second, which also shows that its event loop runs
+    process:     a `ProcessReport` every second, which also shows that its event loop runs
     supervisor:  STOP; the end of the connection without it means that the supervisor was killed
 
 `node/supervision/member_child.py` is the other end.
@@ -16,7 +16,7 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from rafthttp.host.protocol.messages import BEGIN, REPORT_SECONDS, STOP, Report
+from rafthttp.host.protocol.messages import BEGIN, REPORT_SECONDS, STOP, ProcessReport
 from rafthttp.raft.support.frames import framed
 from rafthttp.raft.support.tasks import start_task
 
@@ -28,7 +28,7 @@ class Control:
         report: all that this process has reported so far.
     """
 
-    def __init__(self, sock: socket.socket, report: Report) -> None:
+    def __init__(self, sock: socket.socket, report: ProcessReport) -> None:
         sock.setblocking(False)
         self._sock = sock
         self.report = report

@@ -13,11 +13,11 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from rafthttp.host.protocol.link_format import Answer, Begin, Channel, ToMember, ToWorker
+from rafthttp.host.protocol.link_format import Begin, Channel, LinkAnswer, ToMember, ToWorker
 from rafthttp.host.protocol.messages import Hello, Welcome
 from rafthttp.member.forwarding.format import ANSWER_SIZE_BYTES_MAX, Failure
 from rafthttp.node.member_process.calls import answer_call
-from rafthttp.node.member_process.feed_cursor import Cursor
+from rafthttp.node.member_process.feed_cursor import FeedCursor
 from rafthttp.node.member_process.status import answers_stale_reads, status_of
 from rafthttp.node.served import ServedNode
 from rafthttp.raft.errors import (
@@ -32,7 +32,7 @@ from rafthttp.raft.errors import (
 )
 from rafthttp.raft.raft import applied_reader
 from rafthttp.raft.support.frames import framed
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.types import State
 from rafthttp.state.sessions.envelope import ENVELOPE_SIZE_BYTES
@@ -55,7 +55,7 @@ class Feeds:
         self._node = node
         self._fsm = node._typed.fsm
         self._feeds: set[_Feed] = set()
-        self._tasks = Supervisor("the member process")
+        self._tasks = BackgroundTasks("the member process")
         self._is_successor = False
         self._began_at: float | None = None
         self._cluster_changes = 0
@@ -176,11 +176,11 @@ class _Feed:
         self._loop = asyncio.get_running_loop()
         self.channel = Channel(ToMember, self._on_message)
         self.digest: bytes | None = None
-        self._cursor = Cursor(self.raft, self.channel, self.flush)
-        self._tasks = Supervisor(self.raft.id)
+        self._cursor = FeedCursor(self.raft, self.channel, self.flush)
+        self._tasks = BackgroundTasks(self.raft.id)
         self._request_tasks: set[asyncio.Task[None]] = set()
         self._unanswered_count = 0
-        self._answers: list[Answer] = []
+        self._answers: list[LinkAnswer] = []
         self._unsent_status: bytes | None = None
         """A newer status replaces this one, so a worker that does not read gets only the newest."""
         self._answers_stale_reads = False
@@ -282,23 +282,23 @@ class _Feed:
             self.channel.transport.abort()  # the worker attaches again
             raise
 
-    def _start_request(self, number: int, work: Callable[[], Awaitable[Answer]]) -> None:
+    def _start_request(self, number: int, work: Callable[[], Awaitable[LinkAnswer]]) -> None:
         self._unanswered_count += 1
         task = start_task(self._answer_request(number, work))
         self._request_tasks.add(task)
         task.add_done_callback(self._request_tasks.discard)
 
-    async def _answer_request(self, number: int, work: Callable[[], Awaitable[Answer]]) -> None:
+    async def _answer_request(self, number: int, work: Callable[[], Awaitable[LinkAnswer]]) -> None:
         try:
             answer = await work()
         except RaftHttpError as error:
-            answer = Answer(number, failure=Failure.of(error))
+            answer = LinkAnswer(number, failure=Failure.of(error))
         except Exception:  # noqa: BLE001 - the top of a task
             _log.exception("%s: internal error in the request of a worker", self.raft.id)
             internal_error = ForwardError(
                 "the member had an internal error; its log has the traceback"
             )
-            answer = Answer(number, failure=Failure.of(internal_error))
+            answer = LinkAnswer(number, failure=Failure.of(internal_error))
         self._answers.append(answer)
         self._unanswered_count -= 1
         if not self._unanswered_count:
@@ -307,7 +307,7 @@ class _Feed:
             self._is_flush_due = True
             self._loop.call_soon(self.flush)
 
-    async def _apply_command(self, number: int, timeout: float, envelope: bytes) -> Answer:
+    async def _apply_command(self, number: int, timeout: float, envelope: bytes) -> LinkAnswer:
         fsm = self._typed.fsm
         raft = self.raft
         if not fsm.rules.active or self.digest != fsm.digest:
@@ -319,8 +319,8 @@ class _Feed:
                 f" {ANSWER_SIZE_BYTES_MAX} can be sent to a worker"
             )
         if raft.state is State.LEADER:
-            return Answer(number, result, self._cursor.epoch, raft.applied_index)
-        return Answer(number, result)  # a follower learns of the commit later, as its copy does
+            return LinkAnswer(number, result, self._cursor.epoch, raft.applied_index)
+        return LinkAnswer(number, result)  # a follower learns of the commit later, as its copy does
 
     async def _admit_command(self, command: bytes, timeout: float) -> float:
         """Check a command that may be meant for another state, and return the time that is left.
@@ -345,12 +345,12 @@ class _Feed:
             raise TimedOutError("the command was not sent in time", outcome=Outcome.DEFINITE)
         return seconds_left
 
-    async def _read_index(self, number: int, timeout: float) -> Answer:
+    async def _read_index(self, number: int, timeout: float) -> LinkAnswer:
         index = await self.raft.read_index(timeout=timeout)
-        return Answer(number, index, self._cursor.epoch, index)
+        return LinkAnswer(number, index, self._cursor.epoch, index)
 
-    async def _answer_call(self, number: int, name: str, body: bytes) -> Answer:
-        return Answer(number, await answer_call(self._node, name, body))
+    async def _answer_call(self, number: int, name: str, body: bytes) -> LinkAnswer:
+        return LinkAnswer(number, await answer_call(self._node, name, body))
 
 
 _EMPTY_MESSAGE: Final = ToWorker()

@@ -1,4 +1,4 @@
-"""`Cursor`: how far one worker's copy is fed, and what it needs next.
+"""`FeedCursor`: how far one worker's copy is fed, and what it needs next.
 
 The member keeps an index for each worker, and no queue. It sends only while the connection has
 room, so a worker that is stopped costs no memory. That worker later gets entries from the disk, or
@@ -13,7 +13,14 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
-from rafthttp.host.protocol.link_format import Begin, Channel, Start, ToMember, ToWorker, mark_of
+from rafthttp.host.protocol.link_format import (
+    Begin,
+    Channel,
+    CopyStart,
+    ToMember,
+    ToWorker,
+    mark_of,
+)
 from rafthttp.raft.errors import RaftError, ShutdownError, StorageError
 from rafthttp.raft.raft import Raft, applied_reader
 from rafthttp.raft.runtime.worker import Worker
@@ -32,7 +39,7 @@ _DISK_RETRY_PAUSES: Final = (0.1, 30.0)
 """The seconds before a retry after a disk error double from the first value to the second."""
 
 
-class Cursor:
+class FeedCursor:
     """Feeds one copy. `fill` adds entries from memory to a message, and `run` does all slow work.
 
     Args:
@@ -129,7 +136,7 @@ class Cursor:
             with suppress(StorageError):
                 records = await reader.read(begin.index, 0)
                 if records and mark_of(decode_log(records[0])) == begin.mark:
-                    self._send_start(Start(epoch, begin.index, is_kept=True))
+                    self._send_start(CopyStart(epoch, begin.index, is_kept=True))
 
     async def _catch_up(self) -> None:
         reader = self._reader
@@ -172,9 +179,9 @@ class Cursor:
                     thread.post(source.close)
         finally:
             thread.finish()
-        self._send_start(Start(epoch, index))
+        self._send_start(CopyStart(epoch, index))
 
-    def _send_start(self, start: Start) -> None:
+    def _send_start(self, start: CopyStart) -> None:
         self._sent_epoch = start.epoch
         self._sent_index = start.index
         self._channel.send(ToWorker(start=start))

@@ -1,4 +1,4 @@
-"""`Guard`: starts the program `guard.py`, and sends it the processes to watch."""
+"""`GuardProcess`: starts the program `guard.py`, and sends it the processes to watch."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from rafthttp.host.place.forks import keep_from_children
 from rafthttp.node.member_process import guard
 
 
-class Guard:
+class GuardProcess:
     """Ends a process, or the group that it leads, when this process has ended in any way."""
 
     def __init__(self, pid: int, extra_seconds: float, *, is_group: bool = True) -> None:

@@ -21,9 +21,9 @@ from typing import Final
 from weakref import WeakSet
 
 from rafthttp.host.guesses.runners import has_django_test_environment
-from rafthttp.host.place.place import Place
+from rafthttp.host.place.place import MemberPlace
 from rafthttp.host.protocol import messages
-from rafthttp.host.role import Decision, Role, given_role
+from rafthttp.host.role import Decision, ProcessRole, given_role
 from rafthttp.member.data_dirs import temporary_parent
 from rafthttp.node.member_process.calls import serve_question
 from rafthttp.node.member_process.clients import LocalClients
@@ -72,7 +72,7 @@ class MemberThread:
         The start logs a warning, unless there is a `reason` or the process has the role `test`.
         """
         with self._get_mutex():
-            if reason is None and given_role() is Role.TEST:
+            if reason is None and given_role() is ProcessRole.TEST:
                 reason = "it was given the role test"
             is_asked = reason is not None
             if self._cleanup is None and self._node._runner.serving is None:
@@ -122,10 +122,10 @@ class MemberThread:
     def _start_member(self, reason: str, *, is_asked: bool) -> None:
         runner = self._node._runner
         host = self._node._host
-        place = Place(Path(tempfile.mkdtemp(prefix="rafthttp-test-", dir=temporary_parent())))
+        place = MemberPlace(Path(tempfile.mkdtemp(prefix="rafthttp-test-", dir=temporary_parent())))
         with ExitStack() as stack:
             stack.callback(_remove_directory, generation(), place)
-            stack.enter_context(host.running_as(Decision(Role.TEST, reason)))
+            stack.enter_context(host.running_as(Decision(ProcessRole.TEST, reason)))
             runner.use_memory(stack)
             host.private_place = place
             stack.callback(setattr, host, "private_place", None)
@@ -183,7 +183,7 @@ class MemberThread:
             stack.push_async_callback(part.close)
 
 
-def _remove_directory(own_generation: int, place: Place) -> None:
+def _remove_directory(own_generation: int, place: MemberPlace) -> None:
     if own_generation == generation():
         shutil.rmtree(place.directory, ignore_errors=True)
 

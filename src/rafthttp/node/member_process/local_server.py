@@ -10,11 +10,11 @@ from contextlib import suppress
 from typing import Final, TypeAlias
 
 from rafthttp.host.place.forks import keep_from_children
-from rafthttp.host.place.place import Place
+from rafthttp.host.place.place import MemberPlace
 from rafthttp.host.place.signposts import is_own_user
 from rafthttp.raft.storage.private_files import FILE_MODE
 from rafthttp.raft.support.frames import receive_descriptors
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 
 Serve: TypeAlias = Callable[[socket.socket, list[int]], Awaitable[None]]
 """Serves a non-blocking connection whose first byte was read. Only `PASSED` comes with a
@@ -34,11 +34,11 @@ class LocalServer:
         owner: the id of the node, for the log.
     """
 
-    def __init__(self, place: Place, services: Mapping[bytes, Serve], owner: str) -> None:
+    def __init__(self, place: MemberPlace, services: Mapping[bytes, Serve], owner: str) -> None:
         self._place = place
         self._path = place.socket
         self._services = services
-        self._tasks = Supervisor(owner)
+        self._tasks = BackgroundTasks(owner)
         self._open_socket()
 
     async def listen_again(self) -> None:

@@ -20,7 +20,7 @@ from typing import Any, Final, Self
 
 from rafthttp.host.log_lines import IS_REPORTED, Levels, handlers_now, record_of
 from rafthttp.raft.support.frames import framed, receive_frame
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 
 _ANSWER_SECONDS: Final = 0.25
 """A worker that takes longer is blocked, and the next one is asked."""
@@ -36,7 +36,7 @@ _DRAIN_POLL_SECONDS: Final = 0.005
 _LIBRARY_LOGGER: Final = logging.getLogger("rafthttp")
 
 
-class _Reader:
+class _LogReceiver:
     """A worker's connection. `is_awake` is clear from a question until its answer."""
 
     def __init__(self, sock: socket.socket) -> None:
@@ -66,8 +66,8 @@ class LogRelay:
         self._waiting_lines: deque[tuple[logging.LogRecord, bytes]] = deque()
         self._has_lines = asyncio.Event()
         self._has_answer = asyncio.Event()
-        self._readers: list[_Reader] = []
-        self._tasks = Supervisor("the member process")
+        self._readers: list[_LogReceiver] = []
+        self._tasks = BackgroundTasks("the member process")
         self._levels = Levels()
         self._first_levels = levels
 
@@ -85,7 +85,7 @@ class LogRelay:
 
     async def serve(self, sock: socket.socket, _: list[int]) -> None:
         """Serve one worker until it is gone. When cancelled, first pass on the last lines."""
-        reader = _Reader(sock)
+        reader = _LogReceiver(sock)
         self._readers.append(reader)
         listening = self._tasks.start("listens to a worker's log", self._receive_levels(reader))
         try:
@@ -100,7 +100,7 @@ class LogRelay:
             listening.cancel()
             await asyncio.wait([listening])
 
-    async def _receive_levels(self, reader: _Reader) -> None:
+    async def _receive_levels(self, reader: _LogReceiver) -> None:
         with suppress(OSError):
             while True:
                 levels = await receive_frame(reader.sock, Levels)
@@ -145,7 +145,7 @@ class LogRelay:
             except TimeoutError:
                 self._log_waiting_here()
 
-    async def _find_awake_reader(self) -> _Reader:
+    async def _find_awake_reader(self) -> _LogReceiver:
         """Return the oldest worker that answers, so that lines keep their order."""
         while True:
             self._has_answer.clear()
@@ -159,7 +159,7 @@ class LogRelay:
                         return reader
             await self._has_answer.wait()
 
-    async def _send_batch(self, reader: _Reader) -> None:
+    async def _send_batch(self, reader: _LogReceiver) -> None:
         batch = [self._waiting_lines.popleft()]
         _, first_line = batch[0]
         size_bytes = len(first_line)

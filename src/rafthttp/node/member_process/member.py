@@ -1,4 +1,4 @@
-"""`Member`: how a member process takes over, serves its host, and stops.
+"""`HostMember`: how a member process takes over, serves its host, and stops.
 
 `automatic.py` and `supervised.py` decide when it is replaced, and when it ends.
 """
@@ -21,9 +21,9 @@ from typing import Final
 import msgspec
 
 from rafthttp.features.jobs.task_settings import TaskSettings
-from rafthttp.host.launch import Order
+from rafthttp.host.launch import LaunchOrder
 from rafthttp.host.place.crashes import Crashes
-from rafthttp.host.place.place import Occupation, Place
+from rafthttp.host.place.place import MemberPlace, Occupation
 from rafthttp.host.place.processes import Process
 from rafthttp.host.place.signposts import make_socket_name
 from rafthttp.host.place.starting import RESTART_PAUSES, SERIES_SECONDS, LastMember, Starting
@@ -40,7 +40,7 @@ from rafthttp.node.member_process.calls import serve_question
 from rafthttp.node.member_process.clients import LocalClients
 from rafthttp.node.member_process.feed import Feeds
 from rafthttp.node.member_process.guard import END_SECONDS
-from rafthttp.node.member_process.guard_process import Guard
+from rafthttp.node.member_process.guard_process import GuardProcess
 from rafthttp.node.member_process.loaded_code import LoadedCode
 from rafthttp.node.member_process.local_server import LocalServer, Serve
 from rafthttp.node.member_process.passed import PassedSockets
@@ -51,7 +51,7 @@ from rafthttp.raft.errors import ConfigError, DirectoryInUseError, RaftError, de
 from rafthttp.raft.raft import is_only_voter
 from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.support.frames import framed, receive_frame
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.types import ServerID
 
@@ -78,7 +78,7 @@ _READ_SIZE_BYTES: Final = 64
 """Any size would do: a WSGI worker's connection is read only to notice its end."""
 
 
-class Member(ABC):
+class HostMember(ABC):
     """Runs a node for the processes of its host.
 
     Args:
@@ -90,7 +90,7 @@ class Member(ABC):
     _needs_guard = True
     """Whether code of an application may block this process, so that another must end it."""
 
-    def __init__(self, node: ServedNode, order: Order, began: float) -> None:
+    def __init__(self, node: ServedNode, order: LaunchOrder, began: float) -> None:
         self._node = node
         self._order = order
         self._first_hello = order.hello
@@ -98,11 +98,11 @@ class Member(ABC):
         self._place = node._host.place()
         self._code = LoadedCode(order.hello, began, node.job.modules())
         self._feeds = Feeds(node)
-        self._tasks = Supervisor("the member process")
+        self._tasks = BackgroundTasks("the member process")
         self._workers: dict[socket.socket, Hello] = {}
         self._masters = {order.hello.master} if order.hello.master else set[Process]()
         self._pinned_masters = set[Process]()
-        self._guard: Guard | None = None
+        self._guard: GuardProcess | None = None
         self._occupation = Occupation(-1)
         self._changed = asyncio.Event()
         self._is_terminated = False
@@ -135,7 +135,7 @@ class Member(ABC):
             return
         # `TestCluster` guards the group of a whole host.
         if self._needs_guard and os.getpgrp() == os.getpid():
-            self._guard = Guard(os.getpid(), self._extra_stop_seconds)
+            self._guard = GuardProcess(os.getpid(), self._extra_stop_seconds)
             self._guard.watch(self._list_server_pids())
         self._feeds.begin(is_successor=predecessor is not None)
         async with AsyncExitStack() as stack:
@@ -325,7 +325,7 @@ class Member(ABC):
         """Keep the data directory with which the web server began, even if the settings differ."""
         runner = self._node._runner
         pinned_dir = self._place.data_dir
-        configured_dir = Place.of(self._settings, self._order.origin).data_dir
+        configured_dir = MemberPlace.of(self._settings, self._order.origin).data_dir
         if pinned_dir != configured_dir:
             settings = replace(runner.arguments.settings, data_dir=pinned_dir)
             runner.arguments = replace(runner.arguments, settings=settings)

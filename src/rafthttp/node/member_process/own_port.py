@@ -17,7 +17,7 @@ from rafthttp.http.servers.listener import ServedConnections, listen
 from rafthttp.http.validation import split_address
 from rafthttp.node.served import ServedNode
 from rafthttp.raft.errors import ConfigError
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.transport.socket_stream import TransportStream, socket_port
 
 _log: Final = logging.getLogger("rafthttp.workers")
@@ -41,7 +41,7 @@ class OwnPort:
         self._address = supervision.listen
         self._root_path: str = supervision.node_options.get("root_path", "")
         self._probe_paths = (*probe_paths(node.path), *probe_paths(""))
-        self._tasks = Supervisor("the member's port")
+        self._tasks = BackgroundTasks("the member's port")
         open_pages = pkgutil.resolve_name(supervision.pages)  # the supervisor sends this name
         self._serve_page: Handle = open_pages(
             node, supervision.token_file, supervision.allow, self._tasks

@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import Final
 
 from rafthttp.host.place.forks import keep_from_children
-from rafthttp.host.place.place import Place
+from rafthttp.host.place.place import MemberPlace
 from rafthttp.host.place.signposts import Signpost, is_own_user, sign_run_id
 from rafthttp.host.protocol.messages import Supervision
 from rafthttp.http.security.roles import Role, role_key
@@ -25,7 +25,7 @@ _RETRY_SECONDS: Final = 1.0
 
 
 def make_signpost(
-    node: ServedNode, place: Place, run_id: bytes, supervision: Supervision | None
+    node: ServedNode, place: MemberPlace, run_id: bytes, supervision: Supervision | None
 ) -> Signpost:
     """Return the signpost of a member, signed with the client keys that it accepts now."""
     identity = None if node.handler is None else node.handler.identity

@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from rafthttp.http.outgoing.spares import Target
+from rafthttp.http.outgoing.spares import StreamTarget
 from rafthttp.http.streams.call_frames import QUERY
 from rafthttp.member.parts import NodeParts
 from rafthttp.node.runner import Runner
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import Leader
 
 RAFT_STREAMS: Final = 5
@@ -21,7 +21,7 @@ CALL_STREAMS: Final = 2
 _PAUSE_SECONDS: Final = 0.25
 
 
-async def keep_spare_streams(runner: Runner, tasks: Supervisor) -> None:
+async def keep_spare_streams(runner: Runner, tasks: BackgroundTasks) -> None:
     """Keep spare streams to each other member, until cancelled.
 
     They stay open afterwards, because a member that stops needs them to hand over its leadership.
@@ -32,12 +32,12 @@ async def keep_spare_streams(runner: Runner, tasks: Supervisor) -> None:
         await asyncio.sleep(_PAUSE_SECONDS)
 
 
-def _count_wanted_streams(parts: NodeParts) -> dict[Target, int]:
-    counts: dict[Target, int] = {}
+def _count_wanted_streams(parts: NodeParts) -> dict[StreamTarget, int]:
+    counts: dict[StreamTarget, int] = {}
     if parts.is_member:
         for server in parts.raft.get_configuration().configuration.servers:
             if server.id != parts.raft.id:
                 address = parts.leader_client.locate(Leader(server.id, server.address)).address
-                counts[Target(address, "", server.id)] = RAFT_STREAMS
-                counts[Target(address, QUERY, server.id)] = CALL_STREAMS
+                counts[StreamTarget(address, "", server.id)] = RAFT_STREAMS
+                counts[StreamTarget(address, QUERY, server.id)] = CALL_STREAMS
     return counts

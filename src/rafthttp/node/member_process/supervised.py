@@ -18,16 +18,16 @@ from typing import Final
 from msgspec.structs import replace
 
 from rafthttp.host.greeting import SILENT_SECONDS, kill_silent
-from rafthttp.host.launch import Order
+from rafthttp.host.launch import LaunchOrder
 from rafthttp.host.place.origin import MAIN_NAMES
-from rafthttp.host.place.place import Mark
+from rafthttp.host.place.place import DirectoryMark
 from rafthttp.host.place.starting import Starting, is_locked
 from rafthttp.host.protocol import messages
-from rafthttp.host.protocol.messages import REPORT_SECONDS, Hello, Report, Welcome
+from rafthttp.host.protocol.messages import REPORT_SECONDS, Hello, ProcessReport, Welcome
 from rafthttp.node.member_process.control import Control
 from rafthttp.node.member_process.first_use import FirstUse
 from rafthttp.node.member_process.local_server import Serve
-from rafthttp.node.member_process.member import TICK_SECONDS, Member
+from rafthttp.node.member_process.member import TICK_SECONDS, HostMember
 from rafthttp.node.member_process.own_port import OwnPort
 from rafthttp.node.served import ServedNode, describe_identity_mismatch
 from rafthttp.raft.errors import ConfigError
@@ -50,13 +50,13 @@ _KILLED_JOB_SECONDS: Final = 0.2
 reports that everything has stopped."""
 
 
-class SupervisedMember(Member):
+class SupervisedMember(HostMember):
     """Reports to its supervisor, and runs the jobs unless ASGI workers do.
 
     `order` must have a `supervision`, and `control` is the connection to the supervisor.
     """
 
-    def __init__(self, node: ServedNode, order: Order, control: socket.socket) -> None:
+    def __init__(self, node: ServedNode, order: LaunchOrder, control: socket.socket) -> None:
         assert order.supervision is not None, "only such an order is given to it"
         self._supervision = order.supervision
         hello = replace(
@@ -71,7 +71,7 @@ class SupervisedMember(Member):
         order = replace(order, origin=node._host.origin, hello=hello)
         super().__init__(node, order, self._supervision.began)
         self._first_use = FirstUse(node, hello, self._supervision)
-        report = Report(has_new_workers=False, extra_stop_seconds=self._extra_stop_seconds)
+        report = ProcessReport(has_new_workers=False, extra_stop_seconds=self._extra_stop_seconds)
         self._control = Control(control, report)
         self._port = None if self._supervision.listen is None else OwnPort(node, self._supervision)
         self._notices: list[Hello] = []
@@ -159,7 +159,7 @@ class SupervisedMember(Member):
     async def _open_services(self, stack: AsyncExitStack) -> dict[bytes, Serve]:
         runner = self._node._runner
         runner.caller_starts_jobs = True  # leaves the jobs to `_start_or_stop_jobs`
-        self._jobs_in_workers = (self._place.mark() or Mark()).jobs_in_workers
+        self._jobs_in_workers = (self._place.mark() or DirectoryMark()).jobs_in_workers
         if runner.has_wsgi != runner.has_mount or not runner.mount_has_copy:
             # A Django project may have a wsgi.py and an asgi.py. Only the first was imported then.
             self._jobs_in_workers = self._jobs_in_workers or not runner.has_wsgi

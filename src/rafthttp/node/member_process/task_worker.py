@@ -18,10 +18,10 @@ from contextlib import AsyncExitStack
 from typing import Final, NoReturn
 
 from rafthttp.features.jobs.task_settings import TaskSettings
-from rafthttp.host.launch import Order
-from rafthttp.host.protocol.messages import Report
+from rafthttp.host.launch import LaunchOrder
+from rafthttp.host.protocol.messages import ProcessReport
 from rafthttp.node.member_process.control import Control
-from rafthttp.node.member_process.guard_process import Guard
+from rafthttp.node.member_process.guard_process import GuardProcess
 from rafthttp.node.member_process.loaded_code import LoadedCode
 from rafthttp.node.member_process.task_lifespan import running_lifespan
 from rafthttp.node.served import ServedNode
@@ -50,7 +50,7 @@ class TaskWorker:
         control: the connection to the supervisor.
     """
 
-    def __init__(self, node: ServedNode, order: Order, control: socket.socket) -> None:
+    def __init__(self, node: ServedNode, order: LaunchOrder, control: socket.socket) -> None:
         assert order.supervision is not None, "only such an order is given to it"
         self._node = node
         self._supervision = order.supervision
@@ -59,10 +59,10 @@ class TaskWorker:
         if seconds is None:
             seconds = TaskSettings.from_environment().stop_seconds
         self._settings = TaskSettings(stop_seconds=seconds, ttl=self._supervision.task_ttl)
-        report = Report(extra_stop_seconds=self._settings.extra_stop_seconds)
+        report = ProcessReport(extra_stop_seconds=self._settings.extra_stop_seconds)
         self._control = Control(control, report)
         self._code = LoadedCode(order.hello, self._supervision.began, ())
-        self._guard: Guard | None = None
+        self._guard: GuardProcess | None = None
         self._is_terminated = asyncio.Event()
         self._unserved_tasks: list[str] = []
         self._searched_at = -math.inf
@@ -77,7 +77,7 @@ class TaskWorker:
         self._control.send_report(directory=os.fsencode(self._node._host.place().directory))
         if not await self._control.may_begin():
             return
-        self._guard = Guard(os.getpid(), self._settings.extra_stop_seconds)
+        self._guard = GuardProcess(os.getpid(), self._settings.extra_stop_seconds)
         self._guard.watch([self._supervisor_pid])
         async with AsyncExitStack() as stack:
             working = start_task(self._run_node(stack))

@@ -16,12 +16,12 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from rafthttp.host.launch import Order, member_command
+from rafthttp.host.launch import LaunchOrder, member_command
 from rafthttp.host.place.origin import Origin
-from rafthttp.host.place.place import Place
+from rafthttp.host.place.place import MemberPlace
 from rafthttp.host.place.processes import Process
 from rafthttp.host.protocol import messages
-from rafthttp.host.protocol.messages import REPORT_SECONDS, Hello, Report, Supervision
+from rafthttp.host.protocol.messages import REPORT_SECONDS, Hello, ProcessReport, Supervision
 from rafthttp.node.supervision.children import SIGNAL_EXIT_BASE, Children
 from rafthttp.node.supervision.release import CodeRelease
 from rafthttp.raft.errors import ConfigError
@@ -62,7 +62,7 @@ class MemberChild:
         if supervision.is_standalone:
             release = CodeRelease.of_library(release.time)
         self.release = release
-        self.report = Report()
+        self.report = ProcessReport()
         self.has_stopped_itself = False
         self.end: str | None = None
         self._watchdog_seconds = watchdog
@@ -93,13 +93,15 @@ class MemberChild:
         self._report_reader = start_task(self._read_reports())
 
     @property
-    def place(self) -> Place | None:
+    def place(self) -> MemberPlace | None:
         """The directories of the child's node, or None until the child has imported the node."""
         directory = self.report.directory
         data_dir = self.report.data_dir
         if directory is None:
             return None
-        return Place(_decode_path(directory), None if data_dir is None else _decode_path(data_dir))
+        return MemberPlace(
+            _decode_path(directory), None if data_dir is None else _decode_path(data_dir)
+        )
 
     def begin(self) -> None:
         """Tell the child, which waits after its imports, to begin serving."""
@@ -116,7 +118,7 @@ class MemberChild:
 
     async def _read_reports(self) -> None:
         """Read the child's reports until it ends, and then set `end`. Kill it if it is silent."""
-        reading = start_task(receive_frame(self._control, Report))
+        reading = start_task(receive_frame(self._control, ProcessReport))
         silent_seconds = 0.0
         is_killed = False
         try:
@@ -130,7 +132,7 @@ class MemberChild:
                     silent_seconds = 0.0
                     if self.report.stopped_by is not None:
                         self.has_stopped_itself = True
-                    reading = start_task(receive_frame(self._control, Report))
+                    reading = start_task(receive_frame(self._control, ProcessReport))
                     self._on_change()
                 elif self.child.ended.done():  # a child of the member may have the connection
                     done, _ = await asyncio.wait([reading], timeout=_LAST_REPORT_SECONDS)
@@ -170,7 +172,7 @@ class MemberChild:
         return f"{name} has ended with the exit code {code}"
 
 
-def _make_order(supervision: Supervision, release: CodeRelease, control: int) -> Order:
+def _make_order(supervision: Supervision, release: CodeRelease, control: int) -> LaunchOrder:
     """Return the start-up instructions that the child reads from its standard input.
 
     `control` is the child's descriptor of the socket to the supervisor. `Origin` and `Hello`
@@ -178,7 +180,7 @@ def _make_order(supervision: Supervision, release: CodeRelease, control: int) ->
     """
     now = time.time()
     module = supervision.target.partition(":")[0]
-    return Order(
+    return LaunchOrder(
         Origin(module, "", 0, None, now),
         Hello(os.getpid(), now, b"", Process.of(os.getpid()), False, modules=release.modules),
         argv=tuple(sys.argv),

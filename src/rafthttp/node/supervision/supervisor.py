@@ -18,7 +18,7 @@ from rafthttp.host.place.processes import SUPERVISOR
 from rafthttp.host.protocol.messages import STANDALONE_TARGET, Supervision
 from rafthttp.node.log_format import set_up_supervised_log
 from rafthttp.node.member_process.guard import END_SECONDS
-from rafthttp.node.member_process.guard_process import Guard
+from rafthttp.node.member_process.guard_process import GuardProcess
 from rafthttp.node.supervision.children import SIGNAL_EXIT_BASE, Child, Children
 from rafthttp.node.supervision.hang_up import HANDLER_SECONDS, HangUpWatcher
 from rafthttp.node.supervision.keeper import MemberKeeper
@@ -26,7 +26,7 @@ from rafthttp.node.supervision.release import CodeRelease, enter_directory
 from rafthttp.node.supervision.reloads import serve_reloads
 from rafthttp.node.supervision.systemd import Systemd, pass_sockets_on
 from rafthttp.raft.errors import one_line
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.support.tasks import start_task
 
 _log: Final = logging.getLogger("rafthttp.workers")
@@ -124,7 +124,7 @@ class _MemberSupervisor:
         self._keeper = MemberKeeper(
             self._children, supervision, CodeRelease.in_directory(directory), watchdog
         )
-        self._tasks = Supervisor("rafthttp member")
+        self._tasks = BackgroundTasks("rafthttp member")
         self._command: Child | None = None
         """The command is usually a web server. It starts once the member serves."""
         self._hang_up_watcher: HangUpWatcher | None = None
@@ -138,7 +138,7 @@ class _MemberSupervisor:
         """The newest reload loads this release. Only its outcome becomes systemd's status."""
         self._passing_hang_up: asyncio.Task[None] | None = None
         """This task sends HUP to the command. Reloads that overlap share it."""
-        self._guard: Guard | None = None
+        self._guard: GuardProcess | None = None
         """This small process ends the command if the supervisor dies."""
         self._shares_terminal = False
         """If this is true, the command gets the terminal's signals without forwarding."""
@@ -219,7 +219,7 @@ class _MemberSupervisor:
             self._command.pid, self._directory, lambda: self._keeper.has_worker
         )
         self._tasks.start("watches the link", self._hang_up_watcher.watch_link())
-        self._guard = Guard(
+        self._guard = GuardProcess(
             self._command.pid, self._keeper.extra_stop_seconds, is_group=not has_terminal
         )
         self._shares_terminal = has_terminal

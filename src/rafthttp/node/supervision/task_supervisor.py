@@ -21,7 +21,7 @@ from rafthttp.node.supervision.release import CodeRelease, enter_directory
 from rafthttp.node.supervision.reloads import serve_reloads
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.backoff import backoff
-from rafthttp.raft.support.supervisor import Supervisor
+from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.support.tasks import start_task
 
 _log: Final = logging.getLogger("rafthttp.workers")
@@ -59,7 +59,7 @@ class _TaskSupervisor:
         self._directory = directory
         self._watchdog_seconds = watchdog
         self._children = Children()
-        self._tasks = Supervisor("rafthttp worker")
+        self._tasks = BackgroundTasks("rafthttp worker")
         self._workers: list[MemberChild] = []
         """Beside the current task worker, others may be starting or finishing their tasks."""
         self._reload_outcomes: list[asyncio.Future[str | None]] = []
@@ -67,7 +67,7 @@ class _TaskSupervisor:
         self._member_pid = 0
         """It is 0 until a task worker has attached to a member."""
         self._member_changes = 0
-        """A different `Report.member_changes` shows that the current worker has a new member."""
+        """A different `ProcessReport.member_changes` shows that the worker has a new member."""
         self._member_directory: int | None = None
         """The inode of the member's working directory shows whether a link has moved."""
         self._changed = asyncio.Event()

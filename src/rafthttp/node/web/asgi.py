@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, MutableMapping
 from typing import Any
 
 from rafthttp.host.passing import Passer
-from rafthttp.host.role import Role
+from rafthttp.host.role import ProcessRole
 from rafthttp.http.details import MAY_SEE_DETAILS
 from rafthttp.http.incoming.asgi import Receive, Scope, Send, serve, serve_lifespan
 from rafthttp.http.messages import NOTHING_DONE, Request, Response, text_response
@@ -80,7 +80,7 @@ class Endpoint:
 
     def check_server(self, receive: Receive | None) -> None:
         """In a worker that has just started, check that other members can connect."""
-        if self._host.role in (Role.WORKER, Role.WORKER_WITHOUT_COPY):
+        if self._host.role in (ProcessRole.WORKER, ProcessRole.WORKER_WITHOUT_COPY):
             self._passer.check_server(receive)
 
     async def _pass_on(self, scope: Scope, receive: Receive, send: Send) -> None:

@@ -14,7 +14,7 @@ from rafthttp.http.details import ERROR_ID_HEADER
 from rafthttp.http.incoming.asgi import Application, Receive, Scope, Send
 from rafthttp.http.messages import encoded_headers
 from rafthttp.node.web.failed_requests import (
-    Answer,
+    ErrorAnswer,
     Visit,
     current_visit,
     wants_page,
@@ -97,7 +97,7 @@ class ErrorAnswers:
             await self.app(scope, receive, send)
             return
         visit = Visit()
-        reply = _Reply(visit, scope, send)
+        reply = _WatchedResponse(visit, scope, send)
         scope[_VISIT_KEY] = True
         try:
             with visit:
@@ -120,7 +120,7 @@ class ErrorAnswers:
             scope.pop(_VISIT_KEY, None)
 
 
-class _Reply:
+class _WatchedResponse:
     """The response to one request.
 
     A closure would be five more objects that the garbage collector scans while the request waits.
@@ -158,7 +158,7 @@ def _wants_page(scope: Scope) -> bool:
 
 
 async def _send_answer(
-    answer: Answer, headers: Any, send: Send, *, is_page: bool, keeps_body: bool
+    answer: ErrorAnswer, headers: Any, send: Send, *, is_page: bool, keeps_body: bool
 ) -> None:
     """Send the head of the answer, and its body unless the application's follows."""
     decoded = [(name.decode("latin-1"), value.decode("latin-1")) for name, value in headers]

@@ -23,7 +23,7 @@ _TEXTS: Final = {
 }
 
 
-class Answer(NamedTuple):
+class ErrorAnswer(NamedTuple):
     """What a client learns of an error."""
 
     status: int
@@ -74,7 +74,7 @@ class Visit(Effects):
     def __init__(self) -> None:
         super().__init__()
         self.errors: list[BaseException | None] = []
-        self._answered: tuple[RaftError, Answer] | None = None
+        self._answered: tuple[RaftError, ErrorAnswer] | None = None
 
     def __enter__(self) -> None:
         self._token = current_effects.set(self)
@@ -87,7 +87,7 @@ class Visit(Effects):
         if (outer := current_effects.get()) is not None and self.are_possible:
             outer.note()
 
-    def answer(self, error: RaftError) -> Answer:
+    def answer(self, error: RaftError) -> ErrorAnswer:
         """Return the answer as of now, and log the error."""
         is_definite = error.outcome is Outcome.DEFINITE and not self.are_possible
         if isinstance(error, RequestReusedError):
@@ -97,11 +97,11 @@ class Visit(Effects):
         else:
             status = 504
         outcome = Outcome.DEFINITE if is_definite else Outcome.UNKNOWN
-        answer = Answer(status, outcome, logged_id(describe_error(error), status))
+        answer = ErrorAnswer(status, outcome, logged_id(describe_error(error), status))
         self._answered = error, answer
         return answer
 
-    def correction(self, status: int) -> Answer | None:
+    def correction(self, status: int) -> ErrorAnswer | None:
         """Return the answer that replaces a response which begins with this status, if any.
 
         Middleware, such as that of sessions, may have sent a command after the error was answered.

@@ -18,7 +18,7 @@ from typing import Final
 
 from rafthttp.host.guesses.callers import find_caller
 from rafthttp.host.guesses.runners import is_test_process
-from rafthttp.host.role import Caller, Role, given_role, use_role
+from rafthttp.host.role import ProcessRole, ProgramKind, given_role, use_role
 from rafthttp.node.runner import Runner
 from rafthttp.node.web.access_log import without_routine_requests
 from rafthttp.raft.errors import RaftHttpError
@@ -84,8 +84,12 @@ class FirstRequest:
         runner = self._runner
         if is_test_process():
             await self.start()
-        elif runner.mount_has_copy and given_role() is not Role.CLIENT and runner.may_be_guest():
-            with use_role(Role.GUEST):
+        elif (
+            runner.mount_has_copy
+            and given_role() is not ProcessRole.CLIENT
+            and runner.may_be_guest()
+        ):
+            with use_role(ProcessRole.GUEST):
                 await self.start()
 
     def give_up(self) -> None:
@@ -110,7 +114,7 @@ class FirstRequest:
         if task is not None and not task.done() and task.get_loop() is asyncio.get_running_loop():
             await asyncio.wait({task})
 
-    async def _start(self, caller: Caller | None) -> None:
+    async def _start(self, caller: ProgramKind | None) -> None:
         runner = self._runner
         if not self._is_in_charge:
             return

@@ -21,7 +21,7 @@ from prometheus_client.registry import Collector
 
 from rafthttp.features.feature import Family
 from rafthttp.host.host import Host
-from rafthttp.host.protocol.questions import METRICS, Question, ask_blocking
+from rafthttp.host.protocol.questions import METRICS, WorkerQuestion, ask_blocking
 from rafthttp.member.parts import NodeParts
 from rafthttp.node.runner import Runner
 from rafthttp.raft.core.reasons import RoleCause
@@ -76,7 +76,7 @@ class NodeCollector(Collector):
         worker = self._runner.worker
         if worker is None and not self._host.wait_attached(_MEMBER_SECONDS):
             return []
-        question = Question() if worker is None else worker.take_counts()
+        question = WorkerQuestion() if worker is None else worker.take_counts()
         try:
             families = ask_blocking(self._host.place(), METRICS, question, _MEMBER_SECONDS).result()
         except (OSError, RaftError):

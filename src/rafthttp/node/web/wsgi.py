@@ -23,7 +23,7 @@ from rafthttp.host.passing import (
     refuse,
     status_line,
 )
-from rafthttp.host.role import Caller, Occasion, Role
+from rafthttp.host.role import Occasion, ProcessRole, ProgramKind
 from rafthttp.http.messages import Response, text_response
 from rafthttp.http.probes import is_probe, probe_paths
 from rafthttp.node.web.access_log import without_this_request
@@ -91,8 +91,10 @@ class WsgiFront:
     def __call__(self, environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
         """Serve one request."""
         is_test = is_test_client(environ)
-        if self._host.role is Role.CLIENT:
-            self._host.serve(Occasion.REQUEST, Caller.TEST if is_test else Caller.WEB_SERVER)
+        if self._host.role is ProcessRole.CLIENT:
+            self._host.serve(
+                Occasion.REQUEST, ProgramKind.TEST if is_test else ProgramKind.WEB_SERVER
+            )
         if not (is_test or self._is_server_checked):
             self._check_server(environ)
         path = environ.get("PATH_INFO", "")

@@ -31,7 +31,7 @@ from collections import deque
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from rafthttp.raft.core.lease_holders import HOLD_NS, LEASE_NS, Refusal
+from rafthttp.raft.core.lease_holders import HOLD_NS, LEASE_NS, LeaseRefusal
 from rafthttp.raft.core.role import RoleChanges
 from rafthttp.raft.types import Index, ServerID, Term
 
@@ -44,7 +44,7 @@ class LeaseRequest(NamedTuple):
     horizon_ns: int
 
 
-class Lease(NamedTuple):
+class HostLease(NamedTuple):
     """Until when the table may be read, by the clock of `LeaseRequest`, and with which horizon."""
 
     ends_ns: int
@@ -139,7 +139,7 @@ class HostLeases:
             return False  # the entries in a snapshot never arrive, and may change any key
         return min(index, server.log.last_index) <= applied
 
-    def accept(self, request: LeaseRequest, index: Index, applied: Index) -> Lease | None:
+    def accept(self, request: LeaseRequest, index: Index, applied: Index) -> HostLease | None:
         """Return the lease that a leader has granted at a read index, if it may begin (rule 2).
 
         The caller raises its horizon to the clock of the applied state.
@@ -150,7 +150,7 @@ class HostLeases:
         if not self._has_applied(self._floor, applied):
             return None
         coming_ns = self._unapplied.after(applied, server.log.last_index)
-        return Lease(request.sent_ns + LEASE_NS, max(request.horizon_ns, coming_ns))
+        return HostLease(request.sent_ns + LEASE_NS, max(request.horizon_ns, coming_ns))
 
     # -- the leader
 
@@ -163,16 +163,16 @@ class HostLeases:
             for member in self._server.members.all_ids():
                 holders.add(member, 0, now_ns)
 
-    def grant(self, member: ServerID, horizon_ns: int, now_ns: int) -> Refusal | None:
+    def grant(self, member: ServerID, horizon_ns: int, now_ns: int) -> LeaseRefusal | None:
         """Wait for a member from now on (rule 3), or refuse. The caller then confirms a read."""
         server, leadership = self._server, self._role.leadership
         if leadership is None or not leadership.has_committed or leadership.restoring:
-            return Refusal.NOT_READY
+            return LeaseRefusal.NOT_READY
         members = server.members
         if members.latest.get(member) is None or members.committed.get(member) is None:
-            return Refusal.NOT_READY
+            return LeaseRefusal.NOT_READY
         if horizon_ns < self._unheld.after(server.commit_index, server.log.last_index):
-            return Refusal.CLOCK
+            return LeaseRefusal.CLOCK
         holders = leadership.use_holders()
         refusal = None if member == server.local_id else holders.refusal(member, now_ns)
         if refusal is None:

@@ -20,7 +20,7 @@ HOLD_NS: Final = 110_000_000
 """The same by any other clock, which may be a tenth faster."""
 
 
-class Refusal(Enum):
+class LeaseRefusal(Enum):
     """Why a member gets no lease now."""
 
     NOT_READY = "the leader is new, restores a backup or changes the members"
@@ -121,8 +121,8 @@ class Holders:
         is_awaited = bool(self.held) and peer in self.until_ns and self.held[-1] > self._match(peer)
         self.delays.on_acknowledged(peer, index, self._server.now_ns, is_awaited)
 
-    def refusal(self, peer: ServerID, now_ns: int) -> Refusal | None:
+    def refusal(self, peer: ServerID, now_ns: int) -> LeaseRefusal | None:
         """Return why a lease for this peer would slow the others. One not yet timed is `SLOW`."""
         if self.delays.is_barred(peer, now_ns):
-            return Refusal.STALLED
-        return Refusal.SLOW if self.delays.is_slow(peer, now_ns) else None
+            return LeaseRefusal.STALLED
+        return LeaseRefusal.SLOW if self.delays.is_slow(peer, now_ns) else None

@@ -23,7 +23,7 @@ from rafthttp.raft.runtime.log import stored_state
 from rafthttp.raft.runtime.on_disk.fsm import position_fsm_of, with_position
 from rafthttp.raft.runtime.on_disk.position import STORAGE
 from rafthttp.raft.runtime.snapshots import copying as snapshot_bytes
-from rafthttp.raft.runtime.snapshots.copying import Target, TransferProgress
+from rafthttp.raft.runtime.snapshots.copying import SnapshotTarget, TransferProgress
 from rafthttp.raft.status import LatestConfiguration
 from rafthttp.raft.storage.protocols import LogStore, SnapshotMeta, SnapshotStore
 from rafthttp.raft.support.tasks import start_task
@@ -162,7 +162,7 @@ def _recover(
     cluster_id = begin_recovery(log_store, configuration, LogPosition(term, index))
     # The configuration gets the index of the snapshot, where hashicorp/raft uses 1. If the next
     # write is lost, an older configuration that is still stored then has a lower index.
-    target = Target(snapshot_store, index, term, configuration, index)
+    target = SnapshotTarget(snapshot_store, index, term, configuration, index)
     meta = snapshot_bytes.persist(target, fsm.snapshot(), TransferProgress(index))
     stored_state.reset_log(log_store, meta)
     # This log now defines what is committed, so the server may vote. After a crash before this

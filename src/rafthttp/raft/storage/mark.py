@@ -34,7 +34,7 @@ _CRC: Final = struct.Struct("<I")
 _SIZE_BYTES: Final = _MARK.size + _CRC.size
 
 
-class Mark(NamedTuple):
+class CommitMark(NamedTuple):
     """Identifies a commit. A later commit has a greater mark."""
 
     generation: int
@@ -52,15 +52,15 @@ class MarkFile:
         """
         self._descriptor = open_file(data_dir / MARK_FILE, os.O_RDWR | os.O_CREAT)
 
-    def read(self) -> Mark | None:
+    def read(self) -> CommitMark | None:
         """Return the mark, or None if it is missing or damaged."""
         data = read_start(self._descriptor, _SIZE_BYTES)
         mark = data[: _MARK.size]
         if data[_MARK.size :] != _CRC.pack(crc32(mark)):
             return None
-        return Mark(*_MARK.unpack(mark))
+        return CommitMark(*_MARK.unpack(mark))
 
-    def write(self, mark: Mark) -> None:
+    def write(self, mark: CommitMark) -> None:
         """Replace the mark, without a flush.
 
         Raises:
@@ -74,7 +74,7 @@ class MarkFile:
         os.close(self._descriptor)
 
 
-def lost_writes(path: Path, seen: Mark, here: Mark) -> CorruptLogError:
+def lost_writes(path: Path, seen: CommitMark, here: CommitMark) -> CorruptLogError:
     """Return the error for a database that has lost commits, and keep its write-ahead log.
 
     Closing the database would delete that file, and with it the last chance to repair it by hand.

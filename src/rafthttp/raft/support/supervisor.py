@@ -1,4 +1,4 @@
-"""`Supervisor`: owns background tasks, so that none of them ends unseen.
+"""`BackgroundTasks`: owns background tasks, so that none of them ends unseen.
 
 A task that ends unexpectedly is logged with its traceback. What follows depends on how it began:
 
@@ -56,7 +56,7 @@ class _Kept:
     """Each type of error is logged once a minute."""
 
 
-class Supervisor:
+class BackgroundTasks:
     """The background tasks of one node or client.
 
     Args:

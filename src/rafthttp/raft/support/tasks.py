@@ -25,7 +25,7 @@ def start_task(work: Coroutine[Any, Any, _T], *, name: str | None = None) -> asy
         factory = None
     if factory is None:
         return loop.create_task(work, name=name)
-    held = _Held(work)
+    held = _DeferredCoroutine(work)
     task = loop.create_task(held, name=name)
     held.may_begin = True
     return task
@@ -74,7 +74,7 @@ class CoroutineWrapper(Coroutine[Any, Any, _T]):
         self._inner.close()
 
 
-class _Held(CoroutineWrapper[_T]):
+class _DeferredCoroutine(CoroutineWrapper[_T]):
     """Yields to the loop until `may_begin`."""
 
     may_begin = False

@@ -28,7 +28,7 @@ class Timeouts:
     """
 
     def __init__(self) -> None:
-        self._sweep: _Sweep | None = None
+        self._sweep: _TimerSweep | None = None
 
     def add(self, future: asyncio.Future[Any], deadline: float, expire: Expire) -> None:
         """Call `expire(future)` at the deadline, unless the future is done by then."""
@@ -43,14 +43,14 @@ class Timeouts:
         loop = asyncio.get_running_loop()
         return self._next_sweep(loop).add_block(loop.time() + seconds)
 
-    def _next_sweep(self, loop: asyncio.AbstractEventLoop) -> _Sweep:
+    def _next_sweep(self, loop: asyncio.AbstractEventLoop) -> _TimerSweep:
         sweep = self._sweep
         if sweep is None or sweep.is_done or sweep.loop is not loop:
-            sweep = self._sweep = _Sweep(loop)
+            sweep = self._sweep = _TimerSweep(loop)
         return sweep
 
 
-class _Sweep:
+class _TimerSweep:
     """Starts the timers of the futures and blocks that have not ended after `SWEEP_SECONDS`."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
@@ -102,7 +102,7 @@ class TimedBlock:
 
     __slots__ = ("_cancelling", "_has_expired", "_sweep", "_task", "_timer")
 
-    def __init__(self, sweep: _Sweep) -> None:
+    def __init__(self, sweep: _TimerSweep) -> None:
         task = asyncio.current_task(sweep.loop)
         assert task is not None, "only a task can time out"
         self._task: asyncio.Task[Any] = task

@@ -19,8 +19,8 @@ from rafthttp.raft.wire.limits import WireLimits
 from rafthttp.raft.wire.records import (
     APPEND_ENTRIES,
     INSTALL_SNAPSHOT,
-    Answer,
     InstallSnapshotRequest,
+    RpcAnswer,
     RPCHeader,
 )
 from rafthttp.raft.wire.rpc import AppendEncoder, encode_request
@@ -69,7 +69,7 @@ class ClientStream:
         stream: Stream,
         address: ServerAddress,
         limits: WireLimits,
-        on_answer: Callable[[Answer], None],
+        on_answer: Callable[[RpcAnswer], None],
         on_lost: Callable[[TransportError], None],
     ) -> None:
         self.address = address
@@ -184,7 +184,7 @@ class RPCStream:
         self.idle_since = 0.0
         """Since when the stream has been unused, in the event loop's time."""
         self._on_closed = on_closed
-        self._waiting: asyncio.Future[Answer] | None = None
+        self._waiting: asyncio.Future[RpcAnswer] | None = None
         self._lost: TransportError | None = None
         self._stream = ClientStream(stream, address, limits, self._answered, self._ended)
 
@@ -197,7 +197,7 @@ class RPCStream:
         """Whether the stream has ended."""
         return self._lost is not None
 
-    def begin(self, rpc: int, frame: bytes) -> asyncio.Future[Answer]:
+    def begin(self, rpc: int, frame: bytes) -> asyncio.Future[RpcAnswer]:
         """Send a request. Returns a future of the answer, which fails if the stream ends."""
         assert self._waiting is None, "one request at a time"
         self._waiting = asyncio.get_running_loop().create_future()
@@ -207,7 +207,7 @@ class RPCStream:
             self._stream.request(rpc, frame)
         return self._waiting
 
-    async def call(self, rpc: int, frame: bytes) -> Answer:
+    async def call(self, rpc: int, frame: bytes) -> RpcAnswer:
         """Send a request and wait for its answer.
 
         Raises:
@@ -219,7 +219,7 @@ class RPCStream:
 
     async def install_snapshot(
         self, request: InstallSnapshotRequest, data: SnapshotSource
-    ) -> Answer:
+    ) -> RpcAnswer:
         """Send an InstallSnapshot and the state behind it, as fast as the peer reads.
 
         Raises:
@@ -251,7 +251,7 @@ class RPCStream:
         """Close the stream at once. Idempotent."""
         self._stream.abort()
 
-    def _answered(self, answer: Answer) -> None:
+    def _answered(self, answer: RpcAnswer) -> None:
         # The decoder only accepts answers to a request. Its caller may have been cancelled since.
         if self._waiting is not None and not self._waiting.done():
             self._waiting.set_result(answer)

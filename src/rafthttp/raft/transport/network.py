@@ -40,7 +40,6 @@ from rafthttp.raft.wire.records import (
     REQUEST_PRE_VOTE,
     REQUEST_VOTE,
     TIMEOUT_NOW,
-    Answer,
     AppendEntriesResponse,
     InstallSnapshotRequest,
     InstallSnapshotResponse,
@@ -48,6 +47,7 @@ from rafthttp.raft.wire.records import (
     RequestPreVoteResponse,
     RequestVoteRequest,
     RequestVoteResponse,
+    RpcAnswer,
     RPCHeader,
     TimeoutNowRequest,
     TimeoutNowResponse,
@@ -388,7 +388,7 @@ class NetworkTransport:
 
     async def _pooled_call(
         self, address: ServerAddress, rpc: int, frame: bytes, timeout: float
-    ) -> Answer:
+    ) -> RpcAnswer:
         """Send an idempotent RPC on the pooled stream that was used last, or on a new one."""
         idle = self._pool.get(address)
         oldest = asyncio.get_running_loop().time() - _POOLED_SECONDS_MAX
@@ -419,7 +419,7 @@ class NetworkTransport:
         rpc: int,
         frame: bytes,
         timeout: float,
-    ) -> tuple[Answer, RPCStream]:
+    ) -> tuple[RpcAnswer, RPCStream]:
         """Send an idempotent RPC on the stream `used`. If that is dead, send it on a new one.
 
         A stream may be dead although the peer is well: a proxy closes idle streams, and the peer
@@ -436,7 +436,7 @@ class NetworkTransport:
         stream = await self._dial_call(address, timeout)
         return await self._call_on(stream, rpc, frame), stream
 
-    async def _call_on(self, stream: RPCStream, rpc: int, frame: bytes) -> Answer:
+    async def _call_on(self, stream: RPCStream, rpc: int, frame: bytes) -> RpcAnswer:
         try:
             return await stream.call(rpc, frame)
         except BaseException:
@@ -446,7 +446,7 @@ class NetworkTransport:
 
     async def _fresh_call(
         self, address: ServerAddress, rpc: int, frame: bytes, timeout: float
-    ) -> Answer:
+    ) -> RpcAnswer:
         stream: RPCStream | None = None
         try:
             async with asyncio.timeout(timeout):
@@ -475,7 +475,7 @@ def _no_answer(address: ServerAddress, timeout: float) -> PeerUnreachableError:
     return PeerUnreachableError(f"{address} did not answer within {timeout:g} s")
 
 
-def _response(answer: Answer, kind: type[_R], target: Server | None = None) -> _R:
+def _response(answer: RpcAnswer, kind: type[_R], target: Server | None = None) -> _R:
     """Return the response in an answer.
 
     Raises:

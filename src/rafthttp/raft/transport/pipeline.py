@@ -18,7 +18,7 @@ from rafthttp.raft.transport.outbound import AppendFrame
 from rafthttp.raft.transport.protocols import Stream
 from rafthttp.raft.types import Server
 from rafthttp.raft.wire.limits import WireLimits
-from rafthttp.raft.wire.records import APPEND_ENTRIES, Answer, AppendEntriesResponse, RPCHeader
+from rafthttp.raft.wire.records import APPEND_ENTRIES, AppendEntriesResponse, RpcAnswer, RPCHeader
 from rafthttp.raft.wire.rpc import AppendEncoder
 
 _log = logging.getLogger("rafthttp.transport")
@@ -160,7 +160,7 @@ class Pipeline:
         )
         stream.request(APPEND_ENTRIES, request)
 
-    def _answered(self, answer: Answer) -> None:
+    def _answered(self, answer: RpcAnswer) -> None:
         if self._has_ended:
             return
         self._inflight -= 1

@@ -244,9 +244,9 @@ class TransportStream(asyncio.Protocol):
     def start(self, receiver: StreamReceiver) -> None:
         """Deliver what has arrived during this call, and the rest as it arrives (`Stream`)."""
         if not self._lost:
-            # uvloop looks up `data_received` only here, so `_Delivery` has it from the beginning.
+            # uvloop looks up `data_received` only here, so `_ReceiverProtocol` has it at once.
             # The next read comes after this call, so the backlog is delivered first.
-            self.transport.set_protocol(_Delivery(self, receiver))
+            self.transport.set_protocol(_ReceiverProtocol(self, receiver))
         self._deliver_to(receiver)
 
     def _deliver_to(self, receiver: StreamReceiver) -> None:
@@ -425,7 +425,7 @@ class TransportStream(asyncio.Protocol):
         self._feed()
 
 
-class _Delivery(asyncio.BaseProtocol):
+class _ReceiverProtocol(asyncio.BaseProtocol):
     """The transport's protocol after `start`. Its `data_received` is the receiver's own method."""
 
     data_received: Callable[[bytes], None]

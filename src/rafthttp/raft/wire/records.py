@@ -165,7 +165,7 @@ Response = (
 )
 
 
-class Answer(Struct, frozen=True):
+class RpcAnswer(Struct, frozen=True):
     """The response to one request. `response` is None if its body was nil.
 
     `error` is empty on success; then `response` is never None.

@@ -22,11 +22,11 @@ from rafthttp.raft.wire.limits import DEFAULT_LIMITS, WireLimits
 from rafthttp.raft.wire.reader import BIN, INT, NIL, RAW, Steps, WireReader
 from rafthttp.raft.wire.records import (
     APPEND_ENTRIES,
-    Answer,
     AppendEntriesRequest,
     AppendEntriesResponse,
     InstallSnapshotRequest,
     Request,
+    RpcAnswer,
     RPCHeader,
 )
 from rafthttp.raft.wire.rpc import (
@@ -369,13 +369,13 @@ class ResponseDecoder(_Decoder):
         """Note that a request of this type was sent; its response follows all earlier ones."""
         self._awaited.append(rpc)
 
-    def next(self) -> Answer | None:
+    def next(self) -> RpcAnswer | None:
         """Return the next response; None until more bytes come.
 
         Raises:
             ProtocolError: invalid bytes, or a response without a request. Close the stream.
         """
-        item: Answer | None = self._next()
+        item: RpcAnswer | None = self._next()
         return item
 
     def _frames(self) -> Generator[Any, None, None]:
@@ -392,7 +392,7 @@ class ResponseDecoder(_Decoder):
             self._end_frame()
             yield answer
 
-    def _next_predicted(self) -> Answer | None:
+    def _next_predicted(self) -> RpcAnswer | None:
         """Return a response to an AppendEntries that is like the previous one but for its index."""
         reader, previous, awaited = self._reader, self._previous, self._awaited
         if previous is None or not awaited or awaited[0] != APPEND_ENTRIES:
@@ -405,7 +405,7 @@ class ResponseDecoder(_Decoder):
             reader.pos = start
             return None
         awaited.popleft()
-        return Answer("", replace(previous, last_log=last_log))
+        return RpcAnswer("", replace(previous, last_log=last_log))
 
     def _error_text(self) -> Steps[str]:
         reader = self._reader
@@ -422,13 +422,13 @@ class ResponseDecoder(_Decoder):
         raw = yield from reader.take(size)
         return raw.decode("utf-8", "replace")
 
-    def _body(self, rpc: int, error: str) -> Steps[Answer]:
+    def _body(self, rpc: int, error: str) -> Steps[RpcAnswer]:
         reader = self._reader
         while reader.pos >= len(reader.buf):
             yield 1
         if error and reader.buf[reader.pos] == 0xC0:
             reader.pos += 1
-            return Answer(error, None)
+            return RpcAnswer(error, None)
         fields = RESPONSE_FIELDS[rpc]
         values = yield from reader.struct(fields)
         response = response_of(rpc, values)
@@ -438,7 +438,7 @@ class ResponseDecoder(_Decoder):
                 response.header, response.term, response.success, response.no_retry_backoff
             )
             self._append_head = b"\xa0" + head  # no error text
-        return Answer(error, response)
+        return RpcAnswer(error, response)
 
 
 def check_append(request: AppendEntriesRequest) -> None:

@@ -6,11 +6,11 @@ from collections.abc import Callable
 from typing import ClassVar, Final
 
 from rafthttp.state.machine import StateMachine
-from rafthttp.state.values.table import Table
+from rafthttp.state.values.table import ClassTable
 
 CHECKED_TASKS: Final = 10
 """From this version of `ClusterState` on, checksums cover what a command enqueues, its message has
-a `Measure`, and `Table.is_canonical` holds."""
+a `Measure`, and `ClassTable.is_canonical` holds."""
 
 
 class FeatureState(StateMachine):
@@ -31,7 +31,7 @@ class FeatureState(StateMachine):
         lists = (vars(base).get("quiet_commands", ()) for base in cls.__mro__)
         return frozenset(cls._prefix + name for names in lists for name in names)
 
-    def attach(self, application: StateMachine, table: Callable[[], Table]) -> None:
+    def attach(self, application: StateMachine, table: Callable[[], ClassTable]) -> None:
         """Offer the application's commands what they may call. An override calls `super()`.
 
         Args:

@@ -25,8 +25,8 @@ from rafthttp.state.values.annotations.descriptions import (
 )
 from rafthttp.state.values.checksums import Checksums
 from rafthttp.state.values.packing import SCALARS, unpack
-from rafthttp.state.values.reader import Reader
-from rafthttp.state.values.table import Table
+from rafthttp.state.values.reader import ValueReader
+from rafthttp.state.values.table import ClassTable
 
 
 class _Described(msgspec.Struct):
@@ -70,7 +70,7 @@ def _names(machine: type) -> list[str]:
     return [base.__name__ for base in bases if base.__module__ not in ("typing", "abc")]
 
 
-class Caller:
+class CallerClass:
     """The class of a client, on a member.
 
     Args:
@@ -98,7 +98,7 @@ class Caller:
         binding.add(definition.fields, described.fields, "")
         self._table = binding.end(adds_classes=False)
         self._table.drops_new_fields = True
-        self._shared: dict[bool, tuple[Table, bool]] = {}
+        self._shared: dict[bool, tuple[ClassTable, bool]] = {}
         """For queries and for commands: the latest table, and whether the client reads it."""
 
     def why_hidden(self, base_name: str, name: str) -> str | None:
@@ -113,14 +113,14 @@ class Caller:
         values: dict[str, Any] = unpack(data[len(PLAIN) :])
         if SCALARS.issuperset(map(type, values.values())):
             return values
-        reader = Reader(self._table)
+        reader = ValueReader(self._table)
         reader.values(values)
         for kind, name, value in reader.unknown:
             if Checksums(self._table).of(value) != self._table.unknown_fields[kind][name]:
                 raise TypeError(f"{kind.__name__} has no field {name}")
         return values
 
-    def answer(self, method: Method, table: Table, answer: bytes) -> bytes:
+    def answer(self, method: Method, table: ClassTable, answer: bytes) -> bytes:
         """Return an answer that was written with `table` as the client can read it."""
         if results.is_portable(answer):
             return answer
@@ -137,7 +137,7 @@ class Caller:
             return results.encode_unavailable(str(error))
         return results.encode_result(method, self._table, result, losses)
 
-    def _has_classes_of(self, table: Table) -> bool:
+    def _has_classes_of(self, table: ClassTable) -> bool:
         """Return whether the client has each class of a table, with the same name and parts."""
         own = self._table
         has_parts = not own.new_parts and not table.unknown_fields

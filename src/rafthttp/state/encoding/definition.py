@@ -18,7 +18,7 @@ from rafthttp.state.values.annotations.declared import NO_DEFAULT
 from rafthttp.state.values.annotations.descriptions import Typed, describe_classes, describe_fields
 from rafthttp.state.values.annotations.kinds import Check, Kind, MisfitError
 from rafthttp.state.values.annotations.types import Types
-from rafthttp.state.values.table import Table
+from rafthttp.state.values.table import ClassTable
 
 KIND: Final = "_raft_kind"
 """Attribute of a function that is a command or a query."""
@@ -134,7 +134,7 @@ class Definition:
         )
         return defaultdict()
 
-    def _add_methods(self, prefix: str, kind: str, defaults: list[Any]) -> Table:
+    def _add_methods(self, prefix: str, kind: str, defaults: list[Any]) -> ClassTable:
         signatures = [
             MethodSignature(self.name, function, self.types)
             for _, function in inspect.getmembers(self.machine, inspect.isfunction)
@@ -158,9 +158,11 @@ class Definition:
         """Return a new value for one field."""
         return self._copiers[name]()
 
-    def describe(self, version: int, table: Table) -> Description:
+    def describe(self, version: int, table: ClassTable) -> Description:
         """Return what a program with this class and version knows, with the names of a table."""
-        whole = Table(self.types.layouts, table.names, self.table)  # nothing in it counts as new
+        whole = ClassTable(
+            self.types.layouts, table.names, self.table
+        )  # nothing in it counts as new
         return Description(
             version,
             describe_fields(self.fields, whole),

@@ -36,8 +36,8 @@ from rafthttp.state.values.packing import (
     unescape,
     unpack,
 )
-from rafthttp.state.values.reader import Reader, load
-from rafthttp.state.values.table import NotActiveError, Table, UnkeptError
+from rafthttp.state.values.reader import ValueReader, load
+from rafthttp.state.values.table import ClassTable, NotActiveError, UnkeptError
 from rafthttp.state.values.writer import Writer, dump
 
 MAGIC: Final = b"\xf7RHCAL\x01"
@@ -145,7 +145,7 @@ class Method:
     """
 
     def __init__(
-        self, signature: MethodSignature, prefix: str, table: Table, *, is_query: bool
+        self, signature: MethodSignature, prefix: str, table: ClassTable, *, is_query: bool
     ) -> None:
         self.function = signature.function
         self.prefix = prefix
@@ -185,7 +185,7 @@ class Method:
         """Return the arguments, and the result as `RETURN`."""
         return {**self.arguments, RETURN: Typed(self.result)}
 
-    def encode(self, args: Sequence[Any], kwargs: Mapping[str, Any], table: Table) -> bytes:
+    def encode(self, args: Sequence[Any], kwargs: Mapping[str, Any], table: ClassTable) -> bytes:
         """Return a call of this method as it is written to the log.
 
         Raises:
@@ -234,7 +234,7 @@ class Method:
         """Return the arguments of a correct call by name, without the defaults."""
         return {**dict(zip(self._positional, args, strict=False)), **kwargs}
 
-    def write(self, values: dict[str, Any], table: Table, has_limits: bool = True) -> bytes:
+    def write(self, values: dict[str, Any], table: ClassTable, has_limits: bool = True) -> bytes:
         """Check arguments, replace those that must be converted, and return them as bytes.
 
         Raises:
@@ -260,7 +260,7 @@ class Method:
         self.warn(losses)
         return data
 
-    def _written(self, values: dict[str, Any], table: Table, losses: list[str]) -> bytes:
+    def _written(self, values: dict[str, Any], table: ClassTable, losses: list[str]) -> bytes:
         """Write arguments. Only if that fails, look for objects whose class nothing names."""
         try:
             return _written(values, table)
@@ -292,13 +292,13 @@ class Method:
                 text, UserWarning, code.co_filename, code.co_firstlineno, registry=registry
             )
 
-    def read_walked(self, table: Table, data: bytes) -> Any:
+    def read_walked(self, table: ClassTable, data: bytes) -> Any:
         """Return the struct of `bind` for the arguments behind `WALKED`."""
         values = unpack(data)
-        Reader(table).values(values)
+        ValueReader(table).values(values)
         return self.bind(**values)
 
-    def read(self, table: Table, data: bytes) -> Any:
+    def read(self, table: ClassTable, data: bytes) -> Any:
         """Return the struct of `bind` for what `write` returned."""
         if data.startswith(PLAIN):
             return self.read_plain(data[len(PLAIN) :])
@@ -339,17 +339,17 @@ class Method:
         raise TypeError(f"{self.label}: {error}") from error
 
 
-def _written(values: Mapping[str, Any], table: Table) -> bytes:
+def _written(values: Mapping[str, Any], table: ClassTable) -> bytes:
     writer = Writer(table, ARGUMENT_DEPTH_MAX)
     writer.is_strict = True
     data = pack({name: writer.tree(value) for name, value in values.items()})
     if writer.is_plain:
         return PLAIN + data
-    Reader(table).values(unpack(data))  # an entry that cannot be read would stop every replica
+    ValueReader(table).values(unpack(data))  # an entry that cannot be read would stop every replica
     return WALKED + data
 
 
-def _conformed_default(argument: Typed, table: Table) -> Any:
+def _conformed_default(argument: Typed, table: ClassTable) -> Any:
     if argument.default is not NO_DEFAULT:
         check = Check(table, is_argument=True)
         check.has_limits = False
@@ -358,14 +358,14 @@ def _conformed_default(argument: Typed, table: Table) -> Any:
     return argument.default
 
 
-def struct_default(value: Any, table: Table) -> Any:
+def struct_default(value: Any, table: ClassTable) -> Any:
     """Return a default for a struct, which gets its own copy of a value that can change."""
     if value is NO_DEFAULT or type(value) in SCALARS:
         return value
     return msgspec.field(default_factory=copier(value, table))
 
 
-def copier(value: Any, table: Table) -> Callable[[], Any]:
+def copier(value: Any, table: ClassTable) -> Callable[[], Any]:
     """Return what makes copies of a default; if possible, without code of the application."""
     try:
         return partial(load, table, dump(table, value))

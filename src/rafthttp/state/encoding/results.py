@@ -28,8 +28,8 @@ from rafthttp.state.values import exceptions
 from rafthttp.state.values.annotations.kinds import Check
 from rafthttp.state.values.conversion import ENCODER, UNFIT
 from rafthttp.state.values.packing import SCALARS, RefusedError, UnreadableError, pack, unpack
-from rafthttp.state.values.reader import Reader
-from rafthttp.state.values.table import Table
+from rafthttp.state.values.reader import ValueReader
+from rafthttp.state.values.table import ClassTable
 from rafthttp.state.values.writer import Writer
 
 NONE: Final = b"\x92\x00\xc0"
@@ -54,7 +54,9 @@ _TEXT_MAX: Final = 1000
 OldDecoder: TypeAlias = Callable[[Method, bytes], Any]
 
 
-def encode_result(method: Method, table: Table, result: Any, losses: Sequence[str] = ()) -> bytes:
+def encode_result(
+    method: Method, table: ClassTable, result: Any, losses: Sequence[str] = ()
+) -> bytes:
     """Encode what a method returned. If that cannot be sent, the caller gets an error."""
     if result is None:
         return NONE
@@ -82,7 +84,7 @@ def encode_unavailable(text: str) -> bytes:
     return pack([_UNSENDABLE, text])
 
 
-def _result(table: Table, result: Any, losses: Sequence[str]) -> bytes:
+def _result(table: ClassTable, result: Any, losses: Sequence[str]) -> bytes:
     writer = Writer(table)
     tree = writer.tree(result)
     if writer.is_plain and not losses:
@@ -107,7 +109,7 @@ def with_place(error: Exception, encode: Callable[[Exception], bytes]) -> bytes:
             attributes["__notes__"] = notes
 
 
-def encode_error(table: Table, error: Exception) -> bytes:
+def encode_error(table: ClassTable, error: Exception) -> bytes:
     """Encode an exception, which may hold the classes of a table."""
     writer = Writer(table)
     writer.takes_exceptions = True
@@ -174,7 +176,7 @@ def to_remember(answer: bytes) -> bytes:
 
 
 def decode_result(
-    method: Method, table: Table, answer: bytes, decode_old: OldDecoder | None = None
+    method: Method, table: ClassTable, answer: bytes, decode_old: OldDecoder | None = None
 ) -> Any:
     """Return what the method returned. If that has not its annotated type, it is converted.
 
@@ -197,7 +199,7 @@ def decode_result(
 
 
 def read_result(
-    method: Method, table: Table, answer: bytes, decode_old: OldDecoder | None = None
+    method: Method, table: ClassTable, answer: bytes, decode_old: OldDecoder | None = None
 ) -> tuple[Any, list[str]]:
     """Return the result in an answer that is no exception, and the warnings that go with it.
 
@@ -218,7 +220,7 @@ def read_result(
             return unpack(answer[len(_PLAIN_HEAD) :]), []
         if kind == _WALKED:
             _, tree, losses = unpack(answer)
-            return Reader(table).value(tree), losses
+            return ValueReader(table).value(tree), losses
         if kind == _UNSENDABLE:
             raise ResultUnavailableError(unpack(answer)[1])
         if kind == NONE[1] and decode_old is not None:
@@ -231,14 +233,14 @@ def read_result(
         ) from None
 
 
-def decode_error(table: Table, answer: bytes) -> Exception:
+def decode_error(table: ClassTable, answer: bytes) -> Exception:
     """Return the exception in an answer, or a `CommandError` in its place."""
     if answer[1] == _PLAIN_ERROR:
         _, name, arguments, attributes = msgspec.msgpack.decode(answer, type=_PLAIN_ERROR_TYPE)
         error = exceptions.blank(name, arguments)
         exceptions.fill(error, attributes)
         return error
-    reader = Reader(table)
+    reader = ValueReader(table)
     reader.takes_exceptions = True
     tree = unpack(answer)[1]
     name = str(tree.get("c")).rpartition(":")[2]

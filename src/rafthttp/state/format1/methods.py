@@ -24,8 +24,8 @@ from rafthttp.state.values.annotations.declared import NO_DEFAULT
 from rafthttp.state.values.checksums import Checksums
 from rafthttp.state.values.conversion import ENCODER, make_decoder
 from rafthttp.state.values.packing import UnreadableError, unpack
-from rafthttp.state.values.reader import Reader
-from rafthttp.state.values.table import Table
+from rafthttp.state.values.reader import ValueReader
+from rafthttp.state.values.table import ClassTable
 
 _log = logging.getLogger("rafthttp.node")
 
@@ -111,7 +111,7 @@ class OldMethod:
         """Return the result in an answer that begins with `RESULT`, or raise one of `UNFIT`."""
         return self._result.decode(answer[len(RESULT) :])
 
-    def converted(self, table: Table, answer: bytes) -> bytes:
+    def converted(self, table: ClassTable, answer: bytes) -> bytes:
         """Return an answer that was written with a table as a client of release 0.2 reads it."""
         if answer.startswith((RESULT, _ERROR)):
             return answer
@@ -161,7 +161,7 @@ def decode_old_result(method: Method, answer: bytes) -> Any:
 
 
 def encode_request(
-    method: Method, table: Table, arguments: bytes, payload: bytes
+    method: Method, table: ClassTable, arguments: bytes, payload: bytes
 ) -> dict[str, msgspec.Raw]:
     """Return the arguments of a client's call for a member of release 0.2.
 
@@ -175,7 +175,7 @@ def encode_request(
         VersionError: format 1 cannot store an argument.
     """
     values = unpack(arguments[len(PLAIN) :])
-    Reader(table).values(values)
+    ValueReader(table).values(values)
     try:
         encoded = {name: msgspec.Raw(ENCODER.encode(one)) for name, one in values.items()}
     except Exception as error:

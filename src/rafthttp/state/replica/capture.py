@@ -16,7 +16,7 @@ from rafthttp.state.values.checksums import Checksums
 from rafthttp.state.values.fields import FieldReader, FieldWriter
 from rafthttp.state.values.large_trees import Packed, pack_in_steps
 from rafthttp.state.values.packing import RefusedError
-from rafthttp.state.values.table import NotActiveError, Table
+from rafthttp.state.values.table import ClassTable, NotActiveError
 
 NOT_YET: Final = (
     "can only be stored once all members run this release. Until then, this member keeps its log"
@@ -30,7 +30,7 @@ class Captured(NamedTuple):
     encoder: Callable[[], AbstractContextManager[Callable[[str, Any], Packed]]]
 
 
-def check_unused(machine: StateMachine, table: Table, active: Collection[str]) -> None:
+def check_unused(machine: StateMachine, table: ClassTable, active: Collection[str]) -> None:
     """Raise `TypeError` unless each field that is not active has its initial value."""
     definition, checksums = machine._definition, Checksums(table)
     for name in definition.fields:
@@ -44,7 +44,7 @@ def check_unused(machine: StateMachine, table: Table, active: Collection[str]) -
 
 
 def capture(
-    machine: StateMachine, table: Table, names: Collection[str], writer: FieldWriter
+    machine: StateMachine, table: ClassTable, names: Collection[str], writer: FieldWriter
 ) -> Captured:
     """Capture some fields with a writer. The encoder reads each piece back with the table."""
     definition, values = machine._definition, vars(machine)
@@ -61,7 +61,7 @@ def capture(
 
 @contextmanager
 def _encoder(
-    definition: Definition, table: Table, referred: set[int]
+    definition: Definition, table: ClassTable, referred: set[int]
 ) -> Iterator[Callable[[str, Any], Packed]]:
     with closing(FieldReader(table, referred)) as reader:
         yield partial(_encode, definition, reader)

@@ -43,7 +43,7 @@ from rafthttp.state.values.checksums import (
 )
 from rafthttp.state.values.library import row_of
 from rafthttp.state.values.packing import DEPTH_MAX, SCALARS, pack
-from rafthttp.state.values.table import Table
+from rafthttp.state.values.table import ClassTable
 
 COMPARE: Final = "raft.compare"
 
@@ -113,7 +113,7 @@ class _Pieces(Sequence[Any]):
         return bytes(piece) if isinstance(piece, bytearray) else piece
 
 
-def _open(table: Table, value: Any) -> Opened:
+def _open(table: ClassTable, value: Any) -> Opened:
     """Do the same as `opened`, but divide text into pieces, and skip what reads have added."""
     kind = type(value)
     if kind is str or kind is bytes or kind is bytearray:
@@ -153,7 +153,7 @@ class _Container:
         window: the positions that were last skipped to.
     """
 
-    def __init__(self, table: Table, path: _Path, value: Any, content: Opened) -> None:
+    def __init__(self, table: ClassTable, path: _Path, value: Any, content: Opened) -> None:
         self.table, self.path = table, path
         self.label, self.keys, self.items = content
         self.size = len(self.items)
@@ -281,7 +281,7 @@ class _PartReader:
             self._skip_work += work
         return container.pair(position)
 
-    def _content(self, table: Table, value: Any) -> Opened:
+    def _content(self, table: ClassTable, value: Any) -> Opened:
         """Open an object. A large one is opened once for each entry, as that may copy its items."""
         key = id(table), id(value)
         if key in self._opened:

@@ -34,7 +34,7 @@ from rafthttp.state.replica.rules import ACTIVATE, Rules
 from rafthttp.state.replica.snapshots import Snapshot, SnapshotContents, read_snapshot
 from rafthttp.state.sessions import answers
 from rafthttp.state.values.packing import pack
-from rafthttp.state.values.table import Table
+from rafthttp.state.values.table import ClassTable
 
 _S = TypeVar("_S", bound=StateMachine)
 
@@ -116,7 +116,7 @@ class TypedFSM(FSM, Generic[_S]):
         self.inspector = Inspector(lambda: self.rules, report, is_paced=is_paced)
         self.application._around_query = self.inspector.around_query
 
-    def _compared_table(self) -> Table:
+    def _compared_table(self) -> ClassTable:
         return self.rules.of[self.application._prefix].compared
 
     def _last_command(self) -> tuple[int, int]:
@@ -156,7 +156,7 @@ class TypedFSM(FSM, Generic[_S]):
         name = self.application._definition.name
         raise TypeError(f"these bytes are no command of {name}: use node.call")
 
-    def table_of(self, method: Method) -> Table:
+    def table_of(self, method: Method) -> ClassTable:
         """Return the table with which the calls and answers of a method are written."""
         return method.table if method.is_query else self.rules.of[method.prefix].table
 

@@ -14,7 +14,7 @@ from typing import Final
 from rafthttp.raft.support.tasks import running_loop
 from rafthttp.state.replica.active_rules import ActiveRules
 from rafthttp.state.replica.comparison import whole_checksum
-from rafthttp.state.replica.snapshots import Trial
+from rafthttp.state.replica.snapshots import TrialSnapshot
 
 reporter: Callable[[str], None] | None = None
 """If it is set, every node that is created afterwards has an `Inspector` that calls it."""
@@ -31,7 +31,7 @@ _FINDINGS_MAX: Final = 10
 _TEXT_MAX: Final = 1000
 
 
-class _Pace:
+class _CheckSchedule:
     """Says whether a check is due."""
 
     def __init__(self, is_limited: bool) -> None:
@@ -70,8 +70,8 @@ class Inspector:
     ) -> None:
         self.findings: list[str] = []
         self._rules, self._reporter, self._is_paced = rules, report, is_paced
-        self._commands = _Pace(is_paced)
-        self._queries = defaultdict[str, _Pace](lambda: _Pace(is_paced))
+        self._commands = _CheckSchedule(is_paced)
+        self._queries = defaultdict[str, _CheckSchedule](lambda: _CheckSchedule(is_paced))
         """By name, so that a frequent query does not use up the checks of a rare one."""
         self._unchecked: dict[str, int] = {}
         """The commands since the last check, with the last log index of each."""
@@ -102,7 +102,7 @@ class Inspector:
         rules = next(iter(self._rules().of.values()))
         with self._commands.timed():
             try:
-                Trial(rules).persist()
+                TrialSnapshot(rules).persist()
             except TypeError as error:
                 failure = str(error)
         is_new, self._failure = failure not in ("", self._failure), failure

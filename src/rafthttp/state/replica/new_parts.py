@@ -15,7 +15,7 @@ from rafthttp.state.encoding.schema import Schema
 from rafthttp.state.replica.format1_fields import OldFields
 from rafthttp.state.replica.rules import ExactRules, Rules
 from rafthttp.state.values.resets import NewAttributes, filled_attributes, resettable, with_defaults
-from rafthttp.state.values.table import Table
+from rafthttp.state.values.table import ClassTable
 from rafthttp.state.values.writer import dump
 
 _log: Final = logging.getLogger("rafthttp.node")
@@ -96,7 +96,7 @@ def _filled_fields(rules: Rules, active: list[str]) -> list[str]:
     return filled
 
 
-def _is_same(table: Table, value: Any, default: Any) -> bool:
+def _is_same(table: ClassTable, value: Any, default: Any) -> bool:
     try:
         if isinstance(default, list | dict | deque) and len(value) != len(default):
             return False  # without the time to encode a large value

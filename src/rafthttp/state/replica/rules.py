@@ -21,13 +21,13 @@ from rafthttp.state.encoding.methods import PLAIN, RETURN, WALKED, Method
 from rafthttp.state.encoding.schema import Description, schemas_in
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.replica.capture import Captured, capture, check_unused
-from rafthttp.state.values.annotations.admission import Admission
+from rafthttp.state.values.annotations.admission import ShapeCheck
 from rafthttp.state.values.annotations.binding import Binding
 from rafthttp.state.values.checksums import Checksums, whole_as_int
 from rafthttp.state.values.fields import FieldWriter
 from rafthttp.state.values.packing import SCALARS
 from rafthttp.state.values.samples import old_sample
-from rafthttp.state.values.table import NotActiveError, Table
+from rafthttp.state.values.table import ClassTable, NotActiveError
 
 ACTIVATE: Final = "raft.activate"
 """The only command that is always active."""
@@ -221,8 +221,8 @@ class ExactRules(Rules):
         except NotActiveError as error:
             raise new_error(f"{error} in {method.label}") from None
         own = self._own.commands[method.name]
-        by_all = Admission(self.table, self._active.classes).admits
-        by_this = Admission(self.table, self._own.classes).admits
+        by_all = ShapeCheck(self.table, self._active.classes).admits
+        by_this = ShapeCheck(self.table, self._own.classes).admits
         for name, value in values.items():
             if not by_all(active[name].shape, value) and by_this(own[name].shape, value):
                 raise new_error(f"this value of {method.label}.{name}")
@@ -234,7 +234,7 @@ class ExactRules(Rules):
         return b"".join(old_sample(self.compared, values.get(name)) for name in self.fields)
 
 
-def for_comparing(table: Table, was_format_1: bool) -> Table:
+def for_comparing(table: ClassTable, was_format_1: bool) -> ClassTable:
     """Return a copy of a table for `Rules.compared`."""
     compared = copy.copy(table)
     compared.compares_copies, compared.is_tolerant = True, was_format_1

@@ -36,7 +36,7 @@ from rafthttp.state.replica.rules import ExactRules, Rules
 from rafthttp.state.sessions.snapshot import read_parts, read_up_to
 from rafthttp.state.values.fields import FieldReader, FieldWriter
 from rafthttp.state.values.large_trees import Data, chunks_of, joined
-from rafthttp.state.values.table import NotActiveError, Table
+from rafthttp.state.values.table import ClassTable, NotActiveError
 
 _OLD_MAGIC: Final = b"\xf7RHSTA\x01"
 _MAGIC: Final = b"\xf7RHSTA\x02"
@@ -123,13 +123,13 @@ def _capture_whole(rules: Rules) -> Captured:
     return capture(rules.machine, _without_new_parts(rules.table), names, FieldWriter(table))
 
 
-def _without_new_parts(table: Table) -> Table:
+def _without_new_parts(table: ClassTable) -> ClassTable:
     table = copy.copy(table)
     table.new_parts = {}
     return table
 
 
-class Trial:
+class TrialSnapshot:
     """An `FSMSnapshot` of all fields of one state machine in format 2, which writes nothing.
 
     It raises `TypeError`, here or in `persist`, if a snapshot could not keep a field.

@@ -109,18 +109,20 @@ def split(source: BinaryIO, *, counts_answers: bool = True) -> tuple[SessionTabl
             raise _LaterTableError(f"{text}. Upgrade raft-http on this member")
         raise SessionFormatError(text)
     buffered = _rejoined(begin, source)
-    reader = _TableReader(buffered)
+    reader = _SessionReader(buffered)
     try:
         return _read_table(reader, _REQUEST, counts_answers), buffered
     except SessionFormatError:
         # The first release wrote version 1 without fingerprints. The checksum tells them apart.
         again = _rejoined(reader.taken, buffered)
         with suppress(SessionFormatError):
-            return _read_table(_TableReader(again), _FIRST_REQUEST, counts_answers), again
+            return _read_table(_SessionReader(again), _FIRST_REQUEST, counts_answers), again
         raise
 
 
-def _read_table(source: _TableReader, request: struct.Struct, counts_answers: bool) -> SessionTable:
+def _read_table(
+    source: _SessionReader, request: struct.Struct, counts_answers: bool
+) -> SessionTable:
     table = SessionTable(counts_answers=counts_answers)
     _, _, _, table.clock_ns, table.last_ns, sessions, keys = source.unpack(_HEAD)
     for _ in range(sessions):
@@ -163,7 +165,7 @@ class _TableWriter:
         self._buffer.clear()
 
 
-class _TableReader:
+class _SessionReader:
     """Reads fields, and checks the checksum at the end."""
 
     def __init__(self, source: BinaryIO) -> None:

@@ -23,7 +23,7 @@ from rafthttp.state.values.packing import SCALARS, pack
 from rafthttp.state.values.reader import load
 from rafthttp.state.values.records import ABSENT, EXTRA, GIVEN, Record
 from rafthttp.state.values.stand_ins import stand_in
-from rafthttp.state.values.table import Table, has_only_parameters
+from rafthttp.state.values.table import ClassTable, has_only_parameters
 from rafthttp.state.values.writer import leave_out_new, leave_out_new_items
 
 Opened: TypeAlias = tuple[Any, Collection[Any] | None, Collection[Any]]
@@ -60,7 +60,7 @@ def whole_as_int(value: Any) -> Any:
     return int(value) if type(value) is float and value.is_integer() else value
 
 
-def as_compared(table: Table, value: Any) -> Any:
+def as_compared(table: ClassTable, value: Any) -> Any:
     """Return the scalar that counts for a value in a comparison, or else the value."""
     if not table.is_tolerant:
         return value
@@ -70,7 +70,7 @@ def as_compared(table: Table, value: Any) -> Any:
     return whole_as_int(value)
 
 
-def opened(table: Table, value: Any) -> Opened:
+def opened(table: ClassTable, value: Any) -> Opened:
     """Return a plain label of a value, its keys if it has any, and the values in it."""
     kind = type(value)
     if kind in SCALARS:
@@ -82,7 +82,7 @@ def opened(table: Table, value: Any) -> Opened:
     return _open_object(table, value)
 
 
-def _open_object(table: Table, value: Any) -> Opened:
+def _open_object(table: ClassTable, value: Any) -> Opened:
     kind = type(value)
     try:
         if table.is_tolerant and isinstance(value, tzinfo) and value.utcoffset(None) is not None:
@@ -124,7 +124,7 @@ def _ipv6_parts(text: str) -> list[Any]:
     return [IPv6Address(address).packed, text.removeprefix(address)]
 
 
-def _opened_record(table: Table, record: Record, value: Any) -> Opened:
+def _opened_record(table: ClassTable, record: Record, value: Any) -> Opened:
     kind = record.kind
     attributes = record.attributes(value, not table.compares_copies)
     for name in attributes.pop(ABSENT, "").split():  # as a reader may have filled it in
@@ -142,7 +142,7 @@ def _opened_record(table: Table, record: Record, value: Any) -> Opened:
     return [table.names[kind], names, given], None, [attributes[name] for name in names]
 
 
-def grows_by_reads(table: Table, value: Any) -> bool:
+def grows_by_reads(table: ClassTable, value: Any) -> bool:
     """Return whether copies are compared by the `filled_entries` of a value.
 
     It is a `defaultdict` to which a read of a missing key adds an empty entry, on one copy only.
@@ -154,7 +154,7 @@ def grows_by_reads(table: Table, value: Any) -> bool:
 
 
 def filled_entries(
-    table: Table, value: Any, count_max: int = FILLED_MAX
+    table: ClassTable, value: Any, count_max: int = FILLED_MAX
 ) -> tuple[list[Any], list[Any]]:
     """Return the keys and items of the newest entries that are neither empty nor zero.
 
@@ -171,7 +171,7 @@ def filled_entries(
     return [key for key, _ in pairs], [item for _, item in pairs]
 
 
-def as_restored(table: Table, value: Any) -> Any:
+def as_restored(table: ClassTable, value: Any) -> Any:
     """Do the same as `as_compared`, also for subclasses of other small values."""
     if (
         table.is_tolerant
@@ -191,7 +191,7 @@ def _is_empty(value: Any) -> bool:
     return isinstance(value, dict) and not dict.__len__(value)
 
 
-def _opened_stand_in(table: Table, value: Any) -> Opened | None:
+def _opened_stand_in(table: ClassTable, value: Any) -> Opened | None:
     """Open the `stand_in` of a value, if it has one. The usual dictionaries are not copied."""
     if isinstance(value, dict):
         items = type(value).items
@@ -227,14 +227,14 @@ class _Object:
         self.unread: Iterator[tuple[list[int | None], Any]] = iter(self.references)
 
 
-def _list_compared(table: Table, values: Collection[Any]) -> list[Any]:
+def _list_compared(table: ClassTable, values: Collection[Any]) -> list[Any]:
     return [as_compared(table, value) for value in values] if table.is_tolerant else list(values)
 
 
 class Checksums:
     """Takes checksums of values that do not change meanwhile. It reads each object once."""
 
-    def __init__(self, table: Table) -> None:
+    def __init__(self, table: ClassTable) -> None:
         self._table = table
         self._known: dict[int, tuple[Any, int]] = {}
 

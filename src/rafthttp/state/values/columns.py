@@ -21,9 +21,9 @@ from typing import Any, Final
 from rafthttp.raft.support.steps import clear, listed, paced, spend, steps
 from rafthttp.state.values.library import Value, put_all
 from rafthttp.state.values.packing import SCALARS, Later
-from rafthttp.state.values.reader import Reader
+from rafthttp.state.values.reader import ValueReader
 from rafthttp.state.values.records import EXTRA, GIVEN, Record
-from rafthttp.state.values.table import Table
+from rafthttp.state.values.table import ClassTable
 from rafthttp.state.values.writer import Writer
 
 ROWS_MIN: Final = 16
@@ -49,7 +49,7 @@ object cannot be met again, so it needs no number."""
 class ColumnWriter(Writer):
     """A `Writer` that uses columns."""
 
-    def __init__(self, table: Table) -> None:
+    def __init__(self, table: ClassTable) -> None:
         super().__init__(table)
         self._taken = 0
         self._in_tuples = 0
@@ -242,31 +242,31 @@ def _sorted_sets(column: list[tuple[str, ...]], new: frozenset[str]) -> list[Any
     return [sets, listed(map(numbers.__getitem__, column))]
 
 
-class ColumnReader(Reader):
-    """A `Reader` that knows columns.
+class ColumnReader(ValueReader):
+    """A `ValueReader` that knows columns.
 
     Attributes:
         made: if a list, it gets each value, behind the parts of that value. To empty it from the
             end frees the values one by one.
     """
 
-    def __init__(self, table: Table) -> None:
+    def __init__(self, table: ClassTable) -> None:
         super().__init__(table)
         self.made: list[Any] | None = None
         self._built = 0
 
     def build(self, tree: Any) -> Any:
-        """Return the value of a tree (`Reader.build`)."""
+        """Return the value of a tree (`ValueReader.build`)."""
         self._built += 1
         if not self._built % ROWS_MIN:
             spend(_ROWS_WORK)
-        value = Reader.build(self, tree)
+        value = ValueReader.build(self, tree)
         if self.made is not None:
             self.made.append(value)
         return value
 
     def extend(self, container: Any, keys: Any, items: Any) -> None:
-        """Add the values of trees to a container (`Reader.extend`)."""
+        """Add the values of trees to a container (`ValueReader.extend`)."""
         if keys is not None:
             super().extend(container, keys, items)
             return
@@ -275,15 +275,15 @@ class ColumnReader(Reader):
         clear(values)
 
     def put_now(self, container: Any, keys: list[Any], items: list[Any]) -> None:
-        """Add keys and items to a dictionary (`Reader.put_now`)."""
+        """Add keys and items to a dictionary (`ValueReader.put_now`)."""
         for some_keys, some in zip(steps(keys), steps(items), strict=True):
             put_all(container, zip(some_keys, some, strict=True))
         clear(keys, items)
 
     def many(self, trees: Any) -> list[Any]:
-        """Return the values of a list of trees, or of columns (`Reader.many`)."""
+        """Return the values of a list of trees, or of columns (`ValueReader.many`)."""
         if type(trees) is list and len(trees) < ROWS_MIN:
-            return Reader.many(self, trees)
+            return ValueReader.many(self, trees)
         values = self._columns(trees) if type(trees) is dict else self._rows(trees)
         if self.made is not None:
             self.made += paced(values)
@@ -292,7 +292,7 @@ class ColumnReader(Reader):
     def _rows(self, trees: Any) -> list[Any]:
         if type(trees) is list and _are_scalars(trees):
             return trees
-        return Reader.many(self, trees)
+        return ValueReader.many(self, trees)
 
     def _columns(self, tree: dict[str, Any]) -> list[Any]:
         name = tree[""]

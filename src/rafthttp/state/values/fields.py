@@ -21,7 +21,7 @@ from rafthttp.state.values.large_trees import Packed, unpack_in_steps
 from rafthttp.state.values.library import Box, keys_and_items
 from rafthttp.state.values.packing import DEPTH_MAX, SCALARS, RefusedError
 from rafthttp.state.values.settings import check_like_default
-from rafthttp.state.values.table import NotActiveError, Table
+from rafthttp.state.values.table import ClassTable, NotActiveError
 
 _WHOLE: Final = 0
 """The form of a piece with the tree of a whole value."""
@@ -51,7 +51,7 @@ class FieldWriter:
         referred: the numbers of the objects that stand in several places.
     """
 
-    def __init__(self, table: Table, is_strict: bool = False) -> None:
+    def __init__(self, table: ClassTable, is_strict: bool = False) -> None:
         self._writer = ColumnWriter(table)
         self._writer.is_strict = is_strict
         self.referred = self._writer.referred
@@ -120,7 +120,7 @@ class FieldReader:
         referred: if given, the pieces are only checked, and only these objects are kept.
     """
 
-    def __init__(self, table: Table, referred: Collection[int] | None = None) -> None:
+    def __init__(self, table: ClassTable, referred: Collection[int] | None = None) -> None:
         self._reader = ColumnReader(table)
         self._reader.made = None if referred is None else []
         self._referred = referred

@@ -94,7 +94,7 @@ def _mapped(parts: list[Data]) -> memoryview:
     return memoryview(data)
 
 
-class _Run(NamedTuple):
+class _ItemRange(NamedTuple):
     """Some neighbouring items of a list or a tuple."""
 
     container: Any
@@ -122,8 +122,8 @@ class PackedTree:
 Packed: TypeAlias = Data | PackedTree
 
 
-def _bytes_of(part: bytes | _Run) -> bytes:
-    data = part.packed() if isinstance(part, _Run) else part
+def _bytes_of(part: bytes | _ItemRange) -> bytes:
+    data = part.packed() if isinstance(part, _ItemRange) else part
     spend(1 + len(data) // _VALUE_BYTES)
     return data
 
@@ -145,7 +145,7 @@ def chunks_of(data: Packed) -> Iterator[Data]:
         yield _bytes_of(data.parts.popleft())
 
 
-def _parts(items: Any) -> Iterator[bytes | _Run]:
+def _parts(items: Any) -> Iterator[bytes | _ItemRange]:
     """Yield the items of a list or a tuple as runs, and the heads of containers between them."""
     at, count = 0, max(_RUN_BYTES // _VALUE_BYTES // 4, 1)
     while at < len(items):
@@ -154,7 +154,7 @@ def _parts(items: Any) -> Iterator[bytes | _Run]:
         spend((size or _RUN_BYTES) // _VALUE_BYTES)
         count = _next_count(len(run), size)
         if size is not None:
-            yield _Run(items, slice(at, at + len(run)))
+            yield _ItemRange(items, slice(at, at + len(run)))
         elif len(run) > 1:
             continue
         elif type(run[0]) is Later:
@@ -168,17 +168,17 @@ def _parts(items: Any) -> Iterator[bytes | _Run]:
             yield _head(len(run[0]))
             yield from _parts(run[0])
         else:
-            yield _Run(run, slice(None))
+            yield _ItemRange(run, slice(None))
         at += len(run)
 
 
-def _detached(part: bytes | _Run) -> bytes | _Run:
+def _detached(part: bytes | _ItemRange) -> bytes | _ItemRange:
     """Return a part of a tree that is about to be freed, in the form that takes less memory."""
-    if not isinstance(part, _Run):
+    if not isinstance(part, _ItemRange):
         return part
     items = part.items()
     data = part.packed()
-    return _Run(items, slice(None)) if len(data) > len(items) * _TREE_BYTES else data
+    return _ItemRange(items, slice(None)) if len(data) > len(items) * _TREE_BYTES else data
 
 
 def _estimate(trees: Any) -> int | None:
@@ -214,20 +214,20 @@ def unpack_in_steps(data: Packed) -> Any:
 
     A large buffer from `joined` is freed while it is read, so it cannot be read again.
     """
-    source: _Source
+    source: _PackedInput
     if isinstance(data, PackedTree):
         source = _TreeSource(data)
     elif len(data) <= _RUN_BYTES:
         return unpack(data)
     else:
-        source = _Source(data)
+        source = _PackedInput(data)
     tree = source.large_value()
     if source.at != len(data):
         raise ValueError("the data does not end with its value")
     return tree
 
 
-class _Source:
+class _PackedInput:
     """Bytes of msgpack, and the position of the next value in them."""
 
     def __init__(self, data: Data) -> None:
@@ -288,7 +288,7 @@ class _Source:
             count = _next_count(count, size)
 
 
-class _TreeSource(_Source):
+class _TreeSource(_PackedInput):
     """Reads the bytes of a tree back. To save memory, it reuses each original text if equal."""
 
     def __init__(self, tree: PackedTree) -> None:
@@ -311,7 +311,7 @@ class _TreeSource(_Source):
         while self._end < end and (part := next(self._parts, None)) is not None:
             data = _bytes_of(part)
             self._end += len(data)
-            if isinstance(part, _Run):
+            if isinstance(part, _ItemRange):
                 self._originals.append((self._end, _flattened(part.items())))
             yield data
 

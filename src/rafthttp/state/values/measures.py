@@ -23,7 +23,7 @@ from rafthttp.state.values.checksums import (
 )
 from rafthttp.state.values.custom import dump_field
 from rafthttp.state.values.packing import SCALARS, RefusedError, pack
-from rafthttp.state.values.table import Table
+from rafthttp.state.values.table import ClassTable
 from rafthttp.state.values.writer import Writer
 
 _TIMESTAMP_SIZE_BYTES: Final = 6
@@ -46,7 +46,7 @@ class Measure(NamedTuple):
     size_bytes: int
 
 
-def measure(table: Table, values: list[Any]) -> Measure:
+def measure(table: ClassTable, values: list[Any]) -> Measure:
     """Return the measure of values that a `Writer` accepts. The table is `Rules.compared`."""
     return _Measurer(table).measure(values)
 
@@ -61,7 +61,7 @@ class _Content(Struct, frozen=True, gc=False):
 class _Measurer(Checksums):
     """Notes the size of each object while it takes one checksum."""
 
-    def __init__(self, table: Table) -> None:
+    def __init__(self, table: ClassTable) -> None:
         super().__init__(table)
         self._contents: dict[int, _Content] = {}
         """By the ids of the objects."""

@@ -10,10 +10,10 @@ from msgspec.msgpack import decode
 
 from rafthttp.state.values.conversion import ENCODER
 from rafthttp.state.values.packing import SCALARS
-from rafthttp.state.values.table import Table
+from rafthttp.state.values.table import ClassTable
 
 
-def as_plain(table: Table, value: Any, seen: dict[int, Any] | None = None) -> Any:
+def as_plain(table: ClassTable, value: Any, seen: dict[int, Any] | None = None) -> Any:
     """Return a value as format 1 has it: an object is a dictionary, and a secret is hidden.
 
     Where that format has no form, a container stays one, and anything else becomes text.

@@ -1,4 +1,4 @@
-"""`Reader`: makes values from the trees of one `Writer`, in the order in which they were made."""
+"""`ValueReader`: makes values from the trees of one `Writer`, in their original order."""
 
 from __future__ import annotations
 
@@ -11,23 +11,23 @@ from rafthttp.state.values.custom import CUSTOM, load_field
 from rafthttp.state.values.library import Box, put_all
 from rafthttp.state.values.packing import SCALARS, UnreadableError, unpack
 from rafthttp.state.values.records import ABSENT, EXTRA, GIVEN, Record
-from rafthttp.state.values.table import NotActiveError, Table
+from rafthttp.state.values.table import ClassTable, NotActiveError
 from rafthttp.state.values.writer import EXCEPTION
 
 _UNFINISHED: Final = None
 """Stands among the numbered objects for one that cannot be referred to."""
 
 
-class Reader:
+class ValueReader:
     """Reads one call, one answer or one snapshot. It uses the trees up.
 
     Attributes:
         takes_exceptions: whether exceptions can be read.
         objects: by their numbers.
-        unknown: class, name and value of each attribute in `Table.unknown_fields` that was met.
+        unknown: class, name and value of each of `ClassTable.unknown_fields` that was met.
     """
 
-    def __init__(self, table: Table) -> None:
+    def __init__(self, table: ClassTable) -> None:
         self.table = table
         self.takes_exceptions = False
         self.objects: list[Any] = []
@@ -204,6 +204,6 @@ class Reader:
         return error
 
 
-def load(table: Table, data: bytes) -> Any:
+def load(table: ClassTable, data: bytes) -> Any:
     """Return the value that `dump` was called with, or raise `UnreadableError`."""
-    return Reader(table).value(unpack(data))
+    return ValueReader(table).value(unpack(data))

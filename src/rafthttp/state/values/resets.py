@@ -23,9 +23,9 @@ from typing import Any, Final, TypeAlias
 from rafthttp.raft.support.collector import without_collections
 from rafthttp.state.values import library
 from rafthttp.state.values.packing import RefusedError
-from rafthttp.state.values.reader import Reader
+from rafthttp.state.values.reader import ValueReader
 from rafthttp.state.values.records import ABSENT, EXTRA, GIVEN, Record
-from rafthttp.state.values.table import Table
+from rafthttp.state.values.table import ClassTable
 from rafthttp.state.values.writer import is_default
 
 NewAttributes: TypeAlias = Mapping[type, frozenset[str]]
@@ -39,14 +39,14 @@ _HAVE_GC: Final = 1 << 14
 """CPython's flag of classes whose objects show their values to `gc.get_referents`."""
 
 
-def with_defaults(table: Table, new: NewAttributes, values: list[Any]) -> list[Any]:
+def with_defaults(table: ClassTable, new: NewAttributes, values: list[Any]) -> list[Any]:
     """Return values in which these attributes of objects and named tuples have their defaults."""
     with without_collections():
-        found = _Search(table, new).run(values)
+        found = _ReplacementSearch(table, new).run(values)
         return _Replacer(table, new, found).run(values) if found else values
 
 
-def resettable(table: Table, parts: NewAttributes) -> NewAttributes:
+def resettable(table: ClassTable, parts: NewAttributes) -> NewAttributes:
     """Return the new parts that have a default. Enums and typed dictionaries grow without one."""
     return {
         kind: names
@@ -56,7 +56,7 @@ def resettable(table: Table, parts: NewAttributes) -> NewAttributes:
 
 
 def filled_attributes(
-    table: Table, new: NewAttributes, values: list[Any]
+    table: ClassTable, new: NewAttributes, values: list[Any]
 ) -> Iterator[set[tuple[type, str]]]:
     """Search for the attributes that `with_defaults` would give another value somewhere.
 
@@ -74,11 +74,11 @@ _UNSHARED: Final = _references_max(_PROBE.copy())
 """The reference count of a value that only one object and one list hold."""
 
 
-class _Search:
+class _ReplacementSearch:
     """Finds the objects that must be replaced."""
 
-    def __init__(self, table: Table, new: NewAttributes) -> None:
-        self._table, self._new, self._defaults = table, new, Reader(table)
+    def __init__(self, table: ClassTable, new: NewAttributes) -> None:
+        self._table, self._new, self._defaults = table, new, ValueReader(table)
         self._has_values = cache(self._is_opened)
         self._found: set[int] = set()
         self._seen: set[int] = set()
@@ -186,10 +186,13 @@ class _Search:
         return not found.issuperset(map(id, objects))
 
 
-class _AttributeSearch(_Search):
-    """Finds the attributes that lose a value. `_Search` also finds objects that only may differ."""
+class _AttributeSearch(_ReplacementSearch):
+    """Finds the attributes that lose a value.
 
-    def __init__(self, table: Table, new: NewAttributes) -> None:
+    `_ReplacementSearch` also finds objects that only may differ.
+    """
+
+    def __init__(self, table: ClassTable, new: NewAttributes) -> None:
         super().__init__(table, new)
         self._attributes: set[tuple[type, str]] = set()
 
@@ -231,11 +234,11 @@ def _column(kind: Any, record: Record | None, name: str, objects: list[Any]) -> 
 
 
 class _Replacer:
-    """Copies the objects that a `_Search` has found. What was shared stays shared."""
+    """Copies the objects that a `_ReplacementSearch` has found. What was shared stays shared."""
 
-    def __init__(self, table: Table, new: NewAttributes, found: set[int]) -> None:
+    def __init__(self, table: ClassTable, new: NewAttributes, found: set[int]) -> None:
         self._table, self._new, self._found = table, new, found
-        self._defaults = Reader(table)
+        self._defaults = ValueReader(table)
         self._made: dict[int, Any] = {}
         self._waiting: list[tuple[Callable[[Any, Any], None], Any, Any]] = []
         self._late: list[tuple[Any, list[Any]]] = []

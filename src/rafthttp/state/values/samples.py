@@ -26,7 +26,7 @@ from rafthttp.state.values.checksums import (
     opened,
 )
 from rafthttp.state.values.packing import SCALARS, pack
-from rafthttp.state.values.table import Table
+from rafthttp.state.values.table import ClassTable
 
 _NEWEST_ITEMS: Final = 8
 """Of each container."""
@@ -49,7 +49,7 @@ _OLD_SIZE_MAX: Final = 4 << 10
 _OLD_VALUES_MAX: Final = 400
 
 
-def sample(table: Table, values: Mapping[str, Any], names: Sequence[str], index: int) -> bytes:
+def sample(table: ClassTable, values: Mapping[str, Any], names: Sequence[str], index: int) -> bytes:
     """Encode the newest items of some fields, with a bounded amount of work.
 
     Samples at different log indexes begin with different fields. Half of them go depth first, to
@@ -74,7 +74,7 @@ def sample(table: Table, values: Mapping[str, Any], names: Sequence[str], index:
 class _SampleReader:
     """Reads the fields of one sample. Equal copies get the same `found` and `work`."""
 
-    def __init__(self, table: Table, *, is_deep: bool) -> None:
+    def __init__(self, table: ClassTable, *, is_deep: bool) -> None:
         self._table, self._is_deep = table, is_deep
         self.found: list[Any] = []
         self.work = 0
@@ -166,7 +166,7 @@ def _ends_if_long(value: Any) -> tuple[Any, ...] | None:
     return None
 
 
-def old_sample(table: Table, value: Any) -> bytes:
+def old_sample(table: ClassTable, value: Any) -> bytes:
     """Encode the newest items of one field, as members do up to version 3 of `ClusterState`."""
     waiting, found = [value], list[Any]()
     for one in islice(waiting, _OLD_VALUES_MAX):

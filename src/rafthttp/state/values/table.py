@@ -1,4 +1,4 @@
-"""`Table`: the classes of an application that data may name, with their names in that data."""
+"""`ClassTable`: the classes of an application that data may name, with their names in that data."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class UnkeptError(TypeError):
     """An argument has its annotated type, but format 2 cannot keep it. Nothing was sent."""
 
 
-class Table:
+class ClassTable:
     """The classes of one state machine. Data can name no others, except those of `library`.
 
     Args:
@@ -54,7 +54,10 @@ class Table:
     """
 
     def __init__(
-        self, layouts: Mapping[type, Layout], names: Mapping[type, str], own: Table | None = None
+        self,
+        layouts: Mapping[type, Layout],
+        names: Mapping[type, str],
+        own: ClassTable | None = None,
     ) -> None:
         self.names = dict(names)
         self.classes = {name: kind for kind, name in names.items()}
@@ -67,7 +70,7 @@ class Table:
             elif layout is not None:
                 self.rows[kind] = Value(name, layout.parts, layout.build, layout.is_leaf)
         self.records_by_name = {names[kind]: record for kind, record in self.records.items()}
-        self.own: Table = self if own is None else own
+        self.own: ClassTable = self if own is None else own
         self.defaults: dict[type, dict[str, bytes]] = {} if own is None else own.defaults
         self.new_classes: set[type] = set()
         self.new_parts: dict[type, frozenset[str]] = {}

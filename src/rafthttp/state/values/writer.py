@@ -21,7 +21,7 @@ from rafthttp.state.values.packing import DEPTH_MAX, SCALARS, RefusedError, TooD
 from rafthttp.state.values.records import ABSENT, EXTRA, GIVEN, Record
 from rafthttp.state.values.settings import check_no_attributes
 from rafthttp.state.values.stand_ins import stand_in
-from rafthttp.state.values.table import NotActiveError, Table, enum_key, has_only_parameters
+from rafthttp.state.values.table import ClassTable, NotActiveError, enum_key, has_only_parameters
 
 _log = logging.getLogger("rafthttp.node")
 
@@ -47,7 +47,7 @@ class Writer:
         referred: the numbers of the objects that were met again.
     """
 
-    def __init__(self, table: Table, depth_max: int = DEPTH_MAX) -> None:
+    def __init__(self, table: ClassTable, depth_max: int = DEPTH_MAX) -> None:
         self.table = table
         self.depth_max = depth_max
         self.is_strict = False
@@ -267,7 +267,7 @@ def _report(kind: str, instead: str) -> None:
     )
 
 
-def dump(table: Table, value: Any) -> bytes:
+def dump(table: ClassTable, value: Any) -> bytes:
     """Return one value as bytes, or raise `RefusedError`."""
     writer = Writer(table)
     writer.ignores_parameters = False  # or a default would differ from that of release 0.3
@@ -275,7 +275,7 @@ def dump(table: Table, value: Any) -> bytes:
 
 
 def leave_out_new(
-    table: Table, record: Record, value: Any, attributes: dict[str, Any]
+    table: ClassTable, record: Record, value: Any, attributes: dict[str, Any]
 ) -> list[str]:
     """Remove the new fields of an object that have their default, and return the other new ones."""
     kind = record.kind
@@ -310,7 +310,7 @@ def drop_new(record: Record, value: Any, attributes: dict[str, Any], new: frozen
         attributes[ABSENT] = " ".join(absent)
 
 
-def leave_out_new_items(table: Table, value: Any, parts: list[Any]) -> list[str]:
+def leave_out_new_items(table: ClassTable, value: Any, parts: list[Any]) -> list[str]:
     """Do the same as `leave_out_new` for a named tuple or the member of an enum."""
     kind = type(value)
     new = table.new_parts.get(kind)
@@ -331,7 +331,7 @@ def leave_out_new_items(table: Table, value: Any, parts: list[Any]) -> list[str]
     return []
 
 
-def is_default(table: Table, kind: type, name: str, value: Any) -> bool:
+def is_default(table: ClassTable, kind: type, name: str, value: Any) -> bool:
     """Return whether a field has exactly its default."""
     try:
         return dump(table.own, value) == table.defaults[kind].get(name)

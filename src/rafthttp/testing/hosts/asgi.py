@@ -36,7 +36,7 @@ def load_in_worker() -> Any:
     """Return the application, in a new worker."""
     preparation.prepare_server()
     app = _served(load(os.environ[_TARGET]))
-    roles.register(roles.Role.WORKER)
+    roles.register(roles.HostProcessKind.WORKER)
     return app
 
 

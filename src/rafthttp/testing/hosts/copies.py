@@ -40,7 +40,7 @@ def offer_copy() -> None:
 
     asyncio.get_running_loop().add_reader(listener, answer)
     _port_file(roles.own_directory(), os.getpid()).write_text(str(listener.getsockname()[1]))
-    roles.register(roles.Role.COPY)
+    roles.register(roles.HostProcessKind.COPY)
 
 
 async def state_of_copy(directory: Path, pid: int) -> WholeState | None:

@@ -20,7 +20,7 @@ from rafthttp.node.member_process import guard as guard_program
 from rafthttp.raft.storage.private_files import make_directory
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.testing.hosts import roles
-from rafthttp.testing.hosts.roles import Role
+from rafthttp.testing.hosts.roles import HostProcessKind
 
 _STOP_SECONDS: Final = 10.0
 _POLL_SECONDS: Final = 0.01
@@ -76,7 +76,7 @@ class ProcessGroup:
             raise
         return cls(guard, server, directory, on_line)
 
-    def running(self, role: Role) -> list[int]:
+    def running(self, role: HostProcessKind) -> list[int]:
         """Return the ids of the processes that have this role now."""
         return roles.running(self.directory, role)
 
@@ -94,7 +94,7 @@ class ProcessGroup:
         self._send_to_all(signal.SIGKILL)
         await asyncio.shield(self.reading)
 
-    async def kill_one(self, role: Role, pid: int) -> None:
+    async def kill_one(self, role: HostProcessKind, pid: int) -> None:
         """Kill one of `running(role)`, and wait until it has ended."""
         _send(pid, signal.SIGKILL)
         while pid in self.running(role):  # noqa: ASYNC110 - it is no child of this process
@@ -104,7 +104,7 @@ class ProcessGroup:
         """Send SIGTERM to the server and the member process; kill what does not end in time."""
         if self.server.returncode is None:
             _send(self.server.pid, signal.SIGTERM)
-        for pid in self.running(Role.MEMBER):
+        for pid in self.running(HostProcessKind.MEMBER):
             _send(pid, signal.SIGTERM)
         try:
             await asyncio.wait([self.reading], timeout=_STOP_SECONDS)

@@ -9,7 +9,7 @@ from typing import Final
 
 from rafthttp.testing.hosts.group import ProcessGroup
 from rafthttp.testing.hosts.reporting import REFUSAL
-from rafthttp.testing.hosts.roles import Role
+from rafthttp.testing.hosts.roles import HostProcessKind
 
 _OUTPUT_LINES: Final = 1000
 _LAST_LINES: Final = 20
@@ -46,12 +46,12 @@ class Member:
     @property
     def worker_pids(self) -> list[int]:
         """The ids of the workers that have loaded the application; none for a single process."""
-        return [] if self.group is None else self.group.running(Role.WORKER)
+        return [] if self.group is None else self.group.running(HostProcessKind.WORKER)
 
     @property
     def member_pid(self) -> int | None:
         """The id of its member process, if it has one now."""
-        pids = [] if self.group is None else self.group.running(Role.MEMBER)
+        pids = [] if self.group is None else self.group.running(HostProcessKind.MEMBER)
         return pids[0] if pids else None
 
     def running_group(self) -> ProcessGroup:

@@ -20,6 +20,6 @@ def prepare_server() -> None:
 
 def prepare_member() -> None:
     """Make the member process known to the test, and let it report mistakes."""
-    roles.register(roles.Role.MEMBER)
+    roles.register(roles.HostProcessKind.MEMBER)
     inspection.reporter = reporting.print_finding
     reporting.show_log()

@@ -34,7 +34,7 @@ def inspect_in_server() -> None:
 
     def report(text: str) -> None:
         is_of_command = text.startswith(inspection.OF_COMMAND)
-        if not (is_of_command and roles.running(directory, roles.Role.MEMBER)):
+        if not (is_of_command and roles.running(directory, roles.HostProcessKind.MEMBER)):
             print_finding(text)
 
     inspection.reporter = report

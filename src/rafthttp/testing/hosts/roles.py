@@ -15,7 +15,7 @@ DIRECTORY: Final = "_RAFTHTTP_TEST_HOST"
 """The environment variable that names the directory of these files."""
 
 
-class Role(StrEnum):
+class HostProcessKind(StrEnum):
     """What a process does. A server that is a single process is no `WORKER`."""
 
     WORKER = "worker"
@@ -29,13 +29,13 @@ def own_directory() -> Path:
     return Path(os.environ[DIRECTORY])
 
 
-def register(role: Role) -> None:
+def register(role: HostProcessKind) -> None:
     """List this process until it ends."""
     descriptor = os.open(own_directory() / f"{role}-{os.getpid()}", os.O_RDWR | os.O_CREAT, 0o600)
     os.lockf(descriptor, os.F_LOCK, 0)
 
 
-def running(directory: Path, role: Role) -> list[int]:
+def running(directory: Path, role: HostProcessKind) -> list[int]:
     """Return the ids of the other processes that have this role now, in ascending order."""
     found: list[int] = []
     for path in directory.glob(f"{role}-*"):

@@ -39,7 +39,7 @@ def serve(target: str, port: int, workers: int) -> None:
             app = load(target)
             logging.getLogger("gunicorn.access").addFilter(_is_logged)
             reporting.show_log()
-            roles.register(roles.Role.WORKER)
+            roles.register(roles.HostProcessKind.WORKER)
             return app
 
     Application().run()

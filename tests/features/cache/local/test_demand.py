@@ -2,7 +2,7 @@
 
 import pytest
 
-from rafthttp.features.cache.local.demand import Demand
+from rafthttp.features.cache.local.demand import ReadDemand
 
 ONE_READ = [(0, 1)]
 SEVERAL_READS = [(0, 1), (0.5, 7)]
@@ -21,13 +21,13 @@ def leases_after(demand, began, reports):
 
 @pytest.fixture
 def quiet():
-    demand = Demand()
+    demand = ReadDemand()
     demand.count_report(1, -100)
     return demand
 
 
 def test_the_first_read_after_a_start_gets_a_lease_for_five_seconds():
-    demand = Demand()
+    demand = ReadDemand()
     assert not demand.wants_lease(0)
     demand.count_report(1, 0)
     assert [demand.wants_lease(now) for now in (0, 5, 5.1)] == [True, True, False]
@@ -36,7 +36,7 @@ def test_the_first_read_after_a_start_gets_a_lease_for_five_seconds():
 @pytest.mark.parametrize("gap", [5.1, 6, 7, 30, 3600])
 @pytest.mark.parametrize("reports", [ONE_READ, SEVERAL_READS, SEVERAL_WORKERS, TWO_PROBES])
 def test_rare_requests_get_one_lease_and_then_none(gap, reports):
-    demand = Demand()
+    demand = ReadDemand()
     period = reports[-1][0] + gap
     wanted = [any(leases_after(demand, number * period, reports)) for number in range(50)]
     assert wanted == [True] + [False] * 49

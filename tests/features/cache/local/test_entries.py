@@ -10,9 +10,9 @@ import pytest
 from harness.cache_copies import Copies
 from rafthttp import Log
 from rafthttp.features.cache import operations, state
-from rafthttp.features.cache.local.entries import Effect, effect_of, is_share
+from rafthttp.features.cache.local.entries import EntryEffect, effect_of, is_share
 from rafthttp.features.cache.records import NEVER
-from rafthttp.features.cache.requests import Requests
+from rafthttp.features.cache.requests import CacheRequests
 from rafthttp.features.cache.windows import MovingWindow
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.raft.types import LogType
@@ -46,12 +46,14 @@ def test_the_random_requests_have_every_operation():
 
 @pytest.mark.parametrize("size", [1, 70_000, 4 << 20])
 def test_a_change_names_its_keys_in_any_envelope(size):
-    data = entry_of(ClusterState.change_cache, 7, Requests().store("k", bytes(size), 1, True).data)
+    data = entry_of(
+        ClusterState.change_cache, 7, CacheRequests().store("k", bytes(size), 1, True).data
+    )
     number = envelope.SessionRequest(b"\n" * 16, 10, 10)
     for entry in (data, envelope.numbered(number, None, data), envelope.once("key", None, data)):
         time_ns, namespace, keys = effect(entry)
         assert (time_ns, namespace, list(keys)) == (7, "default", ["k"])
-    assert effect(data[:-1]) == Effect(NEVER, keys=None)
+    assert effect(data[:-1]) == EntryEffect(NEVER, keys=None)
 
 
 def test_other_entries():
@@ -59,14 +61,14 @@ def test_other_entries():
     assert is_share(share)
     assert is_share(envelope.once("key", None, share))
     assert not is_share(entry_of(ClusterState.change_queues, 1, share))
-    assert effect(entry_of(ClusterState.change_queues, 1, share)) == Effect(5)
-    assert effect(entry_of(ClusterState.report_clock, "n1", 1, 1, False)) == Effect(NEVER)
+    assert effect(entry_of(ClusterState.change_queues, 1, share)) == EntryEffect(5)
+    assert effect(entry_of(ClusterState.report_clock, "n1", 1, 1, False)) == EntryEffect(NEVER)
     assert effect(entry_of(ClusterState.unshare_cache)).keys is None
     assert effect(entry_of(ClusterState.withdraw, "lock", "request")) is None
 
 
 def random_request(rng):
-    requests = Requests(rng.choice(SPACES), rng.choice([1500, 3000]))
+    requests = CacheRequests(rng.choice(SPACES), rng.choice([1500, 3000]))
     keys, ttl = rng.sample("abcdefghijklmnop", 3), rng.choice([None, None, 0, 2, 9000])
     value = rng.choice([1, rng.randbytes(9), rng.randbytes(600)])
     common = [

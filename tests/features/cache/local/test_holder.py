@@ -97,7 +97,7 @@ async def test_a_burst_of_large_reads_costs_the_member_no_more_than_one(tmp_path
             if is_read:
                 added.append(key)
 
-        monkeypatch.setattr(keeper.Table, "add", add)
+        monkeypatch.setattr(keeper.SharedTable, "add", add)
         assert await local(node).get_many(map(str, range(257))) == {}
         assert added == []
         reader, holder = node._reader(), node.process.running.features[CacheFeature]._holder
@@ -167,7 +167,7 @@ async def test_without_memory_for_a_table_reads_go_on(tmp_path, monkeypatch, cap
     def fail():
         raise OSError(12, "Cannot allocate memory")
 
-    monkeypatch.setattr(keeper, "Table", fail)
+    monkeypatch.setattr(keeper, "SharedTable", fail)
     async with Node(Empty, data_dir=tmp_path) as node:
         assert await local(node).get("k") is None
         await until(lambda: "no local reads until this member restarts" in caplog.text)

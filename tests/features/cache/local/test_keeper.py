@@ -8,7 +8,7 @@ from harness.servers.typed_nodes import Empty
 from harness.waiting import until
 from rafthttp import Node
 from rafthttp.features.cache.feature import CacheFeature
-from rafthttp.features.cache.local.table import Table, find, has_lease
+from rafthttp.features.cache.local.table import SharedTable, find, has_lease
 from rafthttp.features.cache.operations import Fetch
 
 
@@ -32,12 +32,12 @@ async def test_a_member_goes_on_without_a_table_that_has_failed(
             await asyncio.sleep(0.005)
 
         if place == "eviction":
-            monkeypatch.setattr(Table, "remove", fail_at_eviction)
+            monkeypatch.setattr(SharedTable, "remove", fail_at_eviction)
         elif place == "load":
-            monkeypatch.setattr(Table, "sweep", fail)
+            monkeypatch.setattr(SharedTable, "sweep", fail)
             feature._holder._keeper.forget()
         else:
-            monkeypatch.setattr(Table, "add", fail)
+            monkeypatch.setattr(SharedTable, "add", fail)
         if place == "miss":
             feature._holder.fill(Fetch("n", ["missing"]), Fetch("n", ["young"]))
         await cache.set("new", 3)

@@ -10,8 +10,8 @@ import pytest
 
 from harness.waiting import until
 from rafthttp.features.cache.local import link
-from rafthttp.features.cache.local.reader import Reader, Tally
-from rafthttp.features.cache.local.table import LAYOUT, NO_TABLE, Table
+from rafthttp.features.cache.local.reader import TableReader, Tally
+from rafthttp.features.cache.local.table import LAYOUT, NO_TABLE, SharedTable
 from rafthttp.features.cache.operations import Fetch
 from rafthttp.features.cache.records import NEVER
 from rafthttp.raft.runtime.clock import boot_ns
@@ -24,7 +24,7 @@ async def following(serve):
     """Yield a reader, and the tasks. The last is the member's end of the latest connection."""
 
     async def member(sock):
-        with sock, closing(Table()) as table, suppress(ConnectionError):
+        with sock, closing(SharedTable()) as table, suppress(ConnectionError):
             table.publish(NEVER, 0)
             table.add("n", "k", b"")
             await serve(sock, table.descriptor)
@@ -37,7 +37,7 @@ async def following(serve):
         return ends[1]
 
     async with asyncio.TaskGroup() as group:
-        tasks = [group.create_task(link.follow(reader := Reader(), connect))]
+        tasks = [group.create_task(link.follow(reader := TableReader(), connect))]
         yield reader, tasks
         tasks[0].cancel()
 

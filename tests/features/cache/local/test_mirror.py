@@ -10,7 +10,7 @@ from harness.waiting import until
 from rafthttp import Node
 from rafthttp.features.cache.feature import CacheFeature
 from rafthttp.features.cache.local import keeper, loader, mirror
-from rafthttp.features.cache.local.table import Table, find
+from rafthttp.features.cache.local.table import SharedTable, find
 from rafthttp.features.cache.operations import Fetch
 from rafthttp.features.cache.records import NEVER
 from rafthttp.features.cache.state import CacheState
@@ -46,13 +46,13 @@ async def load(node, *names):
 def added(monkeypatch):
     """Return the list of the keys that any table is offered."""
     keys = []
-    original = Table.add
+    original = SharedTable.add
 
     def add(table, namespace, key, record, **options):
         keys.append(key)
         original(table, namespace, key, record, **options)
 
-    monkeypatch.setattr(Table, "add", add)
+    monkeypatch.setattr(SharedTable, "add", add)
     return keys
 
 

@@ -5,15 +5,15 @@ from contextlib import closing
 import pytest
 from msgspec import Struct, msgpack
 
-from rafthttp.features.cache.local.reader import Reader, Report, Tally
-from rafthttp.features.cache.local.table import Table
+from rafthttp.features.cache.local.reader import ReadCounts, TableReader, Tally
+from rafthttp.features.cache.local.table import SharedTable
 from rafthttp.features.cache.records import NEVER, record_of
 
 
 @pytest.fixture
 def memory(monkeypatch):
     monkeypatch.setattr("rafthttp.features.cache.local.reader.SAMPLE_KEYS_MAX", 3)
-    with closing(Table()) as table:
+    with closing(SharedTable()) as table:
         table.publish(NEVER, 0)
         table.add("n", "missing", b"")
         for key in "abcdefgh":
@@ -23,7 +23,7 @@ def memory(monkeypatch):
 
 
 async def test_hot_keys_missing_keys_and_other_namespaces_leave_room(memory):
-    reader = Reader()
+    reader = TableReader()
     reader.memory = memory
     reader.find("other", list("abcdefgh"))
     for key in ["a"] * 50 + ["missing", "unknown", "b"]:
@@ -34,7 +34,7 @@ async def test_hot_keys_missing_keys_and_other_namespaces_leave_room(memory):
 
 
 async def test_each_key_of_a_long_loop_gets_its_turn(memory):
-    reader = Reader()
+    reader = TableReader()
     reader.memory = memory
     reported = []
     for _ in range(20):
@@ -50,6 +50,8 @@ def test_reports_pass_between_this_release_and_0_7():
         lacking: list
 
     earlier = Earlier({"n": Tally(1)}, [])
-    report = Report(earlier.tallies, [], {"n": ["k"]})
+    report = ReadCounts(earlier.tallies, [], {"n": ["k"]})
     assert msgpack.decode(msgpack.encode(report), type=Earlier) == earlier
-    assert msgpack.decode(msgpack.encode(earlier), type=Report) == Report(earlier.tallies, [])
+    assert msgpack.decode(msgpack.encode(earlier), type=ReadCounts) == ReadCounts(
+        earlier.tallies, []
+    )

@@ -13,7 +13,7 @@ from harness.sizes import some_quick
 from rafthttp.features.cache.local import blocks
 from rafthttp.features.cache.local import memory as sealing
 from rafthttp.features.cache.local import table as tables
-from rafthttp.features.cache.local.table import Table, find, has_lease, name_of
+from rafthttp.features.cache.local.table import SharedTable, find, has_lease, name_of
 from rafthttp.features.cache.records import NEVER, record_of
 from rafthttp.raft.runtime.clock import boot_ns
 
@@ -26,7 +26,7 @@ def record(content, deadline_ns=NEVER):
 
 @pytest.fixture
 def table():
-    with closing(Table()) as made:
+    with closing(SharedTable()) as made:
         made.publish(NEVER, 0)
         yield made
 
@@ -39,7 +39,7 @@ def small_table(monkeypatch):
     monkeypatch.setattr(tables, "RECORD_BYTES_MAX", 2048)
     monkeypatch.setattr(blocks, "BLOCK_BYTES", 2048)
     monkeypatch.setattr(blocks, "_SMALL_BYTES_MAX", 256)
-    with closing(Table()) as made:
+    with closing(SharedTable()) as made:
         made.publish(NEVER, 0)
         yield made
 
@@ -261,8 +261,8 @@ def test_a_process_with_the_descriptor_can_only_read(table):
 
 FORK = """
 import os
-from rafthttp.features.cache.local.table import Table
-table = Table()
+from rafthttp.features.cache.local.table import SharedTable
+table = SharedTable()
 if child := os.fork():
     os.waitpid(child, 0)
 files = [os.path.realpath(f"/proc/self/fd/{one}") for one in os.listdir("/proc/self/fd")]
@@ -278,7 +278,7 @@ def test_a_forked_child_of_the_member_has_no_table():
 
 def test_without_sealed_files_it_serves_only_its_own_process(monkeypatch):
     monkeypatch.setattr(sealing, "_NO_RESIZING_AND_NO_FUTURE_WRITE", 1 << 30)
-    with closing(Table()) as table:
+    with closing(SharedTable()) as table:
         table.publish(NEVER, 0)
         table.add("n", "k", b"")
         assert (table.descriptor, find(table.memory, "n", ["k"])) == (None, [None])

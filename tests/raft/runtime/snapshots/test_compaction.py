@@ -107,13 +107,13 @@ async def test_a_slow_restore_needs_one_snapshot(seconds):
 
 @in_virtual_time
 async def test_a_transfer_that_outlasts_its_timeout_gets_more_time(monkeypatch):
-    read = send._Source.read
+    read = send._FileSource.read
 
     async def slowly(source, size):
         await asyncio.sleep(15)
         return await read(source, size)
 
-    monkeypatch.setattr(send._Source, "read", slowly)
+    monkeypatch.setattr(send._FileSource, "read", slowly)
     async with leading() as scene:
         await scene.write()
         await scene.cluster.start("n2")

@@ -186,7 +186,7 @@ async def test_one_chunk_is_read_ahead_and_never_beyond_the_end() -> None:
     async def run(file: BinaryIO) -> None:
         thread = worker.Worker("test")
         progress = TransferProgress(7, len(state))
-        source = send_snapshot._Source(file, thread, progress, len(state))
+        source = send_snapshot._FileSource(file, thread, progress, len(state))
         got = b""
         for size in itertools.cycle((300, 7, 90, 1)):
             data = await source.read(min(size, len(state) - len(got)))
@@ -215,7 +215,7 @@ async def test_a_failed_read_ahead_that_was_not_needed_is_not_logged(
             return super().read(size)
 
     thread = worker.Worker("test")
-    source = send_snapshot._Source(Failing(bytes(100)), thread, TransferProgress(7, 100), 100)
+    source = send_snapshot._FileSource(Failing(bytes(100)), thread, TransferProgress(7, 100), 100)
     assert await source.read(50) == bytes(50)
     await thread.call(lambda: None)
     await asyncio.sleep(0)

@@ -6,9 +6,9 @@ from typing import Final
 from zlib import crc32
 
 from rafthttp.features.answered import Answered
-from rafthttp.features.cache.local.table import RECORD_BYTES_MAX, Table
+from rafthttp.features.cache.local.table import RECORD_BYTES_MAX, SharedTable
 from rafthttp.features.cache.state import CacheState
-from rafthttp.raft.leasing import Leases
+from rafthttp.raft.leasing import ServerLeases
 
 _ROWS: Final = 1 << 14
 """The core tracks changes by row, a hash of the key. This number of rows bounds its memory.
@@ -40,7 +40,9 @@ class Copier:
     The caller checks `is_ready`, and calls `record_of` and `copy` before any other callback runs.
     """
 
-    def __init__(self, state: CacheState, table: Table, leases: Leases, answered: Answered) -> None:
+    def __init__(
+        self, state: CacheState, table: SharedTable, leases: ServerLeases, answered: Answered
+    ) -> None:
         self._state = state
         self._table = table
         self._leases = leases

@@ -1,4 +1,4 @@
-"""`Demand`: decides whether a host reads often enough for a lease. It reads no clock.
+"""`ReadDemand`: decides whether a host reads often enough for a lease. It reads no clock.
 
 A lease serves only later reads, and every write waits for its holder. So the member predicts:
 
@@ -24,7 +24,7 @@ _LONG_SERIES_VISITS: Final = 3
 _BUSY_SECONDS: Final = 2 * REPORT_SECONDS
 
 
-class Demand:
+class ReadDemand:
     """The recent reads of all processes of one host. Times are monotonic seconds."""
 
     def __init__(self) -> None:

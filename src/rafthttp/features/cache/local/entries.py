@@ -50,15 +50,15 @@ is_share: Final = _compile_pattern(head_of(SHARE)).match
 _match: Final = _compile_pattern(*_NAMES).match
 
 
-class _Arguments(Struct, gc=False):
+class _EntryArguments(Struct, gc=False):
     least_ns: int
     operation: bytes = b""
 
 
-_decode: Final = msgpack.Decoder(tuple[bool, _Arguments]).decode
+_decode: Final = msgpack.Decoder(tuple[bool, _EntryArguments]).decode
 
 
-class Effect(NamedTuple):
+class EntryEffect(NamedTuple):
     """What an entry may change, apart from evictions.
 
     Attributes:
@@ -73,22 +73,24 @@ class Effect(NamedTuple):
     keys: Collection[str] | None = ()
 
 
-def effect_of(log: Log) -> Effect | None:
+def effect_of(log: Log) -> EntryEffect | None:
     """Return what an entry may change in the cache, or None. A damaged one may change anything."""
     if (head := _match(log.data)) is None:
         return None
     name = _NAMES[head[1]]
     if name in _EMPTYING:
-        return Effect(0, keys=None)
+        return EntryEffect(0, keys=None)
     if name == _REPORT_CLOCK:
-        return Effect(NEVER)
+        return EntryEffect(NEVER)
     try:
         _, arguments = _decode(memoryview(log.data)[head.end() :])
         time_ns = max(arguments.least_ns, log.appended_at_ns or 0)
         if name != _CHANGE:
-            return Effect(time_ns)
+            return EntryEffect(time_ns)
         change = operations.decode_change(arguments.operation)
     except (MsgspecError, ValueError, RecursionError):
-        return Effect(NEVER, keys=None)
+        return EntryEffect(NEVER, keys=None)
     has_known_keys = type(change) in _WITH_KNOWN_KEYS
-    return Effect(time_ns, change.namespace, operations.keys_of(change) if has_known_keys else None)
+    return EntryEffect(
+        time_ns, change.namespace, operations.keys_of(change) if has_known_keys else None
+    )

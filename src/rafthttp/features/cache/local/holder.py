@@ -11,9 +11,9 @@ from typing import Final
 
 from rafthttp.features.cache.clock import CacheClock
 from rafthttp.features.cache.local import link, table
-from rafthttp.features.cache.local.demand import Demand
+from rafthttp.features.cache.local.demand import ReadDemand
 from rafthttp.features.cache.local.keeper import TableKeeper
-from rafthttp.features.cache.local.reader import Reader, Report
+from rafthttp.features.cache.local.reader import ReadCounts, TableReader
 from rafthttp.features.cache.operations import Get
 from rafthttp.features.cache.recent_reads import RecentReads
 from rafthttp.features.cache.records import LOCAL_READS, NAMESPACES_MAX
@@ -22,7 +22,7 @@ from rafthttp.features.cache.state import CacheState
 from rafthttp.features.feature import Family, shortened
 from rafthttp.raft.core.lease_holders import LEASE_NS
 from rafthttp.raft.errors import CommandError, NotLeaderError, OverloadedError, RaftError
-from rafthttp.raft.leasing import Leases
+from rafthttp.raft.leasing import ServerLeases
 from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.support.log_limit import LogLimit
 from rafthttp.state.builtin_client import ClusterClient
@@ -56,7 +56,7 @@ class Holder:
         self,
         cluster: ClusterClient[CacheState],
         clock: CacheClock,
-        leases: Leases,
+        leases: ServerLeases,
         keeper: TableKeeper,
         count: Callable[[str, int, int], None],
         recent_reads: RecentReads,
@@ -73,7 +73,7 @@ class Holder:
         self._misses = 0
         self._namespaces_to_share: set[str] = set()
         """Readers use these namespaces, which the next renewal asks the cluster to share."""
-        self._demand = Demand()
+        self._demand = ReadDemand()
         self._last_failure = ""
         """This says why the last request for a lease failed. It is empty after a success."""
         self._has_readers = asyncio.Event()
@@ -105,7 +105,7 @@ class Holder:
         self.fill(get)
         return table.find(self._memory, get.namespace, get.keys)
 
-    def _open_table(self) -> table.Table | None:
+    def _open_table(self) -> table.SharedTable | None:
         """Return the table, or None if this member has given up local reads."""
         try:
             return None if self._has_given_up else self._keeper.open()
@@ -129,7 +129,7 @@ class Holder:
             _log.warning(text, shared_table.failure)
             shared_table.failure = ""  # warn only once
 
-    async def serve_here(self, reader: Reader) -> None:
+    async def serve_here(self, reader: TableReader) -> None:
         """Serve the reader of this process, until cancelled."""
         await reader.is_used.wait()
         self._open_table()
@@ -138,7 +138,7 @@ class Holder:
             self._handle_report(reader.take_report())
             await reader.wait_for_report()
 
-    def _handle_report(self, report: Report) -> None:
+    def _handle_report(self, report: ReadCounts) -> None:
         """Count a reader's reads, add the keys that it lacks, and keep the renewals going."""
         shared = self._state.shared_namespaces
         for name, tally in report.tallies.items():

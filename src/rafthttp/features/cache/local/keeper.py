@@ -12,7 +12,7 @@ from rafthttp.features.answered import Answered
 from rafthttp.features.cache.local.copier import row_of_key, row_of_namespace
 from rafthttp.features.cache.local.entries import effect_of, is_share
 from rafthttp.features.cache.local.mirror import Mirror
-from rafthttp.features.cache.local.table import Table
+from rafthttp.features.cache.local.table import SharedTable
 from rafthttp.features.cache.operations import Get
 from rafthttp.features.cache.state import CacheState
 from rafthttp.raft.raft import Raft, leases_of
@@ -56,17 +56,17 @@ class TableKeeper:
                 self._unread_timer = loop.call_later(_FIRST_READER_SECONDS, self.close)
 
     @property
-    def table(self) -> Table | None:
+    def table(self) -> SharedTable | None:
         """The table, if there is one."""
         return None if self._mirror is None else self._mirror.table
 
-    def open(self) -> Table:
+    def open(self) -> SharedTable:
         """Return the table, which exists from now on, or raise `OSError`."""
         if self._unread_timer is not None:
             self._unread_timer.cancel()
         if self._mirror is None:
             self._mirror = Mirror(
-                self._state, Table(), self._leases, self._answered, self._on_error
+                self._state, SharedTable(), self._leases, self._answered, self._on_error
             )
             self._leases.forget()  # the core has no hashes of the earlier entries' keys
         return self._mirror.table

@@ -1,7 +1,7 @@
 """The connection on which a process gets its member's table, and reports its reads.
 
 member:   the table's layout and its own clock, with the descriptor
-process:  any number of `Report`s, each with its length in front
+process:  any number of `ReadCounts`s, each with its length in front
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from typing import Final
 
-from rafthttp.features.cache.local.reader import REPORT_SECONDS, Reader, Report
+from rafthttp.features.cache.local.reader import REPORT_SECONDS, ReadCounts, TableReader
 from rafthttp.features.cache.local.table import LAYOUT, NO_TABLE, SIZE_BYTES
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.runtime.clock import boot_ns
@@ -28,16 +28,16 @@ _OFFER: Final = struct.Struct(">BQ")
 
 
 async def serve(
-    sock: socket.socket, descriptor: int, handle_report: Callable[[Report], None]
+    sock: socket.socket, descriptor: int, handle_report: Callable[[ReadCounts], None]
 ) -> None:
     """Send a process the table, then handle its reports until `ConnectionError`."""
     socket.send_fds(sock, [_OFFER.pack(LAYOUT, boot_ns())], [descriptor])
     while True:
-        handle_report(await receive_frame(sock, Report))
+        handle_report(await receive_frame(sock, ReadCounts))
         await asyncio.sleep(0)  # many reports may be waiting
 
 
-async def follow(reader: Reader, connect: Callable[[], socket.socket]) -> None:
+async def follow(reader: TableReader, connect: Callable[[], socket.socket]) -> None:
     """Give a reader the table of each member of its host, from its first read until cancelled."""
     logged_cause = ""
     while True:
@@ -80,8 +80,8 @@ async def _receive_table(sock: socket.socket, began_ns: int) -> mmap.mmap:
         return mmap.mmap(descriptors[0], SIZE_BYTES, access=mmap.ACCESS_READ)
 
 
-async def _send_reports(reader: Reader, sock: socket.socket) -> None:
-    """Keep sending the member the `Report`s of a reader."""
+async def _send_reports(reader: TableReader, sock: socket.socket) -> None:
+    """Keep sending the member the `ReadCounts`s of a reader."""
     while True:
         await asyncio.get_running_loop().sock_sendall(sock, framed(reader.take_report()))
         await reader.wait_for_report()

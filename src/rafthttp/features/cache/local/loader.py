@@ -9,7 +9,7 @@ from itertools import islice
 from typing import Final
 
 from rafthttp.features.cache.local.copier import Copier, cost_of
-from rafthttp.features.cache.local.table import Table
+from rafthttp.features.cache.local.table import SharedTable
 from rafthttp.features.cache.state import CacheState
 from rafthttp.raft.runtime.clock import Alarm
 
@@ -29,7 +29,11 @@ class Loader:
     """Loads namespaces, and frees the room of cleared ones. It sets no timer without work."""
 
     def __init__(
-        self, state: CacheState, table: Table, copier: Copier, on_error: Callable[[Exception], None]
+        self,
+        state: CacheState,
+        table: SharedTable,
+        copier: Copier,
+        on_error: Callable[[Exception], None],
     ) -> None:
         self._state = state
         self._table = table

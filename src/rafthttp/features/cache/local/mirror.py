@@ -10,10 +10,10 @@ from typing import Final
 from rafthttp.features.answered import Answered
 from rafthttp.features.cache.local.copier import Copier, cost_of
 from rafthttp.features.cache.local.loader import Loader
-from rafthttp.features.cache.local.table import READ_KEYS_MAX, Table
+from rafthttp.features.cache.local.table import READ_KEYS_MAX, SharedTable
 from rafthttp.features.cache.operations import Get
 from rafthttp.features.cache.state import CacheState
-from rafthttp.raft.leasing import Leases
+from rafthttp.raft.leasing import ServerLeases
 from rafthttp.raft.runtime.clock import boot_ns
 
 _PERIOD_NS: Final = 20_000_000
@@ -76,8 +76,8 @@ class Mirror:
     def __init__(
         self,
         state: CacheState,
-        table: Table,
-        leases: Leases,
+        table: SharedTable,
+        leases: ServerLeases,
         answered: Answered,
         on_error: Callable[[Exception], None],
     ) -> None:

@@ -1,4 +1,4 @@
-"""`Reader`: one process's reads of its host's table, of which the member learns only by reports."""
+"""`TableReader`: one process's reads of its host's table, which it reports to the member."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ class Tally(Struct, array_like=True, gc=False):
     peeks: int = 0
 
 
-class Report(Struct, array_like=True):
+class ReadCounts(Struct, array_like=True):
     """The reads since the last report.
 
     Attributes:
@@ -56,7 +56,7 @@ class Report(Struct, array_like=True):
     read_keys: Sample = {}
 
 
-class Reader:
+class TableReader:
     """Reads the table for one process, and counts the reads for its reports to the member.
 
     Any thread may read and count. All else belongs to the event loop that has created it.
@@ -134,7 +134,7 @@ class Reader:
         self.is_used.set()
         self._is_urgent.set()
 
-    def take_report(self) -> Report:
+    def take_report(self) -> ReadCounts:
         """Return the reads since the last report, and begin to count anew."""
         self.is_used.clear()
         self._is_urgent.clear()
@@ -144,7 +144,7 @@ class Reader:
         self._read_keys = defaultdict(dict)
         # Copy them all, because another thread may still add to them.
         sample = {name: self._choose(list(keys)) for name, keys in read_keys.copy().items()}
-        report = Report(tallies.copy(), self._lacking, sample)
+        report = ReadCounts(tallies.copy(), self._lacking, sample)
         self._lacking = []
         self._lacking_keys = 0
         return report

@@ -9,7 +9,7 @@ from typing import Final
 
 from rafthttp.features.cache.records import NAMESPACES_MAX
 from rafthttp.features.cache.state import CacheState
-from rafthttp.raft.leasing import Leases
+from rafthttp.raft.leasing import ServerLeases
 from rafthttp.state.builtin_client import ClusterClient
 
 _CALL_SECONDS: Final = 1.0
@@ -22,7 +22,7 @@ _UNUSED_SECONDS: Final = 600.0
 class SharingLeader:
     """Records which members honour leases, and ends the sharing when it is unused or full."""
 
-    def __init__(self, cluster: ClusterClient[CacheState], leases: Leases) -> None:
+    def __init__(self, cluster: ClusterClient[CacheState], leases: ServerLeases) -> None:
         self._cluster = cluster
         self._state = cluster.state
         self._leases = leases

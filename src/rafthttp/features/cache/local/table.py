@@ -139,7 +139,7 @@ def _read_record(memory: Memory, name: bytes, epoch: int, serial: bytes) -> byte
     return data[_SERIAL_BYTES + len(name) :] if data.startswith(name, _SERIAL_BYTES) else None
 
 
-class Table:
+class SharedTable:
     """Writes the shared table. Only the member has this object.
 
     Attributes:

@@ -17,7 +17,7 @@ SILENT_SECONDS: Final = 30.0
 
 
 @dataclass(slots=True)
-class _Member:
+class _LaggingMember:
     """A member that catches up.
 
     Attributes:
@@ -41,7 +41,7 @@ class CatchingUp:
 
     def __init__(self, owner: SnapshotOwner) -> None:
         self._owner = owner
-        self._members: dict[ServerID, _Member] = {}
+        self._members: dict[ServerID, _LaggingMember] = {}
 
     def __len__(self) -> int:
         return len(self._members)
@@ -51,7 +51,7 @@ class CatchingUp:
         core = self._owner.core
         member = self._members.get(peer)
         if member is None or (member.needs_log and member.index + 1 < core.first_index):
-            self._members[peer] = _Member(index, core.commit_index, self._owner.now_ns())
+            self._members[peer] = _LaggingMember(index, core.commit_index, self._owner.now_ns())
         elif not member.may_be_restoring:
             member.index = index
             member.needs_log = True
@@ -100,6 +100,6 @@ class CatchingUp:
             if is_gone or match >= max(member.index, member.goal, covered):
                 self.remove(peer)
             elif match > member.index:
-                self._members[peer] = _Member(match, core.commit_index, now_ns)
+                self._members[peer] = _LaggingMember(match, core.commit_index, now_ns)
             else:
                 member.goal = core.commit_index

@@ -61,12 +61,12 @@ class TransferProgress:
 
 
 class _TargetWriter(io.RawIOBase):
-    """Passes what the application writes to a `Target`.
+    """Passes what the application writes to a `SnapshotTarget`.
 
     Closing it does not complete the snapshot.
     """
 
-    def __init__(self, target: Target, progress: TransferProgress) -> None:
+    def __init__(self, target: SnapshotTarget, progress: TransferProgress) -> None:
         self._target = target
         self._progress = progress
         self.discards = False
@@ -128,7 +128,7 @@ def _counted(source: BinaryIO, progress: TransferProgress) -> BinaryIO:
     return cast("BinaryIO", io.BufferedReader(_CountingReader(source, progress), _BUFFER_BYTES))
 
 
-class Target:
+class SnapshotTarget:
     """A snapshot that is being written. It ends with `close` or `cancel`."""
 
     def __init__(
@@ -156,9 +156,9 @@ class Target:
         self.sink.write(data)
         self._size += len(data)
 
-    def another(self) -> Target:
+    def another(self) -> SnapshotTarget:
         """Return a new one with the same description."""
-        return Target(self.store, *self._args)
+        return SnapshotTarget(self.store, *self._args)
 
     def read_back(self) -> BinaryIO:
         """Open what was written, before it is visible. Nothing may be written afterwards."""
@@ -184,7 +184,9 @@ class Target:
             sink.cancel()
 
 
-def persist(target: Target, snapshot: FSMSnapshot, progress: TransferProgress) -> SnapshotMeta:
+def persist(
+    target: SnapshotTarget, snapshot: FSMSnapshot, progress: TransferProgress
+) -> SnapshotMeta:
     """Write the application's snapshot, and release it in any case.
 
     Raises:
@@ -205,7 +207,7 @@ def persist(target: Target, snapshot: FSMSnapshot, progress: TransferProgress) -
 
 
 def write_copy(
-    take_snapshot: Callable[[], FSMSnapshot], target: Target, progress: TransferProgress
+    take_snapshot: Callable[[], FSMSnapshot], target: SnapshotTarget, progress: TransferProgress
 ) -> None:
     """Write the present state of the application, for `restore_unpublished`.
 
@@ -218,7 +220,7 @@ def write_copy(
         write(target, take_snapshot(), progress)
 
 
-def write(target: Target, snapshot: FSMSnapshot, progress: TransferProgress) -> None:
+def write(target: SnapshotTarget, snapshot: FSMSnapshot, progress: TransferProgress) -> None:
     """Write the application's snapshot without making it visible, and release it in any case."""
     try:
         target.open()
@@ -248,7 +250,7 @@ def write(target: Target, snapshot: FSMSnapshot, progress: TransferProgress) -> 
 
 
 async def write_chunks(
-    chunks: AsyncIterable[bytes], target: Target, progress: TransferProgress, worker: Worker
+    chunks: AsyncIterable[bytes], target: SnapshotTarget, progress: TransferProgress, worker: Worker
 ) -> None:
     """Write all chunks on the worker's thread. The next ones arrive while one is being written.
 
@@ -269,7 +271,7 @@ async def write_chunks(
             forget(write)
 
 
-def copy(source: BinaryIO, target: Target, progress: TransferProgress) -> None:
+def copy(source: BinaryIO, target: SnapshotTarget, progress: TransferProgress) -> None:
     """Write all bytes of `source`, which must have the size that `progress` says.
 
     Raises:
@@ -307,7 +309,7 @@ def restore(
 
 
 def restore_unpublished(
-    restore_fsm: Callable[[BinaryIO], None], target: Target, progress: TransferProgress
+    restore_fsm: Callable[[BinaryIO], None], target: SnapshotTarget, progress: TransferProgress
 ) -> None:
     """Let the application read a snapshot that is written and not visible yet.
 

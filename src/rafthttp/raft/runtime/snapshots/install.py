@@ -14,7 +14,7 @@ from collections.abc import Callable
 from rafthttp.raft.core.messages import RpcId
 from rafthttp.raft.errors import ProtocolError, ReplicaFailedError, TransportError
 from rafthttp.raft.runtime.reporting.notifier import event
-from rafthttp.raft.runtime.snapshots.copying import Target, TransferProgress, write_chunks
+from rafthttp.raft.runtime.snapshots.copying import SnapshotTarget, TransferProgress, write_chunks
 from rafthttp.raft.runtime.snapshots.owner import SnapshotOwner
 from rafthttp.raft.runtime.snapshots.restore import StateRestorer
 from rafthttp.raft.runtime.snapshots.take import Snapshots
@@ -37,7 +37,7 @@ class _Installation:
         request: InstallSnapshotRequest,
         configuration: Configuration,
         body: SnapshotReader,
-        target: Target,
+        target: SnapshotTarget,
     ) -> None:
         self.number = number
         self.request = request
@@ -110,7 +110,7 @@ class Installer:
         state, the second is refused, and its leader tries again.
         """
         assert self._store is not None, "the caller checks `works`"
-        target = Target(
+        target = SnapshotTarget(
             self._store,
             request.last_log_index,
             request.last_log_term,

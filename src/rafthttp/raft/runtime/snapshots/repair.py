@@ -13,7 +13,7 @@ from contextlib import ExitStack
 from typing import BinaryIO
 
 from rafthttp.raft.errors import Outcome, RaftError, SnapshotError, describe_error
-from rafthttp.raft.runtime.snapshots.copying import Target, TransferProgress, write_chunks
+from rafthttp.raft.runtime.snapshots.copying import SnapshotTarget, TransferProgress, write_chunks
 from rafthttp.raft.runtime.snapshots.restore import RestoreOwner, StateRestorer
 from rafthttp.raft.runtime.snapshots.take import Snapshots
 from rafthttp.raft.storage.protocols import SnapshotMeta
@@ -22,7 +22,7 @@ from rafthttp.raft.storage.protocols import SnapshotMeta
 class CapturedState:
     """A state on the disk that no start will find. `close` deletes it."""
 
-    def __init__(self, target: Target, file: BinaryIO) -> None:
+    def __init__(self, target: SnapshotTarget, file: BinaryIO) -> None:
         self.meta = target.meta()
         self._target, self._file = target, file
 
@@ -74,7 +74,9 @@ async def replace_state(
     snapshots, applier, index = owner.snapshots, owner.applier, meta.index
     if snapshots.store is None:
         raise SnapshotError("this server has no snapshot store")
-    target = Target(snapshots.store, index, meta.term, meta.configuration, meta.configuration_index)
+    target = SnapshotTarget(
+        snapshots.store, index, meta.term, meta.configuration, meta.configuration_index
+    )
 
     def check() -> None:
         is_in_log = applier.applied >= index and owner.core.term_at(index) == meta.term

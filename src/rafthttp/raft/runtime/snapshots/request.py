@@ -18,7 +18,7 @@ import math
 from typing import Final, Protocol
 
 from rafthttp.raft.config import Config
-from rafthttp.raft.runtime.snapshots.copying import Target, TransferProgress, write_chunks
+from rafthttp.raft.runtime.snapshots.copying import SnapshotTarget, TransferProgress, write_chunks
 from rafthttp.raft.runtime.snapshots.owner import SnapshotOwner
 from rafthttp.raft.runtime.worker import Workers
 from rafthttp.raft.storage.protocols import SnapshotStore
@@ -133,7 +133,7 @@ class RequestedSnapshots:
         self._wanted, self._refuses_until = False, None
         store = self._snapshots.store
         assert store is not None, "only a server with a snapshot store asks"
-        target = Target(
+        target = SnapshotTarget(
             store,
             request.last_log_index,
             request.last_log_term,
@@ -177,7 +177,7 @@ class RequestedSnapshots:
             self._owner.fail(error)
 
     async def _store(
-        self, target: Target, progress: TransferProgress, body: SnapshotReader
+        self, target: SnapshotTarget, progress: TransferProgress, body: SnapshotReader
     ) -> None:
         """Write the snapshot, and make it visible once its last entry is applied.
 

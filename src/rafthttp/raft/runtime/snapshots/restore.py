@@ -43,7 +43,7 @@ from rafthttp.raft.runtime.on_disk.fsm import position_fsm_of
 from rafthttp.raft.runtime.on_disk.position import SAVED_STATE
 from rafthttp.raft.runtime.reporting.notifier import Notifier
 from rafthttp.raft.runtime.snapshots import copying as snapshot_bytes
-from rafthttp.raft.runtime.snapshots.copying import Target, TransferProgress
+from rafthttp.raft.runtime.snapshots.copying import SnapshotTarget, TransferProgress
 from rafthttp.raft.runtime.snapshots.undo import PreviousState, StateOwner
 from rafthttp.raft.runtime.worker import Worker
 from rafthttp.raft.storage.protocols import LogStore, SnapshotMeta
@@ -108,7 +108,7 @@ class StateRestorer:
     async def restore_state_machine(
         self,
         worker: Worker,
-        target: Target,
+        target: SnapshotTarget,
         progress: TransferProgress,
         check: Callable[[], None] = lambda: None,
     ) -> None:
@@ -168,7 +168,7 @@ class StateRestorer:
     def _set_progress(self, progress: TransferProgress) -> None:
         self.progress = progress
 
-    async def publish(self, worker: Worker, target: Target) -> bool:
+    async def publish(self, worker: Worker, target: SnapshotTarget) -> bool:
         """Make a snapshot visible that the state machine has read.
 
         Returns:
@@ -286,7 +286,7 @@ class StateRestorer:
         core, store = owner.core, owner.snapshots.store
         assert store is not None, "`begin` checked it"
         configuration, configuration_index = core.configuration, core.configuration_index
-        target = Target(store, index, term, configuration, configuration_index)
+        target = SnapshotTarget(store, index, term, configuration, configuration_index)
         worker = owner.snapshots.workers.start("rafthttp-restore")
         try:
             try:

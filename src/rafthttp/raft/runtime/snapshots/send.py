@@ -59,7 +59,7 @@ FIRST_ENTRIES: Final = 2
 """A member that lacks one of these is new: a founding member has only the first configuration."""
 
 
-class _Source:
+class _FileSource:
     """Implements `SnapshotSource` for a file. The next chunk is read while one is being sent."""
 
     def __init__(
@@ -286,7 +286,7 @@ class SnapshotSender:
             raise StorageError(withheld)
         meta, file = await self._open_newest(server.id, worker)
         progress = TransferProgress(meta.index, meta.size)
-        source = _Source(file, worker, progress, meta.size)
+        source = _FileSource(file, worker, progress, meta.size)
         self.progress[server.id] = progress
         _log.info(
             "Sending the snapshot at index %d to %s (%d bytes).", meta.index, server.id, meta.size

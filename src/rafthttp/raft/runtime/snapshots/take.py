@@ -23,7 +23,7 @@ from rafthttp.raft.fsm import FSM, CaptureLostError, FSMSnapshot
 from rafthttp.raft.runtime.reporting.notifier import event
 from rafthttp.raft.runtime.snapshots import copying as snapshot_bytes
 from rafthttp.raft.runtime.snapshots.compaction import Compaction
-from rafthttp.raft.runtime.snapshots.copying import Target, TransferProgress
+from rafthttp.raft.runtime.snapshots.copying import SnapshotTarget, TransferProgress
 from rafthttp.raft.runtime.snapshots.log_size import LogSize
 from rafthttp.raft.runtime.snapshots.owner import SnapshotOwner
 from rafthttp.raft.runtime.snapshots.request import RequestedSnapshots
@@ -174,7 +174,7 @@ class Snapshots:
                 extra=event("snapshot_failed", error=cause),
             )
 
-    async def write_copy(self, worker: Worker, *, may_repeat: bool = True) -> Target:
+    async def write_copy(self, worker: Worker, *, may_repeat: bool = True) -> SnapshotTarget:
         """Write the state without making it visible, also if it is withheld. Cancel the target.
 
         Raises:
@@ -386,7 +386,7 @@ class Snapshots:
 
     async def _capture(
         self, worker: Worker, store: SnapshotStore, *, is_copy: bool = False
-    ) -> tuple[Target, FSMSnapshot]:
+    ) -> tuple[SnapshotTarget, FSMSnapshot]:
         """Capture the current state, and return it with the target to write it to.
 
         Commands wait meanwhile, heartbeats do not.
@@ -434,7 +434,7 @@ class Snapshots:
             raise
         return capturing.result()
 
-    def _next_target(self, store: SnapshotStore, is_copy: bool) -> Target:
+    def _next_target(self, store: SnapshotStore, is_copy: bool) -> SnapshotTarget:
         """Return the target for the state that the state machine has now.
 
         Raises:
@@ -449,7 +449,7 @@ class Snapshots:
             )
         term = core.term_at(index)
         assert term is not None, "an applied entry that no snapshot covers is in the log"
-        return Target(
+        return SnapshotTarget(
             store, index, term, core.committed_configuration, core.committed_configuration_index
         )
 

@@ -20,7 +20,7 @@ from rafthttp.raft.runtime.log import stored_state
 from rafthttp.raft.runtime.on_disk.fsm import PositionFSM, position_fsm_of
 from rafthttp.raft.runtime.on_disk.position import SAVED_STATE
 from rafthttp.raft.runtime.snapshots import copying as snapshot_bytes
-from rafthttp.raft.runtime.snapshots.copying import Target, TransferProgress
+from rafthttp.raft.runtime.snapshots.copying import SnapshotTarget, TransferProgress
 from rafthttp.raft.runtime.snapshots.owner import SnapshotOwner
 from rafthttp.raft.runtime.snapshots.take import Snapshots
 from rafthttp.raft.runtime.worker import Worker
@@ -67,9 +67,9 @@ class PreviousState:
         self._owner = owner
         self._worker = worker
         self._on_progress = on_progress
-        self._copy: Target | None = None
+        self._copy: SnapshotTarget | None = None
 
-    async def save(self, incoming: Target) -> None:
+    async def save(self, incoming: SnapshotTarget) -> None:
         """Write a copy of the state, if there is no snapshot of it.
 
         A failure is only logged: if `FSM.restore` succeeds, the copy is not needed.

@@ -14,10 +14,10 @@ from rafthttp.state.values import library
 from rafthttp.state.values.annotations.descriptions import Classes
 from rafthttp.state.values.annotations.kinds import ANY, CLASS, ITEMS, LITERAL, Shape, literal_key
 from rafthttp.state.values.packing import SCALARS
-from rafthttp.state.values.table import Table
+from rafthttp.state.values.table import ClassTable
 
 
-class Admission:
+class ShapeCheck:
     """Compares the values of one call with the shapes of one description.
 
     Args:
@@ -25,7 +25,7 @@ class Admission:
         classes: of the description.
     """
 
-    def __init__(self, table: Table, classes: Classes) -> None:
+    def __init__(self, table: ClassTable, classes: Classes) -> None:
         self._table, self._classes = table, classes
         self._seen: dict[tuple[int, str], bool] = {}
 

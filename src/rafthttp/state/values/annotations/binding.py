@@ -26,7 +26,7 @@ from rafthttp.state.values.annotations.descriptions import (
 )
 from rafthttp.state.values.annotations.kinds import ANY, CLASS, LITERAL, Shape
 from rafthttp.state.values.annotations.types import Types, unique_names
-from rafthttp.state.values.table import Table
+from rafthttp.state.values.table import ClassTable
 
 
 class Binding:
@@ -43,7 +43,7 @@ class Binding:
             with the `where` of `add`.
     """
 
-    def __init__(self, types: Types, own: Table, stored: Classes) -> None:
+    def __init__(self, types: Types, own: ClassTable, stored: Classes) -> None:
         self.differences: list[str] = []
         self._types, self._own, self._stored = types, own, stored
         self._classes: dict[str, type] = {}
@@ -55,7 +55,7 @@ class Binding:
         """Compare the fields of a state machine, or the arguments of a command."""
         self._waiting.append((own, stored, where, None))
 
-    def end(self, *, adds_classes: bool) -> Table:
+    def end(self, *, adds_classes: bool) -> ClassTable:
         """Return the table with the stored names.
 
         Args:
@@ -93,12 +93,12 @@ class Binding:
                     called = self._stored[name].name
                     self.differences.append(f"{where} takes a {called}, which is missing")
 
-    def _table(self, adds_classes: bool) -> Table:
+    def _table(self, adds_classes: bool) -> ClassTable:
         types = self._types
         names = {kind: name for name, kind in self._classes.items()}
         new = {kind: types.classes[kind] for kind in self._own.names if kind not in names}
         added = unique_names(new, self._stored) if adds_classes else {}
-        table = Table(types.layouts, names | added, self._own.own)
+        table = ClassTable(types.layouts, names | added, self._own.own)
         table.new_classes = set(added)
         for kind, name in self._own.names.items() if adds_classes else ():
             # A call with these names can be under way while a backup with others is restored.

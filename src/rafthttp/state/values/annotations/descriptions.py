@@ -15,7 +15,7 @@ from rafthttp.state.values.annotations.declared import NO_DEFAULT
 from rafthttp.state.values.annotations.kinds import Kind, Shape
 from rafthttp.state.values.annotations.types import Types
 from rafthttp.state.values.checksums import Checksums
-from rafthttp.state.values.table import Table, enum_key
+from rafthttp.state.values.table import ClassTable, enum_key
 
 OPTIONAL: Final = -1
 """Takes the place of a default for a key that a typed dictionary may lack."""
@@ -65,7 +65,7 @@ Classes: TypeAlias = dict[str, ClassDescription]
 """By their stored names."""
 
 
-def describe_fields(fields: Mapping[str, Typed], table: Table) -> Fields:
+def describe_fields(fields: Mapping[str, Typed], table: ClassTable) -> Fields:
     """Describe fields with the names of a table."""
     return {
         name: Field(one.kind.shape(table.names), default_checksum(one.default, table))
@@ -73,12 +73,12 @@ def describe_fields(fields: Mapping[str, Typed], table: Table) -> Fields:
     }
 
 
-def default_checksum(default: Any, table: Table) -> int | None:
+def default_checksum(default: Any, table: ClassTable) -> int | None:
     """Return what a description has of a default."""
     return None if default is NO_DEFAULT else Checksums(table).of(default)
 
 
-def typed_fields(types: Types, kind: type, table: Table) -> dict[str, Typed]:
+def typed_fields(types: Types, kind: type, table: ClassTable) -> dict[str, Typed]:
     """Return the fields of a class, with those defaults that can be kept."""
     known = types.classes[kind]
     return {
@@ -87,7 +87,7 @@ def typed_fields(types: Types, kind: type, table: Table) -> dict[str, Typed]:
     }
 
 
-def describe_classes(types: Types, kinds: Iterable[Any], table: Table) -> Classes:
+def describe_classes(types: Types, kinds: Iterable[Any], table: ClassTable) -> Classes:
     """Describe classes with the names of a table."""
     classes: Classes = {}
     for kind in kinds:

@@ -20,7 +20,7 @@ from rafthttp.state.values import library, limits
 from rafthttp.state.values.conversion import ENCODER, make_decoder
 from rafthttp.state.values.packing import SCALARS
 from rafthttp.state.values.stand_ins import stand_in
-from rafthttp.state.values.table import Table, enum_key
+from rafthttp.state.values.table import ClassTable, enum_key
 
 Shape: TypeAlias = list[list[Any]]
 Names: TypeAlias = Mapping[type, str]
@@ -62,7 +62,7 @@ class Check:
         tried: the outcome for each value that a union has tried several alternatives for.
     """
 
-    def __init__(self, table: Table, *, is_argument: bool, is_deep: bool = False) -> None:
+    def __init__(self, table: ClassTable, *, is_argument: bool, is_deep: bool = False) -> None:
         self.table = table
         self.is_argument = is_argument
         self.is_deep = is_deep

@@ -24,7 +24,7 @@ from rafthttp.state.values.annotations.kinds import (
 from rafthttp.state.values.conversion import ENCODER, make_decoder
 from rafthttp.state.values.packing import SCALARS
 from rafthttp.state.values.records import ABSENT, GIVEN, is_model, slot_names
-from rafthttp.state.values.table import Table, is_set, set_error
+from rafthttp.state.values.table import ClassTable, is_set, set_error
 
 
 class AnyKind(Kind):
@@ -198,7 +198,7 @@ class MapKind(_ContainerKind):
         return _in_place_of(value, made, check)
 
 
-def _can_keep(value: Any, table: Table) -> bool:
+def _can_keep(value: Any, table: ClassTable) -> bool:
     if type(value) is defaultdict and value.default_factory is not None:
         factory = library.factory_of(value)
         return isinstance(factory, type) and table.has(factory)

@@ -37,8 +37,8 @@ from rafthttp.state.values.annotations.nested_kinds import (
 from rafthttp.state.values.packing import WHAT_TO_USE, RefusedError, UnnamedClassError
 from rafthttp.state.values.records import Record, has_only_attributes, is_model
 from rafthttp.state.values.table import (
+    ClassTable,
     Layout,
-    Table,
     enum_layout,
     scalar_layout,
     set_error,
@@ -119,7 +119,7 @@ class Types:
                 " hold an id in place of an object"
             ) from None
 
-    def table(self, defaults: Iterable[Any] = ()) -> Table:
+    def table(self, defaults: Iterable[Any] = ()) -> ClassTable:
         """Return the table of all classes so far, under their own names.
 
         Args:
@@ -127,7 +127,7 @@ class Types:
         """
         waiting = list(defaults)
         while True:
-            table = Table(self.layouts, unique_names(self.classes, ()))
+            table = ClassTable(self.layouts, unique_names(self.classes, ()))
             count = len(self.classes)
             for value in waiting:
                 self._dumped(table, value)
@@ -137,7 +137,7 @@ class Types:
             if len(self.classes) == count:
                 return table
 
-    def _dumped(self, table: Table, value: Any) -> bytes | None:
+    def _dumped(self, table: ClassTable, value: Any) -> bytes | None:
         try:
             return dump(table, value)
         except UnnamedClassError as error:

@@ -48,7 +48,7 @@ from rafthttp.host.role import (
     is_task_worker,
 )
 from rafthttp.member.data_dirs import read_link, temporary_path
-from rafthttp.member.monitoring.obstacles import ReplayProgress
+from rafthttp.member.obstacles import ReplayProgress
 from rafthttp.member.settings import NodeSettings
 from rafthttp.raft.errors import ConfigError, ShutdownError
 from rafthttp.raft.storage.system import IS_WINDOWS

@@ -31,11 +31,11 @@ from rafthttp.member.membership.formation import Introduction
 from rafthttp.member.membership.health import ClusterHealth
 from rafthttp.member.membership.member import Membership
 from rafthttp.member.monitoring.apply_lag import ApplyLag
-from rafthttp.member.monitoring.obstacles import ReplayProgress
 from rafthttp.member.monitoring.own_report import Reporter
 from rafthttp.member.monitoring.poll import Monitor
-from rafthttp.member.monitoring.readiness import why_not_healthy
+from rafthttp.member.monitoring.readiness import why_failed
 from rafthttp.member.monitoring.replay_progress import log_replay, replay_progress
+from rafthttp.member.obstacles import ReplayProgress
 from rafthttp.member.operations.backups import Backups
 from rafthttp.member.operations.table import operation_table
 from rafthttp.member.parts import NodeOfParts, NodeParts
@@ -275,7 +275,7 @@ class Assembly:
         if self._features is not None and stored is not None:
             for feature in self._features.by_name.values():
                 feature.attach(raft, partial(stored.last_call, raft.applied_index))
-        handler.failure = lambda: None if raft.failure is None else why_not_healthy(raft)
+        handler.failure = partial(why_failed, raft)
         copy = None
         if stored is not None:
             copy = await self._open_own_copy(raft, layer, transport, stored, stack)

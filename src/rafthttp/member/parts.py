@@ -25,11 +25,11 @@ from rafthttp.member.membership.autopilot import Autopilot
 from rafthttp.member.membership.health import ClusterHealth
 from rafthttp.member.membership.member import Membership
 from rafthttp.member.monitoring.apply_lag import ApplyLag
-from rafthttp.member.monitoring.obstacles import Obstacle
 from rafthttp.member.monitoring.overview import Overview
 from rafthttp.member.monitoring.poll import Monitor
 from rafthttp.member.monitoring.readiness import why_not_healthy, why_not_ready
 from rafthttp.member.monitoring.status_page import status_page
+from rafthttp.member.obstacles import Obstacle
 from rafthttp.member.serving import Standing
 from rafthttp.member.settings import NO_ADDRESS
 from rafthttp.raft.config import Config

@@ -15,8 +15,8 @@ from rafthttp.features.feature import Features
 from rafthttp.member.forwarding.requests import BaseRequests
 from rafthttp.member.given_state import Withheld
 from rafthttp.member.membership.health import ClusterHealth
-from rafthttp.member.monitoring.obstacles import Obstacle
 from rafthttp.member.monitoring.overview import Overview
+from rafthttp.member.obstacles import Obstacle
 from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import Leader
 

@@ -37,7 +37,7 @@ from rafthttp.member.assembly import Arguments, Assembly, InMemory, MemberSetup
 from rafthttp.member.copies.snapshot_times import STOP_SECONDS
 from rafthttp.member.given_state import GivenState, SavedInitialState, TypedState
 from rafthttp.member.membership.discovery import ServerCheck
-from rafthttp.member.monitoring.obstacles import Obstacle, ReplayProgress
+from rafthttp.member.obstacles import Obstacle, ReplayProgress
 from rafthttp.member.parts import NodeOfParts, NodeParts
 from rafthttp.member.serving import Serving, Standing
 from rafthttp.node.lifetime import Lifetime

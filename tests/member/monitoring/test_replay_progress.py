@@ -6,7 +6,7 @@ import time
 
 from rafthttp import Node, StateMachine, command
 from rafthttp.host.protocol.questions import Reply, decode, encode
-from rafthttp.member.monitoring.obstacles import Obstacle, ReplayProgress
+from rafthttp.member.obstacles import Obstacle, ReplayProgress
 from rafthttp.node.web.probes import for_anybody
 
 

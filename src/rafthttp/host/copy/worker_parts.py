@@ -28,9 +28,9 @@ from rafthttp.host.protocol.client_frames import ClientHello
 from rafthttp.host.protocol.questions import MemberStatus, Reply, WorkerQuestion, decode, encode
 from rafthttp.member.given_state import TypedState
 from rafthttp.member.membership.health import ClusterHealth
-from rafthttp.member.monitoring.obstacles import Obstacle
 from rafthttp.member.monitoring.overview import Overview
 from rafthttp.member.monitoring.readiness import READ_SECONDS
+from rafthttp.member.obstacles import Obstacle
 from rafthttp.member.serving import Standing
 from rafthttp.member.settings import NO_ADDRESS
 from rafthttp.member.web_server import call_while_port_is_closed

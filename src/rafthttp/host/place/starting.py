@@ -14,7 +14,7 @@ import msgspec
 from rafthttp.host.place.crashes import Crashes
 from rafthttp.host.place.forks import keep_from_children
 from rafthttp.host.place.processes import Process
-from rafthttp.member.monitoring.obstacles import ReplayProgress
+from rafthttp.member.obstacles import ReplayProgress
 from rafthttp.raft.storage.private_files import open_file
 from rafthttp.raft.storage.system import lock_file, read_start, write_at
 

@@ -16,7 +16,7 @@ from rafthttp.host.place.place import MemberPlace
 from rafthttp.host.protocol.messages import QUESTION
 from rafthttp.member.forwarding.format import Failure
 from rafthttp.member.membership.health import ClusterHealth
-from rafthttp.member.monitoring.obstacles import Obstacle, parse_earlier_obstacle
+from rafthttp.member.obstacles import Obstacle, parse_earlier_obstacle
 from rafthttp.member.serving import Standing
 from rafthttp.raft.support.frames import framed, read_frame
 from rafthttp.raft.types import Leader, ServerAddress, ServerID

@@ -39,7 +39,7 @@ from rafthttp.member.membership.join import end_join, explain_transfer, join
 from rafthttp.member.membership.notes import Notes
 from rafthttp.member.membership.own_removal import OwnRemoval, committed_members
 from rafthttp.member.membership.twins import original_answers, twin_text
-from rafthttp.member.monitoring.obstacles import Obstacle
+from rafthttp.member.obstacles import Obstacle
 from rafthttp.member.stores import Stores
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import ConfigurationChangeError, DataDirectoryError, MembershipError

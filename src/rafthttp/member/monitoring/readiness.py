@@ -7,9 +7,9 @@ from typing import Final
 from rafthttp.member.forwarding.requests import MemberRequests
 from rafthttp.member.membership.member import Membership
 from rafthttp.member.monitoring.apply_lag import ApplyLag
-from rafthttp.member.monitoring.obstacles import Obstacle, ReplayProgress
 from rafthttp.member.monitoring.poll import Monitor
 from rafthttp.member.monitoring.replay_progress import replay_progress
+from rafthttp.member.obstacles import Obstacle, ReplayProgress
 from rafthttp.raft.errors import NotLeaderError, RaftError, describe_failure
 from rafthttp.raft.raft import Raft, is_only_voter
 from rafthttp.raft.types import State
@@ -18,17 +18,23 @@ READ_SECONDS: Final = 1.0
 """A node may take this long to confirm that its state is up to date. Probes time out after a second
 by default; a healthy node needs milliseconds."""
 
+_STOPPED: Final = "has stopped, and must be started again"
 _BEHIND: Final = "is not up to date yet"
+
+
+def why_failed(raft: Raft) -> str | None:
+    """Return which error has stopped a server, and what to do; None if none has."""
+    if raft.failure is None:
+        return None
+    return f"{raft.id} {_STOPPED}: {describe_failure(raft.failure)}"
 
 
 def why_not_healthy(raft: Raft) -> Obstacle | None:
     """Return why a server must be started again, or None."""
-    reason = "has stopped, and must be started again"
-    if raft.failure is not None:
-        cause = describe_failure(raft.failure)
-        return Obstacle(f"{raft.id} {reason}: {cause}", reason)
+    if (text := why_failed(raft)) is not None:
+        return Obstacle(text, _STOPPED)
     if raft.state is State.SHUTDOWN:
-        return Obstacle(f"{raft.id} {reason}", reason)
+        return Obstacle(f"{raft.id} {_STOPPED}", _STOPPED)
     return None
 
 

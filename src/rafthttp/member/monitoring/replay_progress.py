@@ -7,7 +7,7 @@ import logging
 from contextlib import suppress
 from typing import Final
 
-from rafthttp.member.monitoring.obstacles import ReplayProgress
+from rafthttp.member.obstacles import ReplayProgress
 from rafthttp.raft.errors import ShutdownError
 from rafthttp.raft.raft import Raft, copy_control
 

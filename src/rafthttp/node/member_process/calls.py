@@ -11,8 +11,8 @@ from rafthttp.features.feature import Feature
 from rafthttp.host.protocol import questions
 from rafthttp.host.protocol.questions import Reply, WorkerQuestion, decode, encode
 from rafthttp.member.forwarding.format import Failure
-from rafthttp.member.monitoring.obstacles import Obstacle
 from rafthttp.member.monitoring.poll import IGNORED_ERRORS, OUTAGE
+from rafthttp.member.obstacles import Obstacle
 from rafthttp.member.parts import NodeParts
 from rafthttp.node.member_process.status import member_status
 from rafthttp.node.served import ServedNode

@@ -13,7 +13,7 @@ from rafthttp.http.incoming.admission import check_signature
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.messages import Request, Response, text_response
 from rafthttp.http.probes import HEALTH
-from rafthttp.member.monitoring.obstacles import Obstacle
+from rafthttp.member.obstacles import Obstacle
 from rafthttp.member.serving import Serving
 from rafthttp.raft.errors import RequestRefusedError
 

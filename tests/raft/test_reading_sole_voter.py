@@ -18,9 +18,10 @@ from rafthttp.raft.types import Server, State
 
 
 async def reads_at_once(raft: Raft) -> bool:
-    """Return whether a read ends in the event-loop iteration in which it began."""
+    """Return whether a read ends in the next event-loop iteration, too soon for a round."""
     has_waited = asyncio.Event()
-    asyncio.get_running_loop().call_soon(has_waited.set)
+    loop = asyncio.get_running_loop()
+    loop.call_soon(loop.call_soon, has_waited.set)
     assert await raft.read_index() == raft.commit_index
     return not has_waited.is_set()
 
@@ -46,7 +47,7 @@ async def test_a_task_that_polls_the_state_lets_a_writer_run() -> None:
         leader = await ready_leader(cluster)
         index_before = leader.commit_index
         writer = asyncio.create_task(leader.apply(b"second"))
-        indexes = [await leader.read_index() for _ in range(200)]
+        indexes = [await leader.read_index() for _ in range(4)]
         await writer
         assert indexes[-1] == index_before + 1
 

@@ -1,6 +1,7 @@
 """`Node.task` and `enqueue` with real nodes: arguments, attempts, limits, stops and releases."""
 
 import asyncio
+import os
 import threading
 from contextlib import suppress
 from dataclasses import dataclass
@@ -304,6 +305,26 @@ async def test_a_timeout_counts_while_its_task_goes_on_and_holds_the_message(nam
         finally:
             gate.set()
         assert [letter.attempts for letter in await dead_letters(node, name)] == [1]
+
+
+@pytest.mark.filterwarnings("ignore:This process .* is multi-threaded:DeprecationWarning")
+async def test_a_forked_child_of_a_task_does_not_wait_out_an_outage():
+    node = Node()
+    gives_up = {}
+
+    @node.task(attempts=1)
+    def fork() -> None:
+        gives_up["task"] = find_patience().gives_up()
+        child = os.fork()
+        if child == 0:
+            os._exit(find_patience().gives_up())
+        _, status = os.waitpid(child, 0)
+        gives_up["child"] = os.waitstatus_to_exitcode(status) == 1
+
+    async with node:
+        await node.enqueue(fork)
+        await until(lambda: "child" in gives_up, "the child's end")
+    assert gives_up == {"task": False, "child": True}
 
 
 async def test_a_running_task_may_enqueue_into_a_full_queue():

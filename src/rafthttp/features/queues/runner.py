@@ -19,6 +19,7 @@ from rafthttp.features.queues.running import running_task
 from rafthttp.features.queues.state import QueueState
 from rafthttp.features.queues.task_call import Task, TaskCall
 from rafthttp.raft.errors import one_line
+from rafthttp.raft.support.generations import generation
 from rafthttp.raft.support.log_limit import LogLimit
 from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.support.tasks import start_task
@@ -156,8 +157,11 @@ class TaskRunner:
             self._refuse_message(task, delivery, error)
             return
         call = TaskCall(task, arguments, delivery.number, self._jobs.wrapped)
+        worker_generation = generation()
 
         def is_attempt_over() -> bool:
+            if generation() != worker_generation:
+                return True  # a child that the task has forked would never learn of the end
             return call.ending is not None or self._has_cancelled_runs
 
         try:

@@ -204,4 +204,4 @@ def own_adapters(monkeypatch):
 def _log_details_again():
     """Let each test's log have the details of an answer, though an earlier test had the same."""
     if (details := sys.modules.get("rafthttp.http.details")) is not None:
-        details._id_of.cache_clear()
+        details._log_limit = details.LogLimit()

@@ -6,10 +6,10 @@ address earns none, because a proxy on the same host has one, too.
 
 from __future__ import annotations
 
+import hmac
 import logging
 import re
 import secrets
-from functools import lru_cache
 from typing import Final
 
 from rafthttp.raft.errors import one_line
@@ -24,6 +24,9 @@ MAY_SEE_DETAILS: Final = "rafthttp.may_see_details"
 
 _log_limit: Final = LogLimit()
 """A lasting cause is logged once a minute. In an outage, every request may have it."""
+
+_ID_KEY: Final = secrets.token_bytes(32)
+"""Without it, an id would let anybody check a guess of the details."""
 
 _FIGURE: Final = re.compile(r"(?<![\w.:])[0-9][0-9,]*(?:\.[0-9]+)?(?![\w.:])")
 
@@ -49,6 +52,6 @@ def without_details(reason: str, details: str) -> str:
     return f"{reason} (error id {logged_id(details)} in the log)"
 
 
-@lru_cache(maxsize=64)  # more causes than a process has at a time
 def _id_of(status: int, details: str) -> str:
-    return secrets.token_hex(6)
+    cause = f"{status} {details}".encode(errors="backslashreplace")
+    return hmac.digest(_ID_KEY, cause, "sha256")[:6].hex()

@@ -22,6 +22,7 @@ from rafthttp.http.security.access import Purpose
 from rafthttp.http.security.roles import Role
 from rafthttp.http.streams.call_frames import HEAD, Receipt, frame
 from rafthttp.raft.errors import ForwardError, Outcome
+from rafthttp.raft.support.log_limit import BURST_LINES
 
 
 @pytest.mark.parametrize("carrier", ["raw", "websocket"])
@@ -129,6 +130,19 @@ async def test_a_call_that_fails_on_the_leader_is_not_reported_as_not_done() -> 
         with pytest.raises(ForwardError) as caught:
             await pair.call(b"raises IndexError")
         assert caught.value.outcome is Outcome.UNKNOWN
+
+
+@pytest.mark.parametrize("error", [IndexError, asyncio.CancelledError])
+async def test_failing_calls_are_logged_but_do_not_fill_the_log(caplog, error):
+    async def answer(_):
+        raise error
+
+    async with listening() as pair:
+        pair.leader.forward = answer
+        for _ in range(BURST_LINES + 2):
+            with pytest.raises(ForwardError):
+                await pair.call(b"fails")
+    assert caplog.text.count("failed: internal error") == BURST_LINES
 
 
 async def test_a_call_that_arrived_in_pieces_leaves_no_timer() -> None:

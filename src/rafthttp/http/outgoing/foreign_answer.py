@@ -125,7 +125,10 @@ def _advice(response: ClientResponse, path: str) -> str:
         target = "HTTPS or a login" if location.startswith("https:") else "a login or another path"
         return f"middleware or a proxy redirects to {target}. {let_pass}"
     if status >= 500:
-        return "the application fails, or a proxy cannot reach it. Start it, or read its log"
+        return (
+            "the application is starting or fails, or a proxy cannot reach it. Start it, or read"
+            " its log"
+        )
     return (
         f"no node is at {path} there. Check that the port is not another application's, that the"
         " application calls `node.mount`, and that `path` (--path) is the same on both sides. In"

@@ -20,6 +20,7 @@ from harness.celery_results import app_with
 from harness.server_simulator.loop import virtual_loop
 from harness.streaming_clients import Tally
 from rafthttp import AsyncClient, Client, Node, Outcome, RaftError, ShutdownError, TimedOutError
+from rafthttp.client.attempts import WrongKeyError
 from rafthttp.client.background import Background
 from rafthttp.client.order import NoMemberError
 from rafthttp.client.own_host import OwnHost
@@ -189,7 +190,8 @@ class Program:
         """Let a caller have one answer, and then meet a fault. Return its call."""
         call = self.make_call(caller)
         self.check(call, works(0))
-        django.Cache("", {}).get("key")  # a stale read does not show that there was a leader
+        if caller == "stale get":  # it does not show that there was a leader
+            django.Cache("", {}).get("key")
         self.members.begin(fault)
         self.check(call, expected, block)
         assert len(self.members.numbers) <= 1, "a command keeps its number"
@@ -320,3 +322,16 @@ def test_while_the_cache_fails_at_once_a_message_outlasts_the_restart(program):
 def test_a_process_that_has_had_no_answer_waits_for_the_whole_timeout(program):
     program.members.begin(NO_QUORUM)
     program.check(program.make_call("cache.get"), definite(10))
+
+
+def test_the_log_says_once_that_the_members_are_back_and_refuse_the_key(program, caplog):
+    async def refuse_key(*_):
+        raise WrongKeyError("another secret")
+
+    program.check_fault("cache.get", STOPPED, definite(3))
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(RemoteMember, "attempt", refuse_key)
+        patch.setattr(RemoteMember, "request", refuse_key)
+        program.loop.run(asyncio.sleep(5))
+    warnings = [line for line in caplog.messages if "fail at once" in line]
+    assert ["another secret" in line for line in warnings] == [False, True]

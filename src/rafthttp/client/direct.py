@@ -106,7 +106,10 @@ class _FirstAttempt:
             raise closed_during_call() from None
 
     def prepare(self) -> tuple[Pool, CallConnection, bytes, float] | None:
-        """Return the arguments of `Pool.call`, if the caller can make the first attempt."""
+        """Return the arguments of `Pool.call`, if the caller can make the first attempt.
+
+        A command gets its number here, and keeps it even if the result is None.
+        """
         sender = self._background.sender
         call = self._call
         if not (call.is_query or self._try_skipping_admission(sender, call)):

@@ -3,12 +3,13 @@
 `send_call` gets each command or query that its caller could not finish itself (`direct.py`):
 
 1. `_send_admitted` holds a command back while too many are under way.
-2. `_send_numbered` gives it the number that it keeps at every member, so that it is applied once.
+2. `_send_numbered` keeps the caller's number, or takes one. Members apply each number once.
 3. `_send_within_timeout` sets the limits of its attempts, and `_try_each_member` makes them.
 4. `_send_in_known_form` finds the form that the member can read, and `_send_once` sends it.
 
 The client never looks for the leader. Any member forwards a call, and holds it during an election
-(`member/forwarding`). So a failover is a failed attempt here, followed by one at the next member.
+(`member/forwarding`). So in a failover, a follower retries at the new leader itself. The client
+tries the next member only if its own fails or runs out of time.
 """
 
 from __future__ import annotations
@@ -97,7 +98,7 @@ _Step: TypeAlias = Callable[[_PendingCall], Awaitable[Any]]
 
 
 class Sender:
-    """The connections and the session of one process.
+    """The connections and the session of one client in one process.
 
     Its methods run on the client's event loop. Callers on other threads use only `take_stream`,
     `states_lost` and the attributes, of which `tasks` belongs to the loop.

@@ -10,7 +10,7 @@ from rafthttp.state.sessions.envelope import SessionRequest
 
 
 class SharedNumbering(Numbering):
-    """The numbers of one process. Any thread may call `begin_for` and `end`."""
+    """The numbers of one client in one process. Any thread may call `begin_for` and `end`."""
 
     def __init__(self) -> None:
         super().__init__()

@@ -3,7 +3,7 @@
 A call such as Django's `cache.set` takes these steps:
 
 1. The adapter makes a request, and its handle passes it to `AdapterCluster._send`.
-2. `Outage.admit` lets it fail at once if the cluster is known to have no leader (`outages.py`).
+2. `Outage.raise_if_known` fails it at once if the cluster has no leader (`outages.py`).
 3. The calling thread numbers it, and sends it to the preferred member (`client/direct.py`).
 4. If that fails, as in a failover, the client's thread tries the other members with the same number
    (`client/sender.py`). `Outage.run_until_outage` ends that wait if no leader is elected.
@@ -140,7 +140,7 @@ class AdapterCluster:
         try:
             clients = self._find_clients()
             outage = clients.outage
-            outage.admit(patience, is_stale=request.is_stale)
+            outage.raise_if_known(patience, is_stale=request.is_stale)
             try:
                 answer = clients.blocking.internals.send_to_cache(request, patience, outage)
             except SessionExpiredError:
@@ -164,7 +164,7 @@ class AdapterCluster:
         try:
             clients = self._find_clients()
             outage = clients.outage
-            outage.admit(patience, is_stale=request.is_stale)
+            outage.raise_if_known(patience, is_stale=request.is_stale)
             answer = await clients.on_loop.internals.send_to_cache(request, patience, outage)
         except RaftError:
             note_effect()
@@ -196,7 +196,7 @@ class AdapterCluster:
         patience = _find_longest_patience(call.patience)
         with never_definite():
             clients = self._find_clients()
-            clients.outage.admit(patience, is_stale=call.is_stale)
+            clients.outage.raise_if_known(patience, is_stale=call.is_stale)
             result = clients.blocking.internals.ask(call, patience, clients.outage)
         clients.outage.has_answered = True
         return result
@@ -206,7 +206,7 @@ class AdapterCluster:
         patience = _find_longest_patience(call.patience)
         with never_definite():
             clients = self._find_clients()
-            clients.outage.admit(patience, is_stale=call.is_stale)
+            clients.outage.raise_if_known(patience, is_stale=call.is_stale)
             result = await clients.on_loop.internals.ask(call, patience, clients.outage)
         clients.outage.has_answered = True
         return result
@@ -255,9 +255,9 @@ class AdapterCluster:
         return blocking, on_loop
 
 
-def _find_longest_patience(per_timeout: Patience = FAIL_FAST) -> Patience:
+def _find_longest_patience(usual: Patience = FAIL_FAST) -> Patience:
     """Return the running task's patience, which outlasts an outage, or else `OUTLAST_RESTART`."""
-    patience = find_patience(per_timeout)
+    patience = find_patience(usual)
     return patience if patience.outlasts_outage else OUTLAST_RESTART
 
 

@@ -23,12 +23,18 @@ import time
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias, TypeVar
 
-from rafthttp.client.attempts import UnknownRequestError, describe_outcome, is_caused_by
+from rafthttp.client.attempts import (
+    UnknownRequestError,
+    WrongKeyError,
+    describe_outcome,
+    is_caused_by,
+)
 from rafthttp.client.order import LOCAL, NoMemberError
 from rafthttp.client.sender import Sender
 from rafthttp.contrib.reports import host_outage
 from rafthttp.features.probes import CONFIRMED_READ
 from rafthttp.raft.errors import Outcome, OverloadedError, RaftError, ShutdownError, TimedOutError
+from rafthttp.raft.support.log_limit import LogLimit
 from rafthttp.raft.types import ServerAddress
 from rafthttp.state.sessions.attempts import NoAccessError
 from rafthttp.state.sessions.patience import Patience
@@ -78,6 +84,7 @@ class Outage:
         """Until this monotonic time, the restart of a member may be why there is no leader."""
         self._is_of_host = False
         self._cause = ""
+        self._log_limit = LogLimit(math.inf)
         # Only the thread of a sender uses its entries.
         self._waiting: dict[Sender, dict[asyncio.Timeout, _WaitingCall]] = {}
         self._watches: dict[Sender, asyncio.Task[None]] = {}
@@ -87,7 +94,7 @@ class Outage:
         """Whether calls fail at once."""
         return time.monotonic() < self._until
 
-    def admit(self, patience: Patience, *, is_stale: bool = False) -> None:
+    def raise_if_known(self, patience: Patience, *, is_stale: bool = False) -> None:
         """Raise a definite `TimedOutError` if a call must fail at once. Any thread may ask."""
         if patience.outlasts_outage:
             return
@@ -193,6 +200,10 @@ class Outage:
         self._cause = "; ".join(f"{address}: {error}" for address, error in errors.items())
         if now >= self._until:
             self._refuses_stale = False
+            self._log_limit.forget()
+        # Waiting mends other causes, so only this one is worth a second line.
+        is_key_refused = any(isinstance(error, WrongKeyError) for error in errors.values())
+        if self._log_limit.allow(cause="wrong key" if is_key_refused else ""):
             _log.warning("calls of the cache fail at once until a leader answers: %s", self._cause)
         self._until = now + _HOLDS_SECONDS
         # Another adapter may give a starting member more time.

@@ -144,9 +144,9 @@ class EntryTooLargeError(RaftError):
 
 
 class TimedOutError(RaftError):
-    """The timeout of the call passed.
+    """The timeout of the call passed, or an adapter found that no member has a leader.
 
-    The outcome is unknown if the command had been proposed, and definite if it was still queued.
+    `outcome` says whether a command may still be applied.
     """
 
     default_outcome = Outcome.UNKNOWN

@@ -69,9 +69,10 @@ class Cache(BaseCache):
       makes `SESSION_SAVE_EVERY_REQUEST` cheap. Without local reads, every `set` writes.
     - `STALE`: if true, reads of pages and other keys need no quorum, and may lack recent changes.
       Those of sessions and counters never do.
-    - `IGNORE_EXCEPTIONS`: if true and the cluster fails, a read is a miss and a write is dropped.
-      `add` and `incr` then return None, and `set_many` all keys. Calls that may concern a session
-      which no database has still raise the error. `cached_db` always reads its database.
+    - `IGNORE_EXCEPTIONS`: if true and the cluster fails, a read is a miss. A write raises nothing,
+      and may or may not be applied: `add` and `incr` return None, and `set_many` all keys. Calls
+      that may concern a session which no database has still raise the error. `cached_db` always
+      reads its database.
     - The options of the connection, such as `CALL_TIMEOUT`, which all adapters share.
 
     Raises:

@@ -153,6 +153,7 @@ class CacheLock:
             raise
         if is_taken:
             self._local.held = held
+            self._cluster.outage.has_answered = True
         return is_taken
 
     def release(self) -> None:
@@ -197,6 +198,7 @@ class CacheLock:
 
         async def look(sender: Sender) -> bool:
             await sender.send(CONFIRMED_READ, sender.timeout)  # `Look` finds nothing in an outage
+            self._cluster.outage.has_answered = True
             found = await sender.send(Look(self.name, 0, is_current=True), sender.timeout)
             return found is not None
 
@@ -204,7 +206,7 @@ class CacheLock:
 
     def _run(self, background: Background, work: Callable[[Sender], Awaitable[_T]]) -> _T:
         outage = self._cluster.outage
-        outage.admit(FAIL_FAST)
+        outage.raise_if_known(FAIL_FAST)
         began = time.monotonic()
         # A lock that is cut short is given back, so the error is as definite as that of a query.
         return background.run(

@@ -104,7 +104,7 @@ class Proposer:
                 return self._apply_if_writable(raft, typed, data, timeout)
         is_large = len(data) >= _LARGE_SIZE_BYTES
         if is_large and raft.state is State.LEADER and (head := request_head(data)):
-            return self._apply_once(raft, head, data, timeout)
+            return self._apply_large(raft, head, data, timeout)
         return raft.apply(data, timeout=timeout)
 
     def _release_when_ready(
@@ -141,7 +141,7 @@ class Proposer:
             typed.rules.check_writable(data)
         return await raft.apply(data, timeout=timeout)
 
-    async def _apply_once(self, raft: Raft, head: bytes, data: bytes, timeout: float) -> Any:
+    async def _apply_large(self, raft: Raft, head: bytes, data: bytes, timeout: float) -> Any:
         stored_answer = self._remembered(head)
         may_be_under_way = stored_answer is None and head in self._proposed
         # A key can expire and be used again, so only a current copy may answer for it.

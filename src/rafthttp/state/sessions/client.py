@@ -112,8 +112,11 @@ class Numbering:
         return None if session is None or session.is_full else session.begin()
 
     def end(self, request: SessionRequest) -> None:
-        """Mark a command as answered or given up. Members refuse an attempt that comes later."""
-        # Members learn of the end from later numbers, which a former session does not give.
+        """Mark a command as answered or given up.
+
+        A late attempt may still be applied, until a later command tells the members of the end.
+        """
+        # A former session has no later commands.
         if (session := self.session) is not None and session.key == request.session:
             session.end(request)
 

@@ -1,7 +1,7 @@
 """`Patience`: how long a call waits for the cluster (docs/reference/timeouts.md).
 
-Each call has one of three values: `FAIL_FAST`, `OUTLAST_RESTART` or `OUTLAST_OUTAGE`. The method
-that the application calls chooses it, and passes it down as an argument.
+Each call has one of three values: `FAIL_FAST`, `OUTLAST_RESTART` or `OUTLAST_OUTAGE`. A method of
+the client, the node or an adapter's `AdapterCluster` chooses it, and passes it down as an argument.
 
 A worker cannot pass an argument through the code of a task, so it runs the task within `patiently`.
 Only those first methods may call `find_patience`: a background task inherits the context of
@@ -56,27 +56,17 @@ class Patience:
     """How long a call waits. Use the three constants below, or `find_patience`.
 
     Attributes:
-        name: Tells the values apart in a traceback or a debugger.
-        per_timeout: A call outlasts an outage by beginning again after each failure, with a new
-            timeout and with this patience. None for a call that has only one timeout.
+        awaits_restart: Whether a call goes on until its timeout when `Outage` or `OwnHost` finds
+            that no member runs. A client without those two always goes on.
+        outlasts_outage: Whether a call begins again after a failure, with a new timeout.
         has_ended: Returns whether the call's block of `patiently` is over.
         conditions: The call gives up once one of them returns True.
     """
 
-    name: str
-    per_timeout: Patience | None = None
+    awaits_restart: bool = False
+    outlasts_outage: bool = False
     has_ended: Callable[[], bool] = lambda: False
     conditions: tuple[Callable[[], bool], ...] = ()
-
-    @property
-    def outlasts_outage(self) -> bool:
-        """Whether a call begins again after its timeout."""
-        return self.per_timeout is not None
-
-    @property
-    def awaits_restart(self) -> bool:
-        """Whether a call uses up its timeout even though no member runs."""
-        return (self.per_timeout or self) == OUTLAST_RESTART
 
     def gives_up(self) -> bool:
         """Return whether a call that has just failed must raise its error."""
@@ -103,16 +93,16 @@ class Patience:
             await asyncio.sleep(pause)
 
 
-FAIL_FAST: Final = Patience("fail fast")
+FAIL_FAST: Final = Patience()
 """Wait at most for the timeout, and give up as soon as the client knows of an outage.
 
 A client with a node notices that no member runs, and an adapter also that no member has a leader.
 """
 
-OUTLAST_RESTART: Final = Patience("outlast a restart")
+OUTLAST_RESTART: Final = Patience(awaits_restart=True)
 """Like `FAIL_FAST`, but use up the timeout while the cause may be a member that restarts."""
 
-OUTLAST_OUTAGE: Final = Patience("outlast an outage", per_timeout=FAIL_FAST)
+OUTLAST_OUTAGE: Final = Patience(outlasts_outage=True)
 """Begin again after each failure. `patiently` adds a task's conditions for giving up.
 
 A command keeps its first number, so it is applied once. An outage of any length leaves its session
@@ -145,7 +135,7 @@ def find_patience(usual: Patience = FAIL_FAST) -> Patience:
     """Return `usual`, or within `patiently` a patience that repeats it through an outage."""
     if (patience := _OF_BLOCK.get()) is None:
         return usual
-    return patience if patience.per_timeout is usual else replace(patience, per_timeout=usual)
+    return replace(patience, awaits_restart=True) if usual.awaits_restart else patience
 
 
 @contextmanager

@@ -22,7 +22,7 @@ BACKEND = {"BACKEND": "rafthttp.contrib.django.MemoryCache"}
 
 def cluster(is_up):
     """Return a block in which calls are answered, or fail at once."""
-    failing = patch.object(Outage, "admit", side_effect=TimedOutError("no leader"))
+    failing = patch.object(Outage, "raise_if_known", side_effect=TimedOutError("no leader"))
     return nullcontext() if is_up else failing
 
 

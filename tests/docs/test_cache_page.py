@@ -171,7 +171,7 @@ async def test_starsessions_keeps_and_removes_a_session(lifetime, monkeypatch):
         assert (await browser.get("/?leave=1")).json() == 3
         assert (await browser.get("/", headers=cookie)).json() == 1
         assert (await browser.get("/", headers={"Cookie": "session=" + "a" * 2000})).json() == 1
-        monkeypatch.setattr(Outage, "admit", refuse)
+        monkeypatch.setattr(Outage, "raise_if_known", refuse)
         unread = await browser.get("/")
         browser.cookies.clear()
         unsaved = await browser.get("/")

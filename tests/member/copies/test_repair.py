@@ -336,7 +336,7 @@ async def test_a_copy_that_differs_from_a_majority_is_withheld_until_an_operator
         backup = re.search(r"is the backup (.*/replaced/state-.*) on its host", printed)[1]
         shown = re.sub(r"/var/\S+", backup, shown)
         assert printed == re.sub(r"n[13]", lambda at: words.get(at[0], canary.id), shown, count=2)
-        assert list(canary.state.orders) == await orders(canary) == ["small", "large", "through it"]
+        assert await orders(canary) == list(canary.state.orders) == ["small", "large", "through it"]
         await until_healthy(nodes)
         await crash(nodes, number)
         assert await why_not_ready(await ready(nodes, number)) is None

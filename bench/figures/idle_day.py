@@ -1,4 +1,4 @@
-"""Count what a member of an idle site writes in a day of virtual time, beside release 0.7.
+"""Count what a member of an idle site writes in a day of virtual time.
 
     python -m bench.figures.idle_day [--quick]
 
@@ -22,7 +22,7 @@ from typing import Final
 
 from bench.figures.figure import Figure, Line, main
 from harness.idle_site import IdleSite, Written, run_site
-from harness.releases import FIRST_WITH_BEAT, ROOT, build
+from harness.releases import ROOT
 from rafthttp import Node
 
 _SESSIONS: Final = 500
@@ -30,7 +30,7 @@ _SESSION_BYTES: Final = 2000
 
 
 def print_writes(members: int, hours: float) -> None:
-    """Print the leader's writes as JSON, for the release that this process has imported."""
+    """Print the leader's writes as JSON. The simulator needs a process to itself."""
 
     async def fill(node: Node) -> None:
         sessions = node.cache.namespace("sessions")
@@ -46,22 +46,19 @@ def print_writes(members: int, hours: float) -> None:
     print(json.dumps(asdict(run_site(script, members))))
 
 
-def _count_writes(source: Path, members: int, hours: float) -> Written:
+def _count_writes(members: int, hours: float) -> Written:
     code = f"from bench.figures.idle_day import print_writes; print_writes({members}, {hours})"
-    environment = {**os.environ, "PYTHONPATH": str(source)}
-    output = subprocess.check_output([sys.executable, "-c", code], cwd=ROOT, env=environment)
+    output = subprocess.check_output([sys.executable, "-c", code], cwd=ROOT)
     return Written(**json.loads(output))
 
 
 def measure(quick: bool, _directory: Path | None) -> Figure:
-    """Run both releases on one member and on three. The machine's load changes no count."""
+    """Run one member, and three. The machine's load changes no count."""
     hours = 0.5 if quick else 24
-    sources = {"this release": ROOT / "src", "0.7": build(FIRST_WITH_BEAT).source}
     with ThreadPoolExecutor() as pool:
         runs = {
-            f"{role}, {release}": pool.submit(_count_writes, source, members, hours)
+            role: pool.submit(_count_writes, members, hours)
             for members, role in ((1, "a sole member"), (3, "the leader of three"))
-            for release, source in sources.items()
         }
     heads = ["snapshots", "MiB of snapshots", "log entries", "MiB of entries"]
     table = [[f"written in {hours:g} idle hours", *heads]]

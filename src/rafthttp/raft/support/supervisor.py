@@ -167,7 +167,7 @@ class BackgroundTasks:
         except _PASSED_ON:
             raise
         except BaseException as error:  # `SystemExit` would end the event loop
-            if _is_cancellation(task, error):
+            if is_cancellation(task, error):
                 raise
             if not self._is_expected(task, error):
                 self._report(name, error, is_needed)
@@ -209,7 +209,7 @@ class BackgroundTasks:
             except _PASSED_ON:
                 raise
             except BaseException as error:  # `SystemExit` would end the event loop
-                if _is_cancellation(task, error):
+                if is_cancellation(task, error):
                     raise
                 if self._is_expected(task, error):
                     return
@@ -262,7 +262,7 @@ def _current_task() -> asyncio.Task[None]:
     return task
 
 
-def _is_cancellation(task: asyncio.Task[None], error: BaseException) -> bool:
+def is_cancellation(task: asyncio.Task[None], error: BaseException) -> bool:
     """Return whether the task itself was cancelled, and not only something that it awaited."""
     return isinstance(error, asyncio.CancelledError) and task.cancelling() > 0
 

@@ -163,6 +163,8 @@ def test_the_cluster_id_comes_with_the_101() -> None:
         (b"HTTP/1.1 500 X\r\nContent-Length: 9999\r\n\r\n" + b"y" * 2000, 500, "500: yyy"),
         (b"HTTP/1.1 101 X\r\nUpgrade: websocket\r\n\r\n", 101, "does not say Upgrade: raft"),
         (b"HTTP/1.1 101 X\r\n\r\n", 101, "does not say Upgrade: raft"),
+        (b"HTTP/1.1 101 X\r\nContent-Length: -1\r\nno field\r\n\r\n", None, "not HTTP/1.1"),
+        (b"HTTP/1.1 200 X\r\nContent-Length: -1\r\n\r\n", None, "not HTTP/1.1"),
         (b"SSH-2.0-OpenSSH_9\r\n\r\n", None, "not HTTP/1.1"),
         (b"HTTP/1.1 103 X\r\n\r\n" * 9, None, "too many 1xx"),
         (b"HTTP/1.1 101 X\r\nA: " + b"b" * HEAD_SIZE_BYTES_MAX, None, "not HTTP/1.1"),
@@ -352,11 +354,20 @@ def test_only_spaces_and_tabs_around_a_token_are_ignored() -> None:
     [
         b"Content-Length: 0",
         b"Content-Length: 2",
+        b"Content-Length: -1",
+        b"content-length: 0\r\nContent-Length: 2",
         b"Transfer-Encoding: chunked",
+        b"Transfer-Encoding: identity",
+        b"Transfer-Encoding: chunked\r\nTransfer-Encoding: chunked",
         b"Connection: close",
     ],
 )
-def test_a_field_that_a_proxy_adds_to_a_101_takes_nothing_from_the_stream(field: bytes) -> None:
+def test_a_field_that_a_proxy_adds_to_a_101_takes_nothing_from_the_stream(
+    field: bytes, delivery: Delivery
+) -> None:
     handshake = ClientHandshake("/raft", (("Host", "a:1"),))
-    assert handshake.receive(GO_RESPONSE.removesuffix(b"\r\n") + field + b"\r\n\r\nstream")
-    assert handshake.leftover == b"stream"
+    head = GO_RESPONSE.removesuffix(b"\r\n") + field + b"\r\nRaft-Cluster-Id: c1\r\n\r\n"
+    stream = b"a stream may have\r\nContent-Length: 1\r\n\r\n"
+    assert feed(handshake, head + stream, delivery)
+    assert handshake.leftover == stream
+    assert handshake.response_headers.get("Raft-Cluster-Id") == "c1"

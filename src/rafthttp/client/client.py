@@ -88,7 +88,7 @@ class _BaseClient(Generic[_Internals]):
         patience = find_patience()
         if self._has_own_timeout or not patience.outlasts_outage:
             return FAIL_FAST
-        return patience.until(watch_enclosing_locks())
+        return patience.for_command(watch_enclosing_locks())
 
 
 class Client(_BaseClient[ClientInternals]):

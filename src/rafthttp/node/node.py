@@ -948,7 +948,7 @@ class Node(Generic[M]):
                 return True
             return self._typed is not None and self._typed.is_withheld_for_long()
 
-        return patience.until(is_in_vain).until(watch_enclosing_locks())
+        return patience.until(is_in_vain).for_command(watch_enclosing_locks())
 
     @refusable
     async def _use(self, call: FeatureCall) -> bytes:

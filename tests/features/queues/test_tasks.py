@@ -308,23 +308,33 @@ async def test_a_timeout_counts_while_its_task_goes_on_and_holds_the_message(nam
 
 
 @pytest.mark.filterwarnings("ignore:This process .* is multi-threaded:DeprecationWarning")
-async def test_a_forked_child_of_a_task_does_not_wait_out_an_outage():
+async def test_a_forked_child_of_a_task_outlasts_an_outage_only_with_messages():
     node = Node()
-    gives_up = {}
+    waiting_calls = {}
+
+    def list_waiting_calls():
+        of_message = find_patience()
+        of_command = of_message.for_command(is_lock_lost=lambda: False)
+        calls = {"message": of_message, "command": of_command}
+        return " ".join(name for name, patience in calls.items() if not patience.gives_up())
 
     @node.task(attempts=1)
     def fork() -> None:
-        gives_up["task"] = find_patience().gives_up()
+        waiting_calls["task"] = list_waiting_calls()
+        reading, writing = os.pipe()
         child = os.fork()
         if child == 0:
-            os._exit(find_patience().gives_up())
-        _, status = os.waitpid(child, 0)
-        gives_up["child"] = os.waitstatus_to_exitcode(status) == 1
+            os.write(writing, list_waiting_calls().encode())
+            os._exit(0)
+        os.close(writing)
+        os.waitpid(child, 0)
+        with open(reading) as pipe:
+            waiting_calls["child"] = pipe.read()
 
     async with node:
         await node.enqueue(fork)
-        await until(lambda: "child" in gives_up, "the child's end")
-    assert gives_up == {"task": False, "child": True}
+        await until(lambda: "child" in waiting_calls, "the child's end")
+    assert waiting_calls == {"task": "message command", "child": "message"}
 
 
 async def test_a_running_task_may_enqueue_into_a_full_queue():

@@ -160,13 +160,16 @@ class TaskRunner:
         worker_generation = generation()
 
         def is_attempt_over() -> bool:
-            if generation() != worker_generation:
-                return True  # a child that the task has forked would never learn of the end
             return call.ending is not None or self._has_cancelled_runs
+
+        def is_forked_child() -> bool:
+            return generation() != worker_generation  # it would never learn of the task's end
 
         try:
             retried_queue = delivery.queue if delivery.attempts else None
-            with running_task(is_attempt_over, retried_queue=retried_queue):
+            with running_task(
+                is_attempt_over, command_gives_up=is_forked_child, retried_queue=retried_queue
+            ):
                 await call.run(self._tasks, partial(self._count_failure, task, delivery, call))
         except asyncio.CancelledError:
             text = "the stop interrupts the task %s (message %d). Unless it ends, it runs again"

@@ -35,19 +35,23 @@ _RUN: Final = ContextVar[_TaskRun | None]("rafthttp_task_run", default=None)
 
 @contextmanager
 def running_task(
-    gives_up: Callable[[], bool] | None = None, *, retried_queue: str | None = None
+    gives_up: Callable[[], bool] | None = None,
+    *,
+    command_gives_up: Callable[[], bool] | None = None,
+    retried_queue: str | None = None,
 ) -> Generator[None]:
     """Let the calls of a task wait out an outage, and have more room in full queues.
 
     Args:
         gives_up: This returns whether to stop waiting; see `patiently`.
+        command_gives_up: This ends only the wait of commands and queries.
         retried_queue: This is the task's own queue, if an earlier attempt has failed. No message
             is exempt from its limit, or a task that enqueues itself and then fails would multiply.
     """
     outer = _RUN.get()
     _RUN.set(_TaskRun(retried_queue))
     try:
-        with patiently(gives_up):
+        with patiently(gives_up, command_gives_up=command_gives_up):
             yield
     finally:
         _RUN.set(outer)

@@ -61,12 +61,14 @@ class Patience:
         outlasts_outage: Whether a call begins again after a failure, with a new timeout.
         has_ended: Returns whether the call's block of `patiently` is over.
         conditions: The call gives up once one of them returns True.
+        command_conditions: These count, too, if the call is a command or query of the application.
     """
 
     awaits_restart: bool = False
     outlasts_outage: bool = False
     has_ended: Callable[[], bool] = lambda: False
     conditions: tuple[Callable[[], bool], ...] = ()
+    command_conditions: tuple[Callable[[], bool], ...] = ()
 
     def gives_up(self) -> bool:
         """Return whether a call that has just failed must raise its error."""
@@ -77,6 +79,10 @@ class Patience:
     def until(self, gives_up: Callable[[], bool]) -> Patience:
         """Return the same patience with one more condition for giving up."""
         return replace(self, conditions=(*self.conditions, gives_up))
+
+    def for_command(self, is_lock_lost: Callable[[], bool]) -> Patience:
+        """Return the patience of a command or query, which a lost lock around it ends, too."""
+        return replace(self, conditions=(*self.conditions, *self.command_conditions, is_lock_lost))
 
     async def repeat(self, send: Callable[[], Awaitable[_T]], effect: Effect) -> _T:
         """Call `send` until it returns a result, or until this patience gives up.
@@ -139,7 +145,11 @@ def find_patience(usual: Patience = FAIL_FAST) -> Patience:
 
 
 @contextmanager
-def patiently(gives_up: Callable[[], bool] | None = None) -> Generator[None]:
+def patiently(
+    gives_up: Callable[[], bool] | None = None,
+    *,
+    command_gives_up: Callable[[], bool] | None = None,
+) -> Generator[None]:
     """Let a block's commands, queries, messages and calls of a backend wait out an outage.
 
     An asyncio task that the block starts waits in this way only until the block ends.
@@ -147,11 +157,15 @@ def patiently(gives_up: Callable[[], bool] | None = None) -> Generator[None]:
     Args:
         gives_up: called after each failure, on any thread, as are those of the enclosing blocks. If
             it returns True, the call raises its error. If it raises, so does the call.
+        command_gives_up: the same, but only for the application's commands and queries.
     """
     outer = _OF_BLOCK.get()
-    inherited = () if outer is None or outer.has_ended() else outer.conditions
+    inherited = OUTLAST_OUTAGE if outer is None or outer.has_ended() else outer
     has_ended = False
-    patience = replace(OUTLAST_OUTAGE, has_ended=lambda: has_ended, conditions=inherited)
+    patience = replace(inherited, has_ended=lambda: has_ended)
+    if command_gives_up is not None:
+        command_conditions = (*patience.command_conditions, command_gives_up)
+        patience = replace(patience, command_conditions=command_conditions)
     _OF_BLOCK.set(patience if gives_up is None else patience.until(gives_up))
     try:
         yield

@@ -337,6 +337,24 @@ async def test_a_forked_child_of_a_task_outlasts_an_outage_only_with_messages():
     assert waiting_calls == {"task": "message command", "child": "message"}
 
 
+async def test_a_plain_task_runs_a_coroutine_on_the_nodes_loop_through_its_lock():
+    node = Node()
+    loops = []
+
+    async def note_loop():
+        loops.append(asyncio.get_running_loop())
+
+    @node.task(attempts=1)
+    def receipt() -> None:
+        with Client(node) as client, client.lock("receipts") as lock:
+            lock.from_thread(note_loop())
+
+    async with node:
+        await node.enqueue(receipt)
+        await until(lambda: loops, "the coroutine's run")
+    assert loops == [asyncio.get_running_loop()]
+
+
 async def test_a_running_task_may_enqueue_into_a_full_queue():
     node = Node()
 

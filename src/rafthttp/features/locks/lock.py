@@ -5,20 +5,14 @@ from __future__ import annotations
 import asyncio
 import inspect
 import logging
-import threading
 from collections.abc import Callable, Coroutine
-from contextvars import ContextVar
-from typing import Any, Final, ParamSpec, TypeAlias, TypeVar
+from typing import Any, Final, ParamSpec, TypeVar
 
 from rafthttp.features.locks.hold import LockHold
 from rafthttp.raft.errors import one_line
-from rafthttp.raft.support.thread_call import ThreadCall
+from rafthttp.raft.support.thread_call import ThreadCall, find_starting_loop
 
 _log: Final = logging.getLogger("rafthttp.locks")
-
-_Caller: TypeAlias = tuple[threading.Thread, asyncio.AbstractEventLoop]
-_caller: Final[ContextVar[_Caller | None]] = ContextVar("rafthttp_lock_loop", default=None)
-"""In a thread of `Lock.to_thread`: that thread, and the event loop that has started it."""
 
 _P = ParamSpec("_P")
 _R = TypeVar("_R")
@@ -89,11 +83,9 @@ class Lock:
         """
         if inspect.iscoroutinefunction(function):
             raise TypeError("to_thread takes a plain def. Await an async def in the block itself")
-        loop = asyncio.get_running_loop()
         begin = None if self._hold is None else self._hold.add_thread()
 
         def work() -> _R:
-            _caller.set((threading.current_thread(), loop))
             if begin is not None:
                 begin()
             return function(*args, **kwargs)
@@ -111,8 +103,8 @@ class Lock:
             Exception: whatever the coroutine raised.
             RuntimeError: this is no thread of `to_thread`, and the coroutine has not begun.
         """
-        caller = _caller.get()
-        if caller is None or caller[0] is not threading.current_thread():
+        loop = find_starting_loop()
+        if loop is None:
             call.close()
             raise RuntimeError(
                 "from_thread is for a job that is a plain def, or a function of lock.to_thread."
@@ -125,7 +117,7 @@ class Lock:
                 begin()
             return await call
 
-        return asyncio.run_coroutine_threadsafe(run(), caller[1]).result()
+        return asyncio.run_coroutine_threadsafe(run(), loop).result()
 
     def _end_thread(self) -> None:
         if self._hold is not None:

@@ -5,8 +5,21 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Callable
-from contextvars import copy_context
-from typing import Any
+from contextvars import ContextVar, copy_context
+from typing import Any, Final, TypeAlias
+
+_Start: TypeAlias = tuple[threading.Thread, asyncio.AbstractEventLoop]
+_start: Final[ContextVar[_Start | None]] = ContextVar("rafthttp_thread_call", default=None)
+"""The thread is noted, too, because other threads and tasks may inherit its context."""
+
+
+def find_starting_loop() -> asyncio.AbstractEventLoop | None:
+    """Return the event loop whose `ThreadCall` has started this thread, or None."""
+    start = _start.get()
+    if start is None:
+        return None
+    thread, loop = start
+    return loop if thread is threading.current_thread() else None
 
 
 class ThreadCall:
@@ -52,6 +65,7 @@ class ThreadCall:
         return self._result
 
     def _work(self) -> None:
+        _start.set((threading.current_thread(), self._ended.get_loop()))
         try:
             self._result = self._function()
         except BaseException as error:  # noqa: BLE001 - raised by `run`, or logged

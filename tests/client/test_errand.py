@@ -1,46 +1,17 @@
 """A signal's exception may end a caller at any step, and the client's thread goes on."""
 
 import asyncio
-import gc
-import inspect
-import itertools
-import sys
 import threading
 from contextlib import asynccontextmanager
 
 import pytest
 
+from harness.interruptions import SoftLimitError, is_interrupted
 from harness.streaming_clients import Tally
 from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import Client, Node
 from rafthttp.client import background, streams
 from rafthttp.http import Listener
-
-
-class SoftLimitError(Exception):
-    pass
-
-
-def is_interrupted(function, step):
-    """Raise at one of the places where Python runs signal handlers; False if there are fewer."""
-    steps = itertools.count()
-
-    def profile(frame, event, _):
-        if event == "call" and frame.f_code.co_flags & inspect.CO_GENERATOR:  # also for `close`
-            return
-        if event in ("call", "c_return") and next(steps) == step:
-            raise SoftLimitError
-
-    gc.disable()  # finalisers cannot raise
-    try:
-        sys.setprofile(profile)
-        function()
-    except SoftLimitError:
-        pass
-    finally:
-        sys.setprofile(None)
-        gc.enable()
-    return next(steps) > step
 
 
 @asynccontextmanager

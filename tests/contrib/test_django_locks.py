@@ -1,10 +1,13 @@
 """`cache.lock` behaves as that of django-redis."""
 
+import gc
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from django.conf import UserSettingsHolder, global_settings, settings
 
+from harness.interruptions import is_interrupted
+from harness.waiting import TIMEOUT_SECONDS
 from rafthttp.contrib.django import LockError, LockNotOwnedError, MemoryCache
 
 
@@ -63,3 +66,24 @@ def test_another_thread_may_release_only_a_lock_that_is_not_thread_local(cache):
             pool.submit(own.release).result()
         pool.submit(shared.release).result()
         assert (own.locked(), shared.locked()) == (True, False)
+
+
+@pytest.mark.slow
+def test_an_exception_at_any_step_of_a_block_leaves_the_lock_free(cache):
+    def use_lock():
+        with cache.lock("import", blocking_timeout=TIMEOUT_SECONDS):
+            pass
+
+    use_lock()
+    step = 0
+    while is_interrupted(use_lock, step):
+        gc.collect()
+        use_lock()
+        step += 1
+    assert step > 20
+
+
+def test_a_lock_that_was_acquired_without_a_block_outlives_its_object(cache):
+    assert cache.lock("once").acquire()
+    gc.collect()
+    assert not cache.lock("once").acquire(blocking_timeout=0.05)

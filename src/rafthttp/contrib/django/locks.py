@@ -10,6 +10,7 @@ import asyncio
 import math
 import threading
 import time
+import weakref
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass
@@ -44,14 +45,20 @@ class LockNotOwnedError(LockError):
     """A lock of the cache has reached its timeout, or was lost."""
 
 
+def _end_hold(keeper: LockKeeper, hold: LockHold) -> None:
+    if hold.leave():
+        keeper.give_back(hold)
+
+
 @dataclass
 class _Acquisition:
-    """One acquisition. Only the client's thread changes it."""
+    """One acquisition. Only the client's thread changes `ends` and `timer`."""
 
     background: Background
     hold: LockHold
     ends: float = math.inf
     timer: asyncio.TimerHandle | None = None
+    finalizer: weakref.finalize[Any, Any] | None = None
 
     @property
     def keeper(self) -> LockKeeper:
@@ -86,6 +93,11 @@ class _Acquisition:
             self.timer.cancel()
         self._end()
 
+    def end_when_collected(self) -> None:
+        """Give the lock back once no caller has this object, and so none can release it."""
+        end = partial(_end_hold, self.keeper, self.hold)
+        self.finalizer = weakref.finalize(self, self.background.post, end)
+
     def _end_at(self, ends: float) -> None:
         if self.timer is not None:
             self.timer.cancel()
@@ -93,8 +105,7 @@ class _Acquisition:
         self.timer = asyncio.get_running_loop().call_later(ends - time.monotonic(), self._end)
 
     def _end(self) -> None:
-        if self.hold.leave():
-            self.keeper.give_back(self.hold)
+        _end_hold(self.keeper, self.hold)
 
 
 class CacheLock:
@@ -120,6 +131,11 @@ class CacheLock:
     def __enter__(self) -> Self:
         if not self.acquire():
             raise LockError(f"the lock {self.name!r} was not free in time")
+        try:
+            self._held().end_when_collected()  # a signal's exception may end `__exit__` at once
+        except BaseException:
+            self.release()
+            raise
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -148,12 +164,13 @@ class CacheLock:
         held = _Acquisition(client.internals.get_background(), hold)
         try:
             is_taken = self._run(held.background, lambda _: held.take(self.timeout))
+            if is_taken:
+                self._cluster.outage.has_answered = True
         except BaseException:  # after a signal's exception, it could be renewed for ever
             release_hold(held.background, held.keeper, hold)
             raise
         if is_taken:
             self._local.held = held
-            self._cluster.outage.has_answered = True
         return is_taken
 
     def release(self) -> None:
@@ -164,12 +181,18 @@ class CacheLock:
             LockNotOwnedError: it has reached its timeout, or was lost.
         """
         held = self._held()
-        self._local.held = None
-        was_owned = held.is_owned
-        if not self._cluster.outage.is_known:
-            release_hold(held.background, held.keeper, held.hold)
-        with suppress(ShutdownError):
-            held.background.run(lambda _: held.end())
+        try:
+            self._local.held = None
+            was_owned = held.is_owned
+            if not self._cluster.outage.is_known:
+                release_hold(held.background, held.keeper, held.hold)
+            with suppress(ShutdownError):
+                held.background.run(lambda _: held.end())
+        except BaseException:  # after a signal's exception, it could be renewed for ever
+            held.background.post(partial(_end_hold, held.keeper, held.hold))
+            raise
+        if held.finalizer is not None:
+            held.finalizer.detach()
         if not was_owned:
             raise self._not_owned()
 

@@ -114,7 +114,7 @@ async def connect(
     except TimeoutError as error:
         text = f"{address} did not answer within {timeout:g} s"
         if connector.is_looking_up(host):
-            text = f"the name {host} could not be resolved within {timeout:g} s"
+            text = f"the name {host} could not be resolved within {timeout:.3g} s"
         raise PeerUnreachableError(text) from error
     except ssl.SSLError as error:
         why = _tls_failure(error, server_hostname or host)

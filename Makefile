@@ -60,6 +60,8 @@ $(QUICK_TOOLS): pyproject.toml
 	@touch $@ $(SERVER)
 
 $(STAMP): $(QUICK_TOOLS)
+	@# uWSGI is linked to the Python that builds it. A wheel in pip's cache may belong to another one.
+	$(PIP_INSTALL) --no-cache-dir --no-deps uwsgi
 	$(PIP_INSTALL) --no-compile --editable '.[test]'
 	@touch $@
 

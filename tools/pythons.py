@@ -2,6 +2,8 @@
 
 `python -m tools.pythons 3.14` prints the path of that version. If it is not installed, micromamba
 installs it from conda-forge into `build`.
+
+`python -m tools.pythons optimized` prints the path of an optimized build of this version.
 """
 
 from __future__ import annotations
@@ -12,6 +14,7 @@ import re
 import shutil
 import subprocess
 import sys
+import sysconfig
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
@@ -42,15 +45,32 @@ def find_or_install(version: str) -> str:
             f"CPython {version} is needed, but is not in PATH, pyenv or uv. "
             "Install it, or install micromamba, which then gets it from conda-forge."
         )
+    return _install(version)
+
+
+def find_optimized() -> str:
+    """Return this Python, or conda-forge's build of its version if that is faster and available.
+
+    By default, pyenv compiles CPython without profile-guided optimization, which makes it slower.
+    """
+    options = sysconfig.get_config_var("CONFIG_ARGS") or ""
+    if "--enable-optimizations" in options or not shutil.which("micromamba"):
+        return sys.executable
+    installed = _installed_path(THIS_VERSION)
+    return str(installed) if _runs(installed, THIS_VERSION) else _install(THIS_VERSION)
+
+
+def _install(version: str) -> str:
     prefix = _prefix(version)
     print(f"installing CPython {version} from conda-forge into {prefix}", file=sys.stderr)
     shutil.rmtree(prefix, ignore_errors=True)  # left by an installation that was interrupted
     create = ["micromamba", "create", "--yes", "--quiet", "--prefix", str(prefix)]
     source = ["--override-channels", "-c", "conda-forge", f"python={version}"]
     failed = subprocess.run([*create, *source], stdout=sys.stderr, check=False).returncode
-    if failed or not (path := _find(version)):
+    path = _installed_path(version)
+    if failed or not _runs(path, version):
         sys.exit(f"micromamba did not install a working CPython {version} into {prefix}")
-    return path
+    return str(path)
 
 
 def _find(version: str) -> str | None:
@@ -63,6 +83,10 @@ def _prefix(version: str) -> Path:
     return ROOT / "build" / f"python-{version}"
 
 
+def _installed_path(version: str) -> Path:
+    return _prefix(version) / "bin" / f"python{version}"
+
+
 def _candidates(version: str) -> Iterator[Path]:
     """Yield the programs with this version in their name: in PATH, pyenv, uv and `build`."""
     name = f"python{version}"
@@ -70,7 +94,7 @@ def _candidates(version: str) -> Iterator[Path]:
     pyenv = Path(os.environ.get("PYENV_ROOT", Path.home() / ".pyenv"), "versions")
     for installations in (pyenv, Path.home() / ".local/share/uv/python"):
         yield from sorted(installations.glob(f"*/bin/{name}"), reverse=True)
-    yield _prefix(version) / "bin" / name
+    yield _installed_path(version)
 
 
 def _runs(path: Path, version: str) -> bool:
@@ -84,5 +108,6 @@ def _runs(path: Path, version: str) -> bool:
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("version", choices=SUPPORTED)
-    print(find_or_install(parser.parse_args().version))
+    parser.add_argument("version", choices=[*SUPPORTED, "optimized"])
+    version = parser.parse_args().version
+    print(find_optimized() if version == "optimized" else find_or_install(version))

@@ -7,7 +7,14 @@ import tomllib
 import pytest
 
 from tools import pythons
-from tools.pythons import ROOT, SUPPORTED, THIS_VERSION, find_or_install, find_pythons
+from tools.pythons import (
+    ROOT,
+    SUPPORTED,
+    THIS_VERSION,
+    find_optimized,
+    find_or_install,
+    find_pythons,
+)
 
 OTHER, *MISSING = (one for one in SUPPORTED if one != THIS_VERSION)
 AS_OTHER = f"echo cpython-3{OTHER[2:]}"
@@ -62,6 +69,28 @@ def test_an_installation_that_leaves_no_python_is_an_error(home, code):
     script(home / "bin" / "micromamba", f"exit {code}")
     with pytest.raises(SystemExit, match=f"did not install a working CPython {OTHER}"):
         find_or_install(OTHER)
+
+
+@pytest.mark.parametrize(
+    ("options", "has_micromamba", "is_replaced"),
+    [
+        ("'--enable-shared'", True, True),
+        ("'--enable-shared'", False, False),
+        ("'--enable-optimizations' '--with-lto'", True, False),
+    ],
+)
+def test_a_python_without_optimization_is_replaced_by_that_of_conda_forge(
+    home, monkeypatch, options, has_micromamba, is_replaced
+):
+    monkeypatch.setattr(pythons.sysconfig, "get_config_var", {"CONFIG_ARGS": options}.get)
+    prefix = home / "build" / f"python-{THIS_VERSION}"
+    name = f"python{THIS_VERSION}"
+    script(home / "package" / "bin" / name, f"echo cpython-3{THIS_VERSION[2:]}")
+    if has_micromamba:
+        install = f"mkdir -p '{prefix.parent}'; mv '{home}/package' '{prefix}'"  # works only once
+        script(home / "bin" / "micromamba", install)
+    for _ in range(2):
+        assert find_optimized() == (str(prefix / "bin" / name) if is_replaced else sys.executable)
 
 
 def test_ci_requests_the_oldest_and_the_newest_python():

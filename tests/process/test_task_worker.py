@@ -234,7 +234,8 @@ def test_a_worker_notices_a_new_member_that_has_the_same_process_id(host, start_
     assert host.output().count("so the task worker loads it") == 1
 
 
-def test_a_worker_follows_a_moved_link_only_when_its_member_does(host, start_worker):
+def start_site_behind_link(host):
+    """Start the release `first`, beside a release `second`, and return the link."""
     for name in ("first", "second"):
         (host.code / name).mkdir()
         for file in host.code.glob("*.py"):
@@ -245,6 +246,29 @@ def test_a_worker_follows_a_moved_link_only_when_its_member_does(host, start_wor
     current.symlink_to("first")
     host.start(supervised(WSGI, "--chdir", str(current)))
     host.wait_ready()
+    return current
+
+
+def test_a_starting_worker_follows_no_link_that_its_member_has_not_followed(host, start_worker):
+    current = start_site_behind_link(host)
+    (member,) = member_pids(host)
+    os.kill(member, signal.SIGSTOP)  # so the link moves before the worker has attached
+    try:
+        worker = start_worker("--chdir", str(current))
+        host.wait_for_output("has the role task-worker")
+        current.unlink()
+        current.symlink_to("second")
+    finally:
+        os.kill(member, signal.SIGCONT)
+    host.write("note:a")
+    wait_for_text(host, "a task-worker first")
+    worker.terminate()
+    worker.wait(TIMEOUT_SECONDS)
+    assert "so the task worker loads it" not in host.output()
+
+
+def test_a_worker_follows_a_moved_link_only_when_its_member_does(host, start_worker):
+    current = start_site_behind_link(host)
     start_worker("--chdir", str(current))
     host.wait_for_output(RUNS)
     current.unlink()

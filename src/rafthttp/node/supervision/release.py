@@ -46,6 +46,12 @@ class CodeRelease(NamedTuple):
         path = map(os.path.realpath, (*_list_inherited_paths(), library_parent))
         return cls(os.sep, tuple(dict.fromkeys(path)), time)
 
+    def has_inode(self, inode: int | None) -> bool:
+        """Return whether `directory` still exists, and is the one with this inode."""
+        with suppress(OSError):
+            return os.stat(self.directory).st_ino == inode
+        return False
+
 
 def _list_inherited_paths() -> list[str]:
     """Return Python's path without the directory of this program."""

@@ -134,7 +134,10 @@ class _TaskSupervisor:
         # After a crash, the member keeps its release even if the link has moved.
         may_have_moved = directory is None or directory != self._member_directory
         self._member_directory = directory
-        has_moved = may_have_moved and worker.release != CodeRelease.in_directory(self._directory)
+        linked = CodeRelease.in_directory(self._directory)
+        if linked.directory != worker.release.directory and worker.release.has_inode(directory):
+            may_have_moved = False  # the link has moved while the first worker was starting
+        has_moved = may_have_moved and worker.release != linked
         if worker.report.is_outdated or has_moved:
             _log.info("the member is new and the code has changed, so the task worker loads it")
             self._request_reload()

@@ -33,6 +33,7 @@ import pytest
 
 # What asyncio itself begins, such as taking in an accepted connection, ends within milliseconds.
 _TASKS_END_SECONDS: Final = 5.0
+_FAILURE_LENGTH_MAX: Final = 3000
 
 CLUSTERS: Final = ("tests/process/", "tests/proxy/", "tests/interop/")
 _VARYING: Final = (
@@ -140,6 +141,12 @@ def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.Tes
         report.outcome = "failed"
         report.longrepr = f"must not be skipped: {report.longreprtext}"
     return report
+
+
+def pytest_runtest_logreport(report: pytest.TestReport) -> None:
+    """In CI, show a failure at once: a run that reaches its time limit prints no summary."""
+    if report.failed and os.environ.get("CI"):
+        print(f"\nFAILED {report.nodeid}\n{report.longreprtext[-_FAILURE_LENGTH_MAX:]}", flush=True)
 
 
 @pytest.hookimpl(tryfirst=True)  # before `-m` selects

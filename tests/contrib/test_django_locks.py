@@ -2,6 +2,7 @@
 
 import gc
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 
 import pytest
 from django.conf import UserSettingsHolder, global_settings, settings
@@ -81,6 +82,14 @@ def test_an_exception_at_any_step_of_a_block_leaves_the_lock_free(cache):
         use_lock()
         step += 1
     assert step > 20
+
+
+def test_a_block_keeps_its_lock_after_the_end_of_the_thread_that_entered_it(cache):
+    block = ExitStack()
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(block.enter_context, cache.lock("import")).result()
+    gc.collect()
+    assert not cache.lock("import").acquire(blocking_timeout=0.05)
 
 
 def test_a_lock_that_was_acquired_without_a_block_outlives_its_object(cache):

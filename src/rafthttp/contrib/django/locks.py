@@ -93,10 +93,11 @@ class _Acquisition:
             self.timer.cancel()
         self._end()
 
-    def end_when_collected(self) -> None:
-        """Give the lock back once no caller has this object, and so none can release it."""
+    def end_when_collected(self, lock: CacheLock) -> None:
+        """Give the lock back once no caller has its object, and so none can release it."""
         end = partial(_end_hold, self.keeper, self.hold)
-        self.finalizer = weakref.finalize(self, self.background.post, end)
+        self.finalizer = weakref.finalize(lock, self.background.post, end)
+        self.finalizer.atexit = False  # a daemon thread may still work in its block
 
     def _end_at(self, ends: float) -> None:
         if self.timer is not None:
@@ -132,7 +133,7 @@ class CacheLock:
         if not self.acquire():
             raise LockError(f"the lock {self.name!r} was not free in time")
         try:
-            self._held().end_when_collected()  # a signal's exception may end `__exit__` at once
+            self._held().end_when_collected(self)  # a signal's exception may end `__exit__` at once
         except BaseException:
             self.release()
             raise

@@ -43,7 +43,8 @@ help:  ## list the commands
 define install
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' \
 		|| { echo "Python 3.11 or newer is needed: make PYTHON=python3.12 ..." >&2; exit 1; }
-	$(PYTHON) -m venv $(VENV)
+	@# Creating an environment again with another Python would mix the two.
+	$(BIN)/python -m pip --version >/dev/null 2>&1 || $(PYTHON) -m venv $(VENV)
 	$(PIP_INSTALL) --upgrade pip
 	@# Most installed modules are never imported, so pip does not compile them. Python does when it needs to.
 	$(PIP_INSTALL) --no-compile --editable '.[$(1)]'

@@ -95,13 +95,15 @@ class Lock:
         return result
 
     def from_thread(self, call: Coroutine[Any, Any, _R], /) -> _R:
-        """Run a coroutine on the block's event loop, from a plain `def` job or from `to_thread`.
+        """Run a coroutine on the event loop that has started this thread.
+
+        Call it from a job or task that is a plain `def`, or from a function of `to_thread`:
 
             lock.from_thread(node.call(Reports.write, due))
 
         Raises:
             Exception: whatever the coroutine raised.
-            RuntimeError: this is no thread of `to_thread`, and the coroutine has not begun.
+            RuntimeError: this is no such thread, and the coroutine has not begun.
         """
         loop = find_starting_loop()
         if loop is None:

@@ -81,7 +81,7 @@ class Patience:
         return replace(self, conditions=(*self.conditions, gives_up))
 
     def for_command(self, is_lock_lost: Callable[[], bool]) -> Patience:
-        """Return the patience of a command or query, which a lost lock around it ends, too."""
+        """Return a patience that also gives up by `command_conditions`, or if a lock is lost."""
         return replace(self, conditions=(*self.conditions, *self.command_conditions, is_lock_lost))
 
     async def repeat(self, send: Callable[[], Awaitable[_T]], effect: Effect) -> _T:

@@ -146,7 +146,8 @@ def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.Tes
 def pytest_runtest_logreport(report: pytest.TestReport) -> None:
     """In CI, show a failure at once: a run that reaches its time limit prints no summary."""
     if report.failed and os.environ.get("CI"):
-        print(f"\nFAILED {report.nodeid}\n{report.longreprtext[-_FAILURE_LENGTH_MAX:]}", flush=True)
+        details = report.longreprtext[-_FAILURE_LENGTH_MAX:]
+        print(f"\nThe {report.when} of {report.nodeid} has failed:\n{details}", flush=True)
 
 
 @pytest.hookimpl(tryfirst=True)  # before `-m` selects

@@ -119,7 +119,7 @@ test-compiled: compiled  ## run the quick tests in TESTS (raft, state, testing a
 		'from rafthttp import raft; assert raft.IS_COMPILED, raft.__file__'
 	PYTHONPATH="$(CURDIR)/$(COMPILED)" RAFTHTTP_DIST=build/dist RAFTHTTP_INTEROP_GO="$(CURDIR)/$(INTEROP)" \
 		$(BIN)/python -m pytest -m '$(QUICK_MARKS) and not interpreted' -k 'not tar.gz and not none-any' \
-		$(RUN_OPTIONS) $(or $(TESTS),tests/release/check_dist.py tests/raft tests/state tests/testing tests/compat \
+		$(RUN_OPTIONS) $(or $(TESTS),tests/release/check_dist.py tests/raft tests/support tests/state tests/testing tests/compat \
 			tests/member/copies/test_format_change.py)
 
 dist: $(CHECKERS)  ## build the source distribution and all wheels into dist, and run a cluster with each

@@ -14,8 +14,8 @@ from rafthttp import Config, Node, ShutdownError, StateMachine
 from rafthttp.host.copy.link import Link
 from rafthttp.member.given_state import GivenState, TypedState
 from rafthttp.node.member_process.feed import Feeds
-from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.state.replica.whole_state import WholeState
+from rafthttp.support.supervisor import BackgroundTasks
 
 
 class LinkedCopy:

@@ -14,9 +14,9 @@ from harness.inbox.state import SINCE, TEXTS_MAX, InboxState
 from rafthttp import RaftError
 from rafthttp.features.feature import Counts, Family, Feature, Features
 from rafthttp.raft import Raft
-from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import State
 from rafthttp.state.sessions.envelope import SessionRequest
+from rafthttp.support.supervisor import BackgroundTasks
 
 
 class InboxFeature(Feature):

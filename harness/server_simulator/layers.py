@@ -20,7 +20,7 @@ from rafthttp.features.queues.consumer import Delivery, QueueConsumer
 from rafthttp.features.queues.listeners import Listeners
 from rafthttp.features.queues.operations import Listen
 from rafthttp.features.queues.subscription import ListenerLoop
-from rafthttp.raft.support.supervisor import BackgroundTasks
+from rafthttp.support.supervisor import BackgroundTasks
 
 
 class Link:

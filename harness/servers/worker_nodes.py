@@ -23,7 +23,7 @@ from rafthttp.node.member_process.clients import LocalClients
 from rafthttp.node.member_process.feed import Feeds
 from rafthttp.node.member_process.local_server import LocalServer, Serve
 from rafthttp.node.member_process.passed import PassedSockets
-from rafthttp.raft.support.frames import receive_frame
+from rafthttp.support.frames import receive_frame
 
 _S = TypeVar("_S")
 

@@ -14,7 +14,7 @@ from rafthttp.client.pool import Pool
 from rafthttp.http.streams.call_frames import HEAD, NOT_DONE, frame
 from rafthttp.http.streams.framing import Framing
 from rafthttp.raft.errors import ForwardError, Outcome
-from rafthttp.raft.support.supervisor import BackgroundTasks
+from rafthttp.support.supervisor import BackgroundTasks
 
 
 @pytest.fixture

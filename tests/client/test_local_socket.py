@@ -16,7 +16,7 @@ from rafthttp.member.settings import NodeSettings
 from rafthttp.node.member_process.clients import LocalClients
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import ForwardError, Outcome
-from rafthttp.raft.support.supervisor import BackgroundTasks
+from rafthttp.support.supervisor import BackgroundTasks
 
 HELLO = ClientHello("ann")
 

@@ -10,7 +10,7 @@ from rafthttp.client import starvation
 from rafthttp.client.order import LOCAL, NoMemberError
 from rafthttp.client.starvation import Starvation
 from rafthttp.raft.errors import ForwardError, Outcome, ShutdownError, TimedOutError
-from rafthttp.raft.support.supervisor import BackgroundTasks
+from rafthttp.support.supervisor import BackgroundTasks
 
 OWN, OTHER = "own:1", "other:1"
 SILENT = ForwardError("no answer")

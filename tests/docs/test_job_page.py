@@ -82,7 +82,7 @@ def test_the_source_has_each_line_about_locks_and_jobs_that_the_troubleshooting_
         "features/jobs/call",
         "features/jobs/job_call",
         "features/locks/keeper",
-        "raft/support/supervisor",
+        "support/supervisor",
     )
     # The values of the examples, and what is left out, stand where the source has placeholders.
     texts = [

@@ -7,9 +7,9 @@ from harness.server_simulator.locks import simulate_locks
 from harness.server_simulator.upgrades import simulate_upgrade
 from rafthttp.features.locks import leases
 from rafthttp.features.locks.keeper import LockKeeper
-from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.state.replica.rules import ExactRules
 from rafthttp.state.values.writer import Writer
+from rafthttp.support.supervisor import BackgroundTasks
 
 pytestmark = pytest.mark.slow
 

@@ -14,7 +14,7 @@ from rafthttp.host import greeting
 from rafthttp.host import host as host_module
 from rafthttp.host.passing import Passer
 from rafthttp.host.protocol.messages import WORKER, Hello, Welcome
-from rafthttp.raft.support.frames import framed, read_frame
+from rafthttp.support.frames import framed, read_frame
 
 HEAD = """
 from rafthttp import FSM, Node, StateMachine

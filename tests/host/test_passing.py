@@ -13,7 +13,7 @@ from rafthttp.host import passing
 from rafthttp.host.passing import CONFIRMED, PassedRequest, Passer, head_of
 from rafthttp.host.protocol.messages import PASSED
 from rafthttp.raft.errors import ConfigError
-from rafthttp.raft.support.frames import framed
+from rafthttp.support.frames import framed
 
 REQUEST = PassedRequest(head_of("GET", "/raft", "1.1", [("Host", "a")]), "https")
 

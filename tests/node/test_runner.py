@@ -12,7 +12,7 @@ from fastapi import FastAPI
 from harness.servers.typed_nodes import Empty, EmptyFSM
 from rafthttp import AsyncClient, Client, ConfigError, Node, ShutdownError, StateMachine, command
 from rafthttp.http.servers.aiohttp import setup
-from rafthttp.raft.support.generations import generation
+from rafthttp.support.generations import generation
 
 
 class Counter(StateMachine):

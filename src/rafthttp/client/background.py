@@ -17,9 +17,9 @@ from rafthttp.client.sender import Sender
 from rafthttp.client.settings import ClientSettings
 from rafthttp.raft.errors import ShutdownError
 from rafthttp.raft.support import green_threads
-from rafthttp.raft.support.generations import generation
 from rafthttp.raft.support.tasks import post
 from rafthttp.raft.support.threads import run_on_thread
+from rafthttp.support.generations import generation
 
 _T = TypeVar("_T")
 _Begin: TypeAlias = Callable[[asyncio.AbstractEventLoop], object]

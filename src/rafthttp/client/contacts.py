@@ -13,8 +13,8 @@ from typing import Final
 
 from rafthttp.client.attempts import is_caused_by
 from rafthttp.raft.errors import ForwardError, Outcome, RaftHttpError
-from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import ServerAddress
+from rafthttp.support.supervisor import BackgroundTasks
 
 HEAD_START_SECONDS: Final = 0.15
 """A member has so long to answer a greeting before the other members get one."""

@@ -40,10 +40,10 @@ from rafthttp.host.place.signposts import (
 from rafthttp.host.protocol.client_frames import ClientHello
 from rafthttp.http.validation import split_address
 from rafthttp.raft.errors import ConfigError, ForwardError, Outcome
-from rafthttp.raft.support.frames import receive_frame
 from rafthttp.raft.support.inputs import parse_file_path
-from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import ServerAddress
+from rafthttp.support.frames import receive_frame
+from rafthttp.support.supervisor import BackgroundTasks
 
 _ABSENT_SECONDS: Final = 1.0
 """After a search has found no member, calls use HTTP for this long before the next search."""

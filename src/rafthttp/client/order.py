@@ -11,8 +11,8 @@ from collections.abc import Awaitable, Callable, Container, Iterator, Sequence
 from typing import Final, Protocol
 
 from rafthttp.raft.errors import ForwardError, RaftError, VersionError
-from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import ServerAddress
+from rafthttp.support.supervisor import BackgroundTasks
 
 LOCAL: Final = ServerAddress("this host's member")
 """Stands for the address of the member that is reached without HTTP."""

@@ -16,8 +16,8 @@ from rafthttp.client.connection import CallConnection, Frame
 from rafthttp.http.outgoing.requests import CONNECTIONS_MAX, IDLE_CONNECTIONS_MAX
 from rafthttp.http.streams.call_frames import CLIENT_OPERATIONS, frame
 from rafthttp.raft.support import green_threads
-from rafthttp.raft.support.generations import generation
-from rafthttp.raft.support.supervisor import BackgroundTasks
+from rafthttp.support.generations import generation
+from rafthttp.support.supervisor import BackgroundTasks
 
 IDLE_SECONDS_MAX: Final = 15.0
 """Firewalls and load balancers silently drop idle connections, some after only 30 s."""

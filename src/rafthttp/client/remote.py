@@ -39,8 +39,8 @@ from rafthttp.raft.errors import (
     RaftHttpError,
 )
 from rafthttp.raft.storage.system import IS_WINDOWS
-from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import ServerAddress
+from rafthttp.support.supervisor import BackgroundTasks
 
 _REQUEST_SIZE_BYTES_MAX: Final = 1_000_000
 """A larger call waits for a stream. Proxies limit the body of a request, nginx to 1 MiB, and a

@@ -53,12 +53,12 @@ from rafthttp.host.guesses.runners import note_real_member
 from rafthttp.member.forwarding.admission import CommandAdmission
 from rafthttp.member.operations.client_format import SECONDS_MAX, ClientRequest, Open
 from rafthttp.raft.errors import RaftError, RaftHttpError
-from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import ServerAddress
 from rafthttp.state.sessions.attempts import Effect
 from rafthttp.state.sessions.client import ClientSession
 from rafthttp.state.sessions.envelope import SessionRequest
 from rafthttp.state.sessions.patience import FAIL_FAST, Patience
+from rafthttp.support.supervisor import BackgroundTasks
 
 if TYPE_CHECKING:
     from rafthttp.client.nearby_member import NearbyMember

@@ -29,8 +29,8 @@ from rafthttp.client.order import LOCAL, NoMemberError
 from rafthttp.features.probes import CONFIRMED_READ, LOCAL_READ
 from rafthttp.member.operations.client_format import ClientRequest
 from rafthttp.raft.errors import Outcome, OverloadedError, RaftError, ShutdownError
-from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import ServerAddress
+from rafthttp.support.supervisor import BackgroundTasks
 
 if TYPE_CHECKING:  # a client without a node does not load it
     from rafthttp.client.own_host import OwnHost

@@ -22,9 +22,9 @@ from rafthttp.http.outgoing.requests import CONNECTIONS_MAX, MemberClient
 from rafthttp.http.streams.call_frames import CLIENT_QUERY, NoCallStreamError
 from rafthttp.http.streams.handshake import ClientHandshake
 from rafthttp.raft.errors import HandshakeError, TransportError
-from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.transport.socket_stream import TransportStream
 from rafthttp.raft.types import ServerAddress, ServerID
+from rafthttp.support.supervisor import BackgroundTasks
 
 _log: Final = logging.getLogger("rafthttp.http")
 

@@ -21,7 +21,7 @@ from rafthttp.member.membership.member import Membership
 from rafthttp.member.settings import NodeSettings
 from rafthttp.member.stores import Stores
 from rafthttp.raft.offline.bootstrap import has_existing_state
-from rafthttp.raft.support.supervisor import BackgroundTasks
+from rafthttp.support.supervisor import BackgroundTasks
 
 _log = logging.getLogger("rafthttp.node")
 

@@ -10,7 +10,7 @@ from rafthttp import ServerID, State, http
 from rafthttp.deprecation import deprecated
 from rafthttp.http.outgoing.changes import Changed
 from rafthttp.member.membership import autopilot
-from rafthttp.raft.support.supervisor import BackgroundTasks
+from rafthttp.support.supervisor import BackgroundTasks
 
 
 class Autopilot(autopilot.Autopilot):

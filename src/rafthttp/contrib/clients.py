@@ -37,8 +37,6 @@ from rafthttp.features.requests import Decoding
 from rafthttp.host.guesses import callers
 from rafthttp.host.guesses.runners import is_test_process
 from rafthttp.raft.errors import RaftError, SessionExpiredError
-from rafthttp.raft.support.effects import note_effect
-from rafthttp.raft.support.generations import generation
 from rafthttp.state.sessions.patience import (
     FAIL_FAST,
     OUTLAST_OUTAGE,
@@ -46,6 +44,8 @@ from rafthttp.state.sessions.patience import (
     Patience,
     find_patience,
 )
+from rafthttp.support.effects import note_effect
+from rafthttp.support.generations import generation
 
 _T = TypeVar("_T")
 

@@ -27,7 +27,7 @@ from rafthttp.host.role import ProcessRole, given_role
 from rafthttp.http.address_lists import parse_addresses, split_list
 from rafthttp.member import web_server
 from rafthttp.raft.errors import ConfigError
-from rafthttp.raft.support.generations import generation
+from rafthttp.support.generations import generation
 
 if TYPE_CHECKING:
     from rafthttp.node.node import Node

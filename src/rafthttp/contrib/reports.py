@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any, Final
 from rafthttp.host.protocol.questions import REPORT, WorkerQuestion, ask_blocking
 from rafthttp.member.monitoring.poll import IGNORED_ERRORS, OUTAGE
 from rafthttp.raft.errors import RaftHttpError
-from rafthttp.raft.support.generations import generation
 from rafthttp.raft.support.threads import run_on_thread
+from rafthttp.support.generations import generation
 
 if TYPE_CHECKING:
     from rafthttp.node.node import Node

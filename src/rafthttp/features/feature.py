@@ -10,9 +10,9 @@ from zlib import crc32
 from rafthttp.features import load
 from rafthttp.features.answered import Answered
 from rafthttp.features.requests import TaggedRequest
-from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.state.builtin_client import ClusterClient
 from rafthttp.state.sessions.envelope import SessionRequest
+from rafthttp.support.supervisor import BackgroundTasks
 
 if TYPE_CHECKING:
     from rafthttp.raft.raft import Raft

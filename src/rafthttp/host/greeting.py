@@ -21,7 +21,7 @@ from rafthttp.host.place.processes import Process
 from rafthttp.host.protocol.client_frames import ClientHello
 from rafthttp.host.protocol.messages import FEATURE, WORKER, Hello, Welcome
 from rafthttp.raft.errors import ShutdownError
-from rafthttp.raft.support.frames import framed, read_frame
+from rafthttp.support.frames import framed, read_frame
 
 _log: Final = logging.getLogger("rafthttp.workers")
 

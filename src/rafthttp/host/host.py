@@ -53,10 +53,10 @@ from rafthttp.member.settings import NodeSettings
 from rafthttp.raft.errors import ConfigError, ShutdownError
 from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.raft.support.backoff import backoff
-from rafthttp.raft.support.frames import framed
-from rafthttp.raft.support.generations import generation
 from rafthttp.raft.support.inputs import parse_switch
 from rafthttp.raft.support.threads import start_thread
+from rafthttp.support.frames import framed
+from rafthttp.support.generations import generation
 
 _log: Final = logging.getLogger("rafthttp.workers")
 

@@ -31,7 +31,7 @@ from rafthttp.http.messages import NOTHING_DONE, Response, text_response
 from rafthttp.http.probes import is_probe
 from rafthttp.http.streams.handshake import printable, response_parser
 from rafthttp.raft.errors import ConfigError
-from rafthttp.raft.support.frames import framed
+from rafthttp.support.frames import framed
 
 CONFIRMED: Final = b"+"
 

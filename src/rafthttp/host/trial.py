@@ -23,13 +23,13 @@ from rafthttp.host.protocol.questions import OVERVIEW, WorkerQuestion, ask_block
 from rafthttp.member.given_state import GivenState
 from rafthttp.raft.errors import ConfigError, RaftError, ReplicaFailedError
 from rafthttp.raft.runtime.commands.fsm_calls import apply_entries
-from rafthttp.raft.support.frames import framed, receive_frame
 from rafthttp.raft.types import Index
 from rafthttp.raft.wire.entries import decode_records
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.replica.replay import read_accepted_index
 from rafthttp.state.replica.snapshots import initial_contents
 from rafthttp.state.replica.stored_log import check_marks
+from rafthttp.support.frames import framed, receive_frame
 
 _TRIAL_SECONDS_MAX: Final = 600.0
 """The systemd unit waits equally long for a start, which reads the same state."""

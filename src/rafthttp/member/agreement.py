@@ -41,11 +41,11 @@ from rafthttp.raft.errors import (
     RaftError,
 )
 from rafthttp.raft.raft import Raft, check_changes_with
-from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import Index, Leader, Server, ServerAddress, ServerID, State
 from rafthttp.state.replica.dispute import Dispute
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.replica.whole_state import WholeState
+from rafthttp.support.supervisor import BackgroundTasks
 
 _log = logging.getLogger("rafthttp.node")
 

@@ -50,7 +50,6 @@ from rafthttp.raft.runtime.loading import check_storage
 from rafthttp.raft.runtime.on_disk.fsm import is_on_disk
 from rafthttp.raft.storage.memory import MemoryStore
 from rafthttp.raft.storage.system import IS_WINDOWS
-from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.transport.network import NetworkTransport
 from rafthttp.raft.types import Index, ServerAddress, ServerID
 from rafthttp.state.machine import NoState
@@ -58,6 +57,7 @@ from rafthttp.state.replica.replay import CHECKPOINTS
 from rafthttp.state.replica.stored_log import LogLandmark, check_marks, find_marks, refuse_format_0
 from rafthttp.state.sessions.first_log import convert_first_log
 from rafthttp.state.sessions.fsm import SessionFSM
+from rafthttp.support.supervisor import BackgroundTasks
 
 FORWARD_EXTRA_BYTES: Final = 2 * BATCH_SIZE_BYTES_MAX
 """A forwarded request may have envelopes and many small commands beside its largest command."""

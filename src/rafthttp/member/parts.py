@@ -35,10 +35,10 @@ from rafthttp.member.settings import NO_ADDRESS
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import ShutdownError
 from rafthttp.raft.raft import Raft, is_only_voter, leases_of, reads_of
-from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import Leader, ServerAddress, ServerID
 from rafthttp.state.log_clock import LogClock
 from rafthttp.state.sessions.client import ClientSession
+from rafthttp.support.supervisor import BackgroundTasks
 
 _log = logging.getLogger("rafthttp.node")
 

@@ -17,8 +17,8 @@ from rafthttp.member.given_state import Withheld
 from rafthttp.member.membership.health import ClusterHealth
 from rafthttp.member.monitoring.overview import Overview
 from rafthttp.member.obstacles import Obstacle
-from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import Leader
+from rafthttp.support.supervisor import BackgroundTasks
 
 
 class Standing(Struct, frozen=True):

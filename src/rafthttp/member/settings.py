@@ -27,8 +27,8 @@ from rafthttp.http.validation import parse_id, split_address
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.raft.support.inputs import parse_file_path, unquoted
-from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import ServerAddress, ServerID
+from rafthttp.support.supervisor import BackgroundTasks
 
 _log: Final = logging.getLogger("rafthttp.node")
 

@@ -69,7 +69,6 @@ from rafthttp.raft.raft import Raft
 from rafthttp.raft.runtime.commands.proposals import check_command
 from rafthttp.raft.storage.protocols import LogStore, SnapshotStore
 from rafthttp.raft.support.durations import Duration, seconds_of
-from rafthttp.raft.support.effects import counted, current_effects
 from rafthttp.raft.support.refusals import refusable
 from rafthttp.raft.transport.protocols import ServerAddressProvider
 from rafthttp.raft.types import Index, Leader, ServerAddress, ServerID
@@ -81,6 +80,7 @@ from rafthttp.state.sessions.attempts import Effect
 from rafthttp.state.sessions.client import ClientSession
 from rafthttp.state.sessions.envelope import Payload, SessionRequest
 from rafthttp.state.sessions.patience import FAIL_FAST, Patience, find_patience
+from rafthttp.support.effects import counted, current_effects
 
 if TYPE_CHECKING:
     from wsgiref.types import WSGIApplication

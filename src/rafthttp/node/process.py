@@ -20,7 +20,7 @@ from rafthttp.node.member_process.in_thread import MemberThread
 from rafthttp.node.runner import Runner
 from rafthttp.node.web.start_up import StartUp
 from rafthttp.raft.errors import ConfigError
-from rafthttp.raft.support.generations import generation
+from rafthttp.support.generations import generation
 
 
 class NodeProcess:

@@ -43,9 +43,9 @@ from rafthttp.member.serving import Serving, Standing
 from rafthttp.node.lifetime import Lifetime
 from rafthttp.raft.errors import ConfigError, ShutdownError
 from rafthttp.raft.runtime.claims import check_unclaimed
-from rafthttp.raft.support.generations import generation
-from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import State
+from rafthttp.support.generations import generation
+from rafthttp.support.supervisor import BackgroundTasks
 
 _STATUS_SECONDS: Final = 2.0
 """A WSGI worker waits this long for the status of a member that has started."""

@@ -22,7 +22,7 @@ from rafthttp.features.locks.claims import (
 from rafthttp.features.locks.hold import LockHold
 from rafthttp.features.locks.keeper import LockKeeper
 from rafthttp.features.locks.state import Locks
-from rafthttp.raft.support.supervisor import BackgroundTasks
+from rafthttp.support.supervisor import BackgroundTasks
 
 
 class Cluster:

@@ -12,7 +12,7 @@ from rafthttp.features.locks.claims import read_clock
 from rafthttp.features.queues import listeners, marks, ring
 from rafthttp.features.queues.listeners import Listeners, TopicListener
 from rafthttp.features.queues.operations import TOPICS_MAX
-from rafthttp.raft.support.supervisor import BackgroundTasks
+from rafthttp.support.supervisor import BackgroundTasks
 
 CLOCK_AHEAD_SECONDS = 10**6
 

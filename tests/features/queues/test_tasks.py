@@ -30,8 +30,8 @@ from rafthttp import (
 from rafthttp.features.jobs import jobs
 from rafthttp.features.jobs import runner as job_runner
 from rafthttp.features.queues import calls, runner
-from rafthttp.raft.support.effects import Effects, current_effects
 from rafthttp.state.sessions.patience import find_patience
+from rafthttp.support.effects import Effects, current_effects
 from rafthttp.testing import enqueued
 
 

@@ -7,7 +7,7 @@ import sys
 from harness.waiting import wait_until
 from rafthttp.host.place import processes
 from rafthttp.host.place.processes import Process, master
-from rafthttp.raft.support.generations import generation
+from rafthttp.support.generations import generation
 
 HAS_PROC = sys.platform == "linux"
 

@@ -14,7 +14,7 @@ from rafthttp.http.outgoing import spares as module
 from rafthttp.http.outgoing.spares import Spares, StreamTarget
 from rafthttp.http.streams.call_frames import QUERY
 from rafthttp.raft.errors import ForwardError, Outcome, PeerUnreachableError
-from rafthttp.raft.support.supervisor import BackgroundTasks
+from rafthttp.support.supervisor import BackgroundTasks
 
 TARGET = StreamTarget("n1:80", "", "n1")
 

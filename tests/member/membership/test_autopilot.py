@@ -33,7 +33,7 @@ from rafthttp import (
 from rafthttp.member.membership.autopilot import Autopilot, Promote, Remove, decide
 from rafthttp.raft import LatestConfiguration, PeerProgress
 from rafthttp.raft.errors import PeerUnreachableError, RemoteError, UnknownLeaderError
-from rafthttp.raft.support.supervisor import BackgroundTasks
+from rafthttp.support.supervisor import BackgroundTasks
 
 # -- the decision
 

@@ -9,7 +9,7 @@ import uvloop
 
 from rafthttp.host.passing import PassedRequest
 from rafthttp.node.member_process.passed import PassedSockets
-from rafthttp.raft.support.frames import framed
+from rafthttp.support.frames import framed
 
 REQUEST = PassedRequest(b"GET /raft HTTP/1.1\r\nHost: localhost\r\n\r\n")
 

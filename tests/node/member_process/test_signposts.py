@@ -10,7 +10,7 @@ import pytest
 
 from rafthttp.host.place.signposts import Signpost, connect_to_signpost, make_socket_name
 from rafthttp.node.member_process.signposts import serve_signpost
-from rafthttp.raft.support.frames import framed
+from rafthttp.support.frames import framed
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="abstract sockets need Linux")
 

@@ -27,8 +27,8 @@ from rafthttp.host.protocol.messages import Supervision
 from rafthttp.node.member_process.own_port import OwnPort
 from rafthttp.node.web.failed_requests import Visit
 from rafthttp.node.web.wsgi_errors import WsgiErrorAnswers
-from rafthttp.raft.support.effects import note_effect
 from rafthttp.raft.support.log_limit import LogLimit
+from rafthttp.support.effects import note_effect
 
 SECRET = "postgres://shop:password@db"
 BROWSER = {"Accept": "text/html,application/xhtml+xml,*/*;q=0.8"}

@@ -20,10 +20,10 @@ from rafthttp.raft import MemorySnapshotStore
 from rafthttp.raft.errors import ConfigError, ShutdownError, SnapshotError
 from rafthttp.raft.fsm import CaptureLostError
 from rafthttp.raft.runtime.snapshots.copying import SnapshotTarget, TransferProgress, write_copy
-from rafthttp.raft.support import object_graphs
 from rafthttp.raft.types import Configuration
 from rafthttp.state.replica import child_process, forking, memory
 from rafthttp.state.sessions.fsm import SessionFSM
+from rafthttp.support import object_graphs
 
 pytestmark = [
     pytest.mark.skipif(sys.platform != "linux", reason="only Linux forks"),

@@ -19,9 +19,9 @@ from harness.typed_members import Members
 from harness.value_classes import Link, Store
 from harness.value_samples import MAKERS, SHAPES, made_from
 from rafthttp import StateMachine
-from rafthttp.raft.support import object_graphs, steps
 from rafthttp.state.values import large_trees
 from rafthttp.state.values.fields import FieldReader, FieldWriter
+from rafthttp.support import object_graphs, steps
 
 
 def set_steps(monkeypatch, values, run_bytes):

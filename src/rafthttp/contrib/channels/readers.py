@@ -21,7 +21,7 @@ from rafthttp.features.queues import calls
 from rafthttp.features.queues.consumer import Delivery
 from rafthttp.raft.errors import RaftError, TimedOutError
 from rafthttp.raft.support.green_threads import thread_lock
-from rafthttp.raft.support.waiters import Waiters
+from rafthttp.support.waiters import Waiters
 
 BATCH_MAX: Final = 16
 """A reader prefetches at most this many messages. It first takes as many singly, so that it does

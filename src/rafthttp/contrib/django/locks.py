@@ -28,8 +28,8 @@ from rafthttp.features.locks.keeper import LockKeeper
 from rafthttp.features.locks.requests import Look
 from rafthttp.features.probes import CONFIRMED_READ
 from rafthttp.raft.errors import RaftHttpError, ShutdownError, TimedOutError
-from rafthttp.raft.support.effects import note_effect
 from rafthttp.state.sessions.patience import FAIL_FAST
+from rafthttp.support.effects import note_effect
 
 _T = TypeVar("_T")
 

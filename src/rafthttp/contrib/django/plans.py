@@ -26,8 +26,8 @@ from rafthttp.features.cache.internals import AsyncCacheInternals
 from rafthttp.features.cache.requests import CacheRequest, CacheRequests
 from rafthttp.raft.errors import EntryTooLargeError, RaftError
 from rafthttp.raft.support.durations import Duration
-from rafthttp.raft.support.effects import note_effect
 from rafthttp.raft.support.log_limit import BURST_LINES, LogLimit
+from rafthttp.support.effects import note_effect
 
 _T = TypeVar("_T")
 _Ttl: TypeAlias = Duration | None

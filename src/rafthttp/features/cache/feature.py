@@ -29,9 +29,9 @@ from rafthttp.features.feature import Counts, Family, Feature, Features
 from rafthttp.features.requests import split_index
 from rafthttp.raft.errors import EntryTooLargeError
 from rafthttp.raft.raft import Raft, leases_of
-from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.state.builtin_client import ClusterClient
 from rafthttp.state.sessions.envelope import SessionRequest
+from rafthttp.support.supervisor import BackgroundTasks
 
 _ANSWER_SIZE_BYTES_MAX: Final = 32 << 20
 

@@ -30,8 +30,8 @@ from rafthttp.features.cache.sizes import (
     small_share,
 )
 from rafthttp.raft.errors import EntryTooLargeError
-from rafthttp.raft.support.object_graphs import discard
 from rafthttp.state.expiring import Deadlines
+from rafthttp.support.object_graphs import discard
 
 _LOWERING_NS: Final = 3600 * 10**9
 """A limit falls only after no write has named it for so long. During a release that raises it, a

@@ -15,7 +15,7 @@ from rafthttp.features.jobs.state import Runs
 from rafthttp.features.jobs.status import JobStatus
 from rafthttp.features.locks.feature import LockFeature
 from rafthttp.raft.raft import Raft
-from rafthttp.raft.support.supervisor import BackgroundTasks
+from rafthttp.support.supervisor import BackgroundTasks
 
 _NAMES: Final = "job_names"
 """A worker's question for the jobs that its member has declared itself."""

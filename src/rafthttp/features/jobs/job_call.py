@@ -14,7 +14,7 @@ from rafthttp.features.jobs.call import FunctionCall
 from rafthttp.features.jobs.job import Job
 from rafthttp.features.locks.lock import Lock, thread_name_of
 from rafthttp.raft.errors import LockLostError
-from rafthttp.raft.support.supervisor import BackgroundTasks
+from rafthttp.support.supervisor import BackgroundTasks
 
 _log: Final = logging.getLogger("rafthttp.jobs")
 

@@ -27,8 +27,8 @@ from rafthttp.features.locks.lock import Lock
 from rafthttp.raft.errors import ConfigError, LockLostError, RaftError, one_line
 from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.support.log_limit import LogLimit
-from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.state.builtin_client import ClusterClient
+from rafthttp.support.supervisor import BackgroundTasks
 
 _log: Final = logging.getLogger("rafthttp.jobs")
 

@@ -15,9 +15,9 @@ from rafthttp.features.locks.report import LockSummary, lock_metrics, summarize_
 from rafthttp.features.locks.requests import LockRequest
 from rafthttp.features.locks.state import Locks
 from rafthttp.raft.raft import Raft
-from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import State
 from rafthttp.state.builtin_client import ClusterClient
+from rafthttp.support.supervisor import BackgroundTasks
 
 
 class LockFeature(Feature):

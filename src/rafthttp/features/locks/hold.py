@@ -20,7 +20,7 @@ from rafthttp.features.locks.leases import RELIED_ON, LockLease
 from rafthttp.raft.errors import LockLostError, one_line
 from rafthttp.raft.support import green_threads
 from rafthttp.raft.support.durations import Duration
-from rafthttp.raft.support.generations import generation
+from rafthttp.support.generations import generation
 
 _innermost: Final[ContextVar[LockHold | None]] = ContextVar("rafthttp_lock", default=None)
 

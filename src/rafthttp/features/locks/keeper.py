@@ -21,7 +21,7 @@ from rafthttp.features.locks.claims import FENCES_MAX, Claims, read_clock
 from rafthttp.features.locks.hold import LockHold
 from rafthttp.features.locks.leases import LockLease, LockLeases
 from rafthttp.raft.errors import Outcome, RaftError, ShutdownError, TimedOutError, one_line
-from rafthttp.raft.support.supervisor import BackgroundTasks
+from rafthttp.support.supervisor import BackgroundTasks
 
 _log: Final = logging.getLogger("rafthttp.locks")
 

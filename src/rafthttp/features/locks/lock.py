@@ -10,7 +10,7 @@ from typing import Any, Final, ParamSpec, TypeVar
 
 from rafthttp.features.locks.hold import LockHold
 from rafthttp.raft.errors import one_line
-from rafthttp.raft.support.thread_call import ThreadCall, find_starting_loop
+from rafthttp.support.thread_call import ThreadCall, find_starting_loop
 
 _log: Final = logging.getLogger("rafthttp.locks")
 

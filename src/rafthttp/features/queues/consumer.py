@@ -45,7 +45,7 @@ from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.support.durations import Duration
 from rafthttp.raft.support.log_limit import BURST_LINES, LogLimit
 from rafthttp.raft.support.tasks import start_task
-from rafthttp.raft.support.waiters import Waiters
+from rafthttp.support.waiters import Waiters
 
 _log: Final = logging.getLogger("rafthttp.queues")
 _log_limit: Final = LogLimit(lines_max=BURST_LINES)

@@ -25,11 +25,11 @@ from rafthttp.features.queues.state import ANY_TOPIC, QueueState
 from rafthttp.features.queues.subscription import ListenerLoop
 from rafthttp.raft.errors import VersionError
 from rafthttp.raft.raft import Raft
-from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.support.tasks import post
 from rafthttp.state.builtin_client import ClusterClient
 from rafthttp.state.sessions.attempts import urgently
 from rafthttp.state.sessions.envelope import SessionRequest
+from rafthttp.support.supervisor import BackgroundTasks
 
 _WAIT_SECONDS_MAX: Final = 1.0
 """A long poll waits at most this long for news.

@@ -23,8 +23,8 @@ from rafthttp.features.queues.marks import ListenerMark, Marks
 from rafthttp.features.queues.operations import TOPICS_MAX, Listen
 from rafthttp.features.queues.retrier import Retrier
 from rafthttp.features.queues.ring import AT_ONCE, BroadcastBatch
-from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.support.tasks import start_task
+from rafthttp.support.supervisor import BackgroundTasks
 
 __all__ = ["Listeners", "TopicListener"]
 

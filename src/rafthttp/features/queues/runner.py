@@ -19,11 +19,11 @@ from rafthttp.features.queues.running import running_task
 from rafthttp.features.queues.state import QueueState
 from rafthttp.features.queues.task_call import Task, TaskCall
 from rafthttp.raft.errors import one_line
-from rafthttp.raft.support.generations import generation
 from rafthttp.raft.support.log_limit import LogLimit
-from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.state.builtin_client import ClusterClient
+from rafthttp.support.generations import generation
+from rafthttp.support.supervisor import BackgroundTasks
 
 _log: Final = logging.getLogger("rafthttp.queues")
 

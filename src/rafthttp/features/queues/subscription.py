@@ -15,7 +15,7 @@ from rafthttp.features.queues.arguments import build_value_reader, write_body
 from rafthttp.features.queues.listeners import Listeners, TopicListener
 from rafthttp.raft.errors import MissedBroadcastsError, ShutdownError, one_line
 from rafthttp.raft.support import green_threads
-from rafthttp.raft.support.waiters import Waiters
+from rafthttp.support.waiters import Waiters
 
 _TOPIC_PREFIX: Final = "app/"
 """This prefix keeps the topics of an application apart from the topics of adapters."""

@@ -12,9 +12,9 @@ from typing import Any, Final
 from rafthttp.features.jobs.call import FunctionCall
 from rafthttp.features.jobs.job import NamedFunction, is_async
 from rafthttp.features.queues.arguments import TaskSignature
-from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.support.tasks import post
-from rafthttp.raft.support.thread_call import ThreadCall
+from rafthttp.support.supervisor import BackgroundTasks
+from rafthttp.support.thread_call import ThreadCall
 
 # Applications know this logger for the late error of any thread, with or without a lock.
 _log: Final = logging.getLogger("rafthttp.locks")

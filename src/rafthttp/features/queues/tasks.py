@@ -18,8 +18,8 @@ from rafthttp.features.queues.state import QueueState
 from rafthttp.features.queues.task_call import Task
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.durations import Duration
-from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.state.builtin_client import ClusterClient
+from rafthttp.support.supervisor import BackgroundTasks
 
 _log: Final = logging.getLogger("rafthttp.queues")
 

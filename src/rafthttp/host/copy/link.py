@@ -33,8 +33,8 @@ from rafthttp.raft.errors import (
     UnknownLeaderError,
 )
 from rafthttp.raft.runtime.worker import Worker
-from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import Index
+from rafthttp.support.supervisor import BackgroundTasks
 
 _log: Final = logging.getLogger("rafthttp.workers")
 

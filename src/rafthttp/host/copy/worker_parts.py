@@ -35,8 +35,8 @@ from rafthttp.member.serving import Standing
 from rafthttp.member.settings import NO_ADDRESS
 from rafthttp.member.web_server import call_while_port_is_closed
 from rafthttp.raft.errors import Outcome, RaftError
-from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import Index, Leader
+from rafthttp.support.supervisor import BackgroundTasks
 
 _REPORT_SECONDS: Final = 1.0
 """The worker reports at this interval, which is also the timeout of a report."""

@@ -15,7 +15,7 @@ from typing import Final
 import msgspec
 
 from rafthttp.raft.storage.system import after_fork
-from rafthttp.raft.support.generations import generation
+from rafthttp.support.generations import generation
 
 SUPERVISOR: Final = "RAFTHTTP_SUPERVISOR"
 """The variable in which `rafthttp member` gives its process id to the programs that it starts."""

@@ -12,7 +12,7 @@ import msgspec
 
 from rafthttp.host.protocol.messages import CLIENT
 from rafthttp.http.streams.call_frames import frame
-from rafthttp.raft.support.frames import framed
+from rafthttp.support.frames import framed
 
 
 class ClientHello(msgspec.Struct, frozen=True):

@@ -18,8 +18,8 @@ from rafthttp.member.forwarding.format import Failure
 from rafthttp.member.membership.health import ClusterHealth
 from rafthttp.member.obstacles import Obstacle, parse_earlier_obstacle
 from rafthttp.member.serving import Standing
-from rafthttp.raft.support.frames import framed, read_frame
 from rafthttp.raft.types import Leader, ServerAddress, ServerID
+from rafthttp.support.frames import framed, read_frame
 
 OVERVIEW: Final = "overview"
 STATUS_PAGE: Final = "status_page"

@@ -17,9 +17,9 @@ from rafthttp.http.streams.call_frames import NoCallStreamError
 from rafthttp.http.streams.carriers import OwnStream
 from rafthttp.raft.errors import TransportError
 from rafthttp.raft.support.backoff import backoff
-from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.types import ServerAddress, ServerID
+from rafthttp.support.supervisor import BackgroundTasks
 
 _log: Final = logging.getLogger("rafthttp.http")
 

@@ -13,8 +13,8 @@ from rafthttp.member.copies.repair import Repairs
 from rafthttp.member.copies.snapshot_times import SnapshotTimes
 from rafthttp.member.given_state import TypedState
 from rafthttp.raft.raft import Raft
-from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import Leader, Server, ServerAddress
+from rafthttp.support.supervisor import BackgroundTasks
 
 
 @dataclass(frozen=True, slots=True)

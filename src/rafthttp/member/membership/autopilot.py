@@ -45,7 +45,6 @@ from rafthttp.raft.support.durations import (
     seconds_of,
 )
 from rafthttp.raft.support.log_limit import REMINDER_SECONDS, LogLimit
-from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import (
     Configuration,
     Index,
@@ -55,6 +54,7 @@ from rafthttp.raft.types import (
     Suffrage,
     Term,
 )
+from rafthttp.support.supervisor import BackgroundTasks
 
 _log = logging.getLogger("rafthttp.node.autopilot")
 

@@ -48,9 +48,9 @@ from rafthttp.raft.offline.cluster_id import CLUSTER_ID, RESTORE, RESTORE_BEGUN,
 from rafthttp.raft.raft import Raft, is_only_voter
 from rafthttp.raft.status import LatestConfiguration
 from rafthttp.raft.support.log_limit import REMINDER_SECONDS, LogLimit
-from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.transport.network import NetworkTransport
 from rafthttp.raft.types import Configuration, LogPosition, Server, ServerAddress, State
+from rafthttp.support.supervisor import BackgroundTasks
 
 _log = logging.getLogger("rafthttp.node")
 

@@ -14,8 +14,8 @@ from rafthttp.member.membership.formation import CommittedMembers
 from rafthttp.member.membership.notes import Notes
 from rafthttp.raft.raft import Raft, call_when_removed, stop_campaigns
 from rafthttp.raft.runtime.reporting.notifier import event
-from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import Index, State
+from rafthttp.support.supervisor import BackgroundTasks
 
 _log: Final = logging.getLogger("rafthttp.node")
 

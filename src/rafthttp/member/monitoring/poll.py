@@ -25,8 +25,8 @@ from rafthttp.raft.errors import RaftHttpError, ShutdownError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.runtime.peers.reachability import root_cause
 from rafthttp.raft.runtime.reporting.leader_history import LeaderTerm
-from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import Leader, ServerAddress
+from rafthttp.support.supervisor import BackgroundTasks
 
 REPORT: Final = "report"
 """This operation requests a member's `_ReportAnswer`."""

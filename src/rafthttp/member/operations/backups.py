@@ -33,7 +33,7 @@ from rafthttp.raft.offline.backup_info import describe
 from rafthttp.raft.runtime.snapshots.repair import CapturedState
 from rafthttp.raft.runtime.worker import Worker
 from rafthttp.raft.storage.protocols import SnapshotMeta, SnapshotStore
-from rafthttp.raft.support.supervisor import BackgroundTasks
+from rafthttp.support.supervisor import BackgroundTasks
 
 _log: Final = logging.getLogger("rafthttp.node")
 

@@ -17,7 +17,7 @@ from rafthttp.member.parts import NodeParts
 from rafthttp.node.member_process.status import member_status
 from rafthttp.node.served import ServedNode
 from rafthttp.raft.errors import Outcome, RaftHttpError, VersionError
-from rafthttp.raft.support.frames import framed, receive_frame
+from rafthttp.support.frames import framed, receive_frame
 
 
 async def answer_call(node: ServedNode, name: str, body: bytes) -> bytes:

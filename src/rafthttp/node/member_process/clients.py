@@ -19,8 +19,8 @@ from rafthttp.http.security.access import Principal
 from rafthttp.http.streams.call_frames import CLIENT_OPERATIONS
 from rafthttp.member.assembly import FORWARD_EXTRA_BYTES
 from rafthttp.node.served import ServedNode, describe_identity_mismatch
-from rafthttp.raft.support.frames import receive_frame
 from rafthttp.raft.transport.socket_stream import TransportStream
+from rafthttp.support.frames import receive_frame
 
 
 class LocalClients:

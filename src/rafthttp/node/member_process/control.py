@@ -17,8 +17,8 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from rafthttp.host.protocol.messages import BEGIN, REPORT_SECONDS, STOP, ProcessReport
-from rafthttp.raft.support.frames import framed
 from rafthttp.raft.support.tasks import start_task
+from rafthttp.support.frames import framed
 
 
 class Control:

@@ -31,11 +31,11 @@ from rafthttp.raft.errors import (
     describe_failure,
 )
 from rafthttp.raft.raft import applied_reader
-from rafthttp.raft.support.frames import framed
-from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.types import State
 from rafthttp.state.sessions.envelope import ENVELOPE_SIZE_BYTES
+from rafthttp.support.frames import framed
+from rafthttp.support.supervisor import BackgroundTasks
 
 _log: Final = logging.getLogger("rafthttp.workers")
 

@@ -31,9 +31,9 @@ from rafthttp.node.member_process.local_server import LocalServer, Serve
 from rafthttp.node.member_process.passed import PassedSockets
 from rafthttp.node.served import ServedNode
 from rafthttp.raft.storage.system import IS_WINDOWS
-from rafthttp.raft.support.generations import generation
 from rafthttp.raft.support.green_threads import GreenFuture, uses_gevent
 from rafthttp.raft.support.threads import run_on_thread
+from rafthttp.support.generations import generation
 
 _log: Final = logging.getLogger("rafthttp.node")
 

@@ -13,8 +13,8 @@ from rafthttp.host.place.forks import keep_from_children
 from rafthttp.host.place.place import MemberPlace
 from rafthttp.host.place.signposts import is_own_user
 from rafthttp.raft.storage.private_files import FILE_MODE
-from rafthttp.raft.support.frames import receive_descriptors
-from rafthttp.raft.support.supervisor import BackgroundTasks
+from rafthttp.support.frames import receive_descriptors
+from rafthttp.support.supervisor import BackgroundTasks
 
 Serve: TypeAlias = Callable[[socket.socket, list[int]], Awaitable[None]]
 """Serves a non-blocking connection whose first byte was read. Only `PASSED` comes with a

@@ -19,8 +19,8 @@ from contextlib import suppress
 from typing import Any, Final, Self
 
 from rafthttp.host.log_lines import IS_REPORTED, Levels, handlers_now, record_of
-from rafthttp.raft.support.frames import framed, receive_frame
-from rafthttp.raft.support.supervisor import BackgroundTasks
+from rafthttp.support.frames import framed, receive_frame
+from rafthttp.support.supervisor import BackgroundTasks
 
 _ANSWER_SECONDS: Final = 0.25
 """A worker that takes longer is blocked, and the next one is asked."""

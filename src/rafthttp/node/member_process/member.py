@@ -50,10 +50,10 @@ from rafthttp.node.served import ServedNode
 from rafthttp.raft.errors import ConfigError, DirectoryInUseError, RaftError, describe_failure
 from rafthttp.raft.raft import is_only_voter
 from rafthttp.raft.support.backoff import backoff
-from rafthttp.raft.support.frames import framed, receive_frame
-from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.types import ServerID
+from rafthttp.support.frames import framed, receive_frame
+from rafthttp.support.supervisor import BackgroundTasks
 
 _log: Final = logging.getLogger("rafthttp.workers")
 

@@ -17,8 +17,8 @@ from rafthttp.http.servers.listener import ServedConnections, listen
 from rafthttp.http.validation import split_address
 from rafthttp.node.served import ServedNode
 from rafthttp.raft.errors import ConfigError
-from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.transport.socket_stream import TransportStream, socket_port
+from rafthttp.support.supervisor import BackgroundTasks
 
 _log: Final = logging.getLogger("rafthttp.workers")
 

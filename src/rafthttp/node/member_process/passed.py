@@ -16,9 +16,9 @@ from rafthttp.http.probes import is_probe, probe_paths
 from rafthttp.http.servers.listener import ServedConnections
 from rafthttp.http.streams.handshake import printable
 from rafthttp.node.served import ServedNode
-from rafthttp.raft.support.frames import receive_frame
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.transport.socket_stream import TransportStream, socket_port
+from rafthttp.support.frames import receive_frame
 
 _log: Final = logging.getLogger("rafthttp.node")
 

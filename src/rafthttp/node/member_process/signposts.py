@@ -17,7 +17,7 @@ from rafthttp.host.place.signposts import Signpost, is_own_user, sign_run_id
 from rafthttp.host.protocol.messages import Supervision
 from rafthttp.http.security.roles import Role, role_key
 from rafthttp.node.served import ServedNode
-from rafthttp.raft.support.frames import framed
+from rafthttp.support.frames import framed
 
 _log: Final = logging.getLogger("rafthttp.workers")
 

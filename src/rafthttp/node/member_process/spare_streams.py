@@ -9,8 +9,8 @@ from rafthttp.http.outgoing.spares import StreamTarget
 from rafthttp.http.streams.call_frames import QUERY
 from rafthttp.member.parts import NodeParts
 from rafthttp.node.runner import Runner
-from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.types import Leader
+from rafthttp.support.supervisor import BackgroundTasks
 
 RAFT_STREAMS: Final = 5
 """One stream is for heartbeats, one for entries, and three for rounds of votes or TimeoutNow."""

@@ -32,7 +32,7 @@ from rafthttp.node.member_process.own_port import OwnPort
 from rafthttp.node.served import ServedNode, describe_identity_mismatch
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.storage.lock import LOCK_FILE
-from rafthttp.raft.support.frames import receive_frame
+from rafthttp.support.frames import receive_frame
 
 _log: Final = logging.getLogger("rafthttp.workers")
 

@@ -25,8 +25,8 @@ from rafthttp.host.protocol.messages import REPORT_SECONDS, Hello, ProcessReport
 from rafthttp.node.supervision.children import SIGNAL_EXIT_BASE, Children
 from rafthttp.node.supervision.release import CodeRelease
 from rafthttp.raft.errors import ConfigError
-from rafthttp.raft.support.frames import receive_frame
 from rafthttp.raft.support.tasks import start_task
+from rafthttp.support.frames import receive_frame
 
 _LAST_REPORT_SECONDS: Final = 0.1
 """A report that the child sent before its end has this long to arrive."""

@@ -22,8 +22,8 @@ from rafthttp.host.place.processes import Process
 from rafthttp.member.data_dirs import temporary_path
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.storage.private_files import FILE_MODE
-from rafthttp.raft.support.frames import framed, read_frame
 from rafthttp.raft.support.tasks import start_task
+from rafthttp.support.frames import framed, read_frame
 
 _log: Final = logging.getLogger("rafthttp.workers")
 

@@ -21,8 +21,8 @@ from rafthttp.node.supervision.release import CodeRelease, enter_directory
 from rafthttp.node.supervision.reloads import serve_reloads
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.backoff import backoff
-from rafthttp.raft.support.supervisor import BackgroundTasks
 from rafthttp.raft.support.tasks import start_task
+from rafthttp.support.supervisor import BackgroundTasks
 
 _log: Final = logging.getLogger("rafthttp.workers")
 

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from rafthttp.http.details import ERROR_ID_HEADER, logged_id
 from rafthttp.raft.errors import Outcome, RaftError, RequestReusedError, describe_error
-from rafthttp.raft.support.effects import Effects, current_effects
+from rafthttp.support.effects import Effects, current_effects
 
 _BODY_HEADERS: Final = ("content-type", "content-length", "content-encoding", "etag")
 _TEXTS: Final = {

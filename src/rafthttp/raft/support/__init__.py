@@ -1,1 +1,1 @@
-"""What all packages share, and is not about Raft: tasks, timeouts, backoff, settings as text."""
+"""What `raft` needs that is not about consensus: tasks, timeouts, backoff, settings as text."""

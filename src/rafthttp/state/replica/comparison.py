@@ -28,7 +28,6 @@ from contextlib import suppress
 from itertools import islice
 from typing import Any, Final, TypeAlias
 
-from rafthttp.raft.support.object_graphs import discard
 from rafthttp.state.builtin.feature_state import FeatureState
 from rafthttp.state.replica.active_rules import ActiveRules
 from rafthttp.state.replica.rules import Rules
@@ -44,6 +43,7 @@ from rafthttp.state.values.checksums import (
 from rafthttp.state.values.library import row_of
 from rafthttp.state.values.packing import DEPTH_MAX, SCALARS, pack
 from rafthttp.state.values.table import ClassTable
+from rafthttp.support.object_graphs import discard
 
 COMPARE: Final = "raft.compare"
 

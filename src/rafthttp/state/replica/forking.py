@@ -13,12 +13,12 @@ from typing import Any, BinaryIO, Final
 
 from rafthttp.raft.fsm import CaptureLostError, FSMSnapshot
 from rafthttp.raft.support.inputs import parse_switch
-from rafthttp.raft.support.object_graphs import is_large
 from rafthttp.state.replica.child_process import ChildError, ChildProcess, StalledChildError
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.replica.memory import check_room_for_copy
 from rafthttp.state.sessions.fsm import SessionFSM
 from rafthttp.state.values.packing import RefusedError
+from rafthttp.support.object_graphs import is_large
 
 _log = logging.getLogger("rafthttp.raft.snapshots")
 

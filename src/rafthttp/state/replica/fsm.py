@@ -13,8 +13,6 @@ from msgspec.structs import astuple
 from rafthttp.raft.errors import ReplicaFailedError, VersionError, describe_error
 from rafthttp.raft.fsm import FSM, FSMSnapshot
 from rafthttp.raft.runtime.commands.fsm_calls import answer_of
-from rafthttp.raft.support.object_graphs import discard
-from rafthttp.raft.support.waiters import Waiters
 from rafthttp.raft.types import Log, LogType
 from rafthttp.state.builtin.versions import Versions
 from rafthttp.state.encoding import results
@@ -35,6 +33,8 @@ from rafthttp.state.replica.snapshots import Snapshot, SnapshotContents, read_sn
 from rafthttp.state.sessions import answers
 from rafthttp.state.values.packing import pack
 from rafthttp.state.values.table import ClassTable
+from rafthttp.support.object_graphs import discard
+from rafthttp.support.waiters import Waiters
 
 _S = TypeVar("_S", bound=StateMachine)
 

@@ -24,7 +24,6 @@ from operator import itemgetter
 from typing import Any, BinaryIO, Final, NamedTuple
 
 from rafthttp.raft.errors import ReplicaFailedError
-from rafthttp.raft.support.object_graphs import free
 from rafthttp.state.encoding.schema import Schemas
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.replica.active_rules import ActiveRules
@@ -37,6 +36,7 @@ from rafthttp.state.sessions.snapshot import read_parts, read_up_to
 from rafthttp.state.values.fields import FieldReader, FieldWriter
 from rafthttp.state.values.large_trees import Data, chunks_of, joined
 from rafthttp.state.values.table import ClassTable, NotActiveError
+from rafthttp.support.object_graphs import free
 
 _OLD_MAGIC: Final = b"\xf7RHSTA\x01"
 _MAGIC: Final = b"\xf7RHSTA\x02"

@@ -13,12 +13,12 @@ from rafthttp.raft.errors import SessionFormatError
 from rafthttp.raft.fsm import FSM, ConfigurationStore, FSMSnapshot, OwnState, check_fsm, is_blocking
 from rafthttp.raft.runtime.commands.fsm_calls import RefusedCommand, answer_of
 from rafthttp.raft.runtime.on_disk.fsm import OuterFSM, position_fsm_of, with_position
-from rafthttp.raft.support.object_graphs import discard
 from rafthttp.raft.types import Configuration, Index, Log
 from rafthttp.state.sessions import answers
 from rafthttp.state.sessions.envelope import ENVELOPE_SIZE_BYTES, MAGIC
 from rafthttp.state.sessions.snapshot import TableSnapshot, split
 from rafthttp.state.sessions.table import NOWHERE, AnswerSlot, SessionTable
+from rafthttp.support.object_graphs import discard
 
 
 @runtime_checkable

@@ -18,13 +18,13 @@ from operator import call, is_, itemgetter
 from sys import getrefcount
 from typing import Any, Final
 
-from rafthttp.raft.support.steps import clear, listed, paced, spend, steps
 from rafthttp.state.values.library import Value, put_all
 from rafthttp.state.values.packing import SCALARS, Later
 from rafthttp.state.values.reader import ValueReader
 from rafthttp.state.values.records import EXTRA, GIVEN, Record
 from rafthttp.state.values.table import ClassTable
 from rafthttp.state.values.writer import Writer
+from rafthttp.support.steps import clear, listed, paced, spend, steps
 
 ROWS_MIN: Final = 16
 """With fewer values, the columns would cost more than they save."""

@@ -13,8 +13,6 @@ from operator import length_hint
 from typing import Any, Final
 
 from rafthttp.raft.support.collector import without_collections
-from rafthttp.raft.support.object_graphs import free
-from rafthttp.raft.support.steps import clear, paced
 from rafthttp.state.values import library
 from rafthttp.state.values.columns import ColumnReader, ColumnWriter
 from rafthttp.state.values.large_trees import Packed, unpack_in_steps
@@ -22,6 +20,8 @@ from rafthttp.state.values.library import Box, keys_and_items
 from rafthttp.state.values.packing import DEPTH_MAX, SCALARS, RefusedError
 from rafthttp.state.values.settings import check_like_default
 from rafthttp.state.values.table import ClassTable, NotActiveError
+from rafthttp.support.object_graphs import free
+from rafthttp.support.steps import clear, paced
 
 _WHOLE: Final = 0
 """The form of a piece with the tree of a whole value."""

@@ -20,9 +20,9 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 import msgpack
 
-from rafthttp.raft.support.object_graphs import free
-from rafthttp.raft.support.steps import spend
 from rafthttp.state.values.packing import SCALARS, Later, pack, unpack
+from rafthttp.support.object_graphs import free
+from rafthttp.support.steps import spend
 
 Data: TypeAlias = bytes | memoryview
 

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from msgspec.msgpack import Decoder, Encoder, Ext
 
-from rafthttp.raft.support import object_graphs
+from rafthttp.support import object_graphs
 
 SCALARS: Final[frozenset[type]] = object_graphs.SCALARS
 

@@ -20,7 +20,7 @@ from rafthttp.features.cache.local.reader import REPORT_SECONDS, ReadCounts, Tab
 from rafthttp.features.cache.local.table import LAYOUT, NO_TABLE, SIZE_BYTES
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.runtime.clock import boot_ns
-from rafthttp.raft.support.frames import framed, receive_descriptors, receive_frame
+from rafthttp.support.frames import framed, receive_descriptors, receive_frame
 
 _log: Final = logging.getLogger("rafthttp.node")
 

@@ -9,7 +9,7 @@ import pytest
 from harness.server_simulator import virtual_loop
 from harness.waiting import until
 from rafthttp.raft.errors import ShutdownError
-from rafthttp.raft.support.supervisor import BackgroundTasks
+from rafthttp.support.supervisor import BackgroundTasks
 
 ERRORS = [KeyError("planted"), SystemExit(3), asyncio.CancelledError(), ShutdownError("planted")]
 

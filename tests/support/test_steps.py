@@ -2,7 +2,7 @@
 
 import pytest
 
-from rafthttp.raft.support import steps
+from rafthttp.support import steps
 
 
 @pytest.mark.parametrize(("threads", "expected"), [(1, 0), (2, 5)])

@@ -10,7 +10,7 @@ import warnings
 import pytest
 
 from rafthttp import Client, Node
-from rafthttp.raft.support.generations import generation
+from rafthttp.support.generations import generation
 
 
 def in_child(fork, is_right):

@@ -13,7 +13,7 @@ from sys import getrefcount, getsizeof
 from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType, NoneType
 from typing import Any, Final
 
-from rafthttp.raft.support import steps
+from rafthttp.support import steps
 
 SCALARS: Final[frozenset[type]] = frozenset({NoneType, bool, int, float, str, bytes})
 """The classes whose objects hold no others."""

@@ -9,8 +9,8 @@ from types import SimpleNamespace
 import pytest
 
 from harness.value_classes import Link
-from rafthttp.raft.support import object_graphs, steps
-from rafthttp.raft.support.object_graphs import discard, free, is_large
+from rafthttp.support import object_graphs, steps
+from rafthttp.support.object_graphs import discard, free, is_large
 
 
 class Item:

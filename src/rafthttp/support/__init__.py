@@ -1,0 +1,1 @@
+"""What the packages above `raft` share: background tasks, threads, forks and local sockets."""

@@ -139,7 +139,7 @@ docs: site  ## build the documentation, and serve it on this machine (DOCS_PORT=
 	@$(BIN)/python -m http.server --bind 127.0.0.1 --directory build/site $(or $(DOCS_PORT),8080)
 
 pictures: $(STAMP)  ## take the pictures of the dashboard in docs/images again (needs chromium)
-	RAFTHTTP_PICTURES=docs/images RAFTHTTP_SKIP_NOTHING=1 $(BIN)/python -m pytest tests/process/test_dashboard.py
+	RAFTHTTP_PICTURES=docs/images RAFTHTTP_SKIP_NOTHING=1 $(BIN)/python -m pytest tests/process/operators/test_dashboard.py
 
 interop:  ## build the member in Go (hashicorp/raft), for tests of mixed clusters
 	@command -v $(GO) >/dev/null || { echo "make interop: Go 1.20 or newer is needed" >&2; exit 1; }

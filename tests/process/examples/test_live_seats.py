@@ -8,7 +8,7 @@ from playwright.sync_api import expect, sync_playwright
 
 from harness.waiting import TIMEOUT_SECONDS
 
-EXAMPLE = Path(__file__).parents[2] / "examples" / "live_seats.py"
+EXAMPLE = Path(__file__).parents[3] / "examples" / "live_seats.py"
 
 
 def test_the_page_connects_again_after_a_503() -> None:

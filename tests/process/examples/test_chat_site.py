@@ -18,7 +18,7 @@ from websockets.sync.client import connect
 from harness.hosts import Hosts, single, supervised, uvicorn
 from harness.waiting import TIMEOUT_SECONDS
 
-SITE = Path(__file__).parents[2] / "examples" / "chat_site"
+SITE = Path(__file__).parents[3] / "examples" / "chat_site"
 APP = "chat.asgi:application"
 
 

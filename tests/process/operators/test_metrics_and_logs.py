@@ -27,7 +27,7 @@ from harness.waiting import wait_until
 from rafthttp import Client
 from rafthttp.features.queues import calls
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 REFERENCE = "docs/reference/metrics-and-logs.md"
 TOKEN = "a-token-for-prometheus"
 

@@ -30,7 +30,7 @@ pytestmark = [
     pytest.mark.skipif(sys.platform != "linux", reason="the test reads the memory from /proc"),
 ]
 
-EXAMPLES = Path(__file__).parents[2] / "examples"
+EXAMPLES = Path(__file__).parents[3] / "examples"
 MEMORY_MIB_MAX = 200
 POLL_SECONDS = 0.05
 ROWS_PER_MEGABYTE = 250

@@ -13,7 +13,7 @@ from rafthttp.testing import TestCluster
 
 pytestmark = pytest.mark.process
 
-EXAMPLE = Path(__file__).parents[2] / "examples" / "seats.py"
+EXAMPLE = Path(__file__).parents[3] / "examples" / "seats.py"
 
 
 async def test_every_acknowledged_booking_is_there_once_after_the_leader_was_killed(

@@ -23,8 +23,8 @@ from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from harness import failed_runs
-from harness.seeds import Failure, Report, run_many
+from harness.runs import failed_runs
+from harness.runs.seeds import Failure, Report, run_many
 from harness.server_simulator import shrink_server_seed, simulate_server_seeds
 from harness.server_simulator.cache_ledger import WRONG_CLOCK
 from harness.server_simulator.releases import LIMITS, UNDER_A_LIMIT, simulate_release_seeds

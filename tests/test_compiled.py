@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.sizes import some_quick
+from harness.suite.sizes import some_quick
 
 ROOT = Path(__file__).parents[1]
 HOOK = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["hatch"]["build"]["targets"][

@@ -28,7 +28,7 @@ from bench.figures.figure import Figure, Line, main
 from bench.peers.aged_loads import LIMIT_BYTES, LOADS, Access, select_most_recent
 from bench.peers.base import MissingPeerError
 from bench.peers.standalone_members import SITES, Member, run_members
-from harness.redis_server import run_redis
+from harness.like_redis.redis_server import run_redis
 from rafthttp import Client
 
 _PERIOD_SECONDS: Final = 6.0

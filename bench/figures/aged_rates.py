@@ -18,7 +18,7 @@ from bench.figures.figure import Figure, Line, main
 from bench.figures.releases import Pair, line
 from bench.peers.base import FailedSampleError, LineProcess
 from bench.peers.standalone_members import SITES, TODAY, Member, run_members
-from harness.releases import FIRST_WITH_BEAT, build
+from harness.releases.library import FIRST_WITH_BEAT, build
 
 _CALLS: Final = {"get": "a local `get`", "set": "`set`"}
 _ROUND: Final = {"seconds": 1.0}

@@ -29,7 +29,7 @@ from bench.figures.figure import Figure
 from bench.figures.releases import Pair, Values, line
 from bench.peers import services
 from bench.peers.base import FailedSampleError, Sample, free_ports, wait_until
-from harness.releases import ROOT, Library, build
+from harness.releases.library import ROOT, Library, build
 from rafthttp import form_cluster
 
 _CLIENTS: Final = 64

@@ -21,7 +21,7 @@ from typing import Final
 
 from bench.figures.figure import Figure, Line, main
 from bench.peers import ours
-from harness.releases import LAST_WITH_FORMAT_1, ROOT, Library, build, name_of
+from harness.releases.library import LAST_WITH_FORMAT_1, ROOT, Library, build, name_of
 
 _CALLS: Final = {"scalars": "scalars", "dataclass": "a dataclass", "model": "a model"}
 _STATES: Final = {

@@ -3,7 +3,7 @@
     python -m bench.figures.idle_day [--quick]
 
 The members are real nodes, with a simulated network and disk, and with sessions in their cache. An
-idle Celery worker is modelled by its heartbeats and its lease (`harness.idle_site`). The bytes are
+idle Celery worker is modelled by its heartbeats and its lease (`harness.queues.idle_site`). The bytes are
 those of entries and snapshots, without SQLite's pages. Reading takes no virtual time, so a
 comparison of the whole state has fewer entries than on a real machine.
 """
@@ -21,8 +21,8 @@ from pathlib import Path
 from typing import Final
 
 from bench.figures.figure import Figure, Line, main
-from harness.idle_site import IdleSite, Written, run_site
-from harness.releases import ROOT
+from harness.queues.idle_site import IdleSite, Written, run_site
+from harness.releases.library import ROOT
 from rafthttp import Node
 
 _SESSIONS: Final = 500

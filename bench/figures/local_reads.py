@@ -37,7 +37,7 @@ from bench.peers.seats import redis_program
 from bench.peers.session_loads import SESSIONS, SiteLoad
 from bench.peers.session_site import Step, read_metrics, site, take_leases, time_steps
 from harness.hosts import Host, Hosts
-from harness.redis_server import run_redis
+from harness.like_redis.redis_server import run_redis
 from rafthttp.features.cache.local.reader import REPORT_SECONDS
 
 ROUND_TRIP_MS: Final = 0.65

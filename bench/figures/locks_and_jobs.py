@@ -26,8 +26,8 @@ from typing import Any, Final
 
 from bench.figures.figure import Figure, Line, main, spread
 from bench.peers.base import LineProcess, wait_until
-from harness.release_clusters import APPLICATIONS
-from harness.releases import LAST_WITH_FORMAT_1, ROOT, Library, build
+from harness.releases.clusters import APPLICATIONS
+from harness.releases.library import LAST_WITH_FORMAT_1, ROOT, Library, build
 from harness.servers.ports import free_ports
 from rafthttp.http import new_secret, write_secret
 from rafthttp.member.membership.form_cluster import SECRET_FILE

@@ -21,7 +21,7 @@ from bench.figures.figure import Figure, Line, format_median, main, spread
 from bench.peers.base import FailedSampleError, LineProcess
 from bench.peers.seats import redis_program, start_redis
 from bench.peers.standalone_members import TODAY, Member, run_members
-from harness.redis_server import run_redis
+from harness.like_redis.redis_server import run_redis
 
 OURS: Final = "raft-http"
 FLUSHING: Final = "a Redis that flushes"

@@ -31,7 +31,7 @@ from bench.peers import services
 from bench.peers.base import free_ports, rss_bytes, wait_until
 from bench.peers.overload_load import KEYS
 from harness.hosts.processes import kill_all_in, working_in
-from harness.releases import ROOT, Library
+from harness.releases.library import ROOT, Library
 from rafthttp import form_cluster
 
 

@@ -24,7 +24,7 @@ from typing import Final, TypeAlias
 
 from bench.figures.figure import Figure, Line, main
 from bench.peers.release_node import CALLERS
-from harness.releases import LAST_WITH_FORMAT_2, ROOT, Library, build
+from harness.releases.library import LAST_WITH_FORMAT_2, ROOT, Library, build
 
 _PROCESS_SECONDS: Final = 300.0
 _FILLS: Final = {"fill": "0.3 has only its log", "fill-and-snapshot": "0.3 has a snapshot"}

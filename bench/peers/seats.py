@@ -24,7 +24,7 @@ from bench.peers.base import (
     free_ports,
 )
 from bench.peers.services import Client, HttpCluster
-from harness.redis_server import run_redis
+from harness.like_redis.redis_server import run_redis
 from rafthttp import form_cluster
 
 Work: TypeAlias = Callable[[dict[str, str]], Client]

@@ -15,7 +15,7 @@ import psutil
 
 from bench.peers.base import free_ports, wait_until
 from harness.hosts.processes import is_running
-from harness.releases import ROOT, Library
+from harness.releases.library import ROOT, Library
 
 TODAY: Final = Library("today", ROOT / "src")
 SITES: Final = {1: "one member", 3: "three members"}

@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from pydantic import BaseModel
 
-from harness.any_release import make_copy
+from harness.releases.any_release import make_copy
 from rafthttp import Log, Node, StateMachine, command
 from rafthttp.raft import LogType
 from rafthttp.state.replica.fsm import TypedFSM

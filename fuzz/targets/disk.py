@@ -12,7 +12,7 @@ from typing import Any, Final
 from zlib import crc32
 
 from fuzz.targets.target import Target
-from harness.entries import entries_of
+from harness.raft.entries import entries_of
 from rafthttp.raft.core.messages import HardState
 from rafthttp.raft.errors import CorruptLogError, ProtocolError
 from rafthttp.raft.runtime.log import stored_state

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from fuzz.targets.snapshots import image
 from fuzz.targets.target import Target
-from harness.kv_entries import activated, delete_entry, put_entry
+from harness.raft.kv_entries import activated, delete_entry, put_entry
 from rafthttp.kv.idempotency import HEADER, IdempotencyKeyError, parse, render
 from rafthttp.raft.errors import ReplicaFailedError
 from rafthttp.raft.types import Log, LogType

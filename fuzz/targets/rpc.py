@@ -14,7 +14,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from fuzz.targets.target import HEAD_SIZE_BYTES, Target, choices, cuttings
-from harness.entries import entries_of
+from harness.raft.entries import entries_of
 from rafthttp.raft.errors import ProtocolError
 from rafthttp.raft.types import Configuration, LogType, Server, ServerAddress, ServerID, Suffrage
 from rafthttp.raft.wire.configuration import encode_configuration

@@ -10,7 +10,7 @@ import io
 from typing import Any, BinaryIO, Final, cast
 
 from fuzz.targets.target import HEAD_SIZE_BYTES, Target, choices
-from harness.kv_entries import ACTIVATION, activated, delete_entry, put_entry
+from harness.raft.kv_entries import ACTIVATION, activated, delete_entry, put_entry
 from rafthttp import FSM, ReplicaFailedError
 from rafthttp.raft.errors import SessionFormatError
 from rafthttp.raft.storage.protocols import SnapshotMeta

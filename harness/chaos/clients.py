@@ -18,7 +18,7 @@ from urllib.parse import quote
 import httpx
 
 from harness.chaos.servers import Server
-from harness.linearizability import Kind, Operation
+from harness.histories.linearizability import Kind, Operation
 
 # Longer than an election. A paused or disconnected server delays a client no longer than this.
 TIMEOUT_SECONDS: Final = 2.0

@@ -27,8 +27,8 @@ from harness.chaos.clients import (
 from harness.chaos.faults import HOLD_SECONDS, Fault, FaultInjector, FaultTargets, possible_faults
 from harness.chaos.network import Namespaces, Network, missing_namespaces
 from harness.chaos.servers import MixedServers, Server, ServeServers
-from harness.counterexample import smallest_counterexample
-from harness.linearizability import NotLinearizableError, check_linearizable
+from harness.histories.counterexample import smallest_counterexample
+from harness.histories.linearizability import NotLinearizableError, check_linearizable
 from harness.relays.cutting import CuttingRelays
 from harness.waiting import wait_until
 

@@ -19,7 +19,7 @@ from starlette.responses import JSONResponse
 from starlette.routing import Route
 
 from harness.go_members.ledger import Ledger, command
-from harness.newest_snapshot import open_newest
+from harness.raft.newest_snapshot import open_newest
 from rafthttp import Node, Outcome, RaftError, RaftHttpError, ServerAddress, ServerID
 from rafthttp.http import change_membership, dial_tcp
 from rafthttp.http.membership import ChangeKind

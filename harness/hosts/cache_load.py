@@ -24,16 +24,16 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 from typing import Any, Final, Self
 
-from harness.hosts.cluster import Hosts
-from harness.hosts.history import HistoryError
-from harness.hosts.host import NO_ANSWER, NOT_SENT, Host
-from harness.linearizability import (
+from harness.histories.linearizability import (
     Kind,
     NotLinearizableError,
     Operation,
     check_linearizable,
     is_linearizable,
 )
+from harness.hosts.cluster import Hosts
+from harness.hosts.history import HistoryError
+from harness.hosts.host import NO_ANSWER, NOT_SENT, Host
 from harness.waiting import wait_until
 
 _READS: Final = 40

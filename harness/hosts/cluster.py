@@ -12,7 +12,7 @@ from harness.hosts.host import Host
 from harness.hosts.processes import guarded
 from harness.hosts.relays import MemberRelays
 from harness.hosts.servers import TODAY, Server
-from harness.release_clusters import APPLICATIONS, administer
+from harness.releases.clusters import APPLICATIONS, administer
 from harness.servers import patient
 from harness.servers.ports import free_ports
 from harness.waiting import TIMEOUT_SECONDS, wait_until

@@ -7,10 +7,10 @@ from collections.abc import Sequence
 from itertools import pairwise
 from typing import Final
 
+from harness.histories.linearizability import Kind, Operation, check_linearizable
 from harness.hosts.cluster import Hosts
 from harness.hosts.host import NO_ANSWER, NOT_SENT, Host, Reply
 from harness.hosts.load import GET, PUT, Call
-from harness.linearizability import Kind, Operation, check_linearizable
 from harness.waiting import wait_until
 
 _DEFINITE: Final = (NOT_SENT, 503)

@@ -17,9 +17,9 @@ from typing import Any, Final, NamedTuple
 
 import psutil
 
-from harness.error_ids import details
 from harness.hosts.processes import kill_all_in, working_in
 from harness.hosts.servers import Server
+from harness.servers.error_ids import details
 from harness.servers.ports import free_ports
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 import rafthttp
-from harness.releases import Library
+from harness.releases.library import Library
 
 FLASK: Final = "flask_app:app"
 DJANGO: Final = "django_app:application"

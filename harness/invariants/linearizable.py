@@ -1,19 +1,19 @@
 """Linearizability: the cluster behaves like one register for each key (Raft §8, thesis §6.3).
 
 Every operation seems to happen at one moment between request and response.
-`harness.linearizability` searches for such an order.
+`harness.histories.linearizability` searches for such an order.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
-from harness.invariants.error import InvariantError
-from harness.linearizability import (
+from harness.histories.linearizability import (
     NotLinearizableError,
     Operation,
     check_linearizable,
 )
+from harness.invariants.error import InvariantError
 
 
 def check_clients(history: Iterable[Operation]) -> None:

@@ -17,7 +17,7 @@ from harness.explorer import SCENARIOS, Explorer, search_all, with_leader
 from harness.mutants.mutant import Mutant, planted
 from harness.mutants.run_test import CAUGHT
 from harness.mutants.sessions import count_in_sessions, repeated_commands
-from harness.seeds import Failure
+from harness.runs.seeds import Failure
 from harness.server_simulator import simulate_servers
 from harness.server_simulator.on_disk import simulate_on_disk
 from harness.server_simulator.releases import simulate_releases

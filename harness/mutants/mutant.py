@@ -71,7 +71,7 @@ class Mutant(NamedTuple):
         in_simulator: whether `harness.simulator` must.
         in_replicas: whether `rafthttp.testing.simulate` must, with a state machine in sessions.
         explorer_scenario: a scenario of `harness.explorer`.
-        link_check: a check of `harness.links`.
+        link_check: a check of `harness.raft.links`.
         expected_failure: what `harness.server_simulator` must report.
         failing_test: a test, by its pytest ID.
         expected_release: what `harness.server_simulator.releases` must report.

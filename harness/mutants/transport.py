@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from harness.links import check_a_long_transfer, check_votes_after_a_silence
 from harness.mutants.mutant import Patch
+from harness.raft.links import check_a_long_transfer, check_votes_after_a_silence
 from rafthttp.raft.transport import network, pipeline
 
 

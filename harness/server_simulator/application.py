@@ -10,9 +10,8 @@ from contextlib import suppress
 from operator import attrgetter
 from typing import Any, Final, TypeVar
 
-from harness import failed_runs
 from harness.invariants import InvariantError
-from harness.portraits import difference, portrait
+from harness.runs import failed_runs
 from harness.server_simulator.disk import Disk
 from harness.server_simulator.fault_injector import FaultInjector
 from harness.server_simulator.loop import VirtualLoop
@@ -22,6 +21,7 @@ from harness.server_simulator.network import VirtualNetwork
 from harness.server_simulator.run import HEAL_SECONDS, TIMEOUT
 from harness.server_simulator.watch import Watch
 from harness.simulator.faults import Faults
+from harness.state.portraits import difference, portrait
 from rafthttp import Config, Log, Node, RaftError, State
 from rafthttp.raft.errors import ReplicaFailedError
 

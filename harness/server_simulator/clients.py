@@ -16,8 +16,8 @@ import random
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
+from harness.histories.linearizability import Kind, Operation
 from harness.invariants import InvariantError
-from harness.linearizability import Kind, Operation
 from harness.server_simulator.loop import VirtualLoop
 from harness.server_simulator.machine import COMMAND
 from harness.server_simulator.member import Member, NodeMember

@@ -11,8 +11,8 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from harness import failed_runs
 from harness.invariants import InvariantError
+from harness.runs import failed_runs
 from harness.server_simulator.disk import Disk, DiskStore
 from harness.server_simulator.loop import Process, VirtualLoop
 from harness.server_simulator.member import Member, NodeMember

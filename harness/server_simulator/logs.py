@@ -6,7 +6,7 @@ import logging
 from collections.abc import Generator
 from contextlib import contextmanager
 
-from harness import failed_runs
+from harness.runs import failed_runs
 from harness.server_simulator.loop import PROCESS, VirtualLoop
 
 _log = logging.getLogger("rafthttp")

@@ -17,7 +17,7 @@ from collections.abc import AsyncGenerator, Callable, Coroutine, Generator
 from contextvars import Context, ContextVar, copy_context
 from typing import Any, Final, TypeVar, cast
 
-from harness import failed_runs
+from harness.runs import failed_runs
 
 _T = TypeVar("_T")
 

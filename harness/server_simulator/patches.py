@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any, Final
 from unittest import mock
 
-from harness import failed_runs
+from harness.runs import failed_runs
 from harness.server_simulator.jobs import VirtualJobs
 from harness.server_simulator.loop import VirtualLoop
 from harness.server_simulator.memory import small_limits

@@ -10,9 +10,9 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
-from harness import failed_runs
 from harness.invariants import InvariantError
 from harness.invariants.linearizable import check_clients
+from harness.runs import failed_runs
 from harness.server_simulator.clients import Clients
 from harness.server_simulator.disk import Disk
 from harness.server_simulator.fault_injector import FaultInjector, impair_disk, impair_network

@@ -7,14 +7,14 @@ from collections.abc import Generator, Iterable
 from contextlib import contextmanager
 from typing import Final, NamedTuple
 
-from harness import failed_runs
-from harness.seeds import Failure, Report
+from harness.runs import failed_runs
+from harness.runs.seeds import Failure, Report
+from harness.runs.shrink import shrink_items
 from harness.server_simulator.jobs import DEVICE
 from harness.server_simulator.logs import recorded_logs
 from harness.server_simulator.loop import VirtualLoop, virtual_loop
 from harness.server_simulator.patches import deterministic
 from harness.server_simulator.run import SimulatedCluster
-from harness.shrink import shrink_items
 from harness.simulator.faults import Faults
 from harness.simulator.schedule import property_of
 

@@ -12,8 +12,8 @@ from collections import Counter, defaultdict
 from collections.abc import Sequence
 from typing import Any, Final, cast
 
-from harness import failed_runs
 from harness.invariants import InvariantError
+from harness.runs import failed_runs
 from harness.server_simulator.loop import VirtualFuture, VirtualLoop
 from harness.server_simulator.member import NodeMember
 

@@ -22,13 +22,13 @@ from zoneinfo import ZoneInfo
 import pydantic
 
 from harness.invariants import InvariantError
-from harness.portraits import difference, portrait
 from harness.server_simulator.application import Host, Hosts
 from harness.server_simulator.loop import VirtualLoop
 from harness.server_simulator.runs import simulated
 from harness.server_simulator.task_faults import InjectedError
 from harness.server_simulator.work import Work
 from harness.simulator.faults import Faults
+from harness.state.portraits import difference, portrait
 from rafthttp import Node, Outcome, RaftError, StateMachine, command
 
 _FAULTS: Final = Faults(crash_rate=0.5, snapshot_rate=3, transfer_rate=0.5, partition_rate=0.3)

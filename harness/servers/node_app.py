@@ -16,7 +16,7 @@ from io import BytesIO
 from pathlib import Path
 from typing import BinaryIO
 
-from harness.memory_cluster import Recorder
+from harness.raft.memory_cluster import Recorder
 from harness.servers import patient
 from harness.servers.table import SERVERS, TlsFiles
 from rafthttp import Config, Node

@@ -17,7 +17,7 @@ from typing import Any
 
 import httpx
 
-from harness.idleness import idle_seconds_until_exit
+from harness.clocks.idleness import idle_seconds_until_exit
 from harness.servers import patient
 from harness.servers.ports import free_ports
 from harness.waiting import TIMEOUT_SECONDS, wait_until

@@ -21,7 +21,7 @@ from typing import Final
 
 from uvicorn.config import WS_PROTOCOLS
 
-from harness.idleness import idle_seconds_until_exit
+from harness.clocks.idleness import idle_seconds_until_exit
 from harness.servers.ports import free_ports
 from harness.waiting import wait_until
 

@@ -10,8 +10,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from harness.cores.server import Entry
+from harness.histories.linearizability import Kind, Operation
 from harness.invariants.healed import Acknowledged
-from harness.linearizability import Kind, Operation
 from harness.simulator.faults import MS
 from harness.simulator.machine import Command
 from harness.simulator.process import Process

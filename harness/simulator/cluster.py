@@ -10,11 +10,11 @@ from collections.abc import Collection
 from dataclasses import replace
 from typing import Final
 
-from harness import failed_runs
 from harness.cores.server import Entry
 from harness.invariants import InvariantError
 from harness.invariants.healed import Acknowledged, check_healed
 from harness.invariants.linearizable import check_clients
+from harness.runs import failed_runs
 from harness.simulator.clients import Clients
 from harness.simulator.faults import MS, Faults
 from harness.simulator.go import GoVoter

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-from harness import failed_runs
-from harness.seeds import Failure, Report
+from harness.runs import failed_runs
+from harness.runs.seeds import Failure, Report
 from harness.simulator.cluster import Cluster
 from harness.simulator.faults import Faults
 from harness.simulator.schedule import EVENTS, Schedule, Shrunk, shrink_schedule

@@ -10,7 +10,7 @@ import re
 from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
-from harness.shrink import shrink_items, shrink_number
+from harness.runs.shrink import shrink_items, shrink_number
 from harness.simulator.cluster import Cluster, swarm_of
 from harness.simulator.faults import Faults
 from harness.simulator.nemesis import Injection

@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
-from harness import failed_runs
+from harness.runs import failed_runs
 
 
 class Chance:

@@ -8,7 +8,7 @@ from fastapi import FastAPI
 
 from harness.relays.losing import losing_relay
 from harness.servers.in_process import address_of, loopback_listener, served
-from harness.streaming_clients import Tally, calling
+from harness.servers.streaming_clients import Tally, calling
 from rafthttp import AsyncClient, Node, Outcome, TimedOutError
 from rafthttp.client.attempts import WrongKeyError
 from rafthttp.client.invocation import Invocation

@@ -5,10 +5,10 @@ import asyncio
 import pytest
 from fastapi import FastAPI
 
-from harness.portraits import assert_same
 from harness.servers.in_process import address_of, loopback_listener, served
-from harness.value_classes import HOOKS, RejectedError, Store
-from harness.value_samples import MAKERS, made_from
+from harness.state.portraits import assert_same
+from harness.state.value_classes import HOOKS, RejectedError, Store
+from harness.state.value_samples import MAKERS, made_from
 from rafthttp import Client, Node
 
 

@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from harness.virtual_time import in_virtual_time
+from harness.clocks.virtual_time import in_virtual_time
 from rafthttp import Node, Outcome, ShutdownError, TimedOutError
 from rafthttp.client.order import LOCAL, NoMemberError
 from rafthttp.client.sender import Sender

@@ -10,9 +10,9 @@ from harness.relays.losing import losing_relay
 from harness.relays.server import RelayServer, connect
 from harness.relays.server import relay as copy_both_ways
 from harness.servers.in_process import address_of, loopback_listener, served
+from harness.servers.streaming_clients import Tally, calling
 from harness.servers.typed_nodes import TypedNodes
-from harness.sizes import some_quick
-from harness.streaming_clients import Tally, calling
+from harness.suite.sizes import some_quick
 from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import AsyncClient, Client, Node, Outcome, ShutdownError, TimedOutError, query
 from rafthttp.client import contacts, pool, sender, streams

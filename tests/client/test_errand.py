@@ -6,8 +6,8 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from harness.interruptions import SoftLimitError, is_interrupted
-from harness.streaming_clients import Tally
+from harness.faults.interruptions import SoftLimitError, is_interrupted
+from harness.servers.streaming_clients import Tally
 from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import Client, Node
 from rafthttp.client import background, streams

@@ -11,7 +11,7 @@ from types import SimpleNamespace
 import pytest
 
 from harness.servers.ports import free_ports
-from harness.streaming_clients import Tally, calling
+from harness.servers.streaming_clients import Tally, calling
 from harness.waiting import until
 from rafthttp import AsyncClient, Client, Node, StateMachine, command, query
 from rafthttp.client import own_host, sender

@@ -9,8 +9,8 @@ import pytest
 
 from harness.relays.server import RelayServer, connect, relay
 from harness.servers.in_process import address_of, loopback_listener
+from harness.servers.streaming_clients import Tally, calling
 from harness.servers.table import SERVERS, TlsFiles
-from harness.streaming_clients import Tally, calling
 from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import AsyncClient, Client, CommandError, Config, EntryTooLargeError, Node, Outcome
 from rafthttp.client import pool, streams

@@ -5,8 +5,8 @@ from contextlib import closing
 import pytest
 
 from harness.relays.server import RelayServer, connect, relay
+from harness.servers.streaming_clients import Tally
 from harness.servers.typed_nodes import TypedNodes
-from harness.streaming_clients import Tally
 from harness.waiting import until
 from rafthttp import AsyncClient
 

@@ -7,7 +7,7 @@ from contextlib import suppress
 import httpx
 import pytest
 
-from harness.releases import FIRST, ROOT, Library, build
+from harness.releases.library import FIRST, ROOT, Library, build
 from harness.servers.ports import free_ports
 from harness.waiting import wait_until
 

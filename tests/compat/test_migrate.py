@@ -14,7 +14,7 @@ from urllib.parse import quote
 import httpx
 import pytest
 
-from harness.first_service import first_service
+from harness.releases.first_service import first_service
 from harness.servers.processes import run_cli, serve_cluster
 from harness.waiting import wait_until
 from rafthttp import FSM, Node, RaftHttpError, ServerID

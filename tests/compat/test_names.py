@@ -11,8 +11,8 @@ from importlib import import_module
 import pytest
 
 import rafthttp
-from harness.name_surface import facts_of, lacking
-from harness.releases import FIRST, ROOT, build
+from harness.releases.library import FIRST, ROOT, build
+from harness.releases.name_surface import facts_of, lacking
 from rafthttp import public_names
 from rafthttp.compat.names import _IN_THE_REPOSITORY, _MODULES
 
@@ -35,7 +35,7 @@ def old(tmp_path_factory):
     """The facts of the first release."""
     first = build(FIRST)
     environment = first.environment(tmp_path_factory.mktemp("home"))
-    return json.loads(first.run(environment, "harness.name_surface"))
+    return json.loads(first.run(environment, "harness.releases.name_surface"))
 
 
 def names_in(facts):

@@ -6,8 +6,15 @@ from contextlib import contextmanager
 
 import pytest
 
-from harness.release_clusters import TypedCluster
-from harness.releases import FIRST_WITH_BEAT, FIRST_WITH_QUEUES, ROOT, Library, build, name_of
+from harness.releases.clusters import TypedCluster
+from harness.releases.library import (
+    FIRST_WITH_BEAT,
+    FIRST_WITH_QUEUES,
+    ROOT,
+    Library,
+    build,
+    name_of,
+)
 from harness.waiting import TIMEOUT_SECONDS
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]

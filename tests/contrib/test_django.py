@@ -23,7 +23,7 @@ from django.utils.asyncio import async_unsafe
 from fastapi import FastAPI
 
 from harness.servers.in_process import address_of, loopback_listener, served
-from harness.sizes import small_and_full
+from harness.suite.sizes import small_and_full
 from rafthttp import ConfigError, EntryTooLargeError, Node, TimedOutError
 from rafthttp.contrib.django import Cache, backend, plans
 from rafthttp.features.cache.operations import Get

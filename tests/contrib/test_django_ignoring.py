@@ -136,7 +136,7 @@ def test_a_pattern_fails_only_if_it_may_match_a_session_that_no_database_has(
 
 @pytest.mark.slow
 def test_cached_db_keeps_every_login_and_logout_during_and_after_an_outage():
-    command = [sys.executable, "-m", "harness.session_orders"]
+    command = [sys.executable, "-m", "harness.cache.session_orders"]
     ended = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert ended.stdout == "64\n", ended.stderr
 

@@ -7,7 +7,7 @@ from contextlib import ExitStack
 import pytest
 from django.conf import UserSettingsHolder, global_settings, settings
 
-from harness.interruptions import is_interrupted
+from harness.faults.interruptions import is_interrupted
 from harness.waiting import TIMEOUT_SECONDS
 from rafthttp.contrib.django import LockError, LockNotOwnedError, MemoryCache
 

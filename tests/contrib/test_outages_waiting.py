@@ -16,9 +16,9 @@ import pytest
 from django.conf import UserSettingsHolder, global_settings, settings
 from msgspec import msgpack
 
-from harness.celery_results import app_with
+from harness.queues.celery_results import app_with
 from harness.server_simulator.loop import virtual_loop
-from harness.streaming_clients import Tally
+from harness.servers.streaming_clients import Tally
 from rafthttp import AsyncClient, Client, Node, Outcome, RaftError, ShutdownError, TimedOutError
 from rafthttp.client.attempts import WrongKeyError
 from rafthttp.client.background import Background

@@ -2,7 +2,7 @@
 
 import re
 
-from harness.releases import ROOT
+from harness.releases.library import ROOT
 from rafthttp import Config
 from rafthttp.contrib.celery import settings
 from rafthttp.contrib.channels import layer

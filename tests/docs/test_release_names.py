@@ -7,7 +7,7 @@ import tomllib
 import pytest
 
 from harness.pages import Terminal, block
-from harness.releases import FORMATS, NUMBERS, ROOT, STATE_VERSIONS, Library, build, name_of
+from harness.releases.library import FORMATS, NUMBERS, ROOT, STATE_VERSIONS, Library, build, name_of
 
 UPGRADE = "docs/how-to/operating/upgrade.md"
 EARLY_UPGRADE = "docs/how-to/operating/upgrade-early-releases.md"

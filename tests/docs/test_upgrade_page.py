@@ -5,8 +5,8 @@ from pathlib import Path
 import httpx
 import pytest
 
-from harness.first_service import first_service
 from harness.pages import Terminal, block
+from harness.releases.first_service import first_service
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 
 UPGRADE = "docs/how-to/operating/upgrade-early-releases.md"

@@ -16,7 +16,7 @@ import pytest
 from pydantic import BaseModel, ByteSize, Field, HttpUrl, PositiveInt, SecretStr
 
 from harness.pages import block, run_python
-from harness.typed_members import Members
+from harness.state.typed_members import Members
 from harness.waiting import until
 from rafthttp import (
     CommandError,

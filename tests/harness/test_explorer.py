@@ -16,7 +16,7 @@ from harness.explorer import (
 from harness.explorer.frozen import freeze, thaw
 from harness.mutants import MUTANTS, Mutant
 from harness.mutants.detection import caught_by_explorer
-from harness.sizes import some_quick
+from harness.suite.sizes import some_quick
 from rafthttp.raft.types import State
 
 pytestmark = pytest.mark.interpreted

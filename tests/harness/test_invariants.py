@@ -12,6 +12,7 @@ import pytest
 from harness import invariants
 from harness.cores.server import Disk, Entry, Frame
 from harness.cores.table import Cache, Change, Record
+from harness.histories.linearizability import Kind, Operation
 from harness.invariants import Checks, InvariantError
 from harness.invariants.acknowledged import check_reply, check_request, check_vote
 from harness.invariants.bounded import Bounded
@@ -28,7 +29,6 @@ from harness.invariants.log_matching import LogMatching
 from harness.invariants.monotonic import Monotonic
 from harness.invariants.order import check_order
 from harness.invariants.state_machine_safety import StateMachineSafety
-from harness.linearizability import Kind, Operation
 from rafthttp.raft.core.messages import AppendEntriesReply, HardState, Send, VoteReply, VoteRequest
 from rafthttp.raft.types import (
     Configuration,

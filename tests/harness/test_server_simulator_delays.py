@@ -13,10 +13,10 @@ from pathlib import Path
 
 import pytest
 
-from harness.memory_cluster import Recorder
+from harness.clocks.virtual_time import in_virtual_time
+from harness.raft.memory_cluster import Recorder
 from harness.server_simulator.application import DefaultHosts
 from harness.server_simulator.patches import SECRET
-from harness.virtual_time import in_virtual_time
 from rafthttp import Config
 
 EVERYWHERE_SECONDS = 0.8 * Config().leader_lease_timeout

@@ -19,7 +19,7 @@ from harness.server_simulator.member import Member
 from harness.server_simulator.patches import deterministic
 from harness.server_simulator.run import TIMEOUT, SimulatedCluster
 from harness.simulator.faults import Faults
-from harness.sizes import some_quick
+from harness.suite.sizes import some_quick
 from rafthttp.raft.core.durability import Durability
 from rafthttp.raft.types import State
 

@@ -12,7 +12,7 @@ from harness.server_simulator.application import DefaultHosts
 from harness.server_simulator.cache import cluster_state
 from harness.server_simulator.local_reads import Tally, has_hit
 from harness.server_simulator.runs import simulated
-from harness.sizes import some_quick
+from harness.suite.sizes import some_quick
 from rafthttp import RaftError
 from rafthttp.features.cache.local import sharing
 from rafthttp.raft.raft import leases_of

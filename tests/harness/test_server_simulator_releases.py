@@ -19,7 +19,7 @@ from harness.server_simulator.releases.ledger import (
     WRONG_MAJORITY,
 )
 from harness.server_simulator.releases.steps import CHANGES, SCOPES
-from harness.sizes import some_quick
+from harness.suite.sizes import some_quick
 
 
 @pytest.mark.parametrize(

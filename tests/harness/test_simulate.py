@@ -18,7 +18,7 @@ from rafthttp.raft.core.requests import RequestHandlers
 
 @pytest.fixture(autouse=True)
 def _save_failures_elsewhere(monkeypatch, tmp_path):
-    monkeypatch.setattr("harness.failed_runs.ROOT", tmp_path)
+    monkeypatch.setattr("harness.runs.failed_runs.ROOT", tmp_path)
 
 
 @pytest.mark.slow

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from harness.error_ids import details
 from harness.servers.echoing_member import echoing_member, host_at
+from harness.servers.error_ids import details
 from rafthttp.host import passing
 from rafthttp.host.passing import CONFIRMED, PassedRequest, Passer, head_of
 from rafthttp.host.protocol.messages import PASSED

@@ -2,7 +2,7 @@
 
 import pytest
 
-from harness.memory_cluster import MemoryCluster
+from harness.raft.memory_cluster import MemoryCluster
 from rafthttp.http.removal import check_state_lost
 from rafthttp.raft.errors import ConfigurationChangeError
 

@@ -16,7 +16,7 @@ import pytest
 
 from harness.go_members.ledger import Ledger
 from harness.go_members.member import GO_PROGRAM
-from harness.session_entries import SessionEntries
+from harness.state.session_entries import SessionEntries
 from rafthttp import Log, SessionFSM, SessionRequest
 from rafthttp.raft import LogType
 from rafthttp.state.sessions import envelope

@@ -11,7 +11,7 @@ import pytest
 from starlette.applications import Starlette
 from starlette.routing import Mount
 
-from harness.sizes import some_quick
+from harness.suite.sizes import some_quick
 from rafthttp.admin.access import AccessMiddleware, JSONLine
 from rafthttp.kv.app import create_app
 from rafthttp.kv.client import KVClient

@@ -6,7 +6,7 @@ from typing import Any, Self
 import httpx
 import pytest
 
-from harness.sizes import some_quick
+from harness.suite.sizes import some_quick
 from rafthttp import Outcome, State
 from rafthttp.kv import client as client_module
 from rafthttp.kv.client import KVClient, ServiceError

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from harness.sizes import some_quick
+from harness.suite.sizes import some_quick
 from rafthttp import Outcome
 from rafthttp.kv.client import KVClient, ServiceError
 

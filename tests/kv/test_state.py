@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from harness.kv_entries import activated, delete_entry, put_entry
+from harness.raft.kv_entries import activated, delete_entry, put_entry
 from rafthttp import (
     FSM,
     AsyncClient,

@@ -6,7 +6,7 @@ from contextlib import suppress
 
 import pytest
 
-from harness.kv_entries import activated
+from harness.raft.kv_entries import activated
 from rafthttp import Log
 from rafthttp.kv.model import BadRequestError, Condition, ConditionFailedError
 from rafthttp.kv.state import KeyValues

@@ -7,8 +7,8 @@ from typing import Any, ClassVar
 import pytest
 
 from harness.servers.typed_nodes import TypedNodes
-from harness.shop_releases import call, compare_often, release, until_withheld
-from harness.sizes import some_quick
+from harness.state.shop_releases import call, compare_often, release, until_withheld
+from harness.suite.sizes import some_quick
 from harness.waiting import until
 from rafthttp import (
     Config,

@@ -7,8 +7,8 @@ import httpx
 import pytest
 from fastapi import FastAPI
 
-from harness.error_ids import details
-from harness.memory_cluster import Recorder
+from harness.raft.memory_cluster import Recorder
+from harness.servers.error_ids import details
 from harness.servers.in_process import address_of, loopback_listener, served
 from harness.waiting import until
 from rafthttp import Node, StateMachine, command

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.memory_cluster import Recorder
+from harness.raft.memory_cluster import Recorder
 from rafthttp import ConfigError, Node, StateMachine
 from rafthttp.client.settings import ClientSettings
 from rafthttp.member.settings import NodeSettings

@@ -240,7 +240,7 @@ def test_a_process_may_end_without_stopping_its_node() -> None:
     program = """if True:
         import asyncio
         from rafthttp import Node
-        from harness.memory_cluster import Recorder
+        from harness.raft.memory_cluster import Recorder
 
         node = Node(Recorder())
         asyncio.new_event_loop().run_until_complete(node.start())

@@ -7,7 +7,7 @@ from pathlib import Path
 import httpx
 import pytest
 
-from harness.replay import written_keys
+from harness.raft.replay import written_keys
 from harness.servers.processes import ServeCluster, serve_cluster
 from harness.waiting import wait_until
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from harness.memory_cluster import Recorder
+from harness.raft.memory_cluster import Recorder
 from rafthttp import ConfigError, Node, ShutdownError, StateMachine, command
 
 MEMBERS = ["127.0.0.1:1", "127.0.0.1:2"]

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.redis_server import run_redis
+from harness.like_redis.redis_server import run_redis
 from harness.servers.processes import ServeCluster, serve_cluster
 
 ClusterFactory = Callable[..., ServeCluster]

@@ -7,7 +7,7 @@ import pytest
 
 from harness.servers.ports import free_ports
 from harness.servers.proxies import Proxy, Upstream
-from harness.streaming_clients import Tally, calling
+from harness.servers.streaming_clients import Tally, calling
 from rafthttp import Client, EntryTooLargeError, Node
 from rafthttp.http import Listener
 

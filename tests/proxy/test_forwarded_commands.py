@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.memory_cluster import Recorder
+from harness.raft.memory_cluster import Recorder
 from harness.servers.in_memory import in_memory
 from harness.servers.ports import free_ports
 from harness.servers.proxies import Upstream, running_proxy

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from harness.memory_cluster import MemoryCluster, Recorder
+from harness.raft.memory_cluster import MemoryCluster, Recorder
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.layer import Layer
 from rafthttp.http.outgoing.dial import dial_tcp

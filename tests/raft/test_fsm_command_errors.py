@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from harness.memory_cluster import MemoryCluster, Recorder
+from harness.raft.memory_cluster import MemoryCluster, Recorder
 from harness.waiting import until
 from rafthttp.raft.errors import CommandError
 from rafthttp.raft.runtime.worker import Worker

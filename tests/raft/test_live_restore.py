@@ -10,8 +10,8 @@ from typing import BinaryIO, cast
 
 import pytest
 
-from harness.memory_cluster import MemoryCluster, Recorder
-from harness.virtual_time import in_virtual_time
+from harness.clocks.virtual_time import in_virtual_time
+from harness.raft.memory_cluster import MemoryCluster, Recorder
 from harness.waiting import until
 from rafthttp.raft.errors import (
     AbortedByRestoreError,

@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 
 import pytest
 
-from harness.memory_cluster import MemoryCluster
+from harness.raft.memory_cluster import MemoryCluster
 from harness.waiting import until
 from rafthttp.http.membership import ChangeKind, ChangeRequest, handle_change_requests
 from rafthttp.raft.config import Config

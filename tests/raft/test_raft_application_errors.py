@@ -19,7 +19,7 @@ import pytest
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
-from harness.memory_cluster import MemoryCluster, Recorder
+from harness.raft.memory_cluster import MemoryCluster, Recorder
 from harness.server_simulator.jobs import DEVICE, VirtualJobs
 from harness.server_simulator.loop import virtual_loop
 from harness.server_simulator.patches import deterministic

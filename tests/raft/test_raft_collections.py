@@ -3,7 +3,7 @@
 import gc
 import time
 
-from harness.memory_cluster import MemoryCluster
+from harness.raft.memory_cluster import MemoryCluster
 from harness.waiting import until
 from rafthttp.raft.types import State
 

@@ -8,8 +8,8 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from typing import cast
 
-from harness.memory_cluster import MemoryCluster
-from harness.virtual_time import in_virtual_time
+from harness.clocks.virtual_time import in_virtual_time
+from harness.raft.memory_cluster import MemoryCluster
 from harness.waiting import until
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import PeerUnreachableError

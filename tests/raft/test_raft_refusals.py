@@ -5,8 +5,8 @@ import io
 
 import pytest
 
-from harness.gated_snapshots import Gate, cluster_of, gate
-from harness.memory_cluster import MemoryCluster, Recorder
+from harness.raft.gated_snapshots import Gate, cluster_of, gate
+from harness.raft.memory_cluster import MemoryCluster, Recorder
 from harness.waiting import until
 from rafthttp.raft import InmemNetwork, InmemTransport, MemoryStore, Raft
 from rafthttp.raft.errors import (

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from harness.memory_cluster import MemoryCluster, Recorder
-from harness.virtual_time import in_virtual_time
+from harness.clocks.virtual_time import in_virtual_time
+from harness.raft.memory_cluster import MemoryCluster, Recorder
 from harness.waiting import until
 from rafthttp.raft.config import Config, ReloadableConfig
 from rafthttp.raft.errors import CantBootstrapError, ConfigError, ShutdownError

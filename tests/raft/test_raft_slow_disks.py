@@ -12,11 +12,11 @@ from typing import cast
 
 import pytest
 
-from harness.faulty_store import FaultyStore
-from harness.memory_cluster import MemoryCluster, Recorder
+from harness.clocks.virtual_time import in_virtual_time
+from harness.faults.faulty_store import FaultyStore
+from harness.raft.memory_cluster import MemoryCluster, Recorder
 from harness.server_simulator.disk import Disk
 from harness.server_simulator.jobs import DEVICE
-from harness.virtual_time import in_virtual_time
 from harness.waiting import PROMPT_SECONDS_MAX, until
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import (

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from harness.memory_cluster import MemoryCluster
+from harness.raft.memory_cluster import MemoryCluster
 from harness.waiting import until
 from rafthttp.raft.errors import StorageFailedError
 from rafthttp.raft.storage.memory import MemoryStore

@@ -11,8 +11,8 @@ from dataclasses import replace
 
 import pytest
 
-from harness.memory_cluster import MemoryCluster
-from harness.virtual_time import in_virtual_time
+from harness.clocks.virtual_time import in_virtual_time
+from harness.raft.memory_cluster import MemoryCluster
 from harness.waiting import until
 from rafthttp.raft.errors import LeadershipTransferError, NotLeaderError, RaftError
 from rafthttp.raft.raft import Raft

@@ -7,9 +7,9 @@ from contextlib import suppress
 
 import pytest
 
-from harness.faulty_store import FaultyStore
-from harness.memory_cluster import MemoryCluster
-from harness.virtual_time import in_virtual_time
+from harness.clocks.virtual_time import in_virtual_time
+from harness.faults.faulty_store import FaultyStore
+from harness.raft.memory_cluster import MemoryCluster
 from harness.waiting import until
 from rafthttp.raft.errors import NotLeaderError, RaftError, StorageFailedError
 from rafthttp.raft.raft import Raft

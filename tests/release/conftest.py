@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.releases import RELEASES, ROOT, Library, build, name_of
+from harness.releases.library import RELEASES, ROOT, Library, build, name_of
 
 
 @pytest.fixture(scope="session", params=RELEASES, ids=name_of)

@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from harness.releases import (
+from harness.releases.library import (
     FIRST_WITH_BEAT,
     FIRST_WITH_QUEUES,
     LAST_WITH_FORMAT_1,

@@ -8,8 +8,8 @@ import json
 
 import pytest
 
-from harness.release_clusters import KeyValueCluster, TypedCluster
-from harness.releases import (
+from harness.releases.clusters import KeyValueCluster, TypedCluster
+from harness.releases.library import (
     FIRST_WITH_BEAT,
     FIRST_WITH_QUEUES,
     LAST_WITH_FORMAT_1,

@@ -4,8 +4,8 @@ import shutil
 
 import pytest
 
-from harness.release_clusters import KeyValueCluster, TypedCluster
-from harness.releases import LAST_WITH_FORMAT_1, name_of
+from harness.releases.clusters import KeyValueCluster, TypedCluster
+from harness.releases.library import LAST_WITH_FORMAT_1, name_of
 from harness.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]

@@ -7,8 +7,8 @@ from functools import partial
 
 import pytest
 
-from harness.release_clusters import DIFFERS, TypedCluster
-from harness.releases import FIRST_WITH_QUEUES, build
+from harness.releases.clusters import DIFFERS, TypedCluster
+from harness.releases.library import FIRST_WITH_QUEUES, build
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.timeout(600)]

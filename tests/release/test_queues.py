@@ -4,8 +4,8 @@ from contextlib import suppress
 
 import pytest
 
-from harness.release_clusters import TypedCluster
-from harness.releases import LAST_WITH_FORMAT_2, LAST_WITHOUT_QUEUES, build, name_of
+from harness.releases.clusters import TypedCluster
+from harness.releases.library import LAST_WITH_FORMAT_2, LAST_WITHOUT_QUEUES, build, name_of
 from harness.waiting import wait_until
 from rafthttp import Client, Outcome, VersionError
 from rafthttp.client.features.queues import ClientConsumer

@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from harness.releases import RELEASES, ROOT, Library, build, name_of
+from harness.releases.library import RELEASES, ROOT, Library, build, name_of
 
 
 def git(repository, *arguments):

@@ -8,9 +8,8 @@ from functools import cache
 import httpx
 import pytest
 
-from harness.name_surface import lacking
-from harness.release_clusters import KeyValueCluster
-from harness.releases import (
+from harness.releases.clusters import KeyValueCluster
+from harness.releases.library import (
     FIRST_WITH_BEAT,
     FIRST_WITH_QUEUES,
     LAST_WITH_FORMAT_1,
@@ -18,6 +17,7 @@ from harness.releases import (
     Library,
     build,
 )
+from harness.releases.name_surface import lacking
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 
@@ -55,7 +55,7 @@ def surface(tmp_path_factory):
 
     @cache
     def extract(library, release):
-        module = "harness.release_surface"
+        module = "harness.releases.surface"
         return json.loads(library.run(library.environment(home), module, release.source.parent))
 
     return extract

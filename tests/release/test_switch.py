@@ -6,8 +6,8 @@ from datetime import UTC, datetime
 
 import pytest
 
-from harness.release_clusters import DIFFERS, TypedCluster
-from harness.releases import LAST_WITH_FORMAT_1, build
+from harness.releases.clusters import DIFFERS, TypedCluster
+from harness.releases.library import LAST_WITH_FORMAT_1, build
 from harness.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]

@@ -2,8 +2,8 @@
 
 import pytest
 
-from harness.release_clusters import KeyValueCluster, TypedCluster
-from harness.releases import FORMATS
+from harness.releases.clusters import KeyValueCluster, TypedCluster
+from harness.releases.library import FORMATS
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 

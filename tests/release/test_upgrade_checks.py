@@ -2,8 +2,8 @@
 
 import pytest
 
-from harness.release_clusters import TypedCluster
-from harness.releases import LAST_WITH_FORMAT_2, build
+from harness.releases.clusters import TypedCluster
+from harness.releases.library import LAST_WITH_FORMAT_2, build
 from harness.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]

@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from harness.release_clusters import APPLICATIONS
-from harness.releases import FIRST_WITH_BEAT, build
+from harness.releases.clusters import APPLICATIONS
+from harness.releases.library import FIRST_WITH_BEAT, build
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 

@@ -11,7 +11,7 @@ from dataclasses import replace
 import pytest
 
 from harness.hosts import Hosts, gunicorn, supervised, uvicorn
-from harness.releases import FIRST_WITH_BEAT, FIRST_WITH_QUEUES, Library, build, name_of
+from harness.releases.library import FIRST_WITH_BEAT, FIRST_WITH_QUEUES, Library, build, name_of
 from harness.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]

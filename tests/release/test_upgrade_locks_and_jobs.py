@@ -13,8 +13,8 @@ from itertools import count, pairwise
 import pytest
 
 from harness.pages.terminal import Server
-from harness.release_clusters import TypedCluster
-from harness.releases import FORMATS
+from harness.releases.clusters import TypedCluster
+from harness.releases.library import FORMATS
 from harness.servers.ports import free_ports
 from harness.waiting import wait_until
 

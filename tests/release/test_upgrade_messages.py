@@ -11,8 +11,8 @@ from functools import partial
 
 import pytest
 
-from harness.release_clusters import APPLICATIONS, TypedCluster
-from harness.releases import FIRST_WITH_QUEUES, build
+from harness.releases.clusters import APPLICATIONS, TypedCluster
+from harness.releases.library import FIRST_WITH_QUEUES, build
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import Client
 from rafthttp.features.queues import calls

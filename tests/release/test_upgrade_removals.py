@@ -2,8 +2,8 @@
 
 import pytest
 
-from harness.release_clusters import TypedCluster
-from harness.releases import FIRST_WITH_QUEUES, build
+from harness.releases.clusters import TypedCluster
+from harness.releases.library import FIRST_WITH_QUEUES, build
 from harness.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.timeout(600)]

@@ -10,8 +10,8 @@ import pytest
 
 from harness.hosts import is_running
 from harness.pages import Terminal, block
-from harness.release_clusters import APPLICATIONS, DIFFERS
-from harness.releases import FIRST_WITH_BEAT, Library, build, name_of
+from harness.releases.clusters import APPLICATIONS, DIFFERS
+from harness.releases.library import FIRST_WITH_BEAT, Library, build, name_of
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import Client
 from rafthttp.features.queues import calls

@@ -9,8 +9,8 @@ import shutil
 
 import pytest
 
-from harness.release_clusters import TypedCluster
-from harness.releases import FIRST_WITH_BEAT, FIRST_WITH_QUEUES, build, name_of
+from harness.releases.clusters import TypedCluster
+from harness.releases.library import FIRST_WITH_BEAT, FIRST_WITH_QUEUES, build, name_of
 from harness.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.timeout(600)]

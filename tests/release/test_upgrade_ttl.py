@@ -7,8 +7,8 @@ import signal
 import httpx
 import pytest
 
-from harness.release_clusters import KeyValueCluster
-from harness.releases import LAST_WITH_FORMAT_1, build, name_of
+from harness.releases.clusters import KeyValueCluster
+from harness.releases.library import LAST_WITH_FORMAT_1, build, name_of
 from harness.waiting import TIMEOUT_SECONDS
 from rafthttp import Outcome
 from rafthttp.kv.client import KVClient, ServiceError

@@ -10,7 +10,7 @@ import httpx
 import pytest
 from fastapi import Depends, FastAPI, HTTPException, WebSocket
 
-from harness.error_ids import fields
+from harness.servers.error_ids import fields
 from harness.servers.typed_nodes import TypedNodes
 from rafthttp import (
     FSM,

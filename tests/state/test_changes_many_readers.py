@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from harness.sizes import some_quick
-from harness.typed_members import Members
+from harness.state.typed_members import Members
+from harness.suite.sizes import some_quick
 from harness.waiting import until
 from rafthttp import ShutdownError, StateMachine, command
 from rafthttp.state import changes

@@ -10,7 +10,7 @@ from typing import Any, ClassVar
 import pytest
 from pydantic import BaseModel
 
-from harness.typed_members import Members
+from harness.state.typed_members import Members
 from rafthttp.state.machine import StateMachine, command, query
 
 

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from harness.value_classes import Link
+from harness.state.value_classes import Link
 from rafthttp.support import object_graphs, steps
 from rafthttp.support.object_graphs import discard, free, is_large
 

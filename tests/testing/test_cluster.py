@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from harness.memory_cluster import Recorder
+from harness.raft.memory_cluster import Recorder
 from rafthttp.testing import Cluster
 
 

@@ -11,7 +11,7 @@ from typing import Any, BinaryIO
 import pytest
 
 from harness.pages import blocks
-from harness.sizes import some_quick
+from harness.suite.sizes import some_quick
 from rafthttp import FSM, BytesSnapshot, ConfigError, Configuration, FSMSnapshot, Log
 from rafthttp.raft import Index
 from rafthttp.testing import simulate

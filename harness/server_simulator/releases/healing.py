@@ -13,13 +13,13 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from harness.invariants import InvariantError
-from harness.portraits import difference
 from harness.server_simulator.application import Hosts
 from harness.server_simulator.patches import SECRET
 from harness.server_simulator.releases.ledger import STORED_SECONDS, WRONG_MAJORITY
 from harness.server_simulator.releases.shop import Effect, Release, effects_in
 from harness.server_simulator.releases.shops import ACCEPT_REPLAY, ShopHost, Shops
 from harness.server_simulator.run import HEAL_SECONDS
+from harness.state.portraits import difference
 from rafthttp import RaftError
 from rafthttp.http.administrator import Administrator
 from rafthttp.http.outgoing.dial import dial_tcp

@@ -12,7 +12,6 @@ from typing import Any, Final, TypeVar, cast
 from unittest import mock
 
 from harness.invariants import InvariantError
-from harness.portraits import portrait
 from harness.server_simulator.application import Host, Hosts
 from harness.server_simulator.loop import VirtualLoop
 from harness.server_simulator.member import NodeMember
@@ -26,6 +25,7 @@ from harness.server_simulator.releases.shop import (
     shop_class,
 )
 from harness.server_simulator.task_faults import InjectedError
+from harness.state.portraits import portrait
 from rafthttp import Node, Outcome, RaftError
 from rafthttp.raft.errors import ReplicaFailedError, StorageError
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import random
 from collections.abc import Iterable
 
-from harness import failed_runs
-from harness.seeds import Report
+from harness.runs import failed_runs
+from harness.runs.seeds import Report
 from harness.server_simulator.releases.run import report_of, run_seeds
 from harness.server_simulator.runs import simulated
 from harness.server_simulator.site.operator import SiteOperator

@@ -12,7 +12,6 @@ from functools import partial
 from typing import Any, Final
 
 from harness.invariants import InvariantError
-from harness.portraits import difference
 from harness.server_simulator.application import RATE_ERROR_MAX
 from harness.server_simulator.broadcast_trials import BroadcastTrials
 from harness.server_simulator.broadcasts import Broadcasts
@@ -36,6 +35,7 @@ from harness.server_simulator.upgrades import Bookings
 from harness.server_simulator.watch import Watch
 from harness.server_simulator.work import Work
 from harness.simulator.faults import Faults
+from harness.state.portraits import difference
 from rafthttp import Node
 from rafthttp.features.queues.arguments import QUEUE_PREFIX
 from rafthttp.raft.raft import copy_control

@@ -11,8 +11,8 @@ from contextlib import asynccontextmanager
 import pytest
 from pydantic import SecretStr
 
-from harness.release_clusters import TypedCluster
-from harness.releases import FIRST_WITH_QUEUES, build
+from harness.releases.clusters import TypedCluster
+from harness.releases.library import FIRST_WITH_QUEUES, build
 from harness.servers.typed_nodes import Empty, TypedNodes
 from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import AsyncClient, Client, QueueFullError, cli

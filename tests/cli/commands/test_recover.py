@@ -17,8 +17,8 @@ from typing import Any
 
 import pytest
 
-from harness.kv_entries import ACTIVATION, activated, put_entry
 from harness.pages import blocks
+from harness.raft.kv_entries import ACTIVATION, activated, put_entry
 from harness.servers.processes import command
 from rafthttp import (
     Config,

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 import trustme
 
-from harness.releases import FIRST, build
+from harness.releases.library import FIRST, build
 from harness.servers.ports import free_ports
 from harness.servers.processes import command, run_cli, serve_cluster
 from harness.waiting import TIMEOUT_SECONDS, wait_until

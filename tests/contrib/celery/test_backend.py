@@ -9,8 +9,8 @@ from celery import exceptions
 from celery.app.task import Context
 from kombu.exceptions import EncodeError
 
-from harness import celery_results
-from harness.celery_results import app_with
+from harness.queues import celery_results
+from harness.queues.celery_results import app_with
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import ConfigError, Outcome, TimedOutError
 from rafthttp.client.sender import Sender

@@ -10,7 +10,7 @@ from functools import partial
 import celery
 import pytest
 
-from harness.celery_results import app_with
+from harness.queues.celery_results import app_with
 from harness.servers.processes import serve_cluster
 from harness.waiting import TIMEOUT_SECONDS
 

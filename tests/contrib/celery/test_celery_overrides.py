@@ -18,7 +18,7 @@ from celery.worker.request import Request
 from kombu import pidbox
 from kombu.utils import url
 
-import harness.celery_results  # noqa: F401 - it undoes an effect of importing the adapter
+import harness.queues.celery_results  # noqa: F401 - it undoes an effect of importing the adapter
 from rafthttp.contrib import celery as adapter
 
 MODULES = [

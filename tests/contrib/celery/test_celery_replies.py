@@ -8,9 +8,9 @@ from celery import Celery
 from celery.app.task import Context
 from kombu import Connection, Queue, pools
 
-from harness import celery_results
-from harness.celery_results import app_with
-from harness.queue_copy import QueueCopy
+from harness.queues import celery_results
+from harness.queues.celery_results import app_with
+from harness.queues.queue_copy import QueueCopy
 from rafthttp.contrib.celery import replies
 from rafthttp.contrib.clients import AdapterCluster
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from harness.celery_results import app_with
+from harness.queues.celery_results import app_with
 
 
 @pytest.mark.varying

@@ -7,8 +7,8 @@ from celery.app.task import Context
 from celery.exceptions import ChordError
 from kombu.exceptions import OperationalError
 
-from harness import celery_results
-from harness.celery_results import app_with
+from harness.queues import celery_results
+from harness.queues.celery_results import app_with
 from rafthttp.contrib.celery.chords import read_all
 from rafthttp.features.cache import feature
 

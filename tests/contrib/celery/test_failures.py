@@ -4,8 +4,8 @@ import pytest
 from celery.app.task import Context
 from celery.exceptions import TaskError
 
-from harness import celery_results
-from harness.celery_results import app_with
+from harness.queues import celery_results
+from harness.queues.celery_results import app_with
 from rafthttp.contrib.celery.failures import fail_task
 from rafthttp.features.cache.internals import CacheInternals
 

@@ -7,8 +7,8 @@ import pytest
 from kombu import pools
 from kombu.exceptions import OperationalError
 
-from harness import celery_results
-from harness.celery_results import app_with
+from harness.queues import celery_results
+from harness.queues.celery_results import app_with
 from harness.waiting import wait_until
 from rafthttp.contrib.celery.failures import fail_dead_letter
 

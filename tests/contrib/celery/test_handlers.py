@@ -8,7 +8,7 @@ from celery.exceptions import SoftTimeLimitExceeded
 from celery.signals import worker_shutdown
 from celery.worker import state
 
-from harness.celery_results import app_with
+from harness.queues.celery_results import app_with
 from rafthttp.contrib.celery.handlers import run_handler, start_handler
 
 

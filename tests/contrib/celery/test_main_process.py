@@ -8,8 +8,8 @@ from celery.app.task import Context
 from celery.worker import state
 from kombu import Exchange, pools
 
-from harness import celery_results
-from harness.celery_results import app_with
+from harness.queues import celery_results
+from harness.queues.celery_results import app_with
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import TimedOutError
 from rafthttp.contrib.celery import main_process

@@ -8,8 +8,8 @@ from celery.worker import state
 from celery.worker.request import Request
 from kombu import pools
 
-from harness import celery_results
-from harness.celery_results import app_with
+from harness.queues import celery_results
+from harness.queues.celery_results import app_with
 from rafthttp.contrib.celery.any_release import ask_any_release
 from rafthttp.contrib.celery.request import RequestMixin
 from rafthttp.features.queues import calls, records

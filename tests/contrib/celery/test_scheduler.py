@@ -9,9 +9,9 @@ from celery.schedules import BaseSchedule, crontab
 from kombu import Exchange, Queue, pools
 from kombu.common import Broadcast
 
-from harness import celery_results
-from harness.celery_results import app_with
 from harness.pages import block
+from harness.queues import celery_results
+from harness.queues.celery_results import app_with
 from harness.waiting import TIMEOUT_SECONDS
 from rafthttp import ConfigError, Outcome, TimedOutError
 from rafthttp.contrib.celery import Scheduler, SchedulerMixin, beat_lock, scheduler

@@ -5,8 +5,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from kombu import Connection, Queue
 
-from harness import celery_results
-from harness.celery_results import app_with
+from harness.queues import celery_results
+from harness.queues.celery_results import app_with
 from rafthttp import ConfigError
 from rafthttp.raft.support.log_limit import LogLimit
 from rafthttp.state.sessions.patience import find_patience

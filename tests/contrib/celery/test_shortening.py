@@ -5,8 +5,8 @@ import random
 import pytest
 from celery.app.task import Context
 
-from harness import celery_results
-from harness.celery_results import app_with
+from harness.queues import celery_results
+from harness.queues.celery_results import app_with
 
 member = celery_results.member
 pytestmark = pytest.mark.usefixtures("member")

@@ -6,8 +6,8 @@ from kombu import Connection, Exchange, Queue, pools
 from kombu.common import Broadcast
 from kombu.exceptions import EncodeError, OperationalError
 
-from harness import celery_results
-from harness.celery_results import app_with
+from harness.queues import celery_results
+from harness.queues.celery_results import app_with
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import ConfigError
 from rafthttp.contrib.celery.routes import NAMESPACE

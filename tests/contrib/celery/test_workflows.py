@@ -8,9 +8,9 @@ from celery.exceptions import Ignore, TaskError
 from celery.result import GroupResult
 from kombu import pools
 
-from harness import celery_results
-from harness.celery_results import app_with
-from harness.sizes import some_quick
+from harness.queues import celery_results
+from harness.queues.celery_results import app_with
+from harness.suite.sizes import some_quick
 from rafthttp.contrib.celery.failures import fail_task, read_request
 
 member = celery_results.member

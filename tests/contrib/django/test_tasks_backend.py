@@ -16,7 +16,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.core.management import CommandError, call_command
 from django.utils import timezone
 
-from harness.thread_limit import refuse_threads
+from harness.faults.thread_limit import refuse_threads
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import EntryTooLargeError, Outcome, QueueFullError, TimedOutError
 from rafthttp.client.features.queues import ClientConsumer

@@ -2,8 +2,8 @@
 
 import pytest
 
-from harness.cache_copies import Copies
-from harness.log_limit_clock import stop_log_limit_clock
+from harness.cache.copies import Copies
+from harness.clocks.log_limit_clock import stop_log_limit_clock
 from rafthttp.features.cache.evictions import NewEvictions
 from rafthttp.features.cache.namespace import Namespace
 

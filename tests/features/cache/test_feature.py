@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from harness.cache_model import ERRORS, CacheModel, outcome_of, random_call
+from harness.cache.model import ERRORS, CacheModel, outcome_of, random_call
 from harness.server_simulator.application import Hosts
 from harness.server_simulator.runs import simulated
 from harness.servers.typed_nodes import Empty

@@ -2,7 +2,7 @@
 
 import pytest
 
-from harness.cache_copies import Copies, contents
+from harness.cache.copies import Copies, contents
 from rafthttp import EntryTooLargeError
 from rafthttp.features.cache.operations import list_keys, topic_of
 from rafthttp.features.cache.requests import CacheRequests

@@ -4,8 +4,8 @@ import random
 
 import pytest
 
-from harness.cache_copies import Copies, contents
-from harness.cache_model import CacheModel, outcome_of
+from harness.cache.copies import Copies, contents
+from harness.cache.model import CacheModel, outcome_of
 from rafthttp.features.cache import operations
 from rafthttp.features.cache.policies import AGE, FIFO, SIZE, policy_of
 from rafthttp.features.cache.records import BY_AGE, BY_SIZE

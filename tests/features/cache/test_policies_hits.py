@@ -5,7 +5,7 @@ from collections import OrderedDict, defaultdict
 
 import pytest
 
-from harness.cache_copies import Copies
+from harness.cache.copies import Copies
 
 LIMIT = 1 << 20
 

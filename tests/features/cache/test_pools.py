@@ -4,8 +4,8 @@ import random
 
 import pytest
 
-from harness.cache_copies import Copies, contents
-from harness.sizes import some_quick
+from harness.cache.copies import Copies, contents
+from harness.suite.sizes import some_quick
 from rafthttp import EntryTooLargeError, OverloadedError
 from rafthttp.features.cache import state
 from rafthttp.features.cache.records import BY_SIZE

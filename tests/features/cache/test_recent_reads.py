@@ -8,10 +8,10 @@ from unittest.mock import Mock, patch
 
 import pytest
 
-from harness.cache_copies import Copies
+from harness.cache.copies import Copies
+from harness.clocks.virtual_time import in_virtual_time
 from harness.servers.typed_nodes import Empty, TypedNodes
 from harness.servers.worker_nodes import WorkerNode
-from harness.virtual_time import in_virtual_time
 from harness.waiting import until
 from rafthttp import AsyncClient, Client, Config, Node, TimedOutError
 from rafthttp.features.cache import recent_reads

@@ -4,8 +4,8 @@ import random
 
 import pytest
 
-from harness.cache_copies import Copies, contents
-from harness.cache_model import CacheModel, outcome_of, random_call, size_of
+from harness.cache.copies import Copies, contents
+from harness.cache.model import CacheModel, outcome_of, random_call, size_of
 from rafthttp import EntryTooLargeError, OverloadedError
 from rafthttp.features.cache import state
 from rafthttp.state.expiring import REMOVALS_MAX

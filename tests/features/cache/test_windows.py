@@ -7,7 +7,7 @@ from fractions import Fraction
 
 import pytest
 
-from harness.sizes import some_quick
+from harness.suite.sizes import some_quick
 from rafthttp.features.cache.namespace import Namespace
 from rafthttp.features.cache.operations import Hit, Store
 from rafthttp.features.cache.records import INTEGER_MAX

@@ -14,7 +14,7 @@ import uvloop
 from fastapi import FastAPI
 
 from harness.servers.typed_nodes import Empty
-from harness.sizes import some_quick
+from harness.suite.sizes import some_quick
 from harness.waiting import until
 from rafthttp import LockLostError, Node
 from rafthttp.features.jobs import call as job_call

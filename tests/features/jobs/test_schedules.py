@@ -6,7 +6,7 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 import pytest
 
-from harness.sizes import some_quick
+from harness.suite.sizes import some_quick
 from rafthttp import ConfigError
 from rafthttp.features.jobs.schedules import Cron, Every, Schedule, zone_of
 

@@ -5,7 +5,7 @@ import math
 import pytest
 
 from harness.servers.typed_nodes import Empty
-from harness.typed_members import Members
+from harness.state.typed_members import Members
 from rafthttp import Log, VersionError
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.features.jobs.job import Job

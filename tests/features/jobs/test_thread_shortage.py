@@ -4,7 +4,7 @@ import threading
 
 import pytest
 
-from harness.thread_limit import refuse_threads
+from harness.faults.thread_limit import refuse_threads
 from harness.waiting import until
 from rafthttp import Node
 from rafthttp.features.jobs import call

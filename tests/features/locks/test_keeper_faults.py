@@ -9,7 +9,7 @@ from contextlib import AsyncExitStack, suppress
 import pytest
 
 from harness.server_simulator.runs import simulated
-from harness.sizes import some_quick
+from harness.suite.sizes import some_quick
 from rafthttp import CommandError, LockLostError, Outcome, RaftError, TimedOutError
 from rafthttp.features.locks.block import LockBlock
 from rafthttp.features.locks.claims import (

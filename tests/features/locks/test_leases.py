@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from harness.sizes import small_and_full
+from harness.suite.sizes import small_and_full
 from rafthttp.features.locks import leases
 from rafthttp.features.locks.leases import LockLease, LockLeases, Silences
 from rafthttp.features.locks.state import Locks

@@ -5,8 +5,8 @@ from contextlib import suppress
 
 import pytest
 
-from harness.queue_copy import QueueCopy
-from harness.sizes import some_quick
+from harness.queues.queue_copy import QueueCopy
+from harness.suite.sizes import some_quick
 from rafthttp import QueueFullError, StateMachine, command
 from rafthttp.features.queues import calls, records
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from harness.queue_copy import QueueCopy
+from harness.queues.queue_copy import QueueCopy
 from rafthttp import QueueFullError
 from rafthttp.features.queues import calls, records
 

@@ -3,8 +3,8 @@
 import msgspec
 import pytest
 
-from harness.log_limit_clock import stop_log_limit_clock
-from harness.queue_copy import QueueCopy
+from harness.clocks.log_limit_clock import stop_log_limit_clock
+from harness.queues.queue_copy import QueueCopy
 from rafthttp.features.queues import calls, fullness
 from rafthttp.features.queues.fullness import FullnessWatch
 from rafthttp.features.queues.report import queue_metrics, summarize_queues

@@ -5,7 +5,7 @@ from collections import Counter
 
 import pytest
 
-from harness.queue_copy import QueueCopy
+from harness.queues.queue_copy import QueueCopy
 from rafthttp import QueueFullError
 from rafthttp.features.queues import calls, last_runs
 

@@ -7,7 +7,7 @@ from functools import partial
 
 import pytest
 
-from harness.virtual_time import in_virtual_time
+from harness.clocks.virtual_time import in_virtual_time
 from rafthttp.features.locks.claims import read_clock
 from rafthttp.features.queues import listeners, marks, ring
 from rafthttp.features.queues.listeners import Listeners, TopicListener

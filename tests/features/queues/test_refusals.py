@@ -4,7 +4,7 @@ from unittest import mock
 
 import pytest
 
-from harness.queue_copy import QueueCopy
+from harness.queues.queue_copy import QueueCopy
 from rafthttp.features.queues import calls, lanes, records, refusals
 
 PAUSE_NS = 60 * 10**9

@@ -2,7 +2,7 @@
 
 import pytest
 
-from harness.queue_copy import QueueCopy
+from harness.queues.queue_copy import QueueCopy
 from rafthttp.features.queues import calls, records
 from rafthttp.raft.errors import QueueFullError
 

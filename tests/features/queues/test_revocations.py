@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from harness.queue_copy import QueueCopy
+from harness.queues.queue_copy import QueueCopy
 from rafthttp.features.queues import calls, records, revocations
 from rafthttp.features.queues.records import UNLIMITED
 

@@ -7,8 +7,8 @@ from zlib import crc32
 
 import pytest
 
-from harness.queue_copy import QueueCopy
-from harness.sizes import some_quick
+from harness.queues.queue_copy import QueueCopy
+from harness.suite.sizes import some_quick
 from rafthttp import QueueFullError, StateMachine, command
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.features.queues import calls, dispatch, records, ring

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 from pydantic import BaseModel
 
-from harness.sizes import some_quick
-from harness.typed_members import Members
+from harness.state.typed_members import Members
+from harness.suite.sizes import some_quick
 from harness.waiting import until
 from rafthttp import Node, QueueFullError, StateMachine, command
 from rafthttp.features.cluster_state import ClusterState

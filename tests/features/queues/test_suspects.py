@@ -4,8 +4,8 @@ import random
 
 import pytest
 
-from harness.queue_copy import QueueCopy
-from harness.sizes import some_quick
+from harness.queues.queue_copy import QueueCopy
+from harness.suite.sizes import some_quick
 
 
 @pytest.fixture

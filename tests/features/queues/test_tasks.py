@@ -13,7 +13,7 @@ import pytest
 from pydantic import BaseModel, SecretStr
 
 from harness.servers.typed_nodes import Empty, EmptyFSM, TypedNodes
-from harness.typed_members import Members
+from harness.state.typed_members import Members
 from harness.waiting import until
 from rafthttp import (
     AsyncClient,

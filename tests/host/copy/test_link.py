@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.linked_copies import LinkedHost
+from harness.state.linked_copies import LinkedHost
 from harness.waiting import until
 from rafthttp import (
     CommandError,

@@ -11,7 +11,7 @@ from typing import Any, ClassVar
 
 import pytest
 
-from harness.linked_copies import LinkedCopy, LinkedHost
+from harness.state.linked_copies import LinkedCopy, LinkedHost
 from harness.waiting import until
 from rafthttp import Config, Node, Outcome, Server, ShutdownError, StateMachine, command
 from rafthttp.host.copy import state_copy

@@ -11,8 +11,8 @@ import pytest
 from fastapi import FastAPI
 from prometheus_client import generate_latest
 
-from harness.error_ids import details
 from harness.servers import typed_nodes
+from harness.servers.error_ids import details
 from harness.servers.ports import free_ports
 from harness.servers.typed_nodes import Empty, TypedNodes
 from harness.servers.worker_nodes import WorkerNode

@@ -15,8 +15,8 @@ from typing import Any
 import httpx
 import pytest
 
-from harness.error_ids import fields
 from harness.pages import block
+from harness.servers.error_ids import fields
 from harness.servers.ports import free_ports
 from harness.servers.web_servers import COMMANDS, without
 from harness.waiting import wait_until

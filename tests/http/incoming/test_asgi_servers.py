@@ -15,7 +15,7 @@ from pathlib import Path
 import httpx
 import pytest
 
-from harness.idleness import idle_seconds_until_exit
+from harness.clocks.idleness import idle_seconds_until_exit
 from harness.servers.ports import free_ports
 from harness.servers.web_servers import COMMANDS, without
 from harness.waiting import wait_until

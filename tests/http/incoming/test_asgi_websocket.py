@@ -15,7 +15,7 @@ from typing import Any
 import httpx
 import pytest
 
-from harness.hostile_clients import peak_bytes, reset_peak, resident_bytes
+from harness.faults.hostile_clients import peak_bytes, reset_peak, resident_bytes
 from harness.servers.streaming_app import TOTAL_BYTES, Pump, pieces, whole_sum
 from harness.servers.web_servers import COMMANDS, served
 from harness.waiting import until

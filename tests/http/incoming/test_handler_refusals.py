@@ -10,7 +10,7 @@ from aiohttp import web
 
 from harness.servers.aiohttp import aiohttp_server
 from harness.servers.endpoints import PATIENCE_SECONDS, ServerKind, raw_connection
-from harness.sizes import some_quick
+from harness.suite.sizes import some_quick
 from rafthttp.http.incoming import budgets as bodies
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.security.access import PeerInfo, Principal, Refusal

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.idleness import idle_seconds_until
+from harness.clocks.idleness import idle_seconds_until
 from harness.servers.endpoints import (
     EchoReceiver,
     RawConnection,

@@ -9,8 +9,8 @@ from itertools import pairwise
 
 import pytest
 
+from harness.clocks.virtual_time import in_virtual_time
 from harness.servers.endpoints import RawConnection, ServerKind
-from harness.virtual_time import in_virtual_time
 from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.layer import Layer

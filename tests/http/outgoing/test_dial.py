@@ -13,7 +13,7 @@ import pytest
 import trustme
 
 from harness.servers.endpoints import EchoReceiver, RecordingReceiver, ServerKind, raw_connection
-from harness.sizes import some_quick
+from harness.suite.sizes import some_quick
 from harness.waiting import until
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.layer import Layer

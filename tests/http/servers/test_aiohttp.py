@@ -16,7 +16,7 @@ import httpx
 import pytest
 from aiohttp import web
 
-from harness.idleness import idle_seconds_until_exit
+from harness.clocks.idleness import idle_seconds_until_exit
 from harness.servers.aiohttp import aiohttp_server
 from harness.servers.endpoints import EchoReceiver, RecordingReceiver, raw_connection
 from harness.waiting import until

@@ -12,7 +12,7 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 
 import pytest
 
-from harness.scripted_leader import ScriptedLeader
+from harness.raft.scripted_leader import ScriptedLeader
 from harness.servers.endpoints import RawConnection, RecordingReceiver, raw_connection
 from harness.servers.served_nodes import ServedNode, served_nodes
 from harness.servers.table import SERVERS, TlsFiles

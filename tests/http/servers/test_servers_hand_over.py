@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.memory_cluster import Recorder
+from harness.raft.memory_cluster import Recorder
 from harness.servers.in_memory import in_memory
 from harness.servers.ports import free_ports
 from harness.servers.table import SERVERS, uvicorn_command
@@ -33,7 +33,7 @@ pytestmark = pytest.mark.process
 LEADER = """
 import asyncio, sys
 from rafthttp import Node
-from harness.memory_cluster import Recorder
+from harness.raft.memory_cluster import Recorder
 from harness.servers import applications
 from harness.servers.in_memory import in_memory
 

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.scripted_leader import ScriptedLeader
+from harness.raft.scripted_leader import ScriptedLeader
 from harness.servers.served_nodes import served_nodes
 from harness.servers.table import SERVERS
 from rafthttp.http import Handler, Layer, dial_tcp

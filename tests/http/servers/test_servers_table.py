@@ -12,7 +12,7 @@ import pytest
 from harness.servers.endpoints import EchoReceiver, RecordingReceiver
 from harness.servers.table import SERVERS, TlsFiles
 from harness.servers.web_servers import served
-from harness.sizes import some_quick
+from harness.suite.sizes import some_quick
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.layer import Layer
 from rafthttp.http.outgoing.dial import dial_tcp, dial_tls

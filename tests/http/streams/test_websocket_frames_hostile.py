@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 
 from fuzz.targets.frames import frame
 from harness.servers.endpoints import RecordingReceiver, raw_connection, uvicorn_server
-from harness.sizes import some_quick
+from harness.suite.sizes import some_quick
 from harness.waiting import PROMPT_SECONDS_MAX, TIMEOUT_SECONDS, until
 from rafthttp.http import raft_protocol
 from rafthttp.http.incoming.asgi_websocket import AsgiStream

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from harness.file_source import FileSource
+from harness.raft.file_source import FileSource
 from harness.servers.endpoints import uvicorn_server
 from harness.waiting import until
 from rafthttp.http.incoming.handler import Handler

@@ -10,7 +10,7 @@ import pytest
 from starlette.applications import Starlette
 from starlette.middleware.base import BaseHTTPMiddleware
 
-from harness.memory_cluster import Recorder
+from harness.raft.memory_cluster import Recorder
 from harness.servers.endpoints import (
     PATIENCE_SECONDS,
     EchoReceiver,

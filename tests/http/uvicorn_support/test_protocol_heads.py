@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from harness.servers.endpoints import ServerKind, raw_connection, uvicorn_server
-from harness.sizes import some_quick
+from harness.suite.sizes import some_quick
 from rafthttp.http.incoming.handler import Handler
 
 CHUNKED = b"POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n"

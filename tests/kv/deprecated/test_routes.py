@@ -6,8 +6,8 @@ from pathlib import Path
 import httpx
 import pytest
 
-from harness.first_service import first_service
-from harness.releases import FIRST, ROOT, Library, build
+from harness.releases.first_service import first_service
+from harness.releases.library import FIRST, ROOT, Library, build
 from harness.servers.processes import serve_cluster
 from harness.waiting import TIMEOUT_SECONDS
 from rafthttp.kv.client import KVClient, ServiceError

@@ -12,7 +12,7 @@ import msgspec
 import pytest
 
 from harness.servers.typed_nodes import TypedNodes
-from harness.shop_releases import (
+from harness.state.shop_releases import (
     call,
     compare_often,
     condition,

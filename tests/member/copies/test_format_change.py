@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from harness.servers.typed_nodes import EmptyFSM, TypedNodes
-from harness.typed_members import Members
+from harness.state.typed_members import Members
 from harness.waiting import until
 from rafthttp import Node, StateMachine, command
 from rafthttp.features.cluster_state import ClusterState

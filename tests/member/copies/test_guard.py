@@ -5,8 +5,8 @@ import re
 
 import pytest
 
-from harness.shop_releases import call, orders, release, snapshot_index
-from harness.sizes import some_quick
+from harness.state.shop_releases import call, orders, release, snapshot_index
+from harness.suite.sizes import some_quick
 from harness.waiting import until
 from rafthttp import (
     Config,

@@ -11,7 +11,7 @@ import pytest
 
 from harness.pages import block
 from harness.servers.typed_nodes import TypedNodes
-from harness.shop_releases import (
+from harness.state.shop_releases import (
     call,
     compare_often,
     condition,

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from harness.idle_site import run_site
+from harness.queues.idle_site import run_site
 from harness.servers.typed_nodes import TypedNodes
-from harness.shop_releases import call, compare_often, orders, release, snapshot_index
+from harness.state.shop_releases import call, compare_often, orders, release, snapshot_index
 from harness.waiting import until
 from rafthttp import Node, RaftError, StateMachine, command
 from rafthttp.features.cluster_state import ClusterState

@@ -4,9 +4,9 @@ import asyncio
 
 import pytest
 
-from harness.idle_site import run_site
-from harness.linked_copies import LinkedHost
-from harness.shop_releases import compare_often
+from harness.queues.idle_site import run_site
+from harness.state.linked_copies import LinkedHost
+from harness.state.shop_releases import compare_often
 from harness.waiting import until
 from rafthttp import Node, StateMachine, command
 from rafthttp.member.copies import sweeps

@@ -6,7 +6,7 @@ from collections import defaultdict
 import pytest
 
 from harness.server_simulator.loop import virtual_loop
-from harness.sizes import some_quick
+from harness.suite.sizes import some_quick
 from rafthttp.member.forwarding.admission import CommandAdmission
 from rafthttp.raft.errors import Outcome, OverloadedError, RaftError, TimedOutError
 

@@ -8,7 +8,7 @@ import random
 import pytest
 
 from harness.servers.call_streams import Pair, listening
-from harness.sizes import some_quick
+from harness.suite.sizes import some_quick
 from harness.waiting import until
 from rafthttp.member.forwarding.dials import Dials
 from rafthttp.raft.errors import ForwardError, Outcome, TransportError

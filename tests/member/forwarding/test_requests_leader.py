@@ -10,7 +10,7 @@ import pytest
 import uvicorn
 from starlette.applications import Starlette
 
-from harness.memory_cluster import Recorder
+from harness.raft.memory_cluster import Recorder
 from harness.servers.endpoints import keeping_socket, uvicorn_server
 from harness.servers.in_memory import STABLE_LEADER, in_memory
 from harness.servers.in_process import address_of, loopback_listener

@@ -12,7 +12,7 @@ from starlette.applications import Starlette
 
 from harness.servers.in_memory import in_memory
 from harness.servers.in_process import address_of, loopback_listener, served
-from harness.sizes import some_quick
+from harness.suite.sizes import some_quick
 from harness.waiting import until
 from rafthttp import (
     FSM,

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from fastapi import FastAPI
 
-from harness.memory_cluster import Recorder
+from harness.raft.memory_cluster import Recorder
 from harness.servers.in_process import address_of, loopback_listener, served
 from harness.waiting import until
 from rafthttp import Config, ConfigError, Node, form_cluster

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 from starlette.applications import Starlette
 
-from harness.memory_cluster import Recorder
+from harness.raft.memory_cluster import Recorder
 from harness.servers.in_process import address_of, loopback_listener, served
 from harness.waiting import until
 from rafthttp import (

@@ -8,8 +8,8 @@ import httpx
 import pytest
 from starlette.applications import Starlette
 
-from harness.error_ids import details
-from harness.memory_cluster import Recorder
+from harness.raft.memory_cluster import Recorder
+from harness.servers.error_ids import details
 from harness.servers.in_process import served
 from harness.servers.ports import free_ports
 from harness.waiting import until

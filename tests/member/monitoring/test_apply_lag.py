@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from harness.servers.typed_nodes import EmptyFSM, TypedNodes
-from harness.shop_releases import why_not_ready
+from harness.state.shop_releases import why_not_ready
 from harness.waiting import until
 from rafthttp.member.monitoring import apply_lag
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from fastapi import FastAPI
 
-from harness.memory_cluster import Recorder
+from harness.raft.memory_cluster import Recorder
 from harness.servers.endpoints import raw_connection
 from harness.servers.in_process import address_of, loopback_listener, served
 from harness.waiting import until

@@ -9,8 +9,8 @@ from dataclasses import dataclass
 import msgspec
 import pytest
 
+from harness.servers.streaming_clients import Tally
 from harness.servers.typed_nodes import TypedNodes
-from harness.streaming_clients import Tally
 from harness.waiting import until
 from rafthttp import (
     CommandError,

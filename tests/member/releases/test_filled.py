@@ -9,7 +9,7 @@ from decimal import Decimal
 import pytest
 from pydantic import BaseModel
 
-from harness.sizes import some_quick
+from harness.suite.sizes import some_quick
 from rafthttp import Log, StateMachine, command
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.member.releases.filled import FilledParts

@@ -7,7 +7,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from harness.servers.typed_nodes import TypedNodes
-from harness.shop_releases import call, compare_often
+from harness.state.shop_releases import call, compare_often
 from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import Node, StateMachine, VersionError, cli, command
 from rafthttp.member import agreement

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from harness.linked_copies import LinkedHost
 from harness.servers.typed_nodes import TypedNodes
-from harness.sizes import some_quick
+from harness.state.linked_copies import LinkedHost
+from harness.suite.sizes import some_quick
 from harness.waiting import until
 from rafthttp import Config, Node, RaftError, StateMachine, VersionError, command
 from rafthttp.member import agreement

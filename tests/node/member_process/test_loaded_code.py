@@ -7,7 +7,7 @@ from types import ModuleType
 import pytest
 from msgspec.structs import replace
 
-from harness.sizes import some_quick
+from harness.suite.sizes import some_quick
 from rafthttp.host.protocol.messages import Hello
 from rafthttp.node.member_process.loaded_code import LoadedCode
 

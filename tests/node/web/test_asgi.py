@@ -7,7 +7,7 @@ import pytest
 from fastapi import FastAPI
 from starlette.applications import Starlette
 
-from harness.memory_cluster import Recorder
+from harness.raft.memory_cluster import Recorder
 from harness.servers.in_process import address_of, loopback_listener, served
 from rafthttp import Config, ConfigError, Node, ServerID
 

@@ -11,7 +11,7 @@ from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from harness.servers.echoing_member import echoing_member
 from harness.servers.endpoints import uvicorn_server
-from harness.sizes import some_quick
+from harness.suite.sizes import some_quick
 from harness.waiting import until
 from rafthttp.host.passing import Passer
 from rafthttp.http import raft_protocol

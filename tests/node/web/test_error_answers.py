@@ -5,7 +5,7 @@ import json
 import pytest
 from django.core.signals import got_request_exception
 
-from harness.error_ids import error_id, fields
+from harness.servers.error_ids import error_id, fields
 from rafthttp.node.web.error_answers import ErrorAnswers
 from rafthttp.raft.errors import Outcome, RaftError
 

@@ -14,9 +14,9 @@ from starlette.applications import Starlette
 from starlette.exceptions import HTTPException
 from starlette.responses import HTMLResponse
 
-from harness.error_ids import details, fields
+from harness.servers.error_ids import details, fields
 from harness.servers.ports import free_ports
-from harness.sizes import some_quick
+from harness.suite.sizes import some_quick
 from rafthttp import AsyncClient, Client, Node, Outcome, RaftError, StateMachine, command, query
 from rafthttp.admin import admin_app
 from rafthttp.contrib.clients import AdapterCluster

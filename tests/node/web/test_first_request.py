@@ -8,7 +8,7 @@ import httpx
 import pytest
 from fastapi import FastAPI
 
-from harness.error_ids import details
+from harness.servers.error_ids import details
 from harness.servers.in_process import address_of, loopback_listener, served
 from harness.waiting import until
 from rafthttp import Node, ShutdownError, StateMachine, command

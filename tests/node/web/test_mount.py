@@ -14,10 +14,10 @@ from starlette.middleware.httpsredirect import HTTPSRedirectMiddleware
 from starlette.middleware.trustedhost import TrustedHostMiddleware
 from starlette.staticfiles import StaticFiles
 
-from harness.error_ids import fields
-from harness.memory_cluster import Recorder
+from harness.raft.memory_cluster import Recorder
+from harness.servers.error_ids import fields
 from harness.servers.in_process import address_of, loopback_listener, served
-from harness.sizes import some_quick
+from harness.suite.sizes import some_quick
 from harness.waiting import until
 from rafthttp import ConfigError, Node, Outcome, RaftError, StateMachine, command, form_cluster
 

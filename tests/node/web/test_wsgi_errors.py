@@ -6,7 +6,7 @@ from flask import Blueprint, Flask, signals
 from werkzeug.middleware.proxy_fix import ProxyFix
 from werkzeug.test import Client
 
-from harness.error_ids import details, fields
+from harness.servers.error_ids import details, fields
 from rafthttp.node.web.wsgi_errors import WsgiErrorAnswers
 from rafthttp.raft.errors import Outcome, RaftError
 

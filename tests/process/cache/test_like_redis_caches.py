@@ -26,7 +26,7 @@ from django.conf import UserSettingsHolder, global_settings, settings
 from django.core.cache.backends.redis import RedisCache
 from flask import Flask
 
-from harness.redis_server import count_round_trips, list_public_methods
+from harness.like_redis.redis_server import count_round_trips, list_public_methods
 from rafthttp import Client, Node
 from rafthttp.contrib import cachelib as our_cachelib
 from rafthttp.contrib import clients

@@ -8,8 +8,8 @@ import pytest
 from harness.hosts import Hosts, gunicorn
 from harness.hosts.local_reads import WSGI, Watch, check_no_lease, figures, running
 from harness.hosts.servers import TODAY
-from harness.release_clusters import DIFFERS
-from harness.releases import (
+from harness.releases.clusters import DIFFERS
+from harness.releases.library import (
     FIRST_WITH_BEAT,
     FIRST_WITH_QUEUES,
     LAST_WITH_FORMAT_2,

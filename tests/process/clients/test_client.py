@@ -13,7 +13,7 @@ from pathlib import Path
 import httpx
 import pytest
 
-from harness.idleness import idle_seconds_until
+from harness.clocks.idleness import idle_seconds_until
 from harness.pages import Terminal, block, run_python
 from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import AsyncClient, TimedOutError

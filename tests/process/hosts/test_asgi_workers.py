@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from harness.error_ids import details
 from harness.hosts import FASTAPI, Host, Hosts, Server, gunicorn, uvicorn
+from harness.servers.error_ids import details
 from harness.servers.processes import ServeCluster
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 

@@ -5,7 +5,7 @@ from dataclasses import replace
 from harness.hosts import Hosts, gunicorn, supervised, uvicorn
 from harness.hosts.history import check
 from harness.hosts.load import Load
-from harness.releases import LAST_WITH_FORMAT_2, build
+from harness.releases.library import LAST_WITH_FORMAT_2, build
 
 
 def test_a_rolling_change_to_the_command_and_back_loses_nothing(tmp_path):

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from harness.histories.linearizability import NotLinearizableError
 from harness.hosts import DJANGO, FASTAPI, Hosts, Reply, gunicorn, single, uvicorn
 from harness.hosts.history import (
     HistoryError,
@@ -19,7 +20,6 @@ from harness.hosts.history import (
 from harness.hosts.host import NO_ANSWER, NOT_SENT
 from harness.hosts.kills import kill_at_random
 from harness.hosts.load import PUT, Call, Load
-from harness.linearizability import NotLinearizableError
 from harness.waiting import wait_until
 
 pytestmark = pytest.mark.process

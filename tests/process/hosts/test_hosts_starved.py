@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from harness.error_ids import details
 from harness.hosts import Hosts, gunicorn
 from harness.hosts.history import check_statuses, check_writes
 from harness.hosts.load import Load
+from harness.servers.error_ids import details
 from harness.waiting import wait_until
 
 REFUSAL = "no worker of this host is free"

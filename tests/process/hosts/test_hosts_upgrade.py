@@ -7,7 +7,7 @@ import pytest
 from harness.hosts import FASTAPI, Hosts, gunicorn, single, uvicorn
 from harness.hosts.history import check
 from harness.hosts.load import HOLD, LASTING_LOCKS, Load
-from harness.releases import LAST_WITH_FORMAT_1, build
+from harness.releases.library import LAST_WITH_FORMAT_1, build
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 
 pytestmark = pytest.mark.process

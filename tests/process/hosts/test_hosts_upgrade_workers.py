@@ -9,8 +9,8 @@ from harness.hosts import FASTAPI, Hosts, gunicorn, uvicorn
 from harness.hosts.history import check
 from harness.hosts.load import HOLD, LASTING_LOCKS, Load
 from harness.hosts.servers import TODAY
-from harness.release_clusters import DIFFERS, format_of
-from harness.releases import LAST_WITH_FORMAT_2, build
+from harness.releases.clusters import DIFFERS, format_of
+from harness.releases.library import LAST_WITH_FORMAT_2, build
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 
 pytestmark = pytest.mark.process

@@ -15,10 +15,10 @@ import msgspec
 import psutil
 import pytest
 
-from harness.error_ids import fields
 from harness.hosts import DJANGO, FASTAPI, FLASK, Hosts, gunicorn, paused, single, uvicorn, uwsgi
-from harness.releases import LAST_WITH_FORMAT_1, build
+from harness.releases.library import LAST_WITH_FORMAT_1, build
 from harness.servers.client_streams import ClientStream, client_layer
+from harness.servers.error_ids import fields
 from harness.servers.ports import free_ports
 from harness.servers.table import TlsFiles
 from harness.servers.worker_table import ACCEPTED, REFUSED

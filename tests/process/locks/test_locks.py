@@ -10,7 +10,7 @@ from typing import NamedTuple
 import httpx
 import pytest
 
-from harness.idleness import idle_seconds_until
+from harness.clocks.idleness import idle_seconds_until
 from harness.servers.locking_app import TTL_SECONDS
 from harness.waiting import until
 from rafthttp.testing import TestCluster

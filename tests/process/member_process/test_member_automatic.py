@@ -8,8 +8,8 @@ from pathlib import Path
 import psutil
 import pytest
 
+from harness.clocks.idleness import idle_seconds_until
 from harness.hosts import DJANGO, Hosts, gunicorn, is_running, kill, paused, single
-from harness.idleness import idle_seconds_until
 from harness.waiting import wait_until
 
 NODE = "node = Node(Ledger)"

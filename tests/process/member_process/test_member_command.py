@@ -17,6 +17,7 @@ from pathlib import Path
 import psutil
 import pytest
 
+from harness.clocks.idleness import idle_seconds_until_exit
 from harness.hosts import (
     DJANGO,
     FASTAPI,
@@ -31,7 +32,6 @@ from harness.hosts import (
     supervised,
     uvicorn,
 )
-from harness.idleness import idle_seconds_until_exit
 from harness.waiting import PROMPT_SECONDS_MAX, TIMEOUT_SECONDS, wait_until
 
 NODE = "node = Node(Ledger)"

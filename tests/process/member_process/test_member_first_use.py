@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from harness.hosts import Hosts, Server, gunicorn, kill, supervised, uvicorn
-from harness.releases import ROOT, Library
+from harness.releases.library import ROOT, Library
 from harness.servers.ports import free_ports
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 

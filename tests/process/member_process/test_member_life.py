@@ -8,6 +8,7 @@ from pathlib import Path
 import psutil
 import pytest
 
+from harness.clocks.idleness import idle_seconds_until
 from harness.hosts import (
     DJANGO,
     Hosts,
@@ -22,7 +23,6 @@ from harness.hosts import (
 )
 from harness.hosts.history import check
 from harness.hosts.load import Load
-from harness.idleness import idle_seconds_until
 from harness.waiting import PROMPT_SECONDS_MAX, wait_until
 
 NODE = "node = Node(Ledger)"

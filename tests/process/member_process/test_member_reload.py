@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 
 from harness.hosts import Hosts, Server, gunicorn, supervised, uvicorn
-from harness.releases import FIRST_WITH_QUEUES, build
+from harness.releases.library import FIRST_WITH_QUEUES, build
 from harness.waiting import wait_until
 from rafthttp.host.place.processes import Reaction, reaction_to
 

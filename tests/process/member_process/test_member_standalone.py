@@ -7,7 +7,7 @@ import pytest
 
 from harness.hosts import is_running
 from harness.pages import Terminal, block
-from harness.releases import FIRST_WITH_QUEUES, build
+from harness.releases.library import FIRST_WITH_QUEUES, build
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import Client
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from harness.error_ids import details
 from harness.hosts import DJANGO, Hosts, Server, gunicorn, kill, single, uvicorn
+from harness.servers.error_ids import details
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 
 NODE = "node = Node(Ledger)"

@@ -9,8 +9,8 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from harness.hostile_clients import FaultyMember
-from harness.idleness import idle_seconds_until_exit
+from harness.clocks.idleness import idle_seconds_until_exit
+from harness.faults.hostile_clients import FaultyMember
 from harness.servers.processes import ServeCluster, ServeProcess, run_cli
 from harness.waiting import wait_until
 

@@ -13,7 +13,7 @@ from pathlib import Path
 import httpx
 import pytest
 
-from harness.idleness import idle_seconds_until_exit
+from harness.clocks.idleness import idle_seconds_until_exit
 from harness.servers.ports import free_ports
 from harness.servers.processes import command
 from harness.waiting import PROMPT_SECONDS_MAX, TIMEOUT_SECONDS, wait_until

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.error_ids import details
+from harness.servers.error_ids import details
 from harness.servers.processes import ServeCluster, ServeProcess, command, run_cli
 from harness.waiting import wait_until
 from rafthttp import cli

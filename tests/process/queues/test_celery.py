@@ -16,10 +16,10 @@ from celery.exceptions import (
 )
 from kombu.exceptions import EncodeError, OperationalError
 
-from harness import celery_sites
-from harness.celery_results import app_with
-from harness.celery_sites import POOLS, failure, value
 from harness.hosts import Hosts, gunicorn, single, supervised, uvicorn
+from harness.queues import celery_sites
+from harness.queues.celery_results import app_with
+from harness.queues.celery_sites import POOLS, failure, value
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp.features.queues import calls
 

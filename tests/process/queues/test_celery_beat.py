@@ -9,10 +9,10 @@ from contextlib import closing, suppress
 
 import pytest
 
-from harness import celery_sites
-from harness.celery_sites import ALONE
 from harness.hosts.host import APPLICATIONS
 from harness.pages import block
+from harness.queues import celery_sites
+from harness.queues.celery_sites import ALONE
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp.features.queues import calls
 

@@ -6,8 +6,8 @@ import celery
 import pytest
 from celery.exceptions import TimeLimitExceeded
 
-from harness import celery_sites
-from harness.celery_sites import POOLS, value
+from harness.queues import celery_sites
+from harness.queues.celery_sites import POOLS, value
 from harness.waiting import wait_until
 from rafthttp.features.queues import calls
 

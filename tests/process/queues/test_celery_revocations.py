@@ -3,8 +3,8 @@
 import celery
 import pytest
 
-from harness import celery_sites
-from harness.celery_sites import POOLS, failure
+from harness.queues import celery_sites
+from harness.queues.celery_sites import POOLS, failure
 from harness.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]

@@ -7,7 +7,7 @@ import urllib.request
 
 import pytest
 
-from harness import celery_sites
+from harness.queues import celery_sites
 from harness.servers.ports import free_ports
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp.features.queues import calls

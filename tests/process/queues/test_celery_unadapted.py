@@ -2,7 +2,7 @@
 
 import pytest
 
-from harness import celery_sites
+from harness.queues import celery_sites
 from harness.waiting import TIMEOUT_SECONDS
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]

@@ -10,10 +10,10 @@ from celery.backends.redis import RedisBackend
 from celery.result import ResultBase
 from kombu import pools
 
-from harness import celery_results
-from harness.celery_results import app_with
-from harness.comparisons import Recording, assert_alike, list_used_attributes
-from harness.redis_server import list_public_methods
+from harness.like_redis.comparisons import Recording, assert_alike, list_used_attributes
+from harness.like_redis.redis_server import list_public_methods
+from harness.queues import celery_results
+from harness.queues.celery_results import app_with
 from harness.waiting import TIMEOUT_SECONDS
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]

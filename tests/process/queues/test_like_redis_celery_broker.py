@@ -10,9 +10,9 @@ from kombu.message import Message
 from kombu.transport import redis as redis_transport
 from kombu.transport import virtual
 
-from harness import celery_results
-from harness.comparisons import Recording, assert_alike, list_used_attributes
-from harness.redis_server import count_round_trips, list_public_methods
+from harness.like_redis.comparisons import Recording, assert_alike, list_used_attributes
+from harness.like_redis.redis_server import count_round_trips, list_public_methods
+from harness.queues import celery_results
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]

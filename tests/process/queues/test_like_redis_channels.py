@@ -22,8 +22,8 @@ from cryptography.fernet import InvalidToken
 from django.utils.safestring import SafeString
 from fastapi import FastAPI
 
+from harness.like_redis.redis_server import count_round_trips, list_public_methods
 from harness.pages import ROOT
-from harness.redis_server import count_round_trips, list_public_methods
 from harness.servers.in_process import address_of, loopback_listener, served
 from harness.waiting import TIMEOUT_SECONDS
 from rafthttp import Node

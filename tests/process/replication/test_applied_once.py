@@ -7,7 +7,7 @@ from collections import Counter
 import httpx
 import pytest
 
-from harness.replay import logged_commands, written_keys
+from harness.raft.replay import logged_commands, written_keys
 from harness.servers.processes import ServeCluster
 from harness.waiting import wait_until
 from rafthttp.kv.idempotency import HEADER

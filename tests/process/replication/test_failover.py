@@ -9,7 +9,7 @@ from collections.abc import Callable
 import httpx
 import pytest
 
-from harness.replay import written_keys
+from harness.raft.replay import written_keys
 from harness.servers.processes import ServeCluster, ServeProcess
 from harness.waiting import wait_until
 

@@ -17,7 +17,8 @@ from pathlib import Path
 import httpx
 import pytest
 
-from harness.hostile_clients import (
+from harness.clocks.idleness import processor_seconds
+from harness.faults.hostile_clients import (
     FaultyMember,
     connect,
     descriptors,
@@ -27,7 +28,6 @@ from harness.hostile_clients import (
     reset_peak,
     resident_bytes,
 )
-from harness.idleness import processor_seconds
 from harness.servers.ports import free_ports
 from harness.servers.processes import ServeCluster, ServeProcess, run_cli
 from harness.waiting import PROMPT_SECONDS_MAX, TIMEOUT_SECONDS, wait_until

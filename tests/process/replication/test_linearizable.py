@@ -12,7 +12,7 @@ from harness.chaos.faults import Fault, Partition, Pause
 from harness.chaos.network import missing_namespaces
 from harness.chaos.runs import run
 from harness.go_members.member import missing_go
-from harness.linearizability import Kind, NotLinearizableError
+from harness.histories.linearizability import Kind, NotLinearizableError
 
 pytestmark = pytest.mark.process
 

@@ -17,7 +17,7 @@ from urllib.parse import quote
 import pytest
 from msgspec.structs import replace
 
-from harness.hostile_clients import (
+from harness.faults.hostile_clients import (
     FaultyMember,
     connect,
     cpu_seconds,

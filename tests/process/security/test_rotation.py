@@ -12,7 +12,7 @@ from pathlib import Path
 import httpx
 import pytest
 
-from harness.idleness import idle_seconds_until
+from harness.clocks.idleness import idle_seconds_until
 from harness.servers.processes import ServeCluster
 from harness.waiting import wait_until
 from rafthttp.http import new_secret

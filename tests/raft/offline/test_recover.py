@@ -14,9 +14,9 @@ from typing import Any, BinaryIO, cast
 
 import pytest
 
-from harness.faulty_store import FaultyStore
-from harness.memory_cluster import MemoryCluster, Recorder
-from harness.sizes import some_quick
+from harness.faults.faulty_store import FaultyStore
+from harness.raft.memory_cluster import MemoryCluster, Recorder
+from harness.suite.sizes import some_quick
 from harness.waiting import until
 from rafthttp.raft.core.messages import HardState
 from rafthttp.raft.errors import (

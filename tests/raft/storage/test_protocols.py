@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.faulty_store import FaultyStore
+from harness.faults.faulty_store import FaultyStore
 from rafthttp.raft.storage.memory import MemorySnapshotStore, MemoryStore
 from rafthttp.raft.storage.protocols import LogStore
 from rafthttp.raft.storage.snapshot_files import FileSnapshotStore

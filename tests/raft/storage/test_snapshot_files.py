@@ -14,8 +14,8 @@ from typing import Any
 
 import pytest
 
-from harness.newest_snapshot import open_newest
-from harness.sizes import some_quick
+from harness.raft.newest_snapshot import open_newest
+from harness.suite.sizes import some_quick
 from rafthttp.raft.errors import CorruptSnapshotError, DataDirectoryError, StorageError
 from rafthttp.raft.storage import snapshot_meta
 from rafthttp.raft.storage.memory import MemorySnapshotStore

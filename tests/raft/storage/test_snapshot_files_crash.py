@@ -19,7 +19,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.newest_snapshot import open_newest
+from harness.raft.newest_snapshot import open_newest
 from rafthttp.raft.errors import StorageError
 from rafthttp.raft.storage.reserve import RESERVE_SIZE_BYTES
 from rafthttp.raft.storage.snapshot_files import FileSnapshotStore

@@ -18,8 +18,8 @@ from hypothesis.stateful import (
     run_state_machine_as_test,
 )
 
-from harness.newest_snapshot import open_newest
-from harness.sizes import small_and_full
+from harness.raft.newest_snapshot import open_newest
+from harness.suite.sizes import small_and_full
 from rafthttp.raft.errors import CorruptSnapshotError, StorageError
 from rafthttp.raft.storage.memory import MemorySnapshotStore
 from rafthttp.raft.storage.protocols import SnapshotMeta, SnapshotSink, SnapshotStore

@@ -1,7 +1,7 @@
 """Simulate a power loss at every system call that writes snapshots.
 
 For each point of the recorded calls, the test creates the directory as a power loss at that point
-may leave it (`harness.power_loss`). The contents of a file are safe once the file was flushed, and
+may leave it (`harness.faults.power_loss`). The contents of a file are safe once the file was flushed, and
 its name once the directory was. The newest acknowledged snapshot must be there, complete, or the
 one that was being written.
 """
@@ -22,8 +22,8 @@ from typing import Any
 
 import pytest
 
-from harness.power_loss import KINDS, Write, surviving
-from harness.sizes import some_quick
+from harness.faults.power_loss import KINDS, Write, surviving
+from harness.suite.sizes import some_quick
 from rafthttp.raft.errors import CorruptSnapshotError
 from rafthttp.raft.storage import snapshot_sink
 from rafthttp.raft.storage.snapshot_files import FileSnapshotStore

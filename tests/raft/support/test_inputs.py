@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.releases import LAST_WITH_FORMAT_1, build
+from harness.releases.library import LAST_WITH_FORMAT_1, build
 from rafthttp import Config, ConfigError, Node, StateMachine, command
 from rafthttp.http import Tokens, new_secret, read_secrets, write_secret
 from rafthttp.kv.consistency import Consistency

@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from harness.log_limit_clock import stop_log_limit_clock
+from harness.clocks.log_limit_clock import stop_log_limit_clock
 from rafthttp.raft.support import log_limit
 from rafthttp.raft.support.log_limit import BURST_LINES, REMINDER_SECONDS, LogLimit
 

@@ -15,8 +15,8 @@ from io import BytesIO
 
 import pytest
 
-from harness.memory_cluster import MemoryCluster, Recorder
-from harness.virtual_time import in_virtual_time
+from harness.clocks.virtual_time import in_virtual_time
+from harness.raft.memory_cluster import MemoryCluster, Recorder
 from rafthttp.node.node import Node
 from rafthttp.raft.config import ReloadableConfig
 from rafthttp.raft.errors import (

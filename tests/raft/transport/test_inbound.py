@@ -11,7 +11,7 @@ from typing import Any
 import msgpack
 import pytest
 
-from harness.sizes import some_quick
+from harness.suite.sizes import some_quick
 from harness.waiting import until
 from rafthttp.raft.errors import PeerUnreachableError
 from rafthttp.raft.transport.inbound import OUTSTANDING_MAX

@@ -7,8 +7,10 @@ from typing import Any
 
 import pytest
 
-from harness.file_source import FileSource
-from harness.links import (
+from harness.mutants import MUTANTS, Mutant
+from harness.mutants.detection import caught_by_link_check
+from harness.raft.file_source import FileSource
+from harness.raft.links import (
     PEER,
     TIMEOUT_SECONDS,
     Link,
@@ -18,8 +20,6 @@ from harness.links import (
     check_a_long_transfer,
     check_votes_after_a_silence,
 )
-from harness.mutants import MUTANTS, Mutant
-from harness.mutants.detection import caught_by_link_check
 from harness.waiting import until
 from rafthttp.raft.errors import PeerUnreachableError
 from rafthttp.raft.transport.network import NetworkTransport

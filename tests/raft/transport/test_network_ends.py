@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from harness.file_source import FileSource
+from harness.raft.file_source import FileSource
 from harness.waiting import until
 from rafthttp.raft.errors import (
     ConfigError,

@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from harness.entries import entries_of
+from harness.raft.entries import entries_of
 from rafthttp.raft.errors import ProtocolError
 from rafthttp.raft.types import Log, LogType
 from rafthttp.raft.wire.appended_at import encode_time

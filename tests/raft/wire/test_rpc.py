@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from harness.entries import entries_of
+from harness.raft.entries import entries_of
 from rafthttp.raft.types import ServerAddress, ServerID
 from rafthttp.raft.wire.entries import encode_logs
 from rafthttp.raft.wire.records import (

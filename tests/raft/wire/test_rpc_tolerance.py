@@ -9,7 +9,7 @@ import msgpack
 import pytest
 from msgspec.structs import replace
 
-from harness.entries import entries_of
+from harness.raft.entries import entries_of
 from rafthttp.raft.errors import ProtocolError
 from rafthttp.raft.types import LogType, ServerAddress, ServerID
 from rafthttp.raft.wire.entries import decode_records, encode_log, encode_logs

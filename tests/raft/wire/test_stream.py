@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from harness.entries import entries_of
-from harness.sizes import small_and_full
+from harness.raft.entries import entries_of
+from harness.suite.sizes import small_and_full
 from rafthttp.raft.errors import ProtocolError
 from rafthttp.raft.types import Log, LogType, ServerAddress, ServerID
 from rafthttp.raft.wire.entries import decode_records, encode_log

@@ -9,8 +9,8 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from fuzz.targets.rpc import peak_bytes, peak_bytes_max
-from harness.entries import entries_of
-from harness.sizes import some_quick
+from harness.raft.entries import entries_of
+from harness.suite.sizes import some_quick
 from rafthttp.raft.errors import ProtocolError
 from rafthttp.raft.types import LogType, ServerAddress, ServerID
 from rafthttp.raft.wire.entries import encode_log

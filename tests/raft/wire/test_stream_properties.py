@@ -11,7 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from harness.entries import entries_of
+from harness.raft.entries import entries_of
 from rafthttp.raft.errors import ProtocolError
 from rafthttp.raft.types import LogType, ServerAddress, ServerID
 from rafthttp.raft.wire.appended_at import encode_time

@@ -9,7 +9,7 @@ import sys
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness.any_release import make_copy
+from harness.releases.any_release import make_copy
 from rafthttp import Log, StateMachine, command
 from rafthttp.raft.types import LogType
 from rafthttp.state.replica.comparison import StateDivider

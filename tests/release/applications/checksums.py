@@ -15,7 +15,7 @@ from typing import Any
 from pydantic import BaseModel
 from sortedcontainers import SortedDict
 
-from harness.any_release import make_copy
+from harness.releases.any_release import make_copy
 from rafthttp import Log, ReplicaFailedError, StateMachine, command
 from rafthttp.raft.types import LogType
 

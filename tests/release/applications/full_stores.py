@@ -12,7 +12,7 @@ from io import BytesIO
 from pathlib import Path
 from zlib import crc32
 
-from harness.any_release import make_copy
+from harness.releases.any_release import make_copy
 from rafthttp import Log, StateMachine
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.operations import Limit, encode

@@ -10,7 +10,7 @@ import random
 import sys
 from pathlib import Path
 
-from harness.any_release import make_copy
+from harness.releases.any_release import make_copy
 from rafthttp import Log, StateMachine
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.operations import Join, Work, encode

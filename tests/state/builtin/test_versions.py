@@ -7,7 +7,7 @@ from typing import cast
 
 import pytest
 
-from harness.typed_members import Member, Members
+from harness.state.typed_members import Member, Members
 from rafthttp import CommandError, ReplicaFailedError, StateMachine, VersionError, command
 
 

@@ -7,8 +7,8 @@ import pytest
 from django.utils import functional
 from werkzeug import utils
 
-from harness.sizes import some_quick
-from harness.typed_members import Members
+from harness.state.typed_members import Members
+from harness.suite.sizes import some_quick
 from rafthttp import StateMachine, command, query
 
 

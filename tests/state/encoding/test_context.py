@@ -13,8 +13,8 @@ from zoneinfo import ZoneInfo
 import pytest
 from pydantic import BaseModel, PlainSerializer, PlainValidator, field_validator
 
-from harness.sizes import some_quick
-from harness.typed_members import Member, Members
+from harness.state.typed_members import Member, Members
+from harness.suite.sizes import some_quick
 from rafthttp import Node, StateMachine, command, query
 
 TENANT = contextvars.ContextVar("tenant", default="nobody")

@@ -6,7 +6,7 @@ from typing import Annotated, NewType
 
 import pytest
 
-from harness.typed_members import Members
+from harness.state.typed_members import Members
 from rafthttp import StateMachine
 
 

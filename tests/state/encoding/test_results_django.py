@@ -5,8 +5,8 @@ from decimal import Decimal
 import pytest
 from django.core.exceptions import ValidationError
 
-from harness.portraits import assert_same
-from harness.typed_members import Members
+from harness.state.portraits import assert_same
+from harness.state.typed_members import Members
 from rafthttp import StateMachine, command
 
 

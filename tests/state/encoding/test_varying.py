@@ -8,7 +8,7 @@ from datetime import datetime
 import msgspec
 import pytest
 
-from harness.typed_members import Members
+from harness.state.typed_members import Members
 from harness.waiting import until
 from rafthttp import Node, ReplicaFailedError, StateMachine, command
 from rafthttp.state.encoding.varying import VaryingDefaults

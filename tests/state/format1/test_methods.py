@@ -20,7 +20,7 @@ from pydantic import (
     field_validator,
 )
 
-from harness.typed_members import Members
+from harness.state.typed_members import Members
 from rafthttp import ReplicaFailedError, StateMachine, VersionError, command
 from rafthttp.state.encoding.methods import head_of
 

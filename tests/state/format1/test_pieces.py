@@ -7,8 +7,8 @@ import msgspec
 import pytest
 from sortedcontainers import SortedDict
 
-from harness.sizes import some_quick
-from harness.typed_members import Members
+from harness.state.typed_members import Members
+from harness.suite.sizes import some_quick
 from rafthttp import StateMachine
 
 A = TypeVar("A")

@@ -11,8 +11,8 @@ import msgspec
 import pytest
 from pydantic import BaseModel, Field, RootModel
 
-from harness.sizes import some_quick
-from harness.typed_members import Members
+from harness.state.typed_members import Members
+from harness.suite.sizes import some_quick
 from rafthttp import StateMachine
 from rafthttp.state.format1.unusual_values import decode_unusual
 from rafthttp.state.values.conversion import ENCODER

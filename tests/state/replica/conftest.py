@@ -2,7 +2,7 @@
 
 import pytest
 
-from harness.idleness import wait_for_idle_threads
+from harness.clocks.idleness import wait_for_idle_threads
 from rafthttp.state.replica import child_process
 
 

@@ -7,9 +7,9 @@ from contextlib import suppress
 
 import pytest
 
-from harness.linked_copies import LinkedHost
 from harness.servers.typed_nodes import TypedNodes
-from harness.typed_members import Members
+from harness.state.linked_copies import LinkedHost
+from harness.state.typed_members import Members
 from harness.waiting import until
 from rafthttp import (
     Node,

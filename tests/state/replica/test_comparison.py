@@ -17,8 +17,8 @@ from msgspec.structs import replace
 from pydantic import BaseModel
 from sortedcontainers import SortedDict
 
-from harness.sizes import some_quick
-from harness.typed_members import Members
+from harness.state.typed_members import Members
+from harness.suite.sizes import some_quick
 from harness.waiting import until
 from rafthttp import StateMachine, command
 from rafthttp.features.cluster_state import ClusterState

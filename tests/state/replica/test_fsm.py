@@ -11,8 +11,8 @@ import pytest
 from fastapi import HTTPException
 from pydantic import AfterValidator, BaseModel, validate_call
 
-from harness.sizes import some_quick
-from harness.typed_members import Members
+from harness.state.typed_members import Members
+from harness.suite.sizes import some_quick
 from rafthttp import CommandError, Log, RaftError, ReplicaFailedError
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.raft.types import LogType

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from harness.typed_members import format_1_activation
+from harness.state.typed_members import format_1_activation
 from rafthttp import Log, StateMachine, command
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.raft.types import LogType

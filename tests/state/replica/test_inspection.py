@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from harness.typed_members import Members
+from harness.state.typed_members import Members
 from harness.waiting import until
 from rafthttp import StateMachine, command, query
 from rafthttp.state.replica import inspection

@@ -11,10 +11,10 @@ import pytest
 from pydantic import BaseModel, create_model
 from sortedcontainers import SortedDict
 
-from harness.portraits import assert_same
-from harness.sizes import some_quick
-from harness.typed_members import Members
-from harness.value_releases import ITEM_CLASSES
+from harness.state.portraits import assert_same
+from harness.state.typed_members import Members
+from harness.state.value_releases import ITEM_CLASSES
+from harness.suite.sizes import some_quick
 from rafthttp import StateMachine, command
 from rafthttp.state.replica import new_parts
 from rafthttp.state.values import resets

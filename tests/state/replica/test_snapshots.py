@@ -8,10 +8,10 @@ from enum import Enum
 import pytest
 from pydantic import BaseModel, create_model
 
-from harness.portraits import assert_same
-from harness.sizes import some_quick
-from harness.typed_members import Member, Members
-from harness.value_releases import ITEM_CLASSES, activation_under
+from harness.state.portraits import assert_same
+from harness.state.typed_members import Member, Members
+from harness.state.value_releases import ITEM_CLASSES, activation_under
+from harness.suite.sizes import some_quick
 from rafthttp import ReplicaFailedError, StateMachine, command
 from rafthttp.state.replica.capture import capture
 from rafthttp.state.replica.whole_state import WholeState

@@ -7,8 +7,8 @@ from typing import NamedTuple
 import pytest
 from pydantic import BaseModel
 
-from harness.sizes import some_quick
-from harness.typed_members import Members
+from harness.state.typed_members import Members
+from harness.suite.sizes import some_quick
 from rafthttp import StateMachine, command
 
 

@@ -6,7 +6,7 @@ from collections import Counter
 
 import pytest
 
-from harness.sizes import some_quick
+from harness.suite.sizes import some_quick
 from rafthttp import Outcome, OverloadedError, SessionExpiredError
 from rafthttp.kv.answers import ServiceError
 from rafthttp.raft.errors import ForwardError

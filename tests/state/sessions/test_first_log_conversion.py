@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.releases import FIRST, ROOT, Library, build
+from harness.releases.library import FIRST, ROOT, Library, build
 from rafthttp import (
     FSM,
     Config,

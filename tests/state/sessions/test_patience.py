@@ -9,7 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from harness import celery_results
+from harness.queues import celery_results
 from harness.waiting import until
 from rafthttp import (
     AsyncClient,

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from harness.session_entries import SessionEntries
+from harness.state.session_entries import SessionEntries
 from rafthttp.state.sessions import answers, envelope, table
 from rafthttp.testing.replicas import results_of
 

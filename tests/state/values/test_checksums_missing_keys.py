@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from harness.sizes import some_quick
-from harness.typed_members import Members
+from harness.state.typed_members import Members
+from harness.suite.sizes import some_quick
 from rafthttp import StateMachine
 from rafthttp.state.replica.comparison import StateDivider, checksum_of, whole_checksum
 from rafthttp.state.values.checksums import FILLED_MAX

@@ -5,8 +5,8 @@ from dataclasses import dataclass
 import pytest
 from pydantic import BaseModel
 
-from harness.portraits import assert_same
-from harness.typed_members import Members
+from harness.state.portraits import assert_same
+from harness.state.typed_members import Members
 from rafthttp import StateMachine
 from rafthttp.state.values.columns import _MIXED, ROWS_MIN, ColumnReader
 from rafthttp.state.values.reader import UnreadableError

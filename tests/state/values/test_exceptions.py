@@ -13,10 +13,10 @@ import pytest
 from fastapi import HTTPException
 from pydantic_core import PydanticCustomError
 
-from harness.portraits import assert_same
-from harness.sizes import some_quick
-from harness.typed_members import Members
-from harness.value_classes import Point, RejectedError
+from harness.state.portraits import assert_same
+from harness.state.typed_members import Members
+from harness.state.value_classes import Point, RejectedError
+from harness.suite.sizes import some_quick
 from rafthttp import CommandError, ResultUnavailableError, StateMachine, command, query
 
 

@@ -14,10 +14,10 @@ from typing import Any
 import pytest
 from pydantic import BaseModel
 
-from harness.portraits import assert_same
-from harness.typed_members import Members
-from harness.value_classes import Link, Store
-from harness.value_samples import MAKERS, SHAPES, made_from
+from harness.state.portraits import assert_same
+from harness.state.typed_members import Members
+from harness.state.value_classes import Link, Store
+from harness.state.value_samples import MAKERS, SHAPES, made_from
 from rafthttp import StateMachine
 from rafthttp.state.values import large_trees
 from rafthttp.state.values.fields import FieldReader, FieldWriter

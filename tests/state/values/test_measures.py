@@ -13,7 +13,7 @@ from uuid import UUID
 import pytest
 from pydantic import BaseModel, PlainSerializer, PlainValidator
 
-from harness.typed_members import Members
+from harness.state.typed_members import Members
 from rafthttp import StateMachine
 from rafthttp.state.values.measures import measure
 from rafthttp.state.values.reader import load

@@ -5,8 +5,8 @@ import gc
 import msgspec
 import pytest
 
-from harness.sizes import some_quick
-from harness.typed_members import Members
+from harness.state.typed_members import Members
+from harness.suite.sizes import some_quick
 from rafthttp import StateMachine, command
 
 

@@ -11,8 +11,8 @@ import pytest
 from pydantic import BaseModel
 from sortedcontainers import SortedDict
 
-from harness.sizes import some_quick
-from harness.typed_members import Members
+from harness.state.typed_members import Members
+from harness.suite.sizes import some_quick
 from rafthttp import StateMachine, command
 from rafthttp.state.values import samples
 

@@ -10,8 +10,8 @@ import pytest
 from pydantic import BaseModel
 from sortedcontainers import SortedDict, SortedKeyList, SortedList
 
-from harness.sizes import some_quick
-from harness.typed_members import Members
+from harness.state.typed_members import Members
+from harness.suite.sizes import some_quick
 from rafthttp import StateMachine
 from rafthttp.state.values.custom import dump_field
 

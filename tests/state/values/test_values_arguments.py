@@ -23,11 +23,11 @@ import pytest
 from pydantic import Field
 from sortedcontainers import SortedDict
 
-from harness import value_classes as app
-from harness.portraits import assert_same
-from harness.sizes import some_quick
-from harness.typed_members import Members
-from harness.value_samples import made_from
+from harness.state import value_classes as app
+from harness.state.portraits import assert_same
+from harness.state.typed_members import Members
+from harness.state.value_samples import made_from
+from harness.suite.sizes import some_quick
 from rafthttp import StateMachine, command
 
 ID = UUID(int=7)

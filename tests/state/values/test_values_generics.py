@@ -11,9 +11,9 @@ import pytest
 from pydantic import BaseModel
 from sortedcontainers import SortedDict
 
-from harness.portraits import assert_same
-from harness.sizes import some_quick
-from harness.typed_members import Members
+from harness.state.portraits import assert_same
+from harness.state.typed_members import Members
+from harness.suite.sizes import some_quick
 from rafthttp import StateMachine, command
 from rafthttp.state.replica.whole_state import WholeState
 

@@ -17,9 +17,9 @@ import pydantic
 import pytest
 from pydantic import BaseModel, Field, SecretStr
 
-from harness.portraits import assert_same
-from harness.sizes import some_quick
-from harness.typed_members import Members
+from harness.state.portraits import assert_same
+from harness.state.typed_members import Members
+from harness.suite.sizes import some_quick
 from rafthttp import StateMachine, command
 from rafthttp.state.values import writer
 from rafthttp.state.values.annotations.declared import NO_DEFAULT, fields_of

@@ -7,11 +7,11 @@ import pytest
 from hypothesis import HealthCheck, given, seed, settings
 from hypothesis import strategies as st
 
-from harness.portraits import assert_same, difference, portrait
-from harness.sizes import some_quick
-from harness.typed_members import Member, Members
-from harness.value_classes import HOOKS, Link, Point, RejectedError, Store, Task, User
-from harness.value_samples import MAKERS, SHAPES, made_from
+from harness.state.portraits import assert_same, difference, portrait
+from harness.state.typed_members import Member, Members
+from harness.state.value_classes import HOOKS, Link, Point, RejectedError, Store, Task, User
+from harness.state.value_samples import MAKERS, SHAPES, made_from
+from harness.suite.sizes import some_quick
 from rafthttp.state.values.checksums import Checksums
 
 NAMES = st.sampled_from(list(MAKERS)) | st.sampled_from(list(SHAPES))

@@ -7,7 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from harness.cache_copies import Copies
+from harness.cache.copies import Copies
 from rafthttp import Log
 from rafthttp.features.cache import operations, state
 from rafthttp.features.cache.local.entries import EntryEffect, effect_of, is_share

@@ -9,7 +9,7 @@ from contextlib import closing
 
 import pytest
 
-from harness.sizes import some_quick
+from harness.suite.sizes import some_quick
 from rafthttp.features.cache.local import blocks
 from rafthttp.features.cache.local import memory as sealing
 from rafthttp.features.cache.local import table as tables

@@ -7,7 +7,7 @@ from kombu import pools
 from msgspec.structs import replace
 from pydantic import SecretStr
 
-from harness import celery_results
+from harness.queues import celery_results
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.bodies.formats import describe_message
 

@@ -12,8 +12,8 @@ from typing import BinaryIO
 
 import pytest
 
-from harness.memory_cluster import MemoryCluster, Recorder
-from harness.virtual_time import in_virtual_time
+from harness.clocks.virtual_time import in_virtual_time
+from harness.raft.memory_cluster import MemoryCluster, Recorder
 from harness.waiting import until
 from rafthttp.raft.errors import CommandError, RaftError, ShutdownError
 from rafthttp.raft.fsm import FSMSnapshot

@@ -10,7 +10,7 @@ from dataclasses import replace
 
 import pytest
 
-from harness.memory_cluster import MemoryCluster, Recorder
+from harness.raft.memory_cluster import MemoryCluster, Recorder
 from harness.waiting import until
 from rafthttp import Node, SessionFSM
 from rafthttp.member.monitoring import overview

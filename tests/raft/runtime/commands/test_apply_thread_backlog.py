@@ -5,7 +5,7 @@ import threading
 
 import pytest
 
-from harness.memory_cluster import MemoryCluster, Recorder
+from harness.raft.memory_cluster import MemoryCluster, Recorder
 from harness.waiting import until
 from rafthttp.raft.runtime import driver
 

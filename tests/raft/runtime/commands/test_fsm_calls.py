@@ -12,7 +12,7 @@ from typing import Any, cast
 
 import pytest
 
-from harness.memory_cluster import MemoryCluster, Recorder
+from harness.raft.memory_cluster import MemoryCluster, Recorder
 from harness.waiting import until
 from rafthttp.raft.errors import CommandError, RaftError, ReplicaFailedError
 from rafthttp.raft.fsm import FSM, ConfigurationStore

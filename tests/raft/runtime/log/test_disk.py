@@ -9,7 +9,7 @@ from typing import ClassVar
 
 import pytest
 
-from harness.faulty_store import FaultyStore
+from harness.faults.faulty_store import FaultyStore
 from harness.waiting import until
 from rafthttp.raft.errors import StorageError
 from rafthttp.raft.runtime.log import disk

@@ -10,7 +10,7 @@ from typing import Final
 import msgpack
 import pytest
 
-from harness.memory_cluster import Recorder
+from harness.raft.memory_cluster import Recorder
 from rafthttp.raft.core.messages import HardState
 from rafthttp.raft.core.ready import InitialState
 from rafthttp.raft.errors import CorruptLogError, StorageError

@@ -9,7 +9,7 @@ import copy
 from pathlib import Path
 from typing import cast
 
-from harness.memory_cluster import MemoryCluster, Recorder
+from harness.raft.memory_cluster import MemoryCluster, Recorder
 from harness.waiting import until
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.runtime.log.stored_state import COMMITTED, decode_position

@@ -2,8 +2,8 @@
 
 import pytest
 
-from harness.memory_cluster import Recorder
-from harness.scripted_leader import ScriptedLeader
+from harness.raft.memory_cluster import Recorder
+from harness.raft.scripted_leader import ScriptedLeader
 from rafthttp.raft import InmemNetwork, InmemTransport, MemoryStore, Raft
 from rafthttp.raft.errors import TransportError
 from rafthttp.raft.types import Configuration, Server

@@ -4,7 +4,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from harness.memory_cluster import Recorder
+from harness.raft.memory_cluster import Recorder
 from harness.waiting import until
 from rafthttp.raft import InmemNetwork, InmemTransport, MemoryStore, Raft
 from rafthttp.raft.errors import RemoteError

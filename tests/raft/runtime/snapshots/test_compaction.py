@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from harness.virtual_time import in_virtual_time
+from harness.clocks.virtual_time import in_virtual_time
 from rafthttp import FSM, BytesSnapshot, Config
 from rafthttp.raft.runtime.snapshots import send
 from rafthttp.raft.runtime.snapshots.catching_up import SILENT_SECONDS

@@ -13,8 +13,8 @@ from typing import Any, BinaryIO, Final, cast
 
 import pytest
 
-from harness.memory_cluster import Recorder
-from harness.scripted_leader import ScriptedLeader
+from harness.raft.memory_cluster import Recorder
+from harness.raft.scripted_leader import ScriptedLeader
 from harness.waiting import until
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import PeerUnreachableError, RemoteError, StorageError, TransportError

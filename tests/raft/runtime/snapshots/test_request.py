@@ -7,9 +7,9 @@ from typing import cast
 
 import pytest
 
-from harness.gated_snapshots import apply_many, recorded
-from harness.memory_cluster import MemoryCluster, Recorder
-from harness.virtual_time import in_virtual_time
+from harness.clocks.virtual_time import in_virtual_time
+from harness.raft.gated_snapshots import apply_many, recorded
+from harness.raft.memory_cluster import MemoryCluster, Recorder
 from harness.waiting import until
 from rafthttp.raft.fsm import FSM, FSMSnapshot
 from rafthttp.raft.types import ServerID

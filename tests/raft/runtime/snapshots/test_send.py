@@ -12,8 +12,8 @@ from typing import BinaryIO, cast
 
 import pytest
 
-from harness.memory_cluster import MemoryCluster
-from harness.virtual_time import in_virtual_time
+from harness.clocks.virtual_time import in_virtual_time
+from harness.raft.memory_cluster import MemoryCluster
 from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp.raft.errors import TransportError
 from rafthttp.raft.runtime import worker

@@ -2,8 +2,8 @@
 
 import pytest
 
-from harness.gated_snapshots import apply_many, cluster_of
-from harness.thread_limit import refuse_threads
+from harness.faults.thread_limit import refuse_threads
+from harness.raft.gated_snapshots import apply_many, cluster_of
 from harness.waiting import until
 from rafthttp.raft.errors import SnapshotError
 

@@ -11,9 +11,9 @@ from typing import BinaryIO, cast
 
 import pytest
 
-from harness.gated_snapshots import Gate, apply_many, cluster_of, gate, recorded
-from harness.memory_cluster import MemoryCluster, Recorder
-from harness.virtual_time import in_virtual_time
+from harness.clocks.virtual_time import in_virtual_time
+from harness.raft.gated_snapshots import Gate, apply_many, cluster_of, gate, recorded
+from harness.raft.memory_cluster import MemoryCluster, Recorder
 from harness.waiting import until
 from rafthttp.raft.errors import (
     NothingNewToSnapshotError,

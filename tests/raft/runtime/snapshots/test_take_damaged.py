@@ -10,8 +10,8 @@ from typing import cast
 
 import pytest
 
-from harness.memory_cluster import MemoryCluster, Recorder
-from harness.sizes import some_quick
+from harness.raft.memory_cluster import MemoryCluster, Recorder
+from harness.suite.sizes import some_quick
 from harness.waiting import until
 from rafthttp.raft.core.ready import ProgressState
 from rafthttp.raft.errors import CorruptLogError

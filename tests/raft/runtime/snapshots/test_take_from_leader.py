@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from harness.gated_snapshots import Gate, apply_many, cluster_of, gate, recorded
+from harness.raft.gated_snapshots import Gate, apply_many, cluster_of, gate, recorded
 from harness.waiting import until
 from rafthttp.raft.types import ServerID, State
 

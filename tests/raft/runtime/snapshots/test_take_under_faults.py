@@ -10,7 +10,7 @@ from typing import cast
 
 import pytest
 
-from harness.memory_cluster import MemoryCluster, Recorder
+from harness.raft.memory_cluster import MemoryCluster, Recorder
 from rafthttp.raft.errors import RaftError
 from rafthttp.raft.storage.snapshot_files import FileSnapshotStore
 from rafthttp.raft.storage.sqlite import SqliteStore

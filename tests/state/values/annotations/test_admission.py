@@ -4,7 +4,7 @@ from pathlib import PurePosixPath
 
 import pytest
 
-from harness.typed_members import Members
+from harness.state.typed_members import Members
 from rafthttp import StateMachine, VersionError, command
 
 

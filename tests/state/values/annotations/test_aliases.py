@@ -9,7 +9,7 @@ import pytest
 from pydantic import NonNegativeInt
 from typing_extensions import TypeAliasType
 
-from harness.typed_members import Members
+from harness.state.typed_members import Members
 from rafthttp import StateMachine, command
 
 T = TypeVar("T")

@@ -13,8 +13,8 @@ import pytest
 from pydantic import BaseModel, Field, FutureDatetime, PositiveInt, create_model
 from typing_extensions import TypedDict
 
-from harness.sizes import some_quick
-from harness.typed_members import Member, Members
+from harness.state.typed_members import Member, Members
+from harness.suite.sizes import some_quick
 from rafthttp import ReplicaFailedError, StateMachine, VersionError, command
 
 T = TypeVar("T")

@@ -8,8 +8,8 @@ import pytest
 from pydantic import BaseModel
 from typing_extensions import TypedDict
 
-from harness.portraits import assert_same
-from harness.typed_members import Members
+from harness.state.portraits import assert_same
+from harness.state.typed_members import Members
 from rafthttp import StateMachine, command
 
 

@@ -6,8 +6,8 @@ from typing import TypeVar
 import pytest
 from typing_extensions import TypeAliasType
 
-from harness.portraits import assert_same
-from harness.typed_members import Members
+from harness.state.portraits import assert_same
+from harness.state.typed_members import Members
 from rafthttp import StateMachine, command
 
 T = TypeVar("T")

@@ -1,0 +1,1 @@
+"""Copies and models of the cache, without a cluster."""

@@ -1,0 +1,1 @@
+"""Check a duration, whatever the load on the machine."""

@@ -1,0 +1,1 @@
+"""Single faults on demand: of disks, power, signals, threads and clients."""

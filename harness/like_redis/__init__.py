@@ -1,0 +1,1 @@
+"""Compare an adapter with the one for Redis, on a real Redis."""

@@ -1,0 +1,1 @@
+"""Copies of the queues' state, and sites with Celery."""

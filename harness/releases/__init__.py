@@ -1,0 +1,1 @@
+"""Earlier releases of raft-http, built from the git history, and clusters that mix them."""

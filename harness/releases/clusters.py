@@ -1,0 +1,421 @@
+"""Clusters of real processes, each of which runs a release or today's code.
+
+`TypedCluster` runs an application of `tests/release/applications`, and `KeyValueCluster` runs
+`rafthttp serve`. Both number their writes, and repeat a write until it is acknowledged. So a test
+knows exactly what each copy must have, whichever member stops or leads meanwhile.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import gzip
+import io
+import itertools
+import signal
+import subprocess
+import threading
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable, Generator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, Final, Self, TypeVar
+
+import httpx
+
+from harness.pages.terminal import Server
+from harness.releases.library import ROOT, STATE_VERSIONS, Library
+from harness.servers.ports import free_ports
+from harness.waiting import TIMEOUT_SECONDS, wait_until
+from rafthttp import RaftHttpError
+from rafthttp.features.cluster_state import ClusterState
+from rafthttp.http import Administrator, dial_tcp, new_secret
+
+APPLICATIONS: Final = ROOT / "tests" / "release" / "applications"
+
+DIFFERS: Final = "differs from"
+"""Is in the log line that reports a copy of the state."""
+
+_UPGRADED: Final = f"version {ClusterState.version} of ClusterState. No member can go back"
+
+_COMPARISON_SECONDS: Final = 3.0
+"""A leader compares the copies once a second, at the entry that was its last a second before."""
+
+_SNAPSHOT_MAGIC: Final = b"\xf7RHSTA"
+"""The number of the format follows it."""
+
+_T = TypeVar("_T")
+
+
+def administer(secret: str, request: Callable[[Administrator], Awaitable[_T]]) -> _T | None:
+    """Send a request of an administrator. Return None after a refusal, as during an election."""
+
+    async def send() -> _T:
+        async with Administrator([secret], dial_tcp()) as administrator:
+            return await request(administrator)
+
+    try:
+        return asyncio.run(send())
+    except RaftHttpError as error:
+        print(error)  # shown on a failure
+        return None
+
+
+class Cluster(ABC):
+    """Members on loopback ports. The end of its `with` block kills them, and prints their logs.
+
+    Attributes:
+        members: their addresses.
+        servers: the latest process of each member.
+        acknowledged: the answers to the writes, by their numbers.
+    """
+
+    def __init__(self, directory: Path, size: int = 3) -> None:
+        self.directory = directory
+        self.members = sorted(f"127.0.0.1:{port}" for port in free_ports(size))
+        self.servers: dict[str, Server] = {}
+        self.acknowledged: list[Any] = []
+        self._started: list[Server] = []
+        self._began_with_todays_rules = False
+        self._secret = new_secret()
+        self._secret_file = directory / "secret"
+        self._secret_file.touch(0o600)
+        self._secret_file.write_text(self._secret)
+        self._http = httpx.Client(timeout=TIMEOUT_SECONDS, trust_env=False)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._http.close()
+        for server in self._started:
+            server.stop(signal.SIGKILL)
+            print(f"== {server.log.name}", server.output(), sep="\n")  # shown on a failure
+
+    # -- processes
+
+    def id(self, member: str) -> str:
+        """Return the id of a member."""
+        return f"n{self.members.index(member) + 1}"
+
+    def data_dir(self, member: str) -> Path:
+        """Return the data directory of a member."""
+        return self.directory / self.id(member)
+
+    def environment(self, library: Library, member: str) -> dict[str, str]:
+        """Return the variables of a member, which are also right for its commands and clients."""
+        return library.environment(self.directory) | {
+            "RAFTHTTP_ID": self.id(member),
+            "RAFTHTTP_ADDRESS": member,
+            "RAFTHTTP_URL": f"http://{member}",
+            "RAFTHTTP_MEMBERS": ",".join(self.members),
+            "RAFTHTTP_DATA_DIR": str(self.data_dir(member)),
+            "RAFTHTTP_SECRET_FILE": str(self._secret_file),
+        }
+
+    def command_line(self, library: Library, member: str, *arguments: str | Path) -> str:
+        """Run the command `rafthttp` for a member, and return its output."""
+        return library.run(self.environment(library, member), "rafthttp", *arguments)
+
+    def launch(self, library: Library, member: str) -> Server:
+        """Stop a member if it runs, and start its process with this version."""
+        if member in self.servers:
+            self.servers[member].stop()
+        self.servers[member] = self.spawn(library, member, *self._program(member))
+        return self.servers[member]
+
+    def spawn(self, library: Library, member: str, module: str, *arguments: str) -> Server:
+        """Start a module with the variables of a member. It ends with the cluster at the latest."""
+        name = f"{len(self._started)}-{library.name}-{self.id(member)}.log"
+        with (self.directory / name).open("wb") as output:
+            process = subprocess.Popen(  # noqa: S603 - our own program
+                library.command(module, *arguments),
+                cwd=self.directory,
+                env=self.environment(library, member),
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=subprocess.STDOUT,
+                process_group=0,
+            )
+        server = Server(process, self.directory / name)
+        self._started.append(server)
+        return server
+
+    def start(self, library: Library, *members: str) -> None:
+        """Start or restart these members, by default all, and wait until they are up to date."""
+        members = members or tuple(self.members)
+        if not self._started:
+            self._began_with_todays_rules = STATE_VERSIONS.get(library.name) == ClusterState.version
+            environment = library.environment(self.directory, APPLICATIONS)
+            library.run(environment, "forming", self.directory, *self.members)
+        servers = [self.launch(library, member) for member in members]
+
+        def are_ready() -> bool:
+            for server in servers:
+                assert server.process.poll() is None, server.output()
+            return all(self.probe(member, "readyz")[0] == 200 for member in members)
+
+        wait_until(are_ready, f"{members} are ready with {library.name}")
+
+    def kill(self, member: str) -> None:
+        """End a member as a crash does."""
+        self.servers[member].stop(signal.SIGKILL)
+
+    def probe(self, member: str, name: str) -> tuple[int | None, str]:
+        """Return the status and the text of a probe. The status is None without a response."""
+        try:
+            response = self._http.get(f"http://{member}/raft/{name}")
+        except httpx.TransportError as error:
+            return None, str(error)
+        return response.status_code, response.text
+
+    def log_lines(self, text: str) -> list[str]:
+        """Return the lines with this text that any process has logged so far."""
+        return [line for one in self._started for line in one.output().splitlines() if text in line]
+
+    # -- administration
+
+    def snapshot(self, member: str) -> None:
+        """Have a member take a snapshot with all acknowledged writes."""
+        self.request("GET", "/raft/readyz", member)
+        wait_until(
+            lambda: administer(self._secret, lambda one: one.snapshot(member, TIMEOUT_SECONDS)),
+            f"{member} takes a snapshot",
+        )
+
+    def repair(self, member: str, source: str) -> None:
+        """Give a member the state of another."""
+        name = self.id(source)
+        wait_until(
+            lambda: administer(self._secret, lambda one: one.repair(member, name, TIMEOUT_SECONDS)),
+            f"{member} is repaired",
+        )
+
+    def is_healthy(self) -> bool:
+        """Return whether the dashboard shows all members as healthy."""
+        return self.request("GET", "/servers", *self.members).json()["healthy"] is True
+
+    def lead(self, member: str) -> None:
+        """Make this member the leader."""
+        target = self.id(member)
+
+        def leads() -> bool:
+            if self.request("GET", "/status", member).json()["state"] == "leader":
+                return True
+            administer(self._secret, lambda one: one.transfer(member, target, TIMEOUT_SECONDS))
+            return False
+
+        wait_until(leads, f"{member} leads")
+
+    # -- writes and reads
+
+    def request(self, method: str, path: str, *members: str, **options: Any) -> httpx.Response:
+        """Send a request to one member after the other, until one of them succeeds."""
+        turns = itertools.cycle(members)
+
+        def attempt() -> httpx.Response | None:
+            try:
+                response = self._http.request(method, f"http://{next(turns)}{path}", **options)
+            except httpx.TransportError:
+                return None
+            if response.status_code in (503, 504):
+                return None
+            assert response.is_success, f"{method} {response.url}: {response} {response.text}"
+            return response
+
+        return wait_until(attempt, f"{method} {path} succeeds at one of {members}")
+
+    def write(self, count: int = 1) -> None:
+        """Make further writes, each through another member."""
+        for _ in range(count):
+            number = len(self.acknowledged)
+            first = number % len(self.members)
+            self.acknowledged.append(self._write(number, *self.members[first:], *self.members))
+
+    @contextmanager
+    def writing(self) -> Generator[Callable[[], None]]:
+        """Write all the time. The block gets a function that waits for five more writes."""
+        ended = threading.Event()
+
+        def write() -> None:
+            while not ended.wait(0.05):  # leaves the processor to a member that starts
+                self.write()
+
+        def more_writes() -> None:
+            enough = len(self.acknowledged) + 5
+            wait_until(lambda: writer.done() or len(self.acknowledged) > enough, "more writes")
+            if writer.done():
+                writer.result()
+
+        with ThreadPoolExecutor(1) as pool:
+            writer = pool.submit(write)
+            try:
+                yield more_writes
+            finally:
+                ended.set()
+        writer.result()
+
+    def check_copies(self) -> Any:
+        """Check that all copies are equal and have each write once, and return their state.
+
+        It first repeats some writes with their keys, which must change nothing.
+        """
+        last = len(self.acknowledged) - 1
+        for number, member in zip((0, 1, last // 2, last), itertools.cycle(self.members)):
+            assert self._write(number, member) == self.acknowledged[number], f"write {number}"
+        first, *others = map(self.read, self.members)
+        self._check_writes(first)
+        for member, state in zip(self.members[1:], others, strict=True):
+            assert state == first, f"{member} has another state than {self.members[0]}"
+        return first
+
+    def wait_for_comparison(self) -> None:
+        """Give the leader the time to compare the copies. The caller writes meanwhile."""
+        end = time.monotonic() + _COMPARISON_SECONDS
+        wait_until(lambda: time.monotonic() > end, "the leader has compared the copies")
+
+    def check_none_is_reported(self, earlier: int = 0) -> None:
+        """Let all members take snapshots and compare their copies. None may be reported.
+
+        Args:
+            earlier: how many reports the logs of all processes may have from before.
+        """
+        for member in self.members:
+            self.snapshot(member)
+        with self.writing():
+            self.wait_for_comparison()
+        reports = self.log_lines(DIFFERS)
+        assert len(reports) == earlier, reports
+        wait_until(self.is_healthy, "all members are healthy")
+
+    def wait_for_format_2(self) -> None:
+        """Wait until all members write format 2, which they do once all run today's code."""
+        wait_until(lambda: all(map(self._writes_format_2, self.members)), "the switch to format 2")
+
+    def wait_for_upgrade(self) -> None:
+        """Wait until today's rules are active. Each member takes a snapshot to show its format."""
+        if not self._began_with_todays_rules:
+            wait_until(lambda: self.log_lines(_UPGRADED), "the activation of today's rules")
+        wait_until(lambda: self.formats() == {3}, "the switch to format 3")
+
+    def formats(self) -> set[int]:
+        """Return the formats in which the members write a backup now."""
+        return set(map(self._format, self.members))
+
+    def _format(self, member: str) -> int:
+        def backup() -> bytes | None:
+            file = io.BytesIO()
+            done = administer(self._secret, lambda one: one.backup(member, file, TIMEOUT_SECONDS))
+            return file.getvalue() if done else None
+
+        return format_of(wait_until(backup, f"{member} writes a backup"))
+
+    def _writes_format_2(self, member: str) -> bool:
+        return self._format(member) >= 2
+
+    @abstractmethod
+    def read(self, member: str) -> Any:
+        """Return the copy of this member, once it is up to date."""
+
+    @abstractmethod
+    def _program(self, member: str) -> list[str]:
+        """Return the module that a member runs, and its arguments."""
+
+    @abstractmethod
+    def _write(self, number: int, *members: str) -> Any:
+        """Make or repeat the write with this number, and return its answer."""
+
+    @abstractmethod
+    def _check_writes(self, state: Any) -> None:
+        """Check that a state has exactly the acknowledged writes."""
+
+
+class TypedCluster(Cluster):
+    """Members that run an application with a `StateMachine`; see `applications/serving.py`.
+
+    Attributes:
+        module: the application.
+    """
+
+    def __init__(self, directory: Path, size: int = 3, module: str = "shop_server") -> None:
+        super().__init__(directory, size)
+        self.module = module
+        self._applications = APPLICATIONS
+
+    def edit(self, changes: dict[str, str]) -> None:
+        """Replace texts in the original application, for all processes that start from now on."""
+        files = {path.name: path.read_text("utf-8") for path in APPLICATIONS.glob("*.py")}
+        for old, new in changes.items():
+            assert any(old in text for text in files.values()), f"no application has {old!r}"
+            files = {name: text.replace(old, new) for name, text in files.items()}
+        self._applications = self.directory / f"applications-{len(self._started)}"
+        self._applications.mkdir()
+        for name, text in files.items():
+            (self._applications / name).write_text(text, "utf-8")
+
+    def environment(self, library: Library, member: str) -> dict[str, str]:
+        """Return the variables of a member, with the path of its application."""
+        own = library.environment(self.directory, self._applications)
+        return super().environment(library, member) | own
+
+    def ask(self, member: str, action: str, **arguments: object) -> Any:
+        """Run an action of the application on this member, and return its result."""
+        return self.request("POST", f"/{action}", member, json=arguments).json()
+
+    def read(self, member: str) -> Any:
+        """Return a description of each field, with the classes of all values."""
+        return self.ask(member, "read")
+
+    def _writes_format_2(self, member: str) -> bool:
+        return self.ask(member, "keeps_offsets") is True
+
+    def _program(self, member: str) -> list[str]:
+        return [self.module]
+
+    def _write(self, number: int, *members: str) -> Any:
+        return self.request("POST", "/write", *members, json={"number": number}).json()
+
+    def _check_writes(self, state: Any) -> None:
+        assert state["count"] == len(self.acknowledged)
+        for field in self.acknowledged[0]:
+            expected = [[number, one[field]] for number, one in enumerate(self.acknowledged)]
+            assert state[field] == {"dict": expected}, field
+
+
+class KeyValueCluster(Cluster):
+    """Members of the key-value service."""
+
+    def read(self, member: str) -> dict[str, bytes]:
+        """Return all keys with their values."""
+        keys = [one["key"] for one in self.request("GET", "/kv?limit=10000", member).json()["keys"]]
+        return {key: self.request("GET", f"/kv/{key}", member).content for key in keys}
+
+    def _program(self, member: str) -> list[str]:
+        # Without trailing entries, a member that misses a snapshot gets it from the leader.
+        return ["rafthttp", "serve", "--listen", member, "--trailing-logs", "0"]
+
+    def _write(self, number: int, *members: str) -> Any:
+        """Create a key, which fails if that is applied twice. Delete every third key again."""
+        headers = {"Idempotency-Key": f'"put-{number}"', "If-None-Match": "*"}
+        path = f"/kv/größe/{number}"
+        put = self.request("PUT", path, *members, content=_value(number), headers=headers)
+        if number % 3 == 2:
+            headers = {"Idempotency-Key": f'"delete-{number}"', "If-Match": "*"}
+            self.request("DELETE", f"/kv/größe/{number - 1}", *members, headers=headers)
+        return put.headers["ETag"]
+
+    def _check_writes(self, state: Any) -> None:
+        count = len(self.acknowledged)
+        kept = (number for number in range(count) if number % 3 != 1 or number == count - 1)
+        assert state == {f"größe/{number}": _value(number) for number in kept}
+
+
+def format_of(backup: bytes) -> int:
+    """Return the format of the snapshot in a backup."""
+    return gzip.decompress(backup).partition(_SNAPSHOT_MAGIC)[2][0]
+
+
+def _value(number: int) -> bytes:
+    """Return bytes that are no text. The first value is empty, and the third has 100 kB."""
+    return b"\x00\xff%d" % number * (33_334 if number == 2 else number)

@@ -1,0 +1,1 @@
+"""Run the seeds of any simulator, and shrink and save a run that fails."""

@@ -1,0 +1,1 @@
+"""Applications, values and copies of a `StateMachine`, without a network."""

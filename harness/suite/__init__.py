@@ -1,0 +1,1 @@
+"""What pytest needs for all tests: the sizes of costly tests, and the check for leftovers."""

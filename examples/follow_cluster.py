@@ -1,8 +1,9 @@
-"""A member of a cluster that somebody else's program runs: it prints what the cluster commits.
+"""A member of a Go program's cluster: it prints what the cluster commits.
 
     python examples/follow_cluster.py NAME HOST:PORT DATA_DIR
 
-Then let that program add it, in Go with `raft.AddNonvoter("NAME", "HOST:PORT", 0, 0)`.
+The program must use hashicorp/raft's own TCP transport. Let its leader add this member with
+`raft.AddNonvoter("NAME", "HOST:PORT", 0, 0)`.
 """
 
 import asyncio

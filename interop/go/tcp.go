@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// tcpLayer is a stream layer over plain TCP for a port with several protocols, as Consul and Nomad
-// have: each connection begins with a header. Without a header, it does what raft.NewTCPTransport does.
+// tcpLayer is a stream layer over plain TCP for a port with several protocols: each connection
+// begins with a header. Without a header, it does what raft.NewTCPTransport does.
 type tcpLayer struct {
 	net.Listener
 	header []byte

@@ -1,4 +1,4 @@
-"""Python servers in a cluster of hashicorp/raft over plain TCP, as products in Go run it."""
+"""Python servers in a cluster of hashicorp/raft over plain TCP."""
 
 from __future__ import annotations
 

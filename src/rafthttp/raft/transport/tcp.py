@@ -63,9 +63,8 @@ class TCPStreamLayer:
             host: The interface to listen on.
             port: The port to listen on; 0 chooses a free one.
             advertise: The address at which peers reach this server, if it is another one.
-            header: The bytes with which each connection begins, for products that have several
-                protocols on one port: a single byte 1 in Consul and Nomad. Connections that begin
-                otherwise are closed.
+            header: The bytes with which each connection begins, for programs that have several
+                protocols on one port. Connections that begin otherwise are closed.
             server_context: Accept TLS only.
             client_context: Dial with TLS. The peer's certificate must have the dialled host's name,
                 unless the context does without.

@@ -3,9 +3,9 @@
     python -m bench.figures.idle_day [--quick]
 
 The members are real nodes, with a simulated network and disk, and with sessions in their cache. An
-idle Celery worker is modelled by its heartbeats and its lease (`harness.queues.idle_site`). The bytes are
-those of entries and snapshots, without SQLite's pages. Reading takes no virtual time, so a
-comparison of the whole state has fewer entries than on a real machine.
+idle Celery worker is modelled by its heartbeats and its lease (`harness.queues.idle_site`). The
+bytes are those of entries and snapshots, without SQLite's pages. Reading takes no virtual time, so
+a comparison of the whole state has fewer entries than on a real machine.
 """
 
 from __future__ import annotations

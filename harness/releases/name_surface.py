@@ -1,7 +1,7 @@
 """Describe classes and functions as facts, and find the facts that another version lacks.
 
-`python -m harness.releases.name_surface [NAME ...]` prints those of `rafthttp.NAME` as JSON, by default for
-all of `rafthttp.__all__`. It runs with every release.
+`python -m harness.releases.name_surface [NAME ...]` prints those of `rafthttp.NAME` as JSON, by
+default for all of `rafthttp.__all__`. It runs with every release.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Save what explains a failed run of a simulator, in a folder of `build/failed-runs`.
 
 The simulators report to `begin`, `record` and `keep_failure`, which do nothing outside `recording`.
-`harness.simulate` records each seed, and `harness.runs.failed_runs_plugin` each test. Only they know
-whether a failure was expected, so they decide whether to save it.
+`harness.simulate` records each seed, and `harness.runs.failed_runs_plugin` each test. Only they
+know whether a failure was expected, so they decide whether to save it.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
 """The web servers with several workers: the second table in docs/reference/servers.md.
 
-`tests/process/hosts/test_passed_sockets.py` runs each of these command lines, and compares the page.
+`tests/process/hosts/test_passed_sockets.py` runs each of these command lines, and compares the
+page.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Check when a leader whose disk hangs steps down (S74), exactly, in virtual time.
 
-The driver and the transport are real. `tests/process/replication/test_stalls.py` does the same with real
-processes.
+The driver and the transport are real. `tests/process/replication/test_stalls.py` does the same with
+real processes.
 """
 
 from __future__ import annotations

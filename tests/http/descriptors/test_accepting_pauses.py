@@ -11,7 +11,8 @@ from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.servers.listener import IDLE_SECONDS
 
 REQUEST = b"DELETE /raft?id=n9 HTTP/1.1\r\nHost: x\r\n\r\n"
-# The clock of uvloop cannot be moved. `tests/process/replication/test_lease_reads.py` pauses a real process.
+# The clock of uvloop cannot be moved. `tests/process/replication/test_lease_reads.py` pauses a real
+# process.
 SERVERS = ["listener-asyncio", "uvicorn-httptools-asyncio", "uvicorn-h11-asyncio"]
 
 

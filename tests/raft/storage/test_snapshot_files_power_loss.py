@@ -1,9 +1,9 @@
 """Simulate a power loss at every system call that writes snapshots.
 
 For each point of the recorded calls, the test creates the directory as a power loss at that point
-may leave it (`harness.faults.power_loss`). The contents of a file are safe once the file was flushed, and
-its name once the directory was. The newest acknowledged snapshot must be there, complete, or the
-one that was being written.
+may leave it (`harness.faults.power_loss`). The contents of a file are safe once the file was
+flushed, and its name once the directory was. The newest acknowledged snapshot must be there,
+complete, or the one that was being written.
 """
 
 from __future__ import annotations

@@ -5,9 +5,9 @@ records its writes, too. For each point of the record, the test creates the file
 that point may leave them, and opens them with the standard sqlite3. Everything that was
 acknowledged must be there, and besides it at most the operation that was running.
 
-`harness.faults.power_loss` decides what a power loss may do. What was written before the last flush of a
-file is there. Of later writes anything may be there, also parts that end at sectors of 512 or 4096
-bytes, with or without garbage in place of the rest.
+`harness.faults.power_loss` decides what a power loss may do. What was written before the last flush
+of a file is there. Of later writes anything may be there, also parts that end at sectors of 512 or
+4096 bytes, with or without garbage in place of the rest.
 """
 
 from __future__ import annotations

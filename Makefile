@@ -8,13 +8,14 @@ $(if $(PYTHON_VERSION),,$(error PYTHON=$(PYTHON) does not run))
 VENV := .venv-$(PYTHON_VERSION)
 endif
 BIN := $(VENV)/bin
+ENVIRONMENT := $(VENV)/.created
 SERVER := $(VENV)/.server
 QUICK_TOOLS := $(VENV)/.quick-tools
 STAMP := $(VENV)/.installed
-COMMA := ,
 CHECKERS := $(VENV)/.checkers
 SITE_TOOLS := $(VENV)/.site-tools
-PIP_INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check
+# It installs the versions of constraints.txt. `PINS=no` leaves the choice to pip.
+PIP_INSTALL := $(BIN)/python -m tools.install $(VENV)
 PORT ?= 8101
 # How many tests run at a time. Most of them wait for processes or timers, so there can be more than
 # processor cores. `JOBS=` runs them one by one.
@@ -29,33 +30,30 @@ unexport PYTHONDONTWRITEBYTECODE
 INTEROP := build/interop/rafthttp-interop
 COMPILED := build/compiled
 OLDEST := .venv-oldest
+NEWEST := .venv-newest
 # `ALSO=varying` adds the slow tests with this marker to the quick ones.
 QUICK_MARKS := (not slow$(if $(ALSO), or $(ALSO))) and not soak
 # All tests of these directories are slow (tests/conftest.py), and some import what only $(STAMP) installs.
 QUICK_TESTS := -m '$(QUICK_MARKS)' $(addprefix --ignore tests/,process proxy interop)
 
 .DEFAULT_GOAL := help
-.PHONY: help run test test-all coverage test-oldest test-types test-compiled test-deploy compiled dist site test-site docs pictures interop soak mutants fuzz bench verify fix clean
+.PHONY: help run test test-all coverage test-oldest test-newest pins test-types test-compiled test-deploy compiled dist site test-site docs pictures interop soak mutants fuzz bench verify fix clean
 
 help:  ## list the commands
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
 
-define install
+$(ENVIRONMENT): pyproject.toml constraints.txt
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' \
 		|| { echo "Python 3.11 or newer is needed: make PYTHON=python3.12 ..." >&2; exit 1; }
-	@# Creating an environment again with another Python would mix the two.
-	$(BIN)/python -m pip --version >/dev/null 2>&1 || $(PYTHON) -m venv $(VENV)
-	$(PIP_INSTALL) --upgrade pip
-	@# Most installed modules are never imported, so pip does not compile them. Python does when it needs to.
-	$(PIP_INSTALL) --no-compile --editable '.[$(1)]'
-endef
-
-$(SERVER): pyproject.toml
-	$(call install,server$(COMMA)speed)
+	$(PYTHON) -m tools.install $(VENV) --create
 	@touch $@
 
-$(QUICK_TOOLS): pyproject.toml
-	$(call install,test-quick)
+$(SERVER): $(ENVIRONMENT)
+	$(PIP_INSTALL) --editable '.[server,speed]'
+	@touch $@
+
+$(QUICK_TOOLS): $(ENVIRONMENT)
+	$(PIP_INSTALL) --editable '.[test-quick]'
 	@# Compile the tests and their imports once. Otherwise every worker of the first run does it.
 	@$(BIN)/python -m pytest $(QUICK_TESTS) --collect-only >/dev/null || true
 	@touch $@ $(SERVER)
@@ -63,15 +61,15 @@ $(QUICK_TOOLS): pyproject.toml
 $(STAMP): $(QUICK_TOOLS)
 	@# uWSGI is linked to the Python that builds it. A wheel in pip's cache may belong to another one.
 	$(PIP_INSTALL) --no-cache-dir --no-deps uwsgi
-	$(PIP_INSTALL) --no-compile --editable '.[test]'
+	$(PIP_INSTALL) --editable '.[test]'
 	@touch $@
 
 $(CHECKERS): $(STAMP)
-	$(PIP_INSTALL) --no-compile --editable '.[check]'
+	$(PIP_INSTALL) --editable '.[check]'
 	@touch $@
 
 $(SITE_TOOLS): $(SERVER)
-	$(PIP_INSTALL) --no-compile --editable '.[docs]'
+	$(PIP_INSTALL) --editable '.[docs]'
 	@touch $@
 
 run: $(SERVER)  ## start a cluster of three nodes on one port each (PORT=8101)
@@ -93,15 +91,23 @@ coverage: $(STAMP)  ## report the lines and branches of src that the quick tests
 	$(BIN)/coverage run -m pytest $(if $(SLOW),-m 'not soak',$(QUICK_TESTS)) $(if $(JOBS),-n 3) $(TESTS); \
 		status=$$?; $(BIN)/coverage combine --quiet && $(BIN)/coverage report && exit $$status
 
-$(OLDEST)/.installed: $(QUICK_TOOLS) tools/oldest.py
-	python="$$($(BIN)/python -m tools.pythons 3.11)" && "$$python" -m venv --clear --without-pip $(OLDEST)
-	$(BIN)/python -m tools.oldest >$(OLDEST)/constraints.txt
-	$(BIN)/python -m pip --python $(OLDEST) install --quiet --disable-pip-version-check --no-compile \
-		--constraint $(OLDEST)/constraints.txt --editable '.[test-quick]'
+$(OLDEST)/.installed: pyproject.toml constraints.txt tools/oldest.py | $(ENVIRONMENT)
+	rm -rf $(OLDEST)
+	python="$$($(BIN)/python -m tools.pythons 3.11)" \
+		&& "$$python" -m tools.install $(OLDEST) --create --lowest --editable '.[test-quick]'
 	@touch $@
 
 test-oldest: $(OLDEST)/.installed  ## run the quick tests (or TESTS) with the oldest Python and the lowest declared versions
 	$(OLDEST)/bin/python -m pytest $(QUICK_TESTS) $(RUN_OPTIONS) $(TESTS)
+
+test-newest:  ## run the quick tests with the newest versions of all packages, instead of the pinned ones
+	rm -rf $(NEWEST)
+	$(MAKE) --no-print-directory test VENV=$(NEWEST) PINS=no
+
+pins:  ## renew constraints.txt: pin the newest versions of all that the checks install
+	@# Without the old pins, which may be the reason to renew them.
+	PINS=no $(PYTHON) -m tools.install build/pins --create --upgrade --group pins
+	build/pins/bin/python -m tools.pins
 
 test-types: $(CHECKERS)  ## check that mypy and pyright accept the examples, and find mistakes in users' code
 	$(BIN)/python -m pytest tests/type_checkers/check_types.py

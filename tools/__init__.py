@@ -1,1 +1,1 @@
-"""What the Makefile needs to build the distributions and the documentation. It is not shipped."""
+"""What the Makefile needs to install packages and to build the project. It is not shipped."""

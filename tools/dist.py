@@ -14,6 +14,8 @@ import tempfile
 import tomllib
 from pathlib import Path
 
+from tools.install import HOW_TO_UNPIN
+from tools.pins import CONSTRAINTS, pins_are_used, pip_options
 from tools.pythons import ROOT, THIS_VERSION, find_pythons
 
 
@@ -21,7 +23,10 @@ def build(directory: Path, pythons: dict[str, str]) -> None:
     """Replace the distributions in the directory, with a compiled wheel for each Python."""
     for old in directory.glob("raft_http-*"):
         old.unlink()
-    _step("the source distribution and the pure wheel", ["build", "--outdir", directory, ROOT])
+    pins = [f"--dependency-constraints-txt={CONSTRAINTS}"] if pins_are_used() else []
+    _step(
+        "the source distribution and the pure wheel", ["build", *pins, "--outdir", directory, ROOT]
+    )
     (source,) = directory.glob("raft_http-*.tar.gz")
     for version, python in pythons.items():
         # Despite pip's isolation, mypyc sees the packages of the Python that builds. An empty
@@ -32,7 +37,7 @@ def build(directory: Path, pythons: dict[str, str]) -> None:
             wheel = ["pip", "--python", environment, "wheel", "--no-deps", "--no-cache-dir"]
             _step(
                 f"the compiled wheel for CPython {version}",
-                [*wheel, "--wheel-dir", directory, source],
+                [*wheel, *pip_options(), "--wheel-dir", directory, source],
                 compiled=True,
             )
 
@@ -49,7 +54,8 @@ def _step(what: str, module: list[str | Path], *, compiled: bool = False) -> Non
         check=False,
     )
     if done.returncode:
-        sys.exit(f"{done.stdout}{done.stderr}\nbuilding {what} failed")
+        advice = HOW_TO_UNPIN if pins_are_used() else ""
+        sys.exit(f"{done.stdout}{done.stderr}\nbuilding {what} failed. {advice}")
 
 
 if __name__ == "__main__":

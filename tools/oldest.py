@@ -1,6 +1,6 @@
-"""Print constraints for pip that turn each lower bound in pyproject.toml into a fixed version.
+"""Turn each lower bound in pyproject.toml into a fixed version.
 
-`make test-oldest` installs with them, so the tests run with exactly the versions that are declared.
+`make test-oldest` installs these, so the tests run with exactly the versions that are declared.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from tools.pythons import ROOT
 PROJECT: Final = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]
 _ADAPTERS: Final = ("aiohttp", "cachelib", "celery", "channels", "django", "limits")
 EXTRAS: Final = ("server", "speed", *_ADAPTERS, "test-quick")
-# Only the tests use these, so they get their newest versions. Each is the beginning of a name.
+# Only the tests use these, so they get their usual versions. Each is the beginning of a name.
 TEST_TOOLS: Final = ("hatch", "pytest", "hypothesis", "trustme", "apsw", "psutil", "typer", "rich")
 
 
@@ -36,7 +36,3 @@ def declared() -> list[str]:
     """Return what users install, and the libraries and servers that the quick tests try."""
     extras = PROJECT["optional-dependencies"]
     return [*PROJECT["dependencies"], *(one for extra in EXTRAS for one in extras[extra])]
-
-
-if __name__ == "__main__":
-    print(*pins(declared()), sep="\n")

@@ -37,15 +37,20 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: '3.11'
-      - run: python -m pip install . starlette uvicorn
+      - run: python -m pip install --upgrade --constraint constraints.txt pip
+      - run: python -m pip install --constraint constraints.txt --build-constraint constraints.txt . starlette uvicorn
       - run: python tools/try_windows.py
 
-  all:
+  stages:
+    strategy:
+      fail-fast: false
+      matrix:
+        stage: [quick, verify, types, oldest, pythons, slow, site, compiled]
     runs-on: ubuntu-24.04
     container:
       image: python:3.11-bookworm  # the script installs Debian's packages
       options: --privileged --init  # tests mount small disks to fill them
-    timeout-minutes: 90
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@v5
         with:
@@ -53,7 +58,7 @@ jobs:
       # In the container, the checkout belongs to another user, and git would refuse to read it.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: mamba-org/setup-micromamba@v2  # the script installs CPython 3.14 with it
-      - run: bash .ci/run
+      - run: bash .ci/run ${{ matrix.stage }}
 
   source:
     if: github.ref_type == 'tag' || github.event_name == 'workflow_dispatch'
@@ -92,7 +97,7 @@ jobs:
 
   publish:
     if: github.ref_type == 'tag' && github.event_name == 'push'
-    needs: [quick, all, source, compiled]
+    needs: [quick, stages, source, compiled]
     runs-on: ubuntu-24.04
     environment: release
     permissions:

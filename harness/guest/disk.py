@@ -10,6 +10,7 @@ from pathlib import Path
 
 from harness.guest.system import PYTHON_VERSION, install_system, run
 from harness.pages.markdown import ROOT
+from tools.pins import pip_options
 
 _APPLICATION_PACKAGES = ("celery", "django", "fastapi", "gunicorn")
 _FILES = {
@@ -70,6 +71,7 @@ def _download_wheels(wheels: Path) -> None:
     extras = settings["project"]["optional-dependencies"]
     run(
         *(sys.executable, "-m", "pip", "download", "--dest", wheels),
+        *pip_options(),
         *("--python-version", PYTHON_VERSION, "--only-binary", ":all:"),
         *settings["build-system"]["requires"],
         *settings["project"]["dependencies"],

@@ -18,6 +18,7 @@ from threading import Thread
 
 import pytest
 
+from tools.pins import pip_options
 from tools.pythons import ROOT, find_pythons
 
 DIST = Path(os.environ["RAFTHTTP_DIST"]).absolute()
@@ -47,7 +48,7 @@ def test_a_cluster_runs_in_a_new_environment(name: str, tmp_path: Path) -> None:
     python = tmp_path / "bin" / "python"
     # At a new path, so that pip does not reuse what it has built from an earlier file.
     (tmp_path / name).write_bytes((DIST / name).read_bytes())
-    pip(python, "install", "--no-compile", f"{tmp_path / name}[server]", "fastapi")
+    pip(python, "install", "--no-compile", *pip_options(), f"{tmp_path / name}[server]", "fastapi")
     run(
         python, "-I", ROOT / "tools/try_installation.py", "compiled" if name in COMPILED else "pure"
     )

@@ -1,0 +1,27 @@
+# Users get newer packages than constraints.txt pins. This finds a release that breaks the quick tests.
+name: Newest versions
+
+on:
+  schedule:
+    - cron: '23 4 * * 1'  # every Monday
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  quick:
+    strategy:
+      fail-fast: false
+      matrix:
+        python: ['3.11', '3.12', '3.13', '3.14']
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0  # tests build the previous release from the history
+      - uses: actions/setup-python@v6
+        with:
+          python-version: ${{ matrix.python }}
+      - run: make test-newest

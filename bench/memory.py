@@ -15,7 +15,6 @@ import asyncio
 import os
 import random
 import re
-import subprocess
 import sys
 import tempfile
 import time
@@ -27,6 +26,7 @@ from pathlib import Path
 import psutil
 
 from bench.peers.base import free_ports
+from harness.processes.program import Program
 from rafthttp import AsyncClient, Client, QueueFullError
 
 DAY_SECONDS = 86_400
@@ -41,10 +41,9 @@ class Member:
         self.directory = directory
         self.address = f"127.0.0.1:{free_ports(1)[0]}"
 
-    def _command(self, *arguments: str) -> subprocess.Popen[bytes]:
-        with (self.directory / "log").open("a") as log:
-            command = [sys.executable, "-m", "rafthttp", *arguments]
-            return subprocess.Popen(command, cwd=self.directory, stdout=log, stderr=log)
+    def _command(self, *arguments: str) -> Program:
+        command = [sys.executable, "-m", "rafthttp", *arguments]
+        return Program(command, cwd=self.directory, log=self.directory / "log")
 
     @contextmanager
     def running(self) -> Iterator[int]:
@@ -55,6 +54,7 @@ class Member:
                 yield self._peak_until(self._is_ready)
             finally:
                 process.terminate()
+                process.wait()  # it saves its stores
 
     def _is_ready(self) -> bool:
         url = f"http://{self.address}/raft/readyz"

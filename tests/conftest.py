@@ -180,6 +180,12 @@ def both_modes(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) 
 
 
 @pytest.fixture
+def real_starts(monkeypatch):
+    """Fork no `Program`, because the test is about a start, its imports or its memory."""
+    monkeypatch.setenv("HARNESS_FORKS", "0")
+
+
+@pytest.fixture
 def own_adapters(monkeypatch):
     """End with the test what the adapters and asgiref otherwise keep until the process ends."""
     from asgiref.sync import SyncToAsync

@@ -3,11 +3,12 @@
 import os
 import re
 import shutil
-import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+
+from harness.processes.program import Program
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 
@@ -16,6 +17,7 @@ ROOT = Path(__file__).parents[1]
 SAMPLE = """
 import asyncio, subprocess, threading
 import anyio.to_thread, pytest
+from harness.processes.program import Program
 from rafthttp import Node
 
 kept = []
@@ -32,6 +34,9 @@ def test_the_child_was_killed():
 def test_orphan():
     code = "import subprocess; subprocess.Popen(['sleep', '602'], start_new_session=True)"
     subprocess.run([{python!r}, "-c", code], check=True)
+
+def test_fork():
+    kept.append(Program([{python!r}, "-c", "import signal; signal.pause()"], preloaded=["json"]))
 
 def test_node():
     kept.append(Node().__enter__())
@@ -79,7 +84,7 @@ def test_only_the_guilty_tests_fail_and_the_report_names_what_they_left(tmp_path
     shutil.copy(ROOT / "tests" / "conftest.py", tmp_path)
     (tmp_path / "test_sample.py").write_text(SAMPLE)
     variables = {name: text for name, text in os.environ.items() if not name.startswith("PYTEST_")}
-    done = subprocess.run(
+    done = Program.run(
         [sys.executable, "-m", "pytest", "test_sample.py", "--leftover-timeout=0.1", "-n", workers],
         cwd=tmp_path,
         env=variables | {"COLUMNS": "300", "RAFTHTTP_SKIP_NOTHING": "1"},
@@ -95,6 +100,7 @@ def test_only_the_guilty_tests_fail_and_the_report_names_what_they_left(tmp_path
         "test_thread": "running: thread forgotten",
         "test_child": "(/bin/sleep 601)",
         "test_orphan": "(sleep 602)",
+        "test_fork": "running: process",
         "test_node": "running: node at",
         "test_beside_shared_servers": "running: thread beside",
         "test_leaves_more_than_shared_servers": "running: thread not-shared",

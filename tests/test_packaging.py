@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from harness.processes.program import Program
 from rafthttp.version import VERSION
 
 ROOT = Path(__file__).parents[1]
@@ -23,7 +24,7 @@ def package_names(requirements: list[str]) -> set[str]:
 
 
 def run(program: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
+    return Program.run(
         [sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=False
     )
 
@@ -75,7 +76,7 @@ def test_a_secret_is_made_without_the_packages_of_the_service() -> None:
 @pytest.fixture(scope="module")
 def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
     directory = tmp_path_factory.mktemp("wheel")
-    subprocess.run(
+    Program.run(
         [sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", str(directory)],
         cwd=ROOT,
         capture_output=True,

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import json
 import re
-import subprocess
 import sys
 from importlib import import_module
 from pathlib import Path
 
 import pytest
+
+from harness.processes.program import Program
 
 PACKAGES = ("rafthttp", "rafthttp.raft", "rafthttp.http", "rafthttp.cache", "rafthttp.admin")
 NAMES = [
@@ -22,7 +23,7 @@ NAMES = [
 def loaded_modules(statements: str) -> set[str]:
     """Run the statements in a new interpreter; return the modules that are loaded afterwards."""
     program = f"{statements}\nimport json, sys\nprint(json.dumps(list(sys.modules)))"
-    done = subprocess.run(
+    done = Program.run(
         [sys.executable, "-c", program], capture_output=True, text=True, check=True, timeout=60
     )
     return set(json.loads(done.stdout))

@@ -81,7 +81,6 @@ def _start(library: Library, directory: Path, stack: ExitStack) -> list[str]:
         command = library.command("uvicorn", "bench.peers.seat_app:app", *options)
         process = services.quiet(command, library.environment(directory) | settings)
         stack.enter_context(process)
-        stack.callback(process.kill)
     return [f"http://{address}" for address in addresses]
 
 

@@ -22,6 +22,7 @@ from bench.figures.figure import Figure, Line, main, spread
 from bench.peers.base import LineProcess, MissingPeerError, free_ports, wait_until
 from bench.peers.go import BINARY
 from bench.peers.stream_end import process
+from harness.processes.program import Program
 
 GOAL: Final = 2.0
 CALL_SECONDS: Final = 60.0
@@ -87,9 +88,8 @@ def _go(stack: ExitStack, count: int) -> Dials:
     client, server = (f"127.0.0.1:{port}" for port in free_ports(2))
     for address in (client, server):
         command = [str(BINARY), "-id", address, "-address", address, "-log-level", "ERROR"]
-        started = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-        stack.callback(started.wait)
-        stack.callback(started.kill)
+        started = Program(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        stack.enter_context(started)
         wait_until(partial(_is_up, address), "the start of a Go node")
     return partial(_go_dials, client, server, count)
 

@@ -21,6 +21,7 @@ from typing import Final
 
 from bench.figures.figure import Figure, Line, main
 from bench.peers import ours
+from harness.processes.program import Program
 from harness.releases.library import LAST_WITH_FORMAT_1, ROOT, Library, build, name_of
 
 _CALLS: Final = {"scalars": "scalars", "dataclass": "a dataclass", "model": "a model"}
@@ -37,13 +38,13 @@ def _compiled_release() -> Library:
     target = ROOT / "build" / "releases" / f"{LAST_WITH_FORMAT_1}-compiled"
     if not target.exists():
         with tempfile.TemporaryDirectory() as scratch:
-            archive = subprocess.check_output(["git", "archive", LAST_WITH_FORMAT_1], cwd=ROOT)
-            subprocess.run(["tar", "-x"], cwd=scratch, input=archive, check=True)
+            archive = Program.check_output(["git", "archive", LAST_WITH_FORMAT_1], cwd=ROOT)
+            Program.run(["tar", "-x"], cwd=scratch, input=archive, check=True)
             dist = [sys.executable, "-m", "tools.dist", "--this-python", "dist"]
-            subprocess.run(dist, cwd=scratch, check=True, stdout=sys.stderr)
+            Program.run(dist, cwd=scratch, check=True, stdout=sys.stderr)
             (wheel,) = Path(scratch, "dist").glob("*-cp3*.whl")
             pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps"]
-            subprocess.run([*pip, "--target", target, wheel], check=True)
+            Program.run([*pip, "--target", target, wheel], check=True)
     return Library("compiled release", target)
 
 
@@ -51,7 +52,7 @@ def _compare(libraries: tuple[Library, Library], how: str, runs: int) -> Iterato
     with ExitStack() as stack:
         workers = [
             stack.enter_context(
-                subprocess.Popen(
+                Program(
                     library.command("bench.peers.values_worker"),
                     env={**os.environ, "PYTHONPATH": f"{library.source}{os.pathsep}{ROOT}"},
                     stdin=subprocess.PIPE,
@@ -89,7 +90,7 @@ def _compare(libraries: tuple[Library, Library], how: str, runs: int) -> Iterato
                 yield line(f"{step} {name}", f"{verb} a snapshot of {text}", 2 * (step == "pause"))
 
 
-def _ask(worker: subprocess.Popen[str], request: str) -> float:
+def _ask(worker: Program, request: str) -> float:
     assert worker.stdin is not None
     assert worker.stdout is not None
     print(request, file=worker.stdin, flush=True)

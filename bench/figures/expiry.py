@@ -16,7 +16,6 @@ from __future__ import annotations
 import json
 import math
 import os
-import subprocess
 import sys
 import tempfile
 import time
@@ -29,6 +28,7 @@ from typing import Any, Final
 
 from bench.figures.figure import Figure, Line, main, mib, times_line
 from bench.peers.base import free_ports, wait_until
+from harness.processes.program import Program
 from rafthttp import Client, form_cluster
 
 COUNT: Final = 1_000_000
@@ -61,12 +61,10 @@ class Cluster:
         self.cache = stack.enter_context(client).cache.namespace("default", size_max="1GiB")
         self.phases: Phases = {"start": self._end(self._ports)}
 
-    def _start(self, port: int) -> subprocess.Popen[bytes]:
+    def _start(self, port: int) -> Program:
         command = [sys.executable, "-m", "bench.peers.expiry_node", str(port)]
         environment = {**os.environ, **self._settings[port]}
-        process = self._stack.enter_context(subprocess.Popen(command, env=environment))
-        self._stack.callback(process.kill)
-        return process
+        return self._stack.enter_context(Program(command, env=environment))
 
     def _wait_started(self, port: int) -> None:
         def answers() -> bool:

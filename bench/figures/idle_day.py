@@ -13,7 +13,6 @@ from __future__ import annotations
 import json
 import logging
 import os
-import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict
@@ -21,6 +20,7 @@ from pathlib import Path
 from typing import Final
 
 from bench.figures.figure import Figure, Line, main
+from harness.processes.program import Program
 from harness.queues.idle_site import IdleSite, Written, run_site
 from harness.releases.library import ROOT
 from rafthttp import Node
@@ -48,7 +48,7 @@ def print_writes(members: int, hours: float) -> None:
 
 def _count_writes(members: int, hours: float) -> Written:
     code = f"from bench.figures.idle_day import print_writes; print_writes({members}, {hours})"
-    output = subprocess.check_output([sys.executable, "-c", code], cwd=ROOT)
+    output = Program.check_output([sys.executable, "-c", code], cwd=ROOT)
     return Written(**json.loads(output))
 
 

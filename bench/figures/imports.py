@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import subprocess
 import sys
 from pathlib import Path
 from resource import RUSAGE_CHILDREN, getrusage
 from typing import Final
 
 from bench.figures.figure import Figure, Line, main, spread
+from harness.processes.program import Program
 
 COMPARISONS: Final = (
     ("import rafthttp", "pass"),
@@ -30,7 +30,7 @@ def measure(quick: bool, directory: Path | None) -> Figure:
 
 def _seconds(program: str) -> float:
     before = getrusage(RUSAGE_CHILDREN)
-    subprocess.run([sys.executable, "-c", program], check=True, timeout=60)
+    Program.run([sys.executable, "-c", program], check=True, timeout=60)
     after = getrusage(RUSAGE_CHILDREN)
     return after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
 

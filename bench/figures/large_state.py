@@ -15,7 +15,6 @@ that the forked process does not share. Each value is from one run.
 from __future__ import annotations
 
 import json
-import subprocess
 import sys
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
@@ -23,6 +22,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from bench.figures.figure import Figure, Line, main, mib, times_line
+from harness.processes.program import Program
 
 COUNTS: Final = (100_000, 1_000_000)
 QUICK_COUNTS: Final = (20_000,)
@@ -137,7 +137,7 @@ def _run(directory: Path | None, kind: str, count: int, *options: str) -> Run:
 
 
 def _process(*arguments: str) -> Run:
-    output = subprocess.check_output([*PROGRAM, *arguments], timeout=PROCESS_SECONDS)
+    output = Program.check_output([*PROGRAM, *arguments], timeout=PROCESS_SECONDS)
     run: Run = json.loads(output)
     return run
 

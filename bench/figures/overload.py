@@ -31,6 +31,7 @@ from bench.peers import services
 from bench.peers.base import free_ports, rss_bytes, wait_until
 from bench.peers.overload_load import KEYS
 from harness.hosts.processes import kill_all_in, working_in
+from harness.processes.program import Program
 from harness.releases.library import ROOT, Library
 from rafthttp import form_cluster
 
@@ -103,7 +104,7 @@ def _get(port: int, path: str, seconds: float = 10) -> dict[str, Any]:
 
 
 def _json_of(command: list[str], environment: dict[str, str], seconds: float) -> Any:
-    return json.loads(subprocess.check_output(command, env=environment, timeout=seconds))
+    return json.loads(Program.check_output(command, env=environment, timeout=seconds))
 
 
 def _has_leader(ports: list[int]) -> bool:
@@ -131,7 +132,7 @@ async def run_case(root: Path, case: Case, seconds: float) -> dict[str, Any]:
                 command.append("--workers=2")
                 settings["RAFTHTTP_WORKERS"] = "1"
             environment, nowhere = library.environment(root) | settings, subprocess.DEVNULL
-            start = partial(subprocess.Popen, cwd=root, stdout=nowhere, stderr=nowhere)
+            start = partial(Program, cwd=root, stdout=nowhere, stderr=nowhere)
             stack.enter_context(start(command, env=environment))
         stack.callback(kill_all_in, root)
         await asyncio.to_thread(wait_until, partial(_has_leader, ports), "an election")

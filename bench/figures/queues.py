@@ -25,7 +25,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Generator, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from itertools import count, pairwise, product
 from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeAlias
@@ -35,6 +35,7 @@ from bench.peers.base import MissingPeerError
 from bench.peers.rabbitmq import RabbitMQ
 from bench.peers.seats import start_redis
 from bench.peers.standalone_members import run_members
+from harness.processes.program import Program
 from rafthttp import Log, StateMachine
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.features.queues import calls
@@ -90,9 +91,8 @@ class Broker:
         self._variables = {**os.environ, **variables, "QUEUE_RUNS": str(runs), "C_FORCE_ROOT": "1"}
         pipe, command = subprocess.PIPE, [sys.executable, "-m", _APP]
         self._producer = stack.enter_context(
-            subprocess.Popen(command, stdin=pipe, stdout=pipe, env=self._variables, text=True)
+            Program(command, stdin=pipe, stdout=pipe, env=self._variables, text=True)
         )
-        stack.callback(self._producer.kill)
 
     def produce(self, count: int, **options: float) -> dict[str, float]:
         """Enqueue tasks, and return when each was sent."""
@@ -114,23 +114,16 @@ class Broker:
         raise TimeoutError("some tasks did not begin")
 
     @contextmanager
-    def worker(self) -> Generator[int]:
-        """Run a worker, and yield its process group."""
+    def worker(self) -> Generator[Program]:
+        """Run a worker."""
         command = [sys.executable, "-m", "celery", "-q", "-A", _APP, "worker", "-c", "2"]
         command += ["-l", "error", "--without-mingle", "--without-gossip", "--without-heartbeat"]
         nowhere = subprocess.DEVNULL
-        with subprocess.Popen(
-            command, env=self._variables, stdout=nowhere, stderr=nowhere, process_group=0
-        ) as process:
-            try:
-                yield process.pid
-                # A warm shutdown takes seconds. Only our members give tasks to a killed worker.
-                if self._variables["QUEUE_BROKER"].startswith("rafthttp:"):
-                    process.terminate()
-                    process.wait(_WAIT_SECONDS)
-            finally:
-                with suppress(ProcessLookupError):
-                    os.killpg(process.pid, signal.SIGKILL)
+        with Program(command, env=self._variables, stdout=nowhere, stderr=nowhere) as process:
+            yield process
+            # A warm shutdown takes seconds. Only our members give tasks to a killed worker.
+            if self._variables["QUEUE_BROKER"].startswith("rafthttp:"):
+                process.shut_down()
 
     def round(self, tasks: int) -> Round:
         """Enqueue tasks, drain them, and send single tasks to the idle worker."""
@@ -154,7 +147,7 @@ class Broker:
             sent = self.produce(2, seconds=5)
             self.begun(sent)
             with self.worker():
-                os.killpg(victim, signal.SIGKILL)
+                victim.signal_group(signal.SIGKILL)
                 killed = time.monotonic()
                 return (max(self.begun(sent, killed).values()) - killed) * 1000
 

@@ -16,7 +16,6 @@ from __future__ import annotations
 
 import json
 import statistics
-import subprocess
 import tempfile
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -24,6 +23,7 @@ from typing import Final, TypeAlias
 
 from bench.figures.figure import Figure, Line, main
 from bench.peers.release_node import CALLERS
+from harness.processes.program import Program
 from harness.releases.library import LAST_WITH_FORMAT_2, ROOT, Library, build
 
 _PROCESS_SECONDS: Final = 300.0
@@ -42,7 +42,7 @@ def _pair(
         data_dir = directory / library.name
         command = library.command("bench.peers.release_node", data_dir, action, str(amount))
         environment = library.environment(directory)
-        printed = subprocess.check_output(command, env=environment, timeout=_PROCESS_SECONDS)
+        printed = Program.check_output(command, env=environment, timeout=_PROCESS_SECONDS)
         found[library] = json.loads(printed)
     old, new = libraries
     return found[old], found[new]

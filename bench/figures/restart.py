@@ -26,6 +26,7 @@ from pathlib import Path
 from typing import Final
 
 from bench.figures.figure import Figure, Line, main, spread
+from harness.processes.program import Program
 
 LONG_ENTRIES: Final = 1_000_000
 SHORT_ENTRIES: Final = 100_000
@@ -182,7 +183,7 @@ def _mib(values_bytes: Sequence[int]) -> str:
 
 
 def _run(*arguments: str) -> str:
-    done = subprocess.run(
+    done = Program.run(
         [*PROGRAM, *arguments],
         check=True,
         stdout=subprocess.PIPE,

@@ -41,6 +41,7 @@ from bench.peers.base import (
     wait_until,
 )
 from bench.peers.go import BINARY
+from harness.processes.program import Program
 
 SIZE_BYTES: Final = 256 << 20
 NEW_STATE_BYTES: Final = 1  # with 0, the Go node would use another state machine
@@ -114,9 +115,7 @@ class GoMember:
         command = [str(BINARY), "-id", server_id, "-address", address, "-log-level", "ERROR"]
         command += ["-data-dir", str(directory), "-blob-bytes", str(state_bytes)]
         command += ["-trailing-logs", "0", *(["-bootstrap"] if bootstrap else [])]
-        self._process = subprocess.Popen(
-            command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
-        )
+        self._process = Program(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         self.pid = self._process.pid
         self._http = http.client.HTTPConnection(address, timeout=TRANSFER_SECONDS)
 
@@ -145,8 +144,7 @@ class GoMember:
     def stop(self) -> None:
         """See `Member`."""
         self._http.close()
-        self._process.kill()
-        self._process.wait()
+        self._process.close()
 
     def _call(self, method: str, target: str, body: bytes | None = None) -> dict[str, Any]:
         try:

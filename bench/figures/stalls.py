@@ -30,6 +30,7 @@ from bench.figures.figure import Figure, Line, main
 from bench.pairs import running
 from bench.peers import go, ours
 from bench.peers.base import Cluster, FailedSampleError, Load, MissingPeerError
+from harness.processes.program import Program
 
 RUNS: Final = 5
 # When this module is run alone, which takes 13 minutes.
@@ -118,12 +119,11 @@ def slow_flush(pid: int, milliseconds: int) -> Generator[None]:
     """Delay the second flush of a process from now on."""
     delay = f"inject=fsync,fdatasync:delay_enter={milliseconds * 1000}:when=2"
     command = ["strace", "-f", "-qq", "-o", os.devnull, "-e", "trace=fsync,fdatasync", "-e", delay]
-    tracer = subprocess.Popen([*command, "-p", str(pid)], stderr=subprocess.DEVNULL)
+    tracer = Program([*command, "-p", str(pid)], stderr=subprocess.DEVNULL)
     try:
         yield
     finally:
-        tracer.terminate()
-        tracer.wait()
+        tracer.shut_down()
 
 
 def losses(subject: Subject, stalls: Sequence[Stall], runs: int) -> list[int]:

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import subprocess
 import sys
 import time
 from collections.abc import Awaitable, Callable
@@ -22,6 +21,7 @@ import msgspec
 
 from bench.figures.figure import Figure, Line, main
 from bench.peers import ours
+from harness.processes.program import Program
 from rafthttp import FSM, Log, Node, StateMachine, command
 from rafthttp.raft import IS_COMPILED, LogType
 from rafthttp.state.replica.fsm import TypedFSM
@@ -136,7 +136,7 @@ def measure(quick: bool, _: Path | None) -> Figure:
     lines: list[Line] = []
     for compiled in (False, True) if ours.is_built() else (False,):
         environment = ours.environment(compiled=compiled)
-        printed = subprocess.check_output([sys.executable, "-c", code], env=environment)
+        printed = Program.check_output([sys.executable, "-c", code], env=environment)
         lines += msgspec.json.decode(printed, type=list[Line])
     return Figure("Typed commands against bytes", lines)
 

@@ -15,6 +15,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Protocol
 
+from harness.processes.program import Program
+
 START_SECONDS = 30.0
 # How often a sample is taken at most, if commands fail because leadership was lost.
 TRIES_MAX = 3
@@ -132,7 +134,7 @@ class LineProcess:
     def __init__(
         self, command: Sequence[str], environment: Mapping[str, str] | None = None
     ) -> None:
-        self._process = subprocess.Popen(
+        self._process = Program(
             command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=environment
         )
         self.pid = self._process.pid
@@ -157,8 +159,7 @@ class LineProcess:
         try:
             self._process.wait(5)
         except subprocess.TimeoutExpired:
-            self._process.kill()
-            self._process.wait()
+            self._process.close()
 
 
 class LineCluster:

@@ -19,6 +19,7 @@ from bench.peers.base import (
     free_ports,
     wait_until,
 )
+from harness.processes.program import Program
 
 BINARY = Path(__file__).parents[2] / "build" / "interop" / "rafthttp-interop"
 # The option for batches in Go: commands that arrive during a write are written together.
@@ -30,11 +31,11 @@ class GoCluster:
 
     def __init__(self, addresses: Sequence[str], commands: Sequence[Sequence[str]]) -> None:
         self._addresses = list(addresses)
-        self._processes: list[subprocess.Popen[bytes]] = []
+        self._processes: list[Program] = []
         quiet = subprocess.DEVNULL
         try:
             for number, command in enumerate(commands, 1):  # in turn: Go's join is not tried again
-                self._processes.append(subprocess.Popen(command, stdout=quiet, stderr=quiet))
+                self._processes.append(Program(command, stdout=quiet, stderr=quiet))
                 wait_until(partial(self._has_voters, number), f"the joining of Go node {number}")
         except BaseException:
             self.stop()
@@ -61,8 +62,7 @@ class GoCluster:
     def stop(self) -> None:
         """End all processes (`Cluster`)."""
         for each in self._processes:
-            each.kill()
-            each.wait()
+            each.close()
 
     def _stats(self) -> list[dict[str, Any]]:
         return [self._call("GET", "/stats", 5, address) for address in self._addresses]

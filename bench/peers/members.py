@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import http.client
 import json
-import os
 import shutil
 import signal
 import subprocess
@@ -23,6 +22,7 @@ from typing import Any, Protocol
 
 from bench.peers.base import MissingPeerError, free_ports, wait_until
 from bench.peers.go import BINARY
+from harness.processes.program import Program
 from rafthttp import form_cluster
 
 COUNT = 3
@@ -68,7 +68,7 @@ class Members:
 
     def __init__(self, service: Service) -> None:
         self.service = service
-        self._processes: dict[int, subprocess.Popen[bytes]] = {}
+        self._processes: dict[int, Program] = {}
 
     def start_all(self) -> None:
         """Start a new cluster, and wait until all have joined."""
@@ -82,13 +82,13 @@ class Members:
     def start(self, number: int, *, again: bool = True) -> None:
         """Start a member that does not run."""
         command = self.service.command(number, again=again)
-        self._processes[number] = subprocess.Popen(
-            command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
+        self._processes[number] = Program(
+            command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
         )
 
     def signal(self, number: int, what: signal.Signals) -> None:
         """Send a signal to a member, without waiting."""
-        os.kill(self._processes[number].pid, what)
+        self._processes[number].send_signal(what)
 
     def reap(self, number: int) -> None:
         """Wait until a killed member has ended."""
@@ -130,8 +130,7 @@ class Members:
     def stop(self) -> None:
         """End all processes. Idempotent."""
         for process in self._processes.values():
-            process.kill()
-            process.wait(10)
+            process.close()
         self._processes.clear()
 
     def _wait_voters(self, count: int) -> None:

@@ -5,16 +5,15 @@ from __future__ import annotations
 import json
 import os
 import secrets
-import signal
 import socket
-import subprocess
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, Final
 
 from amqp import Connection
 
 from bench.peers.base import MissingPeerError, free_ports, wait_until
+from harness.processes.program import Program
 
 PROGRAMS: Final = Path("/usr/lib/rabbitmq/bin")
 """Debian's commands in /usr/sbin would change to the user and the files of the system's service."""
@@ -74,7 +73,7 @@ class RabbitMQ:
         """Ask the cluster for its queues, and pass the measured one to `check_replicas`."""
         command = [str(PROGRAMS / "rabbitmqctl"), "--node", NODES[0], "--formatter", "json"]
         command += ["list_queues", "name", "type", "leader", "online"]
-        listing = subprocess.check_output(
+        listing = Program.check_output(
             command, env=self._variables, cwd=self._directory, timeout=_START_SECONDS
         )
         queues = {queue["name"]: queue for queue in json.loads(listing)}
@@ -106,16 +105,12 @@ class RabbitMQ:
     def _start_server(self, program: str, variables: dict[str, str], port: int) -> None:
         """Start a program in a process group of its own, and wait until it listens on `port`."""
         output_path = self._directory / f"{port}.out"
-        with output_path.open("wb") as output:
-            process = subprocess.Popen(
-                [program],
-                env=self._variables | variables,
-                cwd=self._directory,
-                stdin=subprocess.DEVNULL,
-                stdout=output,
-                stderr=output,
-                process_group=0,
-            )
+        process = Program(
+            [program],
+            env=self._variables | variables,
+            cwd=self._directory,
+            log=output_path,
+        )
         self._stack.callback(_kill_group, process, port)
 
         def has_started() -> bool:
@@ -138,9 +133,7 @@ def _is_listening(port: int) -> bool:
         return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
-def _kill_group(process: subprocess.Popen[bytes], port: int) -> None:
-    with suppress(ProcessLookupError):
-        os.killpg(process.pid, signal.SIGKILL)
-    process.wait()
+def _kill_group(process: Program, port: int) -> None:
+    process.close()
     # A node is the child of a shell script, and must have ended before its files are removed.
     wait_until(lambda: not _is_listening(port), f"the end of {process.args!r}")

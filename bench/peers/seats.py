@@ -6,7 +6,6 @@ import json
 import os
 import re
 import shutil
-import subprocess
 import sys
 import urllib.request
 from collections.abc import Callable
@@ -25,6 +24,7 @@ from bench.peers.base import (
 )
 from bench.peers.services import Client, HttpCluster
 from harness.like_redis.redis_server import run_redis
+from harness.processes.program import Program
 from rafthttp import form_cluster
 
 Work: TypeAlias = Callable[[dict[str, str]], Client]
@@ -63,7 +63,7 @@ def calls(kind: str) -> Work:
 
     def client(environment: dict[str, str], url: str, load: Load) -> Sample:
         command = [sys.executable, "-m", "bench.peers.seat_caller", kind, url, str(load.seconds)]
-        done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+        done = Program.run(command, env=environment, capture_output=True, text=True, check=False)
         if done.returncode:
             raise FailedSampleError(done.stderr.strip().rpartition("\n")[2])
         found = json.loads(done.stdout)
@@ -95,7 +95,7 @@ def redis(name: str, work: Work, *, replicas: int = 0, persistent: bool = True) 
         services.need("wrk")
         program = redis_program(needs_waitaof=replicas > 0)
         port, primary, *others = free_ports(2 + replicas)
-        servers: list[subprocess.Popen[bytes]] = []
+        servers: list[Program] = []
         for own in (primary, *others):
             (directory / str(own)).mkdir()
             command = [program, "--bind", "127.0.0.1", "--port", str(own), "--save", ""]
@@ -136,7 +136,7 @@ def redis_program(*, needs_waitaof: bool) -> str:
 
 
 def _version(program: str) -> tuple[int, ...]:
-    text = subprocess.run([program, "--version"], capture_output=True, text=True, check=True).stdout
+    text = Program.run([program, "--version"], capture_output=True, text=True, check=True).stdout
     found = re.search(r"\bv=(\d+)\.(\d+)", text)
     return tuple(map(int, found.groups())) if found else ()
 
@@ -145,7 +145,7 @@ def _serve(
     ports: list[int],
     environments: list[dict[str, str]],
     work: Work,
-    *servers: subprocess.Popen[bytes],
+    *servers: Program,
 ) -> HttpCluster:
     uvicorn = [sys.executable, "-m", "uvicorn", "bench.peers.seat_app:app", "--port"]
     processes = [

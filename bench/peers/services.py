@@ -23,6 +23,7 @@ from bench.peers.base import (
     free_ports,
     wait_until,
 )
+from harness.processes.program import Program
 from rafthttp import form_cluster
 
 SCRIPTS = Path(__file__).parent.parent / "wrk"
@@ -37,7 +38,7 @@ def wrk(url: str, script: str, load: Load) -> Sample:
     """
     command = ["wrk", "-t1", f"-c{load.clients}", f"-d{math.ceil(load.seconds)}s", "--latency"]
     command += ["--timeout", "10s", "-s", str(SCRIPTS / script), url]
-    out = subprocess.run(command, check=True, capture_output=True, text=True).stdout
+    out = Program.run(command, check=True, capture_output=True, text=True).stdout
     if failed := re.search(r"Non-2xx or 3xx responses: (\d+)", out):
         raise FailedSampleError(f"{failed[1]} requests to {url} failed")
     rate = re.search(r"Requests/sec:\s+([\d.]+)", out)
@@ -73,7 +74,7 @@ class HttpCluster:
 
     def __init__(
         self,
-        processes: Sequence[subprocess.Popen[bytes]],
+        processes: Sequence[Program],
         urls: Sequence[str],
         is_leader: Callable[[str], bool],
         client: Client,
@@ -119,8 +120,7 @@ class HttpCluster:
             try:
                 each.wait(10)
             except subprocess.TimeoutExpired:
-                each.kill()
-                each.wait()
+                each.close()
 
 
 def serve(name: str, script: str, *, compiled: bool) -> Make:
@@ -151,7 +151,7 @@ def etcd(name: str, script: str) -> Make:
         need("etcd")
         clients, peers = free_ports(3), free_ports(3)
         initial = ",".join(f"n{i}=http://127.0.0.1:{port}" for i, port in enumerate(peers))
-        processes: list[subprocess.Popen[bytes]] = []
+        processes: list[Program] = []
         for number, (client, peer) in enumerate(zip(clients, peers, strict=True)):
             command = ["etcd", "--name", f"n{number}", "--data-dir", str(directory / str(number))]
             for kind, port in (("client", client), ("peer", peer)):
@@ -187,12 +187,10 @@ def need(program: str) -> None:
         raise MissingPeerError(f"{program} is not installed")
 
 
-def quiet(
-    command: Sequence[str], environment: dict[str, str] | None = None
-) -> subprocess.Popen[bytes]:
+def quiet(command: Sequence[str], environment: dict[str, str] | None = None) -> Program:
     """Start a process whose output is dropped."""
     nowhere = subprocess.DEVNULL
-    return subprocess.Popen(command, stdout=nowhere, stderr=nowhere, env=environment)
+    return Program(command, stdout=nowhere, stderr=nowhere, env=environment)
 
 
 def _post(url: str) -> dict[str, Any]:

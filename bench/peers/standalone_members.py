@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import subprocess
 import tempfile
 import urllib.request
 from collections.abc import Generator
@@ -15,6 +14,7 @@ import psutil
 
 from bench.peers.base import free_ports, wait_until
 from harness.hosts.processes import is_running
+from harness.processes.program import Program
 from harness.releases.library import ROOT, Library
 
 TODAY: Final = Library("today", ROOT / "src")
@@ -67,7 +67,7 @@ def run_members(
             data_dir = home / f"n{number}"
             command = library.command("rafthttp", "member", "--listen", address)
             command += ["--data-dir", str(data_dir), "--members", ",".join(addresses)]
-            process = subprocess.Popen(command, env=environment, stdout=log, stderr=log)
+            process = Program(command, env=environment, stdout=log, stderr=log)
             stack.enter_context(process)
             stack.callback(_kill_with_children, psutil.Process(process.pid))
             members.append(Member(address, key_file, data_dir, psutil.Process(process.pid)))

@@ -90,6 +90,7 @@ class _FaultsFile:
 
 def _set_clock(injected: _FaultsFile) -> None:
     """Replace the clock before the package is imported, so that no module keeps the right one."""
+    assert "rafthttp" not in sys.modules, "start this program without `preloaded`"
     true_ns, true = time.time_ns, time.time
     time.time_ns = lambda: true_ns() + int(injected.now().clock_offset_seconds * 1e9)
     time.time = lambda: true() + injected.now().clock_offset_seconds

@@ -10,13 +10,14 @@ from __future__ import annotations
 
 import os
 import shutil
-import subprocess
 import sys
 from collections.abc import Iterable
 from contextlib import suppress
 from functools import cache
 from itertools import count
 from typing import Final, Protocol
+
+from harness.processes.program import Program
 
 UNUSED_MAC: Final = "02:00:00:00:00:00"
 _numbers = count()
@@ -188,7 +189,7 @@ def _ip(lines: Iterable[str], namespace: str | None = None) -> None:
         OSError: a command failed.
     """
     inside = [] if namespace is None else ["-n", namespace]
-    done = subprocess.run(  # noqa: S603 - an absolute path and our own words
+    done = Program.run(
         [_program(), *inside, "-batch", "-"],
         input="\n".join(lines),
         capture_output=True,

@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import signal
-import subprocess
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
-from contextlib import suppress
 from ipaddress import ip_network
 from pathlib import Path
 from typing import Final
@@ -15,6 +12,8 @@ from harness.chaos.faulty_server import NO_FAULTS, ServerFaults, command_with_fa
 from harness.chaos.network import Network
 from harness.go_members.cluster import MixedCluster
 from harness.go_members.member import Member
+from harness.processes.program import Program
+from harness.processes.restartable import Restartable
 from harness.servers.processes import ServeCluster, ServeProcess
 from rafthttp.http.validation import split_address
 
@@ -22,7 +21,7 @@ from rafthttp.http.validation import split_address
 _SNAPSHOTS: Final = {"snapshot_threshold": 300, "snapshot_interval": 1.0, "trailing_logs": 100}
 
 
-class Server(ABC):
+class Server(Restartable, ABC):
     """One server of a cluster, of either kind.
 
     Attributes:
@@ -42,7 +41,7 @@ class Server(ABC):
 
     @property
     @abstractmethod
-    def process(self) -> subprocess.Popen[bytes] | None:
+    def process(self) -> Program | None:
         """Its process, if it was ever started."""
 
     @abstractmethod
@@ -52,23 +51,6 @@ class Server(ABC):
     @abstractmethod
     def leads(self) -> bool:
         """Whether it reports that it leads."""
-
-    @property
-    def running(self) -> bool:
-        """Whether its process exists, paused or not."""
-        return self.process is not None and self.process.poll() is None
-
-    def kill(self) -> None:
-        """Send SIGKILL, and wait until the process has ended."""
-        self.send(signal.SIGKILL)
-        if self.process is not None:
-            self.process.wait(30)
-
-    def send(self, number: signal.Signals) -> None:
-        """Send a signal if the process runs."""
-        if self.process is not None:
-            with suppress(ProcessLookupError):
-                self.process.send_signal(number)
 
     @property
     def faults(self) -> ServerFaults:
@@ -88,7 +70,7 @@ class _Serve(Server):
         self._node, self._cluster = node, cluster
 
     @property
-    def process(self) -> subprocess.Popen[bytes] | None:
+    def process(self) -> Program | None:
         return self._node.process
 
     def start(self) -> None:
@@ -105,7 +87,7 @@ class _Mixed(Server):
         self._member = member
 
     @property
-    def process(self) -> subprocess.Popen[bytes] | None:
+    def process(self) -> Program | None:
         return self._member.process
 
     def start(self) -> None:
@@ -118,6 +100,8 @@ class _Mixed(Server):
 
 class ServeServers(ServeCluster):
     """`size` `serve` processes in a network."""
+
+    preloaded = ()  # see `faulty_server.py`
 
     def __init__(
         self, directory: Path, network: Network, size: int, options: Sequence[str] = ()

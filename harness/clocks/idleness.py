@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import os
 import re
-import subprocess
 import threading
 import time
 from collections.abc import Callable, Collection
@@ -17,6 +16,7 @@ from typing import Final, NamedTuple
 
 import psutil
 
+from harness.processes.program import Program
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 
 _SAMPLE_SECONDS: Final = 0.05
@@ -76,7 +76,7 @@ def idle_seconds_until(condition: Callable[[], bool], pids: Collection[int]) -> 
     return idle_samples * _SAMPLE_SECONDS
 
 
-def idle_seconds_until_exit(*processes: subprocess.Popen[bytes]) -> float:
+def idle_seconds_until_exit(*processes: Program) -> float:
     """Wait until processes have ended, and return for how long they and their children slept."""
     pids = {process.pid for process in processes}
     for process in processes:

@@ -8,17 +8,18 @@ from __future__ import annotations
 import os
 import shutil
 import signal
-import subprocess
 import sys
 from collections.abc import Iterator, Mapping
-from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final, Literal, TypeAlias
 
 import httpx
 
-from harness.waiting import TIMEOUT_SECONDS, wait_until
+from harness.processes import preloads
+from harness.processes.program import Program
+from harness.processes.restartable import Restartable
+from harness.waiting import wait_until
 
 Language = Literal["go", "python"]
 Option: TypeAlias = bool | int | float | str
@@ -67,7 +68,7 @@ class RefusedError(Exception):
 
 
 @dataclass(slots=True)
-class Member:
+class Member(Restartable):
     """One server, running or not.
 
     Attributes:
@@ -85,7 +86,7 @@ class Member:
     http: httpx.Client
     members: list[Member]
     options: dict[str, Option] = field(default_factory=dict[str, Option])
-    process: subprocess.Popen[bytes] | None = None
+    process: Program | None = None
     program: list[str] = field(default_factory=list[str])
 
     # -- the process
@@ -111,20 +112,18 @@ class Member:
             chosen["join"] = join
         if self.data_dir is not None:
             chosen["data_dir"] = str(self.data_dir)
-        with self.output_file.open("ab") as output:
-            self.process = subprocess.Popen(  # noqa: S603 - our own programs
-                [
-                    *(self.program or self.usual_program()),
-                    "--id",
-                    self.id,
-                    "--address",
-                    self.address,
-                    *self._flags(chosen),
-                ],
-                stdin=subprocess.DEVNULL,
-                stdout=output,
-                stderr=output,
-            )
+        self.process = Program(
+            [
+                *(self.program or self.usual_program()),
+                "--id",
+                self.id,
+                "--address",
+                self.address,
+                *self._flags(chosen),
+            ],
+            log=self.output_file,
+            preloaded=() if self.program else preloads.UVICORN,
+        )
 
     def usual_program(self) -> list[str]:
         """Return the command that starts a member in this language."""
@@ -145,18 +144,6 @@ class Member:
                 go_duration = self.language == "go" and name in _DURATIONS
                 yield f"{value}s" if go_duration else str(value)
 
-    @property
-    def running(self) -> bool:
-        """Whether its process exists, paused or not."""
-        return self.process is not None and self.process.poll() is None
-
-    def kill(self) -> None:
-        """Send SIGKILL, and wait until the process has ended. Idempotent."""
-        if self.process is not None:
-            with suppress(ProcessLookupError):
-                self.process.kill()
-            self.process.wait(TIMEOUT_SECONDS)
-
     def terminate(self) -> None:
         """Send SIGTERM, and wait until the process has ended.
 
@@ -164,21 +151,16 @@ class Member:
             AssertionError: its exit code is not 0.
         """
         assert self.process is not None, f"{self.id} was never started"
-        self.process.terminate()
-        code = self.process.wait(TIMEOUT_SECONDS)
+        code = self.process.shut_down()
         assert code == 0, f"{self.id} ended with {code}:\n{self.output()}"
 
     def pause(self) -> None:
         """Pause the process with SIGSTOP. Its sockets stay open, but it does not reply."""
-        self._signal(signal.SIGSTOP)
+        self.send(signal.SIGSTOP)
 
     def resume(self) -> None:
         """Continue the process with SIGCONT."""
-        self._signal(signal.SIGCONT)
-
-    def _signal(self, number: signal.Signals) -> None:
-        assert self.process is not None, f"{self.id} was never started"
-        self.process.send_signal(number)
+        self.send(signal.SIGCONT)
 
     def wipe(self) -> None:
         """Delete the data of a member that is not running."""

@@ -6,6 +6,8 @@ import shlex
 import subprocess
 from pathlib import Path
 
+from harness.processes.program import Program
+
 _EXIT_MARK = "@@exit "  # see shell.sh
 _UNNEEDED_UNITS = (
     "systemd-udevd.service",
@@ -53,7 +55,7 @@ class Guest:
 
     def boot(self) -> None:
         """Start the machine, and wait for its shell."""
-        self._qemu = subprocess.Popen(  # noqa: S603 - a fixed command
+        self._qemu = Program(
             _QEMU,
             cwd=self._directory,
             stdin=subprocess.PIPE,
@@ -65,8 +67,7 @@ class Guest:
 
     def crash(self) -> None:
         """Kill the machine, which loses all that is only in its page cache."""
-        self._qemu.kill()
-        self._qemu.communicate()
+        self._qemu.close()
 
     def run(self, script: str) -> str:
         """Run a script as root in /repository, and return its output. Each line must succeed."""

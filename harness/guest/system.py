@@ -5,11 +5,11 @@ import os
 import platform
 import shlex
 import shutil
-import subprocess
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from harness.pages.markdown import ROOT
+from harness.processes.program import Program
 
 PYTHON_VERSION = "3.13"
 _SUITE = "trixie"
@@ -27,7 +27,7 @@ _PACKAGES_BY_TOOL = {
 
 def run(*command: str | Path) -> str:
     """Run a command in the repository, and return its output."""
-    return subprocess.check_output(command, cwd=ROOT, text=True)  # noqa: S603 - fixed commands
+    return Program.check_output(command, cwd=ROOT, text=True)
 
 
 def list_missing_requirements() -> list[str]:

@@ -12,6 +12,7 @@ from harness.hosts.host import Host
 from harness.hosts.processes import guarded
 from harness.hosts.relays import MemberRelays
 from harness.hosts.servers import TODAY, Server
+from harness.processes import preloads
 from harness.releases.clusters import APPLICATIONS, administer
 from harness.servers import patient
 from harness.servers.ports import free_ports
@@ -102,7 +103,9 @@ class Hosts:
             form_cluster(self.directory, addresses)
         else:
             environment = release.environment(self.directory, APPLICATIONS)
-            release.run(environment, "forming", self.directory, *addresses)
+            release.run(
+                environment, "forming", self.directory, *addresses, preloaded=preloads.FASTAPI
+            )
 
     def __iter__(self) -> Iterator[Host]:
         return iter(self._hosts)

@@ -19,6 +19,7 @@ import psutil
 
 from harness.hosts.processes import kill_all_in, working_in
 from harness.hosts.servers import Server
+from harness.processes.program import Program
 from harness.servers.error_ids import details
 from harness.servers.ports import free_ports
 from harness.waiting import TIMEOUT_SECONDS, wait_until
@@ -68,7 +69,7 @@ class Host:
         self.data_dir = directory / name
         self.log = directory / f"{name}.log"
         self.variables: dict[str, str] = {}
-        self.process: subprocess.Popen[bytes] | None = None
+        self.process: Program | None = None
         self._directory = directory
         shutil.copytree(APPLICATIONS, self.code, ignore=shutil.ignore_patterns("__*"))
         self.log.touch()
@@ -99,11 +100,10 @@ class Host:
 
     def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         """Run Python on this host to its end, as in `run("manage.py", "check")`."""
-        return subprocess.run(  # noqa: S603 - our own program
+        return Program.run(
             [sys.executable, *arguments],
             cwd=self.code,
             env=self.environment(),
-            stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
             timeout=TIMEOUT_SECONDS,
@@ -116,16 +116,14 @@ class Host:
         """Start its server, or from now on another one. This does not wait."""
         assert not self.is_running, f"{self} runs already"
         self.server = server or self.server
-        with self.log.open("ab") as log:
-            self.process = subprocess.Popen(  # noqa: S603 - our own program
-                self.command_line(),
-                cwd=self.code,
-                env=self.environment(),
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-                start_new_session=True,
-            )
+        self.process = Program(
+            self.command_line(),
+            cwd=self.code,
+            env=self.environment(),
+            log=self.log,
+            preloaded=self.server.preloaded,
+            start_new_session=True,
+        )
 
     @property
     def app_port(self) -> int:
@@ -155,7 +153,11 @@ class Host:
 
     def send(self, number: signal.Signals) -> None:
         """Send a signal to the master; SIGINT to its whole process group, as Ctrl-C does."""
-        (os.killpg if number == signal.SIGINT else os.kill)(self.master, number)
+        assert self.process is not None, f"{self} was never started"
+        if number == signal.SIGINT:
+            self.process.signal_group(number)
+        else:
+            self.process.send_signal(number)
 
     def stop(self) -> None:
         """Stop the server as an operator does, and `wait_ended`."""
@@ -175,8 +177,7 @@ class Host:
     def crash(self) -> None:
         """Kill all processes of this host."""
         if self.process is not None:
-            self.process.kill()
-            self.process.wait()
+            self.process.close()
         kill_all_in(self.code)
 
     def output(self) -> str:
@@ -192,7 +193,7 @@ class Host:
     @property
     def is_running(self) -> bool:
         """Whether the first process of its server runs."""
-        return self.process is not None and self.process.poll() is None
+        return self.process is not None and self.process.running
 
     @property
     def master(self) -> int:

@@ -8,16 +8,16 @@ from __future__ import annotations
 import json
 import os
 import re
-import signal
 import subprocess
 import sys
 from collections.abc import Callable, Generator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, NamedTuple
 
 from harness.hosts.host import Host
+from harness.processes.program import Program
 from harness.waiting import wait_until
 
 WSGI: Final = "local_wsgi:application"
@@ -125,7 +125,7 @@ def check_no_lease(*watches: Watch) -> None:
 @contextmanager
 def running(host: Host, *arguments: str, **variables: str) -> Generator[Callable[[str], Any]]:
     """Run Python on a host. The block gets a function that sends a line, and returns the answer."""
-    with subprocess.Popen(  # noqa: S603 - our own program
+    with Program(
         [sys.executable, *arguments],
         cwd=host.code,
         env=host.environment() | variables,
@@ -142,8 +142,4 @@ def running(host: Host, *arguments: str, **variables: str) -> Generator[Callable
             assert answer, f"{arguments} has ended on {host}"
             return json.loads(answer)
 
-        try:
-            yield ask
-        finally:
-            with suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)
+        yield ask

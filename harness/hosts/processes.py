@@ -16,6 +16,7 @@ from pathlib import Path
 
 import psutil
 
+from harness.processes.program import Program
 from harness.waiting import wait_until
 
 
@@ -59,7 +60,7 @@ def guarded(*directories: Path) -> Generator[None]:
     """Kill the processes in some directories if this process dies before the block ends."""
     # The shell costs nothing while it waits. Its input ends without a line if this process dies.
     script = 'read line || exec "$0" -P "$@"'
-    with subprocess.Popen(  # noqa: S603 - our own program
+    with Program(
         ["/bin/sh", "-c", script, sys.executable, __file__, *directories],
         stdin=subprocess.PIPE,
         env=os.environ | {"PYTHONPATH": str(Path(__file__).parents[2])},

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final
 
 import rafthttp
+from harness.processes import preloads
 from harness.releases.library import Library
 
 FLASK: Final = "flask_app:app"
@@ -20,6 +21,7 @@ TODAY: Final = Library("today", Path(rafthttp.__path__[0]).parent)
 
 _MODULE: Final = (sys.executable, "-m")
 _WITH_WORKERS: Final = {"RAFTHTTP_WORKERS": "1"}
+_PRELOADS: Final = {FLASK: preloads.FLASK, DJANGO: preloads.DJANGO, FASTAPI: preloads.FASTAPI}
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,6 +35,7 @@ class Server:
         library: the version of the package that it imports.
         stop_signal: ends it in good order. SIGINT goes to its process group, as Ctrl-C does.
         is_supervised: whether its first process is `rafthttp member`.
+        preloaded: see `Program`. Workers that the server forks have these imports done, too.
     """
 
     command: tuple[str, ...]
@@ -41,6 +44,7 @@ class Server:
     library: Library = TODAY
     stop_signal: signal.Signals = signal.SIGTERM
     is_supervised: bool = False
+    preloaded: tuple[str, ...] = ()
 
     @property
     def listens(self) -> bool:
@@ -54,18 +58,22 @@ def gunicorn(*flags: str, app: str = FLASK, workers: int = 3) -> Server:
     if app == FASTAPI:
         flags = ("-k", "uvicorn.workers.UvicornWorker", *flags)
     variables = _WITH_WORKERS if app == FASTAPI else {}
-    return Server((*command, "-w", str(workers), *flags, app), workers, variables)
+    is_patched = any("gevent" in flag or "eventlet" in flag for flag in flags)
+    preloaded = () if is_patched else _PRELOADS.get(app, preloads.NODE)
+    command = (*command, "-w", str(workers), *flags, app)
+    return Server(command, workers, variables, preloaded=preloaded)
 
 
 def uvicorn(*flags: str, app: str = FASTAPI, workers: int = 3) -> Server:
     """Return uvicorn with RAFTHTTP_WORKERS=1."""
     children = workers if workers > 1 or "--reload" in flags else 0
-    return Server(_uvicorn(app, "--workers", str(workers), *flags), children, _WITH_WORKERS)
+    command = _uvicorn(app, "--workers", str(workers), *flags)
+    return Server(command, children, _WITH_WORKERS, preloaded=preloads.FASTAPI)
 
 
 def single(library: Library = TODAY, *flags: str, app: str = FASTAPI) -> Server:
     """Return uvicorn with the node inside its only process."""
-    return Server(_uvicorn(app, *flags), 0, library=library)
+    return Server(_uvicorn(app, *flags), 0, library=library, preloaded=preloads.FASTAPI)
 
 
 def uwsgi(*flags: str, app: str = FLASK, workers: int = 3, socket: str = "--http-socket") -> Server:

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
+from harness.processes.program import Program
 from harness.servers.ports import free_ports
 from harness.waiting import wait_until
 from rafthttp.client import direct
@@ -22,12 +23,9 @@ def run_redis(program: str, directory: Path, options: Sequence[str] = ()) -> Gen
     (port,) = free_ports(1)
     command = [program, "--bind", "127.0.0.1", "--port", str(port)]
     command += ["--dir", str(directory), "--save", "", *options]
-    with subprocess.Popen(command, stdout=subprocess.DEVNULL) as server:  # noqa: S603
-        try:
-            wait_until(lambda: _answers_ping(port), "the start of Redis")
-            yield port
-        finally:
-            server.kill()
+    with Program(command, stdout=subprocess.DEVNULL):
+        wait_until(lambda: _answers_ping(port), "the start of Redis")
+        yield port
 
 
 def _answers_ping(port: int) -> bool:

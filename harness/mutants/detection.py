@@ -7,7 +7,6 @@ that a checker works.
 
 from __future__ import annotations
 
-import subprocess
 import sys
 from collections.abc import Callable, Iterable
 from typing import Final
@@ -17,6 +16,7 @@ from harness.explorer import SCENARIOS, Explorer, search_all, with_leader
 from harness.mutants.mutant import Mutant, planted
 from harness.mutants.run_test import CAUGHT
 from harness.mutants.sessions import count_in_sessions, repeated_commands
+from harness.processes.program import Program
 from harness.runs.seeds import Failure
 from harness.server_simulator import simulate_servers
 from harness.server_simulator.on_disk import simulate_on_disk
@@ -165,7 +165,7 @@ def caught_by_test(mutant: Mutant) -> str | None:
         RuntimeError: the test did not run, or ended with an exception that is no failed assertion.
     """
     command = [sys.executable, "-m", "harness.mutants.run_test", mutant.name]
-    done = subprocess.run(command, capture_output=True, check=False, text=True)  # noqa: S603 - our own
+    done = Program.run(command, capture_output=True, check=False, text=True)
     if done.returncode not in {0, CAUGHT}:
         raise RuntimeError(f"no assertion decided on {mutant.name}:\n{done.stdout}{done.stderr}")
     return mutant.failing_test if done.returncode == CAUGHT else None

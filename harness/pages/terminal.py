@@ -10,14 +10,12 @@ import asyncio
 import os
 import re
 import shutil
-import signal
 import socket
 import subprocess
 import sys
 import tempfile
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
 from http.client import HTTPConnection
 from pathlib import Path
 from typing import Final, Self
@@ -25,6 +23,7 @@ from typing import Final, Self
 import pytest
 
 from harness.pages.markdown import ROOT, assert_shows
+from harness.processes.program import Program
 from harness.servers.ports import free_ports
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import RaftHttpError
@@ -43,30 +42,6 @@ _SETTING: Final = re.compile(r"(export|unset|cd|source) ")
 _COMMAND: Final = re.compile(r"^\$ ((?:.*\\\n)*.*)\n?((?:(?!\$ ).*\n)*)", re.MULTILINE)
 
 
-@dataclass(frozen=True, slots=True)
-class Server:
-    """A command that runs in the background, and the file with its output."""
-
-    process: subprocess.Popen[bytes]
-    log: Path
-
-    def output(self) -> str:
-        """Return what it has printed so far."""
-        return self.log.read_text("utf-8", "replace")
-
-    def wait_for(self, text: str) -> None:
-        """Wait until it has printed `text`."""
-        wait_until(lambda: text in self.output() or self.process.poll() is not None, text)
-        assert text in self.output(), self.output()
-
-    def stop(self, number: signal.Signals = signal.SIGTERM) -> None:
-        """Send a signal to it and its children, and wait until it has ended."""
-        if self.process.poll() is None:
-            with suppress(ProcessLookupError):
-                os.killpg(self.process.pid, number)
-        self.process.wait(TIMEOUT_SECONDS)
-
-
 class Terminal:
     """A shell in a directory. Its `with` block ends all servers that were started in it.
 
@@ -80,7 +55,7 @@ class Terminal:
     def __init__(self, directory: Path, replace: dict[str, str] | None = None) -> None:
         self.directory = directory
         self.replace = dict(replace or {})
-        self.servers: list[Server] = []
+        self.servers: list[Program] = []
         self.stdin = subprocess.DEVNULL
         self._ports = dict(zip(map(str, _PORTS), map(str, free_ports(len(_PORTS))), strict=True))
         self._settings: list[str] = []
@@ -109,8 +84,8 @@ class Terminal:
             try:
                 server.stop()
             except subprocess.TimeoutExpired:
-                server.stop(signal.SIGKILL)
-            print(server.process.args, server.output(), sep="\n")  # pytest shows it on a failure
+                server.close()
+            print(server.args, server.output(), sep="\n")  # pytest shows it on a failure
         self._logs.cleanup()
 
     def on_host(self, home: Path) -> Terminal:
@@ -144,7 +119,7 @@ class Terminal:
         commands: list[tuple[str, str]] = _COMMAND.findall(self.local(code))
         assert commands, f"no line begins with `$ `:\n{code}"
         outputs: list[str] = []
-        starting: list[tuple[Server, str]] = []
+        starting: list[tuple[Program, str]] = []
 
         def wait_for_servers() -> None:
             if starting:
@@ -165,20 +140,17 @@ class Terminal:
         wait_for_servers()
         return "".join(outputs)
 
-    def start(self, command: str) -> Server:
+    def start(self, command: str) -> Program:
         """Start a command in the background."""
         log = Path(self._logs.name, str(len(self.servers)))
-        with log.open("wb") as output:
-            process = subprocess.Popen(  # noqa: S603 - a command of our own documentation
-                self._shell(f"exec env {self.local(command)}"),
-                cwd=self.directory,
-                env=self.environment,
-                stdin=self.stdin,
-                stdout=output,
-                stderr=subprocess.STDOUT,
-                process_group=0,
-            )
-        self.servers.append(Server(process, log))
+        process = Program(
+            self._shell(f"exec env {self.local(command)}"),
+            cwd=self.directory,
+            env=self.environment,
+            stdin=self.stdin,
+            log=log,
+        )
+        self.servers.append(process)
         return self.servers[-1]
 
     def answers(self, address: str, path: str) -> bool:
@@ -217,11 +189,10 @@ class Terminal:
         return ["bash", "-e", "-o", "pipefail", "-c", "\n".join([*self._settings, command])]
 
     def _complete(self, command: str, exit_code: int) -> str:
-        done = subprocess.run(  # noqa: S603 - a command of our own documentation
+        done = Program.run(
             self._shell(command),
             cwd=self.directory,
             env=self.environment,
-            stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
             timeout=3 * TIMEOUT_SECONDS,  # some commands install packages

@@ -2,11 +2,9 @@
 
 import json
 import os
-import signal
-import subprocess
 import sys
 from collections.abc import Callable, Generator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from operator import attrgetter
 from pathlib import Path
 from typing import Any
@@ -14,6 +12,8 @@ from typing import Any
 import pytest
 
 from harness.hosts.host import APPLICATIONS
+from harness.processes import preloads
+from harness.processes.program import Program
 from harness.queues.celery_results import app_with
 from harness.servers.processes import serve_cluster
 from harness.waiting import TIMEOUT_SECONDS, wait_until
@@ -31,6 +31,7 @@ class Site:
     """Sends the tasks of `celery_tasks`, and starts its workers."""
 
     module = "celery_tasks"
+    preloaded = preloads.CELERY
 
     def __init__(
         self, stack: ExitStack, directory: Path, addresses: list[str], cluster: Any
@@ -41,29 +42,22 @@ class Site:
         self.ask = clients.cluster_for(addresses).ask
         (directory / "runs").touch()
 
-    def start(self, *arguments: str, **settings: Any) -> subprocess.Popen[bytes]:
+    def start(self, *arguments: str, **settings: Any) -> Program:
         """Start a command of Celery with these settings."""
         settings = {"broker_url": self.url, "result_backend": self.url} | settings
         variables = {"CELERY_SETTINGS": json.dumps(settings), "PYTHONPATH": str(APPLICATIONS)}
-        process = subprocess.Popen(  # noqa: S603 - the test chooses the arguments
+        process = Program(
             [sys.executable, "-m", "celery", "-A", self.module, *arguments],
             cwd=self.directory,
             env=os.environ | variables,
             start_new_session=True,
+            preloaded=() if "gevent" in arguments else self.preloaded,
         )
-        self._stack.callback(self.kill, process)
-        return process
+        return self._stack.enter_context(process)
 
-    def worker(self, pool: str, *flags: str, **settings: Any) -> subprocess.Popen[bytes]:
+    def worker(self, pool: str, *flags: str, **settings: Any) -> Program:
         """Start a worker that runs one task at a time, and talks to no other."""
         return self.start("worker", "-P", pool, "-c", "1", *ALONE, *flags, **settings)
-
-    def kill(self, process: subprocess.Popen[bytes]) -> None:
-        """Kill a command together with its pool."""
-        if process.returncode is None:
-            with suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)
-            process.wait()
 
     def send(self, name: str, *arguments: Any, **options: Any) -> Any:
         """Send a task, and return its result."""

@@ -11,12 +11,10 @@ import asyncio
 import gzip
 import io
 import itertools
-import signal
-import subprocess
 import threading
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Generator
+from collections.abc import Awaitable, Callable, Generator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
@@ -24,7 +22,8 @@ from typing import Any, Final, Self, TypeVar
 
 import httpx
 
-from harness.pages.terminal import Server
+from harness.processes import preloads
+from harness.processes.program import Program
 from harness.releases.library import ROOT, STATE_VERSIONS, Library
 from harness.servers.ports import free_ports
 from harness.waiting import TIMEOUT_SECONDS, wait_until
@@ -74,9 +73,9 @@ class Cluster(ABC):
     def __init__(self, directory: Path, size: int = 3) -> None:
         self.directory = directory
         self.members = sorted(f"127.0.0.1:{port}" for port in free_ports(size))
-        self.servers: dict[str, Server] = {}
+        self.servers: dict[str, Program] = {}
         self.acknowledged: list[Any] = []
-        self._started: list[Server] = []
+        self._started: list[Program] = []
         self._began_with_todays_rules = False
         self._secret = new_secret()
         self._secret_file = directory / "secret"
@@ -90,7 +89,7 @@ class Cluster(ABC):
     def __exit__(self, *_: object) -> None:
         self._http.close()
         for server in self._started:
-            server.stop(signal.SIGKILL)
+            server.close()
             print(f"== {server.log.name}", server.output(), sep="\n")  # shown on a failure
 
     # -- processes
@@ -116,29 +115,35 @@ class Cluster(ABC):
 
     def command_line(self, library: Library, member: str, *arguments: str | Path) -> str:
         """Run the command `rafthttp` for a member, and return its output."""
-        return library.run(self.environment(library, member), "rafthttp", *arguments)
+        return library.run(
+            self.environment(library, member), "rafthttp", *arguments, preloaded=preloads.FASTAPI
+        )
 
-    def launch(self, library: Library, member: str) -> Server:
+    def launch(self, library: Library, member: str) -> Program:
         """Stop a member if it runs, and start its process with this version."""
         if member in self.servers:
             self.servers[member].stop()
-        self.servers[member] = self.spawn(library, member, *self._program(member))
+        command = self._program(member)
+        self.servers[member] = self.spawn(library, member, *command, preloaded=preloads.FASTAPI)
         return self.servers[member]
 
-    def spawn(self, library: Library, member: str, module: str, *arguments: str) -> Server:
+    def spawn(
+        self,
+        library: Library,
+        member: str,
+        module: str,
+        *arguments: str,
+        preloaded: Sequence[str] = (),
+    ) -> Program:
         """Start a module with the variables of a member. It ends with the cluster at the latest."""
         name = f"{len(self._started)}-{library.name}-{self.id(member)}.log"
-        with (self.directory / name).open("wb") as output:
-            process = subprocess.Popen(  # noqa: S603 - our own program
-                library.command(module, *arguments),
-                cwd=self.directory,
-                env=self.environment(library, member),
-                stdin=subprocess.DEVNULL,
-                stdout=output,
-                stderr=subprocess.STDOUT,
-                process_group=0,
-            )
-        server = Server(process, self.directory / name)
+        server = Program(
+            library.command(module, *arguments),
+            cwd=self.directory,
+            env=self.environment(library, member),
+            log=self.directory / name,
+            preloaded=preloaded,
+        )
         self._started.append(server)
         return server
 
@@ -148,19 +153,21 @@ class Cluster(ABC):
         if not self._started:
             self._began_with_todays_rules = STATE_VERSIONS.get(library.name) == ClusterState.version
             environment = library.environment(self.directory, APPLICATIONS)
-            library.run(environment, "forming", self.directory, *self.members)
+            library.run(
+                environment, "forming", self.directory, *self.members, preloaded=preloads.FASTAPI
+            )
         servers = [self.launch(library, member) for member in members]
 
         def are_ready() -> bool:
             for server in servers:
-                assert server.process.poll() is None, server.output()
+                assert server.running, server.output()
             return all(self.probe(member, "readyz")[0] == 200 for member in members)
 
         wait_until(are_ready, f"{members} are ready with {library.name}")
 
     def kill(self, member: str) -> None:
         """End a member as a crash does."""
-        self.servers[member].stop(signal.SIGKILL)
+        self.servers[member].close()
 
     def probe(self, member: str, name: str) -> tuple[int | None, str]:
         """Return the status and the text of a probe. The status is None without a response."""

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-import subprocess
 from collections.abc import Generator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import httpx
 
+from harness.processes import preloads
+from harness.processes.program import Program
 from harness.releases.library import FIRST, Library, build
 from harness.servers.ports import free_ports
 from harness.servers.processes import ServeProcess
@@ -38,10 +39,12 @@ def first_service(
                 *("serve", "--id", name, "--listen", member.address, "--data-dir", member.data_dir),
                 *("--server-stabilization-time", "0", *entry, *options),
             )
-            with member.log.open("wb") as log:
-                member.process = subprocess.Popen(  # noqa: S603 - our own program
-                    command, env=release.environment(directory), stdout=log, stderr=log
-                )
+            member.process = Program(
+                command,
+                env=release.environment(directory),
+                log=member.log,
+                preloaded=preloads.FASTAPI,
+            )
             stack.callback(member.kill)
             members.append(member)
         wait_until(lambda: all(_sees_voters(one, size) for one in members), "all members vote")

@@ -12,10 +12,12 @@ import subprocess
 import sys
 import tempfile
 import tomllib
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from harness.processes.program import Program
 from harness.waiting import TIMEOUT_SECONDS
 
 ROOT: Final = Path(__file__).parents[2]
@@ -109,12 +111,18 @@ class Library:
             "no_proxy": "*",
         }
 
-    def run(self, environment: dict[str, str], module: str, *arguments: str | Path) -> str:
+    def run(
+        self,
+        environment: dict[str, str],
+        module: str,
+        *arguments: str | Path,
+        preloaded: Sequence[str] = (),
+    ) -> str:
         """Run a module to its end, and return its output. It must succeed."""
-        done = subprocess.run(  # noqa: S603 - our own program
+        done = Program.run(
             self.command(module, *arguments),
             env=environment,
-            stdin=subprocess.DEVNULL,
+            preloaded=preloaded,
             capture_output=True,
             text=True,
             timeout=2 * TIMEOUT_SECONDS,
@@ -137,7 +145,7 @@ def build(commit: str, repository: Path = ROOT) -> Library:
         with tempfile.TemporaryDirectory(dir=target.parent) as scratch:
             files = Path(scratch, "files")
             files.mkdir()
-            subprocess.run(["tar", "-x"], cwd=files, input=archive, check=True)  # noqa: S607
+            Program.run(["tar", "-x"], cwd=files, input=archive, check=True)
             try:
                 files.rename(target)  # so no other process sees half of the files
             except OSError:
@@ -179,7 +187,7 @@ def _write_atomically(file: Path, text: str) -> None:
 def _git(commit: str, repository: Path, *arguments: str) -> bytes:
     command = ["git", *arguments]
     try:
-        return subprocess.run(command, cwd=repository, capture_output=True, check=True).stdout  # noqa: S603
+        return Program.run(command, cwd=repository, capture_output=True, check=True).stdout
     except subprocess.CalledProcessError as error:
         cause = error.stderr.decode(errors="replace").strip()
     except OSError as error:

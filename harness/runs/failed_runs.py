@@ -23,6 +23,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, NoReturn, TextIO
 
+from harness.processes.program import Program
+
 ROOT: Final = Path(__file__).parents[2]
 EVENTS_MAX: Final = 50_000
 # A bug that fails every seed must not fill the disk or the memory.
@@ -171,7 +173,7 @@ def save_checkout(folder: Path, root: Path) -> None:
     ):
         command = ["git", "--no-optional-locks", *arguments]
         try:
-            done = subprocess.run(command, cwd=root, capture_output=True, check=True)  # noqa: S603 - constant arguments
+            done = Program.run(command, cwd=root, capture_output=True, check=True)
         except (OSError, subprocess.CalledProcessError) as error:
             output += f"The state of the checkout is unknown: {error}\n".encode()
             break

@@ -6,11 +6,10 @@ They end with the test in any case.
 from __future__ import annotations
 
 import os
-import signal
 import subprocess
 import sys
 from collections.abc import Generator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -18,6 +17,9 @@ from typing import Any
 import httpx
 
 from harness.clocks.idleness import idle_seconds_until_exit
+from harness.processes import preloads
+from harness.processes.program import Program
+from harness.processes.restartable import Restartable
 from harness.servers import patient
 from harness.servers.ports import free_ports
 from harness.waiting import TIMEOUT_SECONDS, wait_until
@@ -27,8 +29,12 @@ from rafthttp.http.security.secret_files import new_secret, write_secret
 
 def run_cli(*arguments: str, timeout: float = 60.0) -> subprocess.CompletedProcess[str]:
     """Run `rafthttp` to its end."""
-    return subprocess.run(  # noqa: S603 - our own command
-        command(*arguments), capture_output=True, text=True, timeout=timeout, check=False
+    return Program.run(
+        command(*arguments),
+        capture_output=True,
+        text=True,
+        timeout=timeout,
+        preloaded=preloads.COMMAND_LINE,
     )
 
 
@@ -38,14 +44,14 @@ def command(*arguments: str) -> list[str]:
 
 
 @dataclass(slots=True)
-class ServeProcess:
+class ServeProcess(Restartable):
     """One node, running or not."""
 
     id: str
     address: str
     data_dir: Path
     log: Path
-    process: subprocess.Popen[bytes] | None = None
+    process: Program | None = None
     extra: list[str] = field(default_factory=list[str])
     """Options of this node alone."""
     advertised: str = ""
@@ -61,26 +67,9 @@ class ServeProcess:
         """The URL of its HTTP API."""
         return f"http://{self.address}"
 
-    @property
-    def running(self) -> bool:
-        """Whether its process runs."""
-        return self.process is not None and self.process.poll() is None
-
     def output(self) -> str:
         """Return what it printed and logged."""
         return self.log.read_text("utf-8", "replace") if self.log.exists() else ""
-
-    def send(self, number: signal.Signals) -> None:
-        """Send a signal to a running process."""
-        assert self.process is not None, f"{self.id} was never started"
-        self.process.send_signal(number)
-
-    def kill(self) -> None:
-        """Send SIGKILL, and wait for the end of the process."""
-        if self.process is not None:
-            with suppress(ProcessLookupError):
-                self.process.kill()
-            self.process.wait(TIMEOUT_SECONDS)
 
     def terminate(self) -> float:
         """Send SIGTERM, and return for how many seconds the process slept before it ended.
@@ -108,7 +97,10 @@ class ServeCluster:
     Attributes:
         secret_file: the file with the members' secret.
         is_patient: whether nodes that start from now on get the timeouts of `patient.py`.
+        preloaded: see `Program`. If it is empty, the nodes start as they do for users.
     """
+
+    preloaded: Sequence[str] = preloads.COMMAND_LINE
 
     def __init__(
         self,
@@ -165,10 +157,7 @@ class ServeCluster:
         if node.advertised:
             line += ["--advertise", node.advertised]
         line += [*self.options, *node.extra, *options]
-        with node.log.open("ab") as log:
-            node.process = subprocess.Popen(  # noqa: S603 - our own command
-                line, stdin=subprocess.DEVNULL, stdout=log, stderr=log
-            )
+        node.process = Program(line, log=node.log, preloaded=self.preloaded)
 
     def serve_command(self, node: ServeProcess) -> list[str]:
         """Return the command line of `rafthttp serve` for a node, without options."""

@@ -10,16 +10,16 @@ import re
 import shutil
 import signal
 import socket
-import subprocess
 from collections.abc import Generator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Literal
 
+from harness.processes.program import Program
 from harness.servers.ports import free_ports
 from harness.servers.processes import ServeCluster, ServeProcess
-from harness.waiting import TIMEOUT_SECONDS, wait_until
+from harness.waiting import wait_until
 
 Kind = Literal["nginx", "haproxy"]
 
@@ -101,7 +101,7 @@ class Proxy:
         self.members = tuple(members)
         self.log = directory / "proxy.log"
         self._directory = directory
-        self._process: subprocess.Popen[bytes] | None = None
+        self._process: Program | None = None
         conf_d = directory / "conf.d"
         conf_d.mkdir(parents=True)
         for member in members:
@@ -125,10 +125,7 @@ class Proxy:
             arguments += ["-f", f"{directory}/conf.d"]
             for section in (self._directory / "conf.d").glob("*.conf"):
                 section.rename(section.with_suffix(".cfg"))  # it reads no other suffix
-        with self.log.open("ab") as log:
-            self._process = subprocess.Popen(  # noqa: S603 - an absolute path and our own files
-                arguments, stdin=subprocess.DEVNULL, stdout=log, stderr=log
-            )
+        self._process = Program(arguments, log=self.log)
         wait_until(self._listens, f"{self.kind} listens: {self._last_words()}")
 
     def reload(self) -> None:
@@ -143,16 +140,8 @@ class Proxy:
 
     def close(self) -> None:
         """Stop it at once. Idempotent."""
-        if self._process is None:
-            return
-        with suppress(ProcessLookupError):
-            self._process.terminate()  # at once, for both of them
-        try:
-            self._process.wait(TIMEOUT_SECONDS)
-        finally:
-            with suppress(ProcessLookupError):
-                self._process.kill()
-            self._process.wait()
+        if self._process is not None:
+            self._process.shut_down()  # at once, for both of them
 
     def _workers(self) -> set[int]:
         assert self._process is not None, "started before"

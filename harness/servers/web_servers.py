@@ -11,10 +11,9 @@ import os
 import re
 import signal
 import socket
-import subprocess
 import sys
 from collections.abc import Callable, Generator, Mapping
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -22,6 +21,7 @@ from typing import Final
 from uvicorn.config import WS_PROTOCOLS
 
 from harness.clocks.idleness import idle_seconds_until_exit
+from harness.processes.program import Program
 from harness.servers.ports import free_ports
 from harness.waiting import wait_until
 
@@ -80,7 +80,7 @@ _MEMORY_ADDRESS: Final = re.compile(r"\b0x[0-9a-f]+")
 class Served:
     """A running web server."""
 
-    process: subprocess.Popen[bytes]
+    process: Program
     port: int
     log: Path
 
@@ -116,20 +116,14 @@ def served(
     log = directory / "log"
     paths = [str(directory), *filter(None, [os.environ.get("PYTHONPATH")])]
     environment = os.environ | {"PYTHONPATH": os.pathsep.join(paths)}
-    with log.open("wb") as output:
-        process = subprocess.Popen(  # noqa: S603 - our own command
-            [sys.executable, *command(port)],
-            env=environment,
-            stdout=output,
-            stderr=output,
-            start_new_session=True,  # the group of its workers
-        )
-    try:
+    log.write_bytes(b"")
+    with Program(
+        [sys.executable, *command(port)],
+        env=environment,
+        log=log,
+        start_new_session=True,
+    ) as process:
         yield Served(process, port, log)
-    finally:
-        with suppress(ProcessLookupError):
-            os.killpg(process.pid, signal.SIGKILL)
-        process.wait()
 
 
 def stop_during_handshakes(server: Served, carriers: tuple[str, ...]) -> str:

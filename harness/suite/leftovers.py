@@ -23,6 +23,7 @@ from typing import Any, Final
 import psutil
 import pytest
 
+from harness.processes.forks import fork_servers
 from harness.waiting import TIMEOUT_SECONDS
 
 _OWNER_VARIABLE: Final = "HARNESS_OWNER"
@@ -125,19 +126,22 @@ class _StartedProcesses:
         os.environ[_OWNER_VARIABLE] = self._owner
         self._found: set[psutil.Process] = set()
         self._usage_of_ended = resource.getrusage(resource.RUSAGE_CHILDREN)
+        self._fork_count = fork_servers.fork_count
 
     def running(self) -> set[psutil.Process]:
         # A search takes longer than most tests, so it is left out while no child runs or has ended.
         usage = resource.getrusage(resource.RUSAGE_CHILDREN)
-        if self._found or usage != self._usage_of_ended or _may_have_children():
+        has_forked = self._fork_count != fork_servers.fork_count
+        if self._found or has_forked or usage != self._usage_of_ended or _may_have_children():
             self._usage_of_ended = usage
+            self._fork_count = fork_servers.fork_count
             self._found = self._search()
         return self._found
 
     def _search(self) -> set[psutil.Process]:
         descendants = set(psutil.Process().children(recursive=True))
         found = set()
-        for pid in set(psutil.pids()) - {os.getpid()}:
+        for pid in set(psutil.pids()) - {os.getpid()} - fork_servers.pids():
             with suppress(psutil.Error, OSError):  # it has ended, or is another user's
                 process = psutil.Process(pid)
                 is_ours = process in descendants or self._has_inherited_owner(process)

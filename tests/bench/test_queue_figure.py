@@ -1,7 +1,6 @@
 """The benchmark of the queues runs."""
 
 import os
-import subprocess
 import sys
 from contextlib import ExitStack
 
@@ -10,6 +9,7 @@ import pytest
 from bench.figures import queues
 from bench.peers import rabbitmq
 from bench.peers.base import MissingPeerError
+from harness.processes.program import Program
 
 _ROUNDS = {
     queues.OURS: {
@@ -85,5 +85,5 @@ def test_only_our_broker_runs_our_signal_handlers(scheme):
         "print(task_prerun.has_listeners())"
     )
     variables = {**os.environ, "QUEUE_BROKER": f"{scheme}://127.0.0.1:1"}
-    output = subprocess.check_output([sys.executable, "-c", program], env=variables, text=True)
+    output = Program.check_output([sys.executable, "-c", program], env=variables, text=True)
     assert output.strip() == str(scheme == "rafthttp")

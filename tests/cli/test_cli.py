@@ -3,7 +3,6 @@
 import io
 import json
 import re
-import subprocess
 import sys
 from collections.abc import Iterator
 from importlib.metadata import version
@@ -12,6 +11,7 @@ from pathlib import Path
 import pytest
 import trustme
 
+from harness.processes.program import Program
 from harness.servers.in_process import address_of, loopback_listener
 from harness.servers.processes import ServeCluster, ServeProcess, serve_cluster
 from harness.waiting import wait_until
@@ -187,7 +187,7 @@ from rafthttp import cli
 lines = [[*name.split(), "--help"] for name in ("", "kv", *cli.COMMANDS)]
 sys.exit(max(map(cli.run, [*lines, ["--version"]])))
 """
-    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
+    done = Program.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
     assert (done.returncode, done.stderr) == (0, "")
     assert done.stdout.count("usage: rafthttp") == len(cli.COMMANDS) + 2
 

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from harness.processes.program import Program
 from rafthttp.cli.commands.status import describe
 from rafthttp.cli.output import out, print_error
 from rafthttp.features.text import size_text
@@ -52,5 +53,5 @@ def test_a_command_ends_quietly_if_its_reader_has_ended(line, monkeypatch):
     os.close(reading)
     with open(writing, "wb") as pipe:
         command = [sys.executable, "-m", "rafthttp", *line.split()]
-        ended = subprocess.run(command, stdout=pipe, stderr=subprocess.PIPE, check=False)
+        ended = Program.run(command, stdout=pipe, stderr=subprocess.PIPE, check=False)
     assert ended.stderr == b""

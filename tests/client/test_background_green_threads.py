@@ -3,6 +3,7 @@
 import asyncio
 import os
 import socket
+import subprocess
 import sys
 import time
 from collections.abc import AsyncGenerator
@@ -13,6 +14,7 @@ import httpx
 import pytest
 from fastapi import FastAPI
 
+from harness.processes.program import Program
 from harness.servers.in_process import address_of, loopback_listener, served
 from harness.waiting import TIMEOUT_SECONDS
 from rafthttp import Node, StateMachine, command, query
@@ -142,15 +144,10 @@ async def member() -> AsyncGenerator[dict[str, str]]:
 
 
 async def run(program: str, environment: dict[str, str]) -> tuple[int | None, str]:
-    process = await asyncio.create_subprocess_exec(
-        sys.executable, "-c", program, env=environment, stderr=asyncio.subprocess.PIPE
-    )
-    try:
-        _, errors = await asyncio.wait_for(process.communicate(), 2 * TIMEOUT_SECONDS)
-    finally:
-        if process.returncode is None:
-            process.kill()
-            await process.wait()
+    with Program(
+        [sys.executable, "-c", program], env=environment, stderr=subprocess.PIPE
+    ) as process:
+        _, errors = await asyncio.to_thread(process.communicate, timeout=2 * TIMEOUT_SECONDS)
     return process.returncode, errors.decode()
 
 
@@ -185,8 +182,8 @@ async def ask_gunicorn(options: list[str], environment: dict[str, str], tmp_path
     with socket.create_server(("127.0.0.1", 0)) as listening:
         url = f"http://127.0.0.1:{listening.getsockname()[1]}"
         words = f"-m gunicorn --no-control-socket -k gevent -b fd://{listening.fileno()} view:app"
-        server = await asyncio.create_subprocess_exec(
-            *(sys.executable, *words.split(), *options),
+        server = Program(
+            [sys.executable, *words.split(), *options],
             env=environment,
             cwd=tmp_path,
             pass_fds=[listening.fileno()],
@@ -195,8 +192,7 @@ async def ask_gunicorn(options: list[str], environment: dict[str, str], tmp_path
         async with httpx.AsyncClient(timeout=2 * TIMEOUT_SECONDS, trust_env=False) as http:
             return await asyncio.gather(*(http.get(url) for _ in range(10)))
     finally:
-        server.terminate()
-        await server.wait()
+        await asyncio.to_thread(server.shut_down)
 
 
 async def test_eventlet_is_refused_by_name() -> None:

@@ -4,6 +4,7 @@ import asyncio
 import gc
 import os
 import ssl
+import subprocess
 import sys
 import threading
 from collections.abc import AsyncGenerator
@@ -17,6 +18,7 @@ import pytest
 import trustme
 from fastapi import FastAPI
 
+from harness.processes.program import Program
 from harness.relays.losing import LosingRelay, losing_relay
 from harness.servers.in_process import address_of, loopback_listener, served
 from harness.servers.typed_nodes import TypedNodes
@@ -265,10 +267,9 @@ async def test_a_client_works_and_reads_a_new_key_after_the_main_thread_has_ende
     key = role_key(read_secrets(shared_secret_file())[0], Role.CLIENT)
     async with lone_node() as node:
         arguments = ("-c", AFTER_THE_MAIN_THREAD, node.address, tmp_path / "key", key)
-        program = await asyncio.create_subprocess_exec(
-            sys.executable, *arguments, stdout=asyncio.subprocess.PIPE
-        )
-        assert (await program.communicate())[0].strip() == b"held"
+        with Program([sys.executable, *arguments], stdout=subprocess.PIPE) as program:
+            output, _ = await asyncio.to_thread(program.communicate)
+        assert output.strip() == b"held"
 
 
 @pytest.mark.slow

@@ -2,7 +2,6 @@
 
 import asyncio
 import socket
-import subprocess
 import sys
 import time
 from contextlib import closing
@@ -10,6 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from harness.processes.program import Program
 from harness.servers.ports import free_ports
 from harness.servers.streaming_clients import Tally, calling
 from harness.waiting import until
@@ -148,6 +148,6 @@ def test_uwsgi_without_threads_is_refused_with_the_remedy(monkeypatch):
 @pytest.mark.slow
 def test_importing_the_client_loads_no_node_and_no_consensus_core():
     program = "import sys; from rafthttp import Client; Client(['a:1']); print(*sys.modules)"
-    loaded = subprocess.check_output([sys.executable, "-c", program], text=True).split()
+    loaded = Program.check_output([sys.executable, "-c", program], text=True).split()
     assert not {"rafthttp.node.node", "rafthttp.member.parts", "rafthttp.host.host"} & {*loaded}
     assert not {"rafthttp.raft.core", "rafthttp.raft.runtime.driver"} & {*loaded}

@@ -1,12 +1,12 @@
 """The first release's README and examples run unchanged, also on the data that it wrote."""
 
 import re
-import subprocess
 from contextlib import suppress
 
 import httpx
 import pytest
 
+from harness.processes.program import Program
 from harness.releases.library import FIRST, ROOT, Library, build
 from harness.servers.ports import free_ports
 from harness.waiting import wait_until
@@ -30,20 +30,18 @@ class Replicas:
         (self.directory / "program.py").write_text(source)
         for number, address in enumerate(self.addresses):
             join = [f"http://{self.addresses[0]}"] if number else []
-            with (self.directory / f"{number}.log").open("wb") as log:
-                self.processes[number] = subprocess.Popen(
-                    library.command("program", f"n{number}", address, f"data/n{number}", *join),
-                    cwd=self.directory,
-                    env=library.environment(self.directory, self.directory),
-                    stdout=log,
-                    stderr=log,
-                )
+            log = self.directory / f"{number}.log"
+            log.write_bytes(b"")
+            self.processes[number] = Program(
+                library.command("program", f"n{number}", address, f"data/n{number}", *join),
+                cwd=self.directory,
+                env=library.environment(self.directory, self.directory),
+                log=log,
+            )
 
     def stop(self, *numbers):
         for number in numbers or list(self.processes):
-            process = self.processes.pop(number)
-            process.kill()
-            process.wait()
+            self.processes.pop(number).close()
 
     def output(self, number):
         return (self.directory / f"{number}.log").read_text()

@@ -3,7 +3,6 @@
 import inspect
 import json
 import re
-import subprocess
 import sys
 import warnings
 from importlib import import_module
@@ -11,6 +10,7 @@ from importlib import import_module
 import pytest
 
 import rafthttp
+from harness.processes.program import Program
 from harness.releases.library import FIRST, ROOT, build
 from harness.releases.name_surface import facts_of, lacking
 from rafthttp import public_names
@@ -146,4 +146,4 @@ async def main():
 asyncio.run(main())
 assert "rafthttp.compat" not in sys.modules
 """
-    subprocess.run([sys.executable, "-W", "error", "-c", program], check=True, timeout=60)
+    Program.run([sys.executable, "-W", "error", "-c", program], check=True, timeout=60)

@@ -9,7 +9,6 @@ import math
 import os
 import random
 import re
-import subprocess
 import sys
 import time
 from collections import OrderedDict
@@ -26,6 +25,7 @@ from django.utils.safestring import mark_safe
 from fastapi import FastAPI
 
 from harness.pages import block, run_python
+from harness.processes.program import Program
 from harness.servers.in_process import address_of, loopback_listener, served
 from harness.servers.typed_nodes import Empty, TypedNodes
 from harness.waiting import TIMEOUT_SECONDS, until
@@ -437,7 +437,7 @@ print(asyncio.run(layer.receive(parent)), os.wait()[1])
 async def test_a_forked_child_has_its_own_channels_and_reaches_those_of_its_parent(tmp_path):
     async with TypedNodes(tmp_path, Empty, 1) as nodes:
         done = await asyncio.to_thread(
-            subprocess.run,
+            Program.run,
             [sys.executable, "-c", FORKING, nodes.running[0].address],
             env={**os.environ, "RAFTHTTP_SECRET_FILE": nodes._settings[0]["RAFTHTTP_SECRET_FILE"]},
             capture_output=True,
@@ -556,6 +556,6 @@ async def test_a_process_that_exits_puts_back_what_it_has_read_ahead(call, tmp_p
         for number in range(40):
             await layer.send("jobs", message(number))
         command = [sys.executable, "-c", READING_SOME + call, address]
-        await asyncio.to_thread(subprocess.run, command, check=True, timeout=TIMEOUT_SECONDS)
+        await asyncio.to_thread(Program.run, command, check=True, timeout=TIMEOUT_SECONDS)
         assert await unread(layer, "jobs") == list(range(20, 40))
         await layer.close()

@@ -1,6 +1,5 @@
 """A layer reads the `CONFIG` of channels_redis. No test here connects to a member."""
 
-import subprocess
 import sys
 
 import pytest
@@ -9,6 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from harness.pages import rows
+from harness.processes.program import Program
 from harness.waiting import TIMEOUT_SECONDS
 from rafthttp.contrib.channels import Layer
 from rafthttp.contrib.channels.config import DEFAULTS
@@ -87,7 +87,7 @@ def test_the_check_of_django_names_only_the_wrong_layer(tmp_path):
         f"INSTALLED_APPS = ['rafthttp.contrib.django']\nCHANNEL_LAYERS = {layers}"
     )
     command = [sys.executable, "-m", "django", "check", "--settings", "project"]
-    checked = subprocess.run(
+    checked = Program.run(
         command, cwd=tmp_path, capture_output=True, text=True, timeout=TIMEOUT_SECONDS, check=False
     )
     assert "wrong: (rafthttp.E001) CHANNEL_LAYERS: a capacity is 0" in checked.stderr

@@ -6,6 +6,7 @@ from contextlib import contextmanager
 
 import pytest
 
+from harness.processes.program import Program
 from harness.releases.clusters import TypedCluster
 from harness.releases.library import (
     FIRST_WITH_BEAT,
@@ -43,7 +44,7 @@ def start_peer(library, cluster):
         return json.loads(process.stdout.readline())
 
     environment = library.environment(cluster.directory, cluster.directory)
-    with subprocess.Popen(
+    with Program(
         library.command("peer", *cluster.members),
         env={**environment, "RAFTHTTP_SECRET_FILE": str(cluster.directory / "secret")},
         stdin=subprocess.PIPE,
@@ -51,6 +52,7 @@ def start_peer(library, cluster):
         text=True,
     ) as process:
         yield call
+        process.communicate()  # it ends with its input
 
 
 @pytest.mark.parametrize("commit", [FIRST_WITH_QUEUES, FIRST_WITH_BEAT], ids=name_of)

@@ -1,7 +1,6 @@
 """With `IGNORE_EXCEPTIONS`, a site goes on without its cache, and its sessions stay true."""
 
 import asyncio
-import subprocess
 import sys
 from contextlib import nullcontext
 from types import SimpleNamespace
@@ -12,6 +11,7 @@ from django.core.exceptions import ImproperlyConfigured
 from prometheus_client import CollectorRegistry
 
 from harness.pages.markdown import ROOT
+from harness.processes.program import Program
 from harness.waiting import until
 from rafthttp import Node, TimedOutError, VersionError
 from rafthttp.contrib import clients
@@ -137,7 +137,7 @@ def test_a_pattern_fails_only_if_it_may_match_a_session_that_no_database_has(
 @pytest.mark.slow
 def test_cached_db_keeps_every_login_and_logout_during_and_after_an_outage():
     command = [sys.executable, "-m", "harness.cache.session_orders"]
-    ended = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    ended = Program.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert ended.stdout == "64\n", ended.stderr
 
 
@@ -163,7 +163,7 @@ def test_each_ignored_error_is_counted_and_few_are_logged(caplog):
 @pytest.mark.slow
 def test_the_back_end_needs_no_prometheus_client():
     code = "import sys; sys.modules['prometheus_client'] = None; import rafthttp.contrib.django"
-    subprocess.run([sys.executable, "-c", code], check=True)
+    Program.run([sys.executable, "-c", code], check=True)
 
 
 def test_call_timeout_is_the_new_name_of_timeout():

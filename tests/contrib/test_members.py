@@ -7,6 +7,7 @@ import urllib.request
 
 import pytest
 
+from harness.processes.program import Program
 from harness.servers.in_process import address_of, loopback_listener
 
 pytestmark = pytest.mark.slow
@@ -86,7 +87,7 @@ WITH_DATA = {"RAFTHTTP_DATA_DIR": "data"}
 @pytest.fixture
 def run(tmp_path):
     def run(*arguments, **variables):
-        done = subprocess.run(
+        done = Program.run(
             [sys.executable, *arguments],
             cwd=tmp_path,
             env={**ENVIRONMENT, **variables},
@@ -108,9 +109,7 @@ def test_tests_never_reach_the_server_and_a_script_with_a_test_client_does(tmp_p
         address, port = address_of(listener), listener.fileno()
         listener.listen()
         command = [sys.executable, "-m", "gunicorn", "-b", f"fd://{port}", "wsgi"]
-        server = subprocess.Popen(
-            command, cwd=tmp_path, env=ENVIRONMENT | WITH_DATA, pass_fds=[port]
-        )
+        server = Program(command, cwd=tmp_path, env=ENVIRONMENT | WITH_DATA, pass_fds=[port])
     try:
         opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
         with opener.open(f"http://{address}/", timeout=60) as response:

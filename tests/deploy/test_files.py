@@ -2,11 +2,11 @@
 
 import re
 import shlex
-import subprocess
 
 import pytest
 
 from harness.pages import ROOT, block
+from harness.processes.program import Program
 
 SYSTEMD = "docs/how-to/operating/systemd.md"
 KEY_VALUE = "docs/how-to/key-value/deploy.md"
@@ -57,7 +57,7 @@ def test_each_unit_behind_nginx_trusts_its_authority(file):
 def test_a_change_of_the_secret_restarts_every_unit(folder):
     command = block(SYSTEMD, "try-restart $(cd").replace("$ systemctl try-restart", "echo")
     command = command.replace("/etc/systemd/system", folder)
-    restarted = subprocess.check_output(["sh", "-c", command], cwd=DEPLOY, text=True)
+    restarted = Program.check_output(["sh", "-c", command], cwd=DEPLOY, text=True)
     assert set(restarted.split()) == {path.name for path in DEPLOY.glob(f"{folder}/*.service")}
 
 
@@ -86,7 +86,7 @@ def test_the_member_gets_the_token_file_only_if_it_has_a_token(tmp_path, content
     (tmp_path / "%N.environment").write_text("of the previous start")
     (command,) = values("celery/rafthttp.service", "ExecStartPre")
     command = command.removeprefix("+").replace("/etc/rafthttp/", "").replace("%t/", "")
-    subprocess.run(shlex.split(command), cwd=tmp_path, check=True)
+    Program.run(shlex.split(command), cwd=tmp_path, check=True)
     expected = "RAFTHTTP_TOKEN_FILE=%d/tokens\n" if has_token else ""
     assert (tmp_path / "%N.environment").read_text() == expected
 

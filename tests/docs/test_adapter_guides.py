@@ -140,7 +140,7 @@ def test_a_django_task_passes_its_test_and_runs_in_a_worker(terminal):
     assert "SUCCESSFUL 42" in run_in_django_shell(terminal, block(TASKS, "SUCCESSFUL 42"))
     worker = terminal.servers[-1]
     worker.stop()
-    assert worker.process.returncode == 0
+    assert worker.returncode == 0
 
 
 def test_a_chat_passes_its_test_and_connects_two_servers(terminal):

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import sqlite3
-import subprocess
 import sys
 import threading
 from contextlib import closing
@@ -18,6 +17,7 @@ import trustme
 
 import rafthttp
 from harness.pages import ROOT, Terminal, assert_shows, block, blocks, run_python
+from harness.processes.program import Program
 from harness.servers.typed_nodes import Empty, EmptyFSM
 from harness.simulator import Faults, simulate_core
 from harness.waiting import until
@@ -132,7 +132,7 @@ async def test_the_line_that_the_simulator_prints_is_a_test() -> None:
 def test_the_garbage_collector_passes_over_what_existed_at_the_start() -> None:
     code = block("docs/performance.md", "gc.freeze")
     program = f"import gc\n{code}assert gc.get_freeze_count() > len(gc.get_objects())"
-    subprocess.run([sys.executable, "-c", program], check=True)
+    Program.run([sys.executable, "-c", program], check=True)
 
 
 async def test_a_layer_with_a_header_closes_connections_of_other_protocols(tmp_path: Path) -> None:

@@ -45,5 +45,5 @@ def test_members_join_replicate_leave_and_stop(tmp_path):
         wait_until(lambda: len(applied(again)) > len(applied(n2)), "it goes on from its log")
         again.stop()
         for server in (n1, n2, n3, again):
-            assert server.process.returncode == 0, server.log.read_text()
+            assert server.returncode == 0, server.log.read_text()
             assert "Traceback" not in server.log.read_text()

@@ -1,12 +1,12 @@
 """Two tables have the commits of the releases. Every other page uses their numbers."""
 
 import re
-import subprocess
 import tomllib
 
 import pytest
 
 from harness.pages import Terminal, block
+from harness.processes.program import Program
 from harness.releases.library import FORMATS, NUMBERS, ROOT, STATE_VERSIONS, Library, build, name_of
 
 UPGRADE = "docs/how-to/operating/upgrade.md"
@@ -28,7 +28,7 @@ def test_elsewhere_only_the_table_of_releases_names_their_commits():
     patterns = [f"-e{commit[:7]}" for commit in NUMBERS]
     places = ["*.md", "mkdocs.yml", "docs", "deploy", "examples", "src", f":!{FORMATS_PAGE}"]
     command = ["git", "grep", "--untracked", "--no-line-number", *patterns, "--", *places]
-    lines = subprocess.check_output(command, cwd=ROOT, text=True).splitlines()
+    lines = Program.check_output(command, cwd=ROOT, text=True).splitlines()
     assert len(lines) == len(NUMBERS), lines
     for line, (commit, number) in zip(lines, NUMBERS.items(), strict=True):
         assert re.match(rf"{UPGRADE}:\| \[{re.escape(number)}\]\S+ \| `{commit[:7]}\w*` \|", line)

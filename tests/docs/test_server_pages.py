@@ -44,7 +44,7 @@ def test_key_value_servers_form_a_cluster_lose_a_disk_and_are_backed_up(tmp_path
         assert of_server <= health["servers"][0].keys()
 
         terminal.servers[1].stop()
-        assert terminal.servers[1].process.returncode == 0
+        assert terminal.servers[1].returncode == 0
         (tmp_path / "2/data").rename(tmp_path / "2/data.old")
         serve(2)
         terminal.ready(*HOSTS)

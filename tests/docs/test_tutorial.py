@@ -112,7 +112,7 @@ def test_flask_from_an_empty_directory_to_a_killed_process(tmp_path: Path) -> No
         secret = Path(re.findall(r"--secret-file (\S+)", dev.output())[0])
         assert secret.exists()
         keys.write(b"q")
-        assert dev.process.wait(TIMEOUT_SECONDS) == 0
+        assert dev.wait(TIMEOUT_SECONDS) == 0
         assert not secret.parent.exists()
 
 

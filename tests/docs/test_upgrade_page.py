@@ -25,7 +25,7 @@ def test_an_operator_migrates_the_first_service(tmp_path: Path) -> None:
         serve = "rafthttp serve --id n{0} --listen 10.0.0.{0}:8101 --data-dir n{0}"
         refused = terminal.start(serve.format(1))
         refused.wait_for(f"run `rafthttp migrate {tmp_path / 'n1'} backup.tar.gz`")
-        assert refused.process.wait(TIMEOUT_SECONDS) == 1
+        assert refused.wait(TIMEOUT_SECONDS) == 1
         role, _ = refused.output().splitlines()
         assert "has the role member" in role
         terminal.run(block(UPGRADE, "$ rafthttp migrate"))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import subprocess
 import sys
 from pathlib import Path
 
@@ -18,6 +17,7 @@ from harness.mutants.detection import (
     caught_by_test,
 )
 from harness.mutants.sessions import Count
+from harness.processes.program import Program
 from rafthttp.raft.core.consensus import Consensus
 
 pytestmark = pytest.mark.interpreted
@@ -60,7 +60,7 @@ def test_only_a_failed_assertion_of_a_test_is_a_catch(tmp_path: Path, body: str,
         "import sys; from harness.mutants import run_test;"
         "run_test.plant = lambda name: 'test_it.py'; sys.exit(run_test.main('any'))"
     )
-    done = subprocess.run([sys.executable, "-c", program], cwd=tmp_path, capture_output=True)
+    done = Program.run([sys.executable, "-c", program], cwd=tmp_path, capture_output=True)
     assert done.returncode == code, done.stdout + done.stderr
 
 

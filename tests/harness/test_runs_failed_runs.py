@@ -4,12 +4,12 @@ import asyncio
 import os
 import re
 import signal
-import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
+from harness.processes.program import Program
 from harness.runs import failed_runs
 from harness.server_simulator.run import SimulatedCluster
 from harness.simulate import main
@@ -57,7 +57,7 @@ def run_python(folder, *arguments):
     environment.pop("PYTHONFAULTHANDLER", None)
     environment["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
     command = [sys.executable, *arguments]
-    done = subprocess.run(
+    done = Program.run(
         command, cwd=folder, env=environment, capture_output=True, text=True, check=False
     )
     assert done.returncode == 1, done.stdout + done.stderr
@@ -122,7 +122,7 @@ def test_the_saved_events_are_bounded(monkeypatch, capsys):
 def test_the_saved_checkout_restores_uncommitted_changes(monkeypatch, tmp_path):
     def git(*arguments):
         command = ["git", "-c", "user.name=a", "-c", "user.email=a@example.org", *arguments]
-        return subprocess.check_output(command, cwd=tmp_path, text=True)
+        return Program.check_output(command, cwd=tmp_path, text=True)
 
     source = tmp_path / "source"
     source.write_text("old\n")

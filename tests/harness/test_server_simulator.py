@@ -7,12 +7,12 @@ and S75, with the real driver, transport and HTTP.
 from __future__ import annotations
 
 import os
-import subprocess
 import sys
 from collections import Counter
 
 import pytest
 
+from harness.processes.program import Program
 from harness.server_simulator import Faults, simulate_server_seeds, simulate_servers
 
 EXPECTED_EVENTS = set(
@@ -118,7 +118,7 @@ def test_a_seed_gives_the_same_history_in_every_process() -> None:
         "print([simulate_servers(seed).digest for seed in range(3)])"
     )
     printed = {
-        subprocess.run(
+        Program.run(
             [sys.executable, "-c", program],
             env={**os.environ, "PYTHONHASHSEED": hash_seed},
             capture_output=True,

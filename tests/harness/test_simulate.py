@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import re
-import subprocess
 import sys
 from typing import Any
 
 import pytest
 
 from harness.mutants import MUTANTS, Mutant, Patch, planted
+from harness.processes.program import Program
 from harness.server_simulator.run import SimulatedCluster
 from harness.simulate import main
 from harness.simulator.process import Process
@@ -134,7 +134,7 @@ def test_nonsense_is_refused(capsys: pytest.CaptureFixture[str]) -> None:
 
 @pytest.mark.slow
 def test_it_runs_as_a_module() -> None:
-    done = subprocess.run(
+    done = Program.run(
         [sys.executable, "-m", "harness.simulate", "--seeds", "3"],
         capture_output=True,
         text=True,

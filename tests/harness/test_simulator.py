@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import os
 import random
-import subprocess
 import sys
 from dataclasses import fields
 
 import pytest
 
+from harness.processes.program import Program
 from harness.simulator import Faults, simulate_core, simulate_seeds
 from harness.simulator.disk import SimDisk
 
@@ -103,7 +103,7 @@ def test_one_seed_is_one_history_in_every_process() -> None:
         "print([simulate_core(seed).digest for seed in range(12)])"
     )
     digests = {
-        subprocess.run(
+        Program.run(
             [sys.executable, "-c", program],
             env={**os.environ, "PYTHONHASHSEED": salt},
             capture_output=True,

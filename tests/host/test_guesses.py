@@ -1,12 +1,12 @@
 """What counts as a test runner. `tests/contrib/test_members.py` runs the others."""
 
 import os
-import subprocess
 import sys
 from unittest import mock
 
 import pytest
 
+from harness.processes.program import Program
 from rafthttp.host.guesses import runners
 
 SUITE = """
@@ -17,7 +17,7 @@ run = lambda work: unittest.TextTestRunner(io.StringIO()).run(unittest.FunctionT
 
 
 def output_of(program, *arguments):
-    return subprocess.check_output([sys.executable, "-c", program, *arguments], text=True).split()
+    return Program.check_output([sys.executable, "-c", program, *arguments], text=True).split()
 
 
 def test_pytest_is_noticed_without_variables_and_is_remembered(monkeypatch):

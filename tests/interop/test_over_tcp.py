@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import subprocess
 import sys
 from collections.abc import Callable
 from dataclasses import replace
@@ -13,6 +12,7 @@ from typing import NoReturn
 from harness.go_members.cluster import MixedCluster
 from harness.go_members.ledger import Ledger, command
 from harness.go_members.member import Member
+from harness.processes.program import Program
 from harness.waiting import until, wait_until
 from rafthttp import Config, ServerAddress, ServerID
 from rafthttp.raft import (
@@ -48,10 +48,7 @@ def test_the_example_follows_a_cluster_and_may_lead_it(
     leader = start_go(cluster)
     address = cluster.free_address()
     output = tmp_path / "output"
-    with output.open("wb") as file:
-        process = subprocess.Popen(
-            [sys.executable, EXAMPLE, "p1", address, tmp_path / "p1"], stdout=file, stderr=file
-        )
+    process = Program([sys.executable, EXAMPLE, "p1", address, tmp_path / "p1"], log=output)
     try:
         leader.apply(command("before"))
         leader.post("addnonvoter", id="p1", address=address)
@@ -63,8 +60,7 @@ def test_the_example_follows_a_cluster_and_may_lead_it(
         leader.post("transfer", id="p1", address=address)
         wait_until(lambda: (leader.stats() or {}).get("leader") == "p1", "the Python server leads")
     finally:
-        process.kill()
-        process.wait()
+        process.close()
 
 
 async def test_the_log_of_a_server_without_snapshots_is_shortened_by_those_of_go(

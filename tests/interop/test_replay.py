@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import hashlib
 import struct
-import subprocess
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import BinaryIO, Final, cast
@@ -16,6 +15,7 @@ import pytest
 
 from harness.go_members.ledger import Ledger
 from harness.go_members.member import GO_PROGRAM
+from harness.processes.program import Program
 from harness.state.session_entries import SessionEntries
 from rafthttp import Log, SessionFSM, SessionRequest
 from rafthttp.raft import LogType
@@ -93,7 +93,7 @@ def in_go(directory: Path, script: Script, begin: Path | None) -> tuple[Answers,
     command = [str(GO_PROGRAM), "-replay", str(path)]
     if begin is not None:
         command += ["-replay-from", str(begin)]
-    done = subprocess.run(command, capture_output=True, text=True, check=True, timeout=60)
+    done = Program.run(command, capture_output=True, text=True, check=True, timeout=60)
     *answers, digest = done.stdout.splitlines()
     return answers, digest
 

@@ -5,6 +5,7 @@ import json
 import math
 import random
 import signal
+import subprocess
 import tracemalloc
 from collections import Counter
 from contextlib import AsyncExitStack, aclosing
@@ -14,6 +15,7 @@ from typing import Any
 import pytest
 
 from harness.pages import assert_shows, block
+from harness.processes.program import Program
 from harness.servers.processes import command, serve_cluster
 from harness.waiting import PROMPT_SECONDS_MAX, TIMEOUT_SECONDS, until
 from rafthttp.kv import watch
@@ -116,24 +118,24 @@ async def test_the_command_misses_nothing_when_its_node_is_killed(tmp_path: Path
     with serve_cluster(tmp_path, 3) as cluster:
         cluster.start_all()
         urls = [node.url for node in cluster.nodes]
-        watcher = await asyncio.create_subprocess_exec(
-            *command("kv", "watch", "--url", urls[0]), stdout=asyncio.subprocess.PIPE
-        )
+        watcher = Program(command("kv", "watch", "--url", urls[0]), stdout=subprocess.PIPE)
         assert watcher.stdout is not None
         try:
             async with asyncio.timeout(TIMEOUT_SECONDS), KVClient(urls) as client:
-                assert b"reset" in await watcher.stdout.readline()
+                assert b"reset" in await asyncio.to_thread(watcher.stdout.readline)
                 for number in range(40):
                     await client.put(str(number), b"v")
                     if number == 20:
                         cluster.nodes[0].kill()
                 for number in range(40):
-                    assert json.loads(await watcher.stdout.readline())["key"] == str(number)
+                    assert json.loads(await asyncio.to_thread(watcher.stdout.readline))[
+                        "key"
+                    ] == str(number)
             for node in cluster.nodes[1:]:
                 node.terminate()
         finally:
             watcher.send_signal(signal.SIGINT)
-            await watcher.communicate()
+            await asyncio.to_thread(watcher.communicate)
         assert "Traceback" not in cluster.logs(), "the open stream held up a stop"
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import errno
-import subprocess
 import sys
 import threading
 import warnings
@@ -16,6 +15,7 @@ from typing import Any, BinaryIO
 import pytest
 from fastapi import FastAPI
 
+from harness.processes.program import Program
 from harness.waiting import until
 from rafthttp import FSM, BytesSnapshot, Config, Log, Node, ServerID, SessionFSM, ShutdownError
 from rafthttp.node.lifetime import Lifetime
@@ -245,7 +245,7 @@ def test_a_process_may_end_without_stopping_its_node() -> None:
         node = Node(Recorder())
         asyncio.new_event_loop().run_until_complete(node.start())
     """
-    ended = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
+    ended = Program.run([sys.executable, "-c", program], capture_output=True, text=True)
     assert ended.returncode == 0, ended.stderr
     assert "Exception ignored" not in ended.stderr
 

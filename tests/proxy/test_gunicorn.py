@@ -151,7 +151,7 @@ def test_the_unit_serves_by_a_unix_socket_and_by_tcp_and_survives_reloads(site: 
     check_strangers_are_refused(site)
 
     site.proxies[0].reload()
-    terminal.servers[1].process.send_signal(signal.SIGHUP)
+    terminal.servers[1].send_signal(signal.SIGHUP)
     wait_until(lambda: terminal.servers[1].output().count("Worker exiting") == 2, "new workers")
     site.wait_for("/raft/readyz")
     site.sell("B")

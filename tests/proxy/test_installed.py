@@ -1,9 +1,8 @@
 """nginx and haproxy run. If one is missing, report that the tests behind them cannot run."""
 
-import subprocess
-
 import pytest
 
+from harness.processes.program import Program
 from harness.servers.proxies import missing_proxies, program_path
 
 pytestmark = pytest.mark.proxy
@@ -16,7 +15,5 @@ def test_nginx_and_haproxy_are_installed() -> None:
             f"NOT TESTED BEHIND REAL PROXIES: {missing} not installed (.ci/run installs them)"
         )
     for name, banner in (("nginx", "nginx version"), ("haproxy", "haproxy version")):
-        done = subprocess.run(
-            [program_path(name), "-v"], capture_output=True, text=True, check=True
-        )
+        done = Program.run([program_path(name), "-v"], capture_output=True, text=True, check=True)
         assert banner in (done.stdout + done.stderr).lower().replace("ha-proxy", "haproxy")

@@ -8,7 +8,6 @@ import inspect
 import json
 import re
 import shutil
-import subprocess
 import textwrap
 from collections.abc import Iterator
 from functools import cache
@@ -18,6 +17,8 @@ from types import ModuleType
 from typing import NamedTuple
 
 import pytest
+
+from harness.processes.program import Program
 
 TESTDATA = Path(__file__).parent / "testdata"
 NAMES = TESTDATA / "go-names.txt"
@@ -162,7 +163,7 @@ def exported() -> str:
         if not (module := re.fullmatch(r"# (\w+) = (\S+) (\S+)", line)):
             continue
         package, path, version = module.groups()
-        answer = subprocess.run(
+        answer = Program.run(
             ["go", "mod", "download", "-json", f"{path}@{version}"],
             capture_output=True,
             text=True,
@@ -171,7 +172,7 @@ def exported() -> str:
         )
         source = Path(json.loads(answer.stdout)["Dir"])
         files = list(dict.fromkeys(n.file for n in listed() if n.package == package))
-        names = subprocess.run(
+        names = Program.run(
             # `--`: what follows is not part of the program.
             ["go", "run", str(TESTDATA / "exported.go"), "--", *(str(source / f) for f in files)],
             capture_output=True,

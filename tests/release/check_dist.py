@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 import re
-import subprocess
 import sys
 from collections.abc import Iterator
 from functools import partial
@@ -18,6 +17,7 @@ from threading import Thread
 
 import pytest
 
+from harness.processes.program import Program
 from tools.pins import pip_options
 from tools.pythons import ROOT, find_pythons
 
@@ -35,7 +35,7 @@ def python_for(name: str) -> str:
 
 def run(*command: str | Path) -> None:
     environment = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
-    subprocess.run(command, env=environment, check=True)
+    Program.run(command, env=environment, check=True)
 
 
 def pip(python: str | Path, *arguments: str | Path) -> None:

@@ -78,7 +78,7 @@ def go_back_and_forth(office, today, old_library, changes):
     office.snapshot(last)
     office.edit({})
     refused = office.launch(old_library, last)
-    assert refused.process.wait(TIMEOUT_SECONDS) != 0
+    assert refused.wait(TIMEOUT_SECONDS) != 0
     assert "cannot go on with the state of its cluster" in refused.output()
 
     office.edit(changes | COURIER)

@@ -3,7 +3,6 @@
 import os
 import re
 import shutil
-import subprocess
 import sys
 import zipfile
 from pathlib import Path
@@ -12,6 +11,7 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
+from harness.processes.program import Program
 from tools import install, oldest, pins
 from tools.pythons import ROOT, SUPPORTED
 
@@ -66,7 +66,7 @@ def test_make_installs_again_after_the_file_has_changed(target, tmp_path):
     def make(*options):
         environment = {"PATH": os.environ["PATH"]}
         command = ["make", *options, target]
-        return subprocess.check_output(command, cwd=tmp_path, env=environment, text=True)
+        return Program.check_output(command, cwd=tmp_path, env=environment, text=True)
 
     make("--touch")
     assert "--editable" not in make("--dry-run")

@@ -1,15 +1,15 @@
 """A release is built from the git history, and a process that is to run it runs nothing else."""
 
-import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from harness.processes.program import Program
 from harness.releases.library import RELEASES, ROOT, Library, build, name_of
 
 
 def git(repository, *arguments):
-    done = subprocess.run(["git", *arguments], cwd=repository, capture_output=True, check=True)
+    done = Program.run(["git", *arguments], cwd=repository, capture_output=True, check=True)
     return done.stdout.decode().strip()
 
 

@@ -5,10 +5,10 @@ The script runs in a copy, where make, apt-get and Python are programs that only
 
 import re
 import shutil
-import subprocess
 
 import pytest
 
+from harness.processes.program import Program
 from tools.pythons import ROOT
 
 CALLS = {
@@ -49,7 +49,7 @@ def ci_run(tmp_path):
 
     def run(*arguments, **variables):
         calls.write_text("")
-        done = subprocess.run(
+        done = Program.run(
             [tmp_path / ".ci/run", *arguments],
             env={"PATH": str(programs), **variables},
             capture_output=True,

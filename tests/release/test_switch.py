@@ -54,7 +54,7 @@ def assert_stops(cluster, library, member, cause):
 
     def has_stopped():
         assert cluster.probe(member, "readyz")[0] != 200, "the member serves"
-        return server.process.poll() or "has stopped" in cluster.probe(member, "healthz")[1]
+        return server.poll() or "has stopped" in cluster.probe(member, "healthz")[1]
 
     wait_until(has_stopped, "the member stops")
     server.wait_for(cause)

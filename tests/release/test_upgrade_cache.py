@@ -45,7 +45,7 @@ def test_calls_are_refused_until_the_last_member_is_upgraded(today, tmp_path, mo
             cluster.servers[old].stop()
             shutil.rmtree(cluster.data_dir(old) / "snapshots")  # the release cannot read format 3
             refused = cluster.launch(release, old)
-            wait_until(lambda: refused.process.poll() is not None, "the earlier release stops")
+            wait_until(lambda: refused.poll() is not None, "the earlier release stops")
             assert "version 13 of ClusterState is active" in refused.output()
             assert client.cache.incr("visits") == 2
             cluster.start(today, old)

@@ -29,8 +29,8 @@ def test_status_tells_the_releases_apart_until_nobody_can_go_back(today, tmp_pat
         cluster.start(today, old)
         cluster.wait_for_upgrade()
         refused = cluster.launch(release, old)
-        wait_until(lambda: refused.process.poll() is not None, "the release stops")
-        assert refused.process.returncode != 0
+        wait_until(lambda: refused.poll() is not None, "the release stops")
+        assert refused.returncode != 0
         causes = ("version 13 of ClusterState is active", "none of the snapshots can be restored")
         assert any(cause in refused.output() for cause in causes)
         cluster.start(today, old)

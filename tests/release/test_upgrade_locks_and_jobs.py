@@ -6,13 +6,12 @@ holds a lock. Two holders at one time would show as a fence that is lower than t
 
 import json
 import signal
-import subprocess
 from collections import Counter
 from itertools import count, pairwise
 
 import pytest
 
-from harness.pages.terminal import Server
+from harness.processes.program import Program
 from harness.releases.clusters import TypedCluster
 from harness.releases.library import FORMATS
 from harness.servers.ports import free_ports
@@ -33,23 +32,18 @@ class Depot(TypedCluster):
     def start_client(self, library):
         address = f"127.0.0.1:{free_ports(1)[0]}"
         log = self.directory / f"client-{len(self.clients)}-{library.name}.log"
-        with log.open("wb") as output:
-            process = subprocess.Popen(
-                library.command("depot", "client"),
-                cwd=self.directory,
-                env=self.environment(library, self.members[0]) | {"RAFTHTTP_ADDRESS": address},
-                stdin=subprocess.DEVNULL,
-                stdout=output,
-                stderr=subprocess.STDOUT,
-                process_group=0,
-            )
-        self.clients[address] = Server(process, log)
+        self.clients[address] = Program(
+            library.command("depot", "client"),
+            cwd=self.directory,
+            env=self.environment(library, self.members[0]) | {"RAFTHTTP_ADDRESS": address},
+            log=log,
+        )
         self._started.append(self.clients[address])
         return address
 
     def restart(self, library, member):
         """The member starts from a snapshot with claims and runs, and asks for locks again."""
-        if self.servers[member].process.poll() is None:
+        if self.servers[member].poll() is None:
             self.snapshot(member)
         self.start(library, member)
         output = self.servers[member].output()

@@ -189,7 +189,7 @@ def test_workers_of_both_versions_work_on_through_a_rolling_upgrade(today, tmp_p
         office.check_copies()
         for worker in workers:
             worker.stop()
-            assert worker.process.returncode == 0
+            assert worker.returncode == 0
 
 
 @pytest.mark.parametrize("seed", range(3))

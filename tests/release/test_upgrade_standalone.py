@@ -49,7 +49,7 @@ class Site:
 
     def run(self, library, command, variables=""):
         program = self.spawn(library, command, variables)
-        assert program.process.wait(2 * TIMEOUT_SECONDS) == 0, program.output()
+        assert program.wait(2 * TIMEOUT_SECONDS) == 0, program.output()
         return program.output()
 
     def start(self, library, *addresses, flags=""):
@@ -66,7 +66,7 @@ class Site:
 
     def kill(self, address):
         """Ends both processes of a member, which so takes no snapshot."""
-        supervisor = psutil.Process(self.members[address].process.pid)
+        supervisor = psutil.Process(self.members[address].pid)
         (member,) = supervisor.children()
         supervisor.suspend()
         member.kill()
@@ -158,7 +158,7 @@ def test_a_running_command_of_the_release_starts_todays_member(release, today, s
     assert VERSION not in site.status()
     shutil.rmtree(installed.source)
     shutil.copytree(today.source, installed.source, copy_function=shutil.copy)
-    site.run(today, f"rafthttp reload {site.members[FIRST].process.pid}")
+    site.run(today, f"rafthttp reload {site.members[FIRST].pid}")
     site.work(today)
     assert VERSION in site.status()
 

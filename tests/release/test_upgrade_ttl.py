@@ -3,10 +3,12 @@
 import asyncio
 import json
 import signal
+import subprocess
 
 import httpx
 import pytest
 
+from harness.processes.program import Program
 from harness.releases.clusters import KeyValueCluster
 from harness.releases.library import LAST_WITH_FORMAT_1, build, name_of
 from harness.waiting import TIMEOUT_SECONDS
@@ -24,21 +26,18 @@ async def check_client_is_refused(member):
         assert await client.get("brief") is None
 
 
-async def watch_expiry(cluster, earlier, today):
+def watch_expiry(cluster, earlier, today):
     member = cluster.members[0]
-    watcher = await asyncio.create_subprocess_exec(
-        *earlier.command("rafthttp", "kv", "watch", "brief"),
+    with Program(
+        earlier.command("rafthttp", "kv", "watch", "brief"),
         env=cluster.environment(earlier, member),
-        stdout=asyncio.subprocess.PIPE,
-    )
-    try:
-        async with asyncio.timeout(TIMEOUT_SECONDS):
-            await watcher.stdout.readline()
-            cluster.command_line(today, member, "kv", "put", "brief", "v", "--ttl", "50ms")
-            return [json.loads(await watcher.stdout.readline())["type"] for _ in range(2)]
-    finally:
-        watcher.send_signal(signal.SIGINT)
-        await watcher.communicate()
+        stdout=subprocess.PIPE,
+    ) as watcher:
+        watcher.stdout.readline()
+        cluster.command_line(today, member, "kv", "put", "brief", "v", "--ttl", "50ms")
+        events = [json.loads(watcher.stdout.readline())["type"] for _ in range(2)]
+        watcher.stop(signal.SIGINT)
+    return events
 
 
 @pytest.mark.parametrize("commit", [LAST_WITH_FORMAT_1], ids=name_of)
@@ -56,5 +55,5 @@ def test_a_ttl_is_refused_until_the_last_member_is_upgraded(commit, today, tmp_p
         assert refused.status_code == 503
         assert "not all members" in refused.json()["error"]
         cluster.start(today, second)
-        assert asyncio.run(watch_expiry(cluster, earlier, today)) == ["put", "delete"]
+        assert watch_expiry(cluster, earlier, today) == ["put", "delete"]
         cluster.check_copies()

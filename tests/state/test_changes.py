@@ -10,6 +10,7 @@ from pathlib import Path
 import httpx
 import pytest
 
+from harness.processes.program import Program
 from harness.servers.ports import free_ports
 from harness.servers.typed_nodes import Empty, TypedNodes
 from harness.waiting import PROMPT_SECONDS_MAX, until
@@ -161,7 +162,7 @@ async def test_the_live_page_shows_bookings_and_does_not_hold_up_a_stop() -> Non
     examples = Path(__file__).parents[2] / "examples"
     (port,) = free_ports(1)
     command = ["-m", "uvicorn", "--app-dir", str(examples), "--port", str(port), "live_seats:app"]
-    server = await asyncio.create_subprocess_exec(sys.executable, *command)
+    server = Program([sys.executable, *command])
     lines: list[str] = []
     try:
         async with httpx.AsyncClient(
@@ -182,12 +183,10 @@ async def test_the_live_page_shows_bookings_and_does_not_hold_up_a_stop() -> Non
             await until(lambda: 'data: ["A1"]' in lines, "the booking")
             server.terminate()
             # By default uvicorn waits for open responses for ever.
-            await asyncio.wait_for(server.wait(), 30)
+            await asyncio.to_thread(server.wait, 30)
             await watching
     finally:
-        if server.returncode is None:
-            server.kill()
-            await server.wait()
+        server.close()
 
 
 async def test_progress_without_a_pause_is_refused() -> None:

@@ -2,13 +2,13 @@
 
 import ctypes
 import os
-import subprocess
 import sys
 import threading
 import warnings
 
 import pytest
 
+from harness.processes.program import Program
 from rafthttp import Client, Node
 from rafthttp.support.generations import generation
 
@@ -45,7 +45,7 @@ def check_descendants(language):
 def test_each_descendant_has_a_generation_of_its_own(language):
     # In a process without threads. If one asks for the GIL while C forks, the child waits for ever
     # to hand it over, and pytest's workers have a thread.
-    subprocess.run([sys.executable, "-P", __file__, language], check=True, timeout=60)
+    Program.run([sys.executable, "-P", __file__, language], check=True, timeout=60)
 
 
 def test_a_child_with_the_id_of_its_parent_does_not_repeat_its_commands(monkeypatch):

@@ -6,6 +6,8 @@ import sys
 
 import pytest
 
+from harness.processes.program import Program
+
 pytestmark = pytest.mark.slow
 
 SETTINGS = """
@@ -116,7 +118,7 @@ def test_each_test_is_fresh_whatever_the_settings_are(
         "RAFTHTTP_MEMBERS": "127.0.0.1:1",
         "RAFTHTTP_ADDRESS": "127.0.0.1:1",
     }
-    done = subprocess.run(
+    done = Program.run(
         [sys.executable, "-m", *command],
         cwd=tmp_path,
         env=variables,

@@ -12,6 +12,7 @@ from typing import Any
 import httpx
 import pytest
 
+from harness.processes.program import Program
 from harness.waiting import until
 from rafthttp import ConfigError
 from rafthttp.testing import TestCluster
@@ -108,7 +109,7 @@ async def call(cluster: TestCluster, member: str, name: str, **arguments: str) -
 def states_of(pids: list[int]) -> list[str]:
     """Return the state of each of these processes that has not ended: T if it stands still."""
     command = ["ps", "-o", "stat=", "-p", ",".join(map(str, pids))]
-    listed = subprocess.run(command, capture_output=True, text=True, check=False).stdout
+    listed = Program.run(command, capture_output=True, text=True, check=False).stdout
     return [state[0] for state in listed.split() if state[0] != "Z"]
 
 
@@ -232,12 +233,13 @@ asyncio.run(main())
 @pytest.mark.process
 @pytest.mark.parametrize("app", [WSGI, pytest.param(ASGI, marks=pytest.mark.soak)])
 async def test_no_process_of_a_paused_host_outlives_a_killed_test(app: str, tmp_path: Path) -> None:
-    test = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-c", KILLED_TEST, app),
+    test = await asyncio.to_thread(
+        Program.run,
+        [sys.executable, "-c", KILLED_TEST, app],
         stdout=subprocess.PIPE,
         env={**os.environ, "TMPDIR": str(tmp_path)},
     )
-    pids = [int(pid) for pid in (await test.communicate())[0].split()]
+    pids = [int(pid) for pid in test.stdout.split()]
     assert len(pids) == 5
     await until(lambda: not states_of(pids), "none is left")
 

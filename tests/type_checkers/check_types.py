@@ -7,11 +7,12 @@ package and none of the project's settings.
 
 import json
 import shutil
-import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+
+from harness.processes.program import Program
 
 SAMPLE = Path(__file__).with_name("sample.py")
 EXAMPLES = Path(__file__).parents[2] / "examples"
@@ -20,7 +21,7 @@ CHAT_SITE = EXAMPLES / "chat_site"  # not checked: Channels has no types
 
 
 def run(directory, *module):
-    done = subprocess.run(
+    done = Program.run(
         [sys.executable, "-m", *module], cwd=directory, capture_output=True, text=True, check=False
     )
     assert done.returncode in (0, 1), done.stdout + done.stderr

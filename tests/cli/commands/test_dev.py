@@ -6,7 +6,6 @@ import os
 import pty
 import shlex
 import socket
-import subprocess
 import sys
 from collections.abc import Callable, Generator
 from contextlib import contextmanager
@@ -16,6 +15,7 @@ from threading import Thread
 import httpx
 import pytest
 
+from harness.processes.program import Program
 from harness.servers.ports import free_ports
 from harness.waiting import wait_until
 
@@ -27,10 +27,10 @@ EXAMPLES = Path(__file__).parents[3] / "examples"
 @contextmanager
 def terminal(
     *command: str, cwd: Path = EXAMPLES
-) -> Generator[tuple[subprocess.Popen[bytes], int, Callable[[], str]]]:
+) -> Generator[tuple[Program, int, Callable[[], str]]]:
     """Run a command in a terminal. Yields the process, a descriptor for keys, and its output."""
     keys, inside = pty.openpty()
-    process = subprocess.Popen(
+    process = Program(
         command, stdin=inside, stdout=inside, stderr=inside, cwd=cwd, start_new_session=True
     )
     os.close(inside)
@@ -75,7 +75,7 @@ def test_keys_kill_pause_and_restart_processes_while_requests_go_on() -> None:
         urls = [f"http://127.0.0.1:{port + number}/seats" for number in range(3)]
         assert client.post(f"{urls[0]}/A1?user=ada").status_code == 200
         status = shlex.split(output().partition("To see who leads: ")[2].splitlines()[0])
-        shown = subprocess.run([sys.executable, "-m", *status], capture_output=True, timeout=60)
+        shown = Program.run([sys.executable, "-m", *status], capture_output=True, timeout=60)
         assert b"leader" in shown.stdout, shown.stderr
         press("1", "killing n1")
         assert client.post(f"{urls[1]}/A2?user=bob").status_code == 200

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
 import random
 import re
-import signal
 import subprocess
 import sys
 import time
@@ -18,6 +16,7 @@ from typing import Any
 import pytest
 
 from harness.pages import blocks
+from harness.processes.program import Program
 from harness.raft.kv_entries import ACTIVATION, activated, put_entry
 from harness.servers.processes import command
 from rafthttp import (
@@ -267,13 +266,13 @@ def test_a_recovery_that_is_killed_can_be_repeated(
     takes = 0.0
     for number in range(5):
         begin = time.monotonic()
-        with subprocess.Popen(
+        with Program(
             command("recover", *arguments), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
         ) as process:
             try:
                 process.wait(takes * chosen.uniform(0.7, 1.1) if number else None)
             except subprocess.TimeoutExpired:
-                os.kill(process.pid, signal.SIGKILL)
+                process.kill()
         takes = takes or time.monotonic() - begin
     assert run(capsys, *arguments)[0] == 0
     assert state(data_dir)[0] == members("n1")

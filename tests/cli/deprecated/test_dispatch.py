@@ -4,7 +4,6 @@ import json
 import re
 import shlex
 import signal
-import subprocess
 import sys
 from contextlib import ExitStack
 from pathlib import Path
@@ -12,6 +11,7 @@ from pathlib import Path
 import pytest
 import trustme
 
+from harness.processes.program import Program
 from harness.releases.library import FIRST, build
 from harness.servers.ports import free_ports
 from harness.servers.processes import command, run_cli, serve_cluster
@@ -83,8 +83,7 @@ def test_todays_commands_do_not_load_the_old_ones():
         "sys.exit('rafthttp.cli.deprecated' in sys.modules)"
     )
     assert (
-        subprocess.run([sys.executable, "-c", code], capture_output=True, check=False).returncode
-        == 0
+        Program.run([sys.executable, "-c", code], capture_output=True, check=False).returncode == 0
     )
 
 
@@ -110,13 +109,9 @@ def start(tmp_path, monkeypatch):
     """Starts `rafthttp` in the test's directory. Its output goes to `log`."""
     monkeypatch.chdir(tmp_path)
     with ExitStack() as stack:
-        log = stack.enter_context((tmp_path / "log").open("ab"))
 
         def start(*arguments):
-            process = subprocess.Popen(command(*arguments), stdout=log, stderr=log)
-            stack.enter_context(process)
-            stack.callback(process.kill)
-            return process
+            return stack.enter_context(Program(command(*arguments), log=tmp_path / "log"))
 
         yield start
     print((tmp_path / "log").read_text())

@@ -4,12 +4,12 @@ import os
 import signal
 import subprocess
 import sys
-from contextlib import ExitStack
 from functools import partial
 
 import celery
 import pytest
 
+from harness.processes.program import Program
 from harness.queues.celery_results import app_with
 from harness.servers.processes import serve_cluster
 from harness.waiting import TIMEOUT_SECONDS
@@ -70,15 +70,12 @@ def test_greenlets_get_their_results_after_their_member_the_leader_was_killed(cl
     for number in range(5):
         backend.mark_as_started(str(number))
     line = [sys.executable, "-c", GREEN_WAITERS, url]
-    with subprocess.Popen(line, stdout=subprocess.PIPE, text=True) as waiters:
-        try:
-            assert waiters.stdout.readline() == "waiting\n"
-            leader.kill()
-            for number in range(5):
-                backend.mark_as_done(str(number), number)
-            assert waiters.communicate(timeout=TIMEOUT_SECONDS)[0] == "400\n"
-        finally:
-            waiters.kill()
+    with Program(line, stdout=subprocess.PIPE, text=True) as waiters:
+        assert waiters.stdout.readline() == "waiting\n"
+        leader.kill()
+        for number in range(5):
+            backend.mark_as_done(str(number), number)
+        assert waiters.communicate(timeout=TIMEOUT_SECONDS)[0] == "400\n"
 
 
 def test_a_chord_ends_although_its_worker_dies_as_it_sends_the_callback(cluster, tmp_path):
@@ -89,9 +86,8 @@ def test_a_chord_ends_although_its_worker_dies_as_it_sends_the_callback(cluster,
     with app_with(url, broker_url=url) as app:
         header = celery.group([app.signature("double", [one]) for one in range(5)], app=app)
         result = celery.chord(header, app.signature("total"), app=app).delay()
-        start = partial(subprocess.Popen, line, cwd=tmp_path, env=os.environ | {"URL": url})
-        with start() as first, ExitStack() as stack:
-            stack.callback(first.kill)
+        start = partial(Program, line, cwd=tmp_path, env=os.environ | {"URL": url})
+        with start() as first:
             assert first.wait(TIMEOUT_SECONDS) == -signal.SIGKILL
-            stack.callback(stack.enter_context(start()).kill)
+        with start():
             assert result.get(timeout=TIMEOUT_SECONDS) == 20

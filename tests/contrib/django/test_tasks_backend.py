@@ -3,7 +3,6 @@
 import asyncio
 import gc
 import json
-import subprocess
 import sys
 import threading
 import uuid
@@ -17,6 +16,7 @@ from django.core.management import CommandError, call_command
 from django.utils import timezone
 
 from harness.faults.thread_limit import refuse_threads
+from harness.processes.program import Program
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import EntryTooLargeError, Outcome, QueueFullError, TimedOutError
 from rafthttp.client.features.queues import ClientConsumer
@@ -441,6 +441,6 @@ def test_the_command_refuses_a_bad_argument(argument, text):
 @pytest.mark.slow
 def test_the_cache_needs_no_tasks():
     code = "import sys; from rafthttp.contrib.django import *; print(*sys.modules)"
-    loaded = set(subprocess.check_output([sys.executable, "-c", code], text=True).split())
+    loaded = set(Program.check_output([sys.executable, "-c", code], text=True).split())
     assert "rafthttp.contrib.django.backend" in loaded
     assert loaded.isdisjoint({"django.tasks", "django_tasks"})

@@ -1,8 +1,8 @@
 """A forked child has neither the lock `starting` nor the connections of its parent."""
 
-import subprocess
 import sys
 
+from harness.processes.program import Program
 from harness.waiting import TIMEOUT_SECONDS
 
 PROGRAM = """
@@ -32,5 +32,5 @@ print(Starting.lock(path) is None, member.recv(1))
 
 def test_a_child_that_lives_on_hides_no_end(tmp_path):
     command = [sys.executable, "-c", PROGRAM, str(tmp_path / "starting")]
-    output = subprocess.check_output(command, text=True, timeout=TIMEOUT_SECONDS)
+    output = Program.check_output(command, text=True, timeout=TIMEOUT_SECONDS)
     assert output == "True\nFalse b''\n"

@@ -4,6 +4,7 @@ import os
 import subprocess
 import sys
 
+from harness.processes.program import Program
 from harness.waiting import wait_until
 from rafthttp.host.place import processes
 from rafthttp.host.place.processes import Process, master
@@ -13,7 +14,7 @@ HAS_PROC = sys.platform == "linux"
 
 
 def test_a_zombie_does_not_run():
-    with subprocess.Popen(["/bin/cat"], stdin=subprocess.PIPE) as child:
+    with Program(["/bin/cat"], stdin=subprocess.PIPE) as child:
         process = Process.of(child.pid)
         assert process.is_running()
         child.kill()

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import shutil
 import signal
-import subprocess
 import sys
 from collections.abc import Callable, Generator
 from contextlib import ExitStack, contextmanager, suppress
@@ -16,6 +15,7 @@ import httpx
 import pytest
 
 from harness.pages import block
+from harness.processes.program import Program
 from harness.servers.error_ids import fields
 from harness.servers.ports import free_ports
 from harness.servers.web_servers import COMMANDS, without
@@ -104,9 +104,7 @@ def command_of(server: str, port: int) -> list[str]:
 
 
 @contextmanager
-def running(
-    server: str, settings: dict[str, str], project: Path
-) -> Generator[subprocess.Popen[bytes]]:
+def running(server: str, settings: dict[str, str], project: Path) -> Generator[Program]:
     name, address = settings["RAFTHTTP_ID"], settings["RAFTHTTP_ADDRESS"]
     environment = os.environ | settings
     environment |= {
@@ -116,13 +114,10 @@ def running(
         ),
     }
     command = [sys.executable, *command_of(server, int(address.rpartition(":")[2]))]
-    with (project / f"{name}.log").open("wb") as log:
-        process = subprocess.Popen(command, env=environment, stdout=log, stderr=log)
-    try:
+    log = project / f"{name}.log"
+    log.write_bytes(b"")
+    with Program(command, env=environment, log=log) as process:
         yield process
-    finally:
-        process.kill()
-        process.wait()
 
 
 @pytest.mark.parametrize(

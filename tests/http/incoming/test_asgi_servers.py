@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 import os
 import signal
-import subprocess
 import sys
 from collections.abc import Callable, Generator
 from contextlib import ExitStack, contextmanager
@@ -16,6 +15,7 @@ import httpx
 import pytest
 
 from harness.clocks.idleness import idle_seconds_until_exit
+from harness.processes.program import Program
 from harness.servers.ports import free_ports
 from harness.servers.web_servers import COMMANDS, without
 from harness.waiting import wait_until
@@ -34,7 +34,7 @@ pytestmark = [
 
 @dataclass
 class Served:
-    process: subprocess.Popen[bytes]
+    process: Program
     port: int
     log: Path
 
@@ -53,15 +53,10 @@ def served(server: str, settings: dict[str, str], inside: str) -> Generator[Serv
     port = int(settings["RAFTHTTP_ADDRESS"].rpartition(":")[2])
     log = Path(settings["RAFTHTTP_DATA_DIR"]).with_suffix(".log")
     environment = os.environ | settings | {"RAFT_INSIDE": inside}
-    with log.open("wb") as output:
-        command = [sys.executable, "-m", *COMMANDS[server](port, APP)]
-        process = subprocess.Popen(command, env=environment, stdout=output, stderr=output)
-        try:
-            yield Served(process, port, log)
-        finally:
-            if process.poll() is None:
-                process.kill()
-            process.wait()
+    command = [sys.executable, "-m", *COMMANDS[server](port, APP)]
+    log.write_bytes(b"")
+    with Program(command, env=environment, log=log) as process:
+        yield Served(process, port, log)
 
 
 @contextmanager

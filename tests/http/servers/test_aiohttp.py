@@ -17,6 +17,7 @@ import pytest
 from aiohttp import web
 
 from harness.clocks.idleness import idle_seconds_until_exit
+from harness.processes.program import Program
 from harness.servers.aiohttp import aiohttp_server
 from harness.servers.endpoints import EchoReceiver, RecordingReceiver, raw_connection
 from harness.waiting import until
@@ -251,7 +252,7 @@ def test_two_nodes_under_run_app_stop_on_sigterm_within_five_seconds(tmp_path: P
     urls = [f"http://127.0.0.1:{port}" for port in ports]
     members = form_cluster(tmp_path, [f"127.0.0.1:{port}" for port in ports])
     processes = [
-        subprocess.Popen(
+        Program(
             [sys.executable, "-c", SERVER, str(port)],
             env=os.environ | settings,
             stderr=subprocess.PIPE,

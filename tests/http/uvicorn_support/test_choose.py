@@ -3,7 +3,6 @@
 import os
 import re
 import shutil
-import subprocess
 import sys
 from pathlib import Path
 
@@ -11,6 +10,7 @@ import httpx
 import pytest
 import uvicorn
 
+from harness.processes.program import Program
 from harness.servers.processes import serve_cluster
 from harness.waiting import TIMEOUT_SECONDS
 from rafthttp.http.uvicorn_support.httptools import RaftHttpToolsProtocol
@@ -77,7 +77,7 @@ def test_the_installed_uvicorn_passes_the_trial_silently(protocol, caplog) -> No
 )
 def test_a_changed_name_gives_plain_uvicorn_and_one_warning(name, tmp_path, monkeypatch) -> None:
     rename(name, tmp_path, monkeypatch)
-    result = subprocess.run(
+    result = Program.run(
         [sys.executable, "-c", TWICE], capture_output=True, text=True, timeout=60, check=True
     )
     assert result.stdout.startswith("uvicorn.protocols.")

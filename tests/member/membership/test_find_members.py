@@ -12,6 +12,7 @@ import httpx
 import pytest
 from starlette.applications import Starlette
 
+from harness.processes.program import Program
 from harness.raft.memory_cluster import Recorder
 from harness.servers.error_ids import details
 from harness.servers.in_process import served
@@ -130,8 +131,7 @@ async def test_without_all_members_the_log_and_the_probe_name_a_repair(tmp_path,
         assert f"old addresses: n1 at {at[0]}, n2 at {at[1]}, n3 at {at[2]}" in text
     (tmp_path / "peers.json").write_text(json.dumps([{"id": "n1", "address": at[3]}]))
     words = details(probe.text, caplog.text).split("`")[1].replace("DIR", "n1").split()
-    command = await asyncio.create_subprocess_exec(sys.executable, "-m", *words, cwd=tmp_path)
-    assert await command.wait() == 0
+    await asyncio.to_thread(Program.run, [sys.executable, "-m", *words], cwd=tmp_path, check=True)
     for name in ("n2", "n3"):
         shutil.rmtree(tmp_path / name)
     async with running(tmp_path, at[3:], state=KeyValues) as nodes:

@@ -1,13 +1,13 @@
 """The member on a thread: `with node:`, and the test clients of Flask and Django."""
 
 import os
-import subprocess
 import sys
 import threading
 
 import flask
 import pytest
 
+from harness.processes.program import Program
 from rafthttp import Client, LockLostError, Node, StateMachine, command
 
 
@@ -147,7 +147,7 @@ def test_django_needs_no_setting_and_nothing_is_printed_at_the_end(tmp_path, arg
     (tmp_path / "site_.py").write_text(SITE)
     (tmp_path / "tests.py").write_text(TESTS)
     settings = {"RAFTHTTP_DATA_DIR": "live"} if "test" in arguments else {}
-    done = subprocess.run(
+    done = Program.run(
         [sys.executable, "-W", "ignore::DeprecationWarning", *arguments],
         cwd=tmp_path,
         env={**os.environ, "DJANGO_SETTINGS_MODULE": "site_", **settings},

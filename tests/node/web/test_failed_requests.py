@@ -1,7 +1,6 @@
 """A visitor learns no internals, a browser gets the site's page, and "definite" is about all."""
 
 import asyncio
-import subprocess
 import sys
 import weakref
 from concurrent.futures import ThreadPoolExecutor
@@ -14,6 +13,7 @@ from starlette.applications import Starlette
 from starlette.exceptions import HTTPException
 from starlette.responses import HTMLResponse
 
+from harness.processes.program import Program
 from harness.servers.error_ids import details, fields
 from harness.servers.ports import free_ports
 from harness.suite.sizes import some_quick
@@ -313,7 +313,7 @@ for page in (wsgi.get(**asked), asyncio.run(asgi.get(**asked))):
 
 @pytest.mark.slow
 def test_a_browser_gets_the_page_of_a_django_site():
-    output = subprocess.check_output([sys.executable, "-c", DJANGO], text=True)
+    output = Program.check_output([sys.executable, "-c", DJANGO], text=True)
     assert output == "503 Sorry True\n" * 2
 
 
@@ -329,7 +329,7 @@ sys.kept = list(sys.modules.values())  # so Python empties them one by one, blin
 
 @pytest.mark.slow
 def test_a_process_with_flask_exits_without_a_traceback():
-    done = subprocess.run([sys.executable, "-c", LATE_MODULES], capture_output=True, check=True)
+    done = Program.run([sys.executable, "-c", LATE_MODULES], capture_output=True, check=True)
     assert done.stderr == b""
 
 

@@ -1,11 +1,11 @@
 """Django's `check` reports the cache's settings, although `INSTALLED_APPS` is empty."""
 
 import os
-import subprocess
 import sys
 
 import pytest
 
+from harness.processes.program import Program
 from harness.servers.ports import free_ports
 
 
@@ -15,7 +15,7 @@ def run_check(directory, cache, command=("check",), **settings):
     settings["SECRET_KEY"] = "secret"
     lines = [f"{name} = {value!r}\n" for name, value in settings.items()]
     (directory / "settings.py").write_text("".join(lines))
-    return subprocess.run(
+    return Program.run(
         [sys.executable, "-m", "django", *command, "--settings", "settings"],
         cwd=directory,
         env={name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")},

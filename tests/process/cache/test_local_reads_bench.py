@@ -9,7 +9,7 @@ from bench.figures.local_reads import Batch, Lookups, Round
 from bench.peers import session_loads
 from bench.peers.base import MissingPeerError
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.usefixtures("real_starts")]
 
 
 @pytest.mark.parametrize(("goal", "is_met"), [(4.9, True), (5.1, False), (None, None)])

@@ -4,7 +4,6 @@ import asyncio
 import os
 import signal
 import socket
-import subprocess
 import sys
 from contextlib import contextmanager
 
@@ -13,6 +12,7 @@ import psutil
 import pytest
 import trustme
 
+from harness.processes.program import Program
 from harness.servers.ports import free_ports
 from harness.waiting import wait_until
 from rafthttp import AsyncClient, Client, RaftError
@@ -67,18 +67,13 @@ def start(tmp_path, monkeypatch):
         listen = ["--listen", address] if address else []
         command = [sys.executable, "-m", "rafthttp", "member", *arguments, *listen]
         variables = os.environ | {"RAFTHTTP_DATA_DIR": str(tmp_path / directory), **settings}
-        processes.append(subprocess.Popen(command, cwd=tmp_path, env=variables))
+        processes.append(Program(command, cwd=tmp_path, env=variables))
         wait_until((tmp_path / directory / "member.sock").exists, "the start", 60)
         return processes[-1]
 
     yield start_member
     for process in processes:
-        stop(process)
-
-
-def stop(process):
-    process.terminate()
-    process.wait(60)
+        process.shut_down()
 
 
 def make_addresses(count):
@@ -109,7 +104,7 @@ def test_a_member_is_found_after_its_start_and_after_a_restart(start):
     with Client([address]) as client:
         client.cache.namespace("pages").set("key", "value")
     wait_for_local_read(cluster, "value")
-    stop(member)
+    member.shut_down()
     start(address, "data", "shop:node")
     wait_for_local_read(cluster, "value")
 
@@ -120,7 +115,7 @@ def test_the_address_decides_and_not_the_directory_that_it_had(start):
     member = start(address, "first")
     open_pages(cluster).set("key", "of the first cluster")
     wait_for_local_read(cluster, "of the first cluster")
-    stop(member)
+    member.shut_down()
     start(other_address, "first")
     start(address, "second")
     wait_for_local_read(cluster, None)
@@ -164,11 +159,11 @@ def web_server(directory, address):
     (directory / "web.py").write_text("from shop import node\napplication = node.wsgi(print)\n")
     command = [sys.executable, "-m", "gunicorn", "--bind", address, "web"]
     variables = os.environ | {"RAFTHTTP_DATA_DIR": "data", "RAFTHTTP_ADDRESS": address}
-    server = subprocess.Popen(command, cwd=directory, env=variables)
+    server = Program(command, cwd=directory, env=variables)
     try:
         yield
     finally:
-        stop(server)
+        server.shut_down()
 
 
 def test_a_member_behind_a_web_server_is_found_by_its_own_address(start, tmp_path):
@@ -217,10 +212,10 @@ def counting_site(start, tmp_path, monkeypatch):
 def test_a_members_own_scripts_need_no_web_server(start, counting_site, monkeypatch):
     script = [sys.executable, "-c", "import visits; print(visits.count())"]
     member = [sys.executable, "-m", "rafthttp", "member", "shop:node", "--"]
-    assert subprocess.check_output([*member, *script], timeout=60) == b"1\n"
+    assert Program.check_output([*member, *script], timeout=60) == b"1\n"
     start(None, "data", "shop:node")
     monkeypatch.setenv("RAFTHTTP_DATA_DIR", "data")
-    assert subprocess.check_output(script, timeout=60) == b"2\n"
+    assert Program.check_output(script, timeout=60) == b"2\n"
 
 
 def test_a_sole_sync_worker_need_not_answer_its_own_question(start, counting_site):
@@ -228,11 +223,11 @@ def test_a_sole_sync_worker_need_not_answer_its_own_question(start, counting_sit
     host, port = counting_site.split(":")
     with socket.create_server((host, int(port))) as listener:
         command = [sys.executable, "-m", "gunicorn", "--bind", f"fd://{listener.fileno()}", "shop"]
-        server = subprocess.Popen(command, pass_fds=[listener.fileno()])
+        server = Program(command, pass_fds=[listener.fileno()])
     try:
         assert httpx.get(f"http://{counting_site}/", timeout=60, trust_env=False).text == "1"
     finally:
-        stop(server)
+        server.shut_down()
 
 
 async def test_clients_without_the_tls_of_the_members_work_and_warn_once(start, tmp_path, caplog):
@@ -255,7 +250,7 @@ def test_runworker_is_a_guest_of_the_member_process(start, tmp_path):
     start(*make_addresses(1), "data", "shop:node")
     variables = os.environ | {"RAFTHTTP_DATA_DIR": "data", "RAFTHTTP_ROLE": "worker"}
     command = [sys.executable, "-c", RUNWORKER]
-    assert subprocess.check_output(command, cwd=tmp_path, env=variables, timeout=60) == b"guest 1\n"
+    assert Program.check_output(command, cwd=tmp_path, env=variables, timeout=60) == b"guest 1\n"
 
 
 async def test_many_clients_leave_the_member_descriptors_and_go_on_by_http(start):

@@ -1,11 +1,11 @@
 """`Client(node)` in the workers of gunicorn, in Celery, in Django's commands and in scripts."""
 
-import subprocess
 import sys
 
 import pytest
 
 from harness.hosts import DJANGO, Hosts, gunicorn, kill, paused
+from harness.processes.program import Program
 from harness.waiting import wait_until
 
 pytestmark = pytest.mark.process
@@ -61,13 +61,11 @@ def test_celery_commands_and_scripts_use_the_member_of_their_host_and_start_none
             "--without-mingle",
             "--without-gossip",
         ]
-        with subprocess.Popen(
-            [sys.executable, *command], cwd=host.code, env=host.environment()
-        ) as celery:
+        with Program([sys.executable, *command], cwd=host.code, env=host.environment()) as celery:
             try:
                 wait_until(lambda: len(host.read()) == 9)
             finally:
-                celery.terminate()
+                celery.shut_down()
         assert sorted(host.read()) == [*"012345", "first", "import", "import"]
         kill(host.member())
         assert host.write("again") == 0  # the state and the session were in memory

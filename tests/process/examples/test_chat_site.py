@@ -4,7 +4,6 @@ import json
 import os
 import shutil
 import signal
-import subprocess
 import sys
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
@@ -16,6 +15,7 @@ from websockets.exceptions import InvalidStatus
 from websockets.sync.client import connect
 
 from harness.hosts import Hosts, single, supervised, uvicorn
+from harness.processes.program import Program
 from harness.waiting import TIMEOUT_SECONDS
 
 SITE = Path(__file__).parents[3] / "examples" / "chat_site"
@@ -37,15 +37,11 @@ def site(directory, servers, **options):
 
 @contextmanager
 def program(host, *words):
-    with host.log.open("ab") as log:
-        process = subprocess.Popen(
-            [sys.executable, *words], cwd=host.code, env=host.environment(), stdout=log, stderr=log
-        )
+    process = Program([sys.executable, *words], cwd=host.code, env=host.environment(), log=host.log)
     try:
         yield
     finally:
-        process.terminate()
-        process.wait(TIMEOUT_SECONDS)
+        process.shut_down()
 
 
 def celery_worker(host):

@@ -1,6 +1,5 @@
 """The examples, run as their first lines say."""
 
-import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -9,6 +8,7 @@ from pathlib import Path
 import httpx
 import pytest
 
+from harness.processes.program import Program
 from harness.servers.ports import free_ports
 from harness.waiting import wait_until
 
@@ -24,13 +24,10 @@ class Replica:
         self.name = name
         self.address = address
         self.log = directory / f"{name}.log"
-        with self.log.open("ab") as log:
-            self.process = subprocess.Popen(
-                [sys.executable, EXAMPLES / example, name, address, directory / name, *members],
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-            )
+        self.process = Program(
+            [sys.executable, EXAMPLES / example, name, address, directory / name, *members],
+            log=self.log,
+        )
 
     def output(self) -> str:
         return self.log.read_text()
@@ -52,8 +49,7 @@ def start(
 
     yield start_three
     for replica in replicas:
-        replica.process.kill()
-        replica.process.wait(10)
+        replica.process.close()
 
 
 def test_the_counter_example_has_under_40_lines() -> None:
@@ -87,8 +83,7 @@ def test_the_counter_counts_on_every_replica_and_survives_a_kill(
             assert answer.json() == total
         assert [value(replica) for replica in replicas] == [6, 6, 6]
         # All three are voters once they serve reads.
-        replicas[0].process.kill()
-        replicas[0].process.wait(10)
+        replicas[0].process.close()
         for replica in replicas[1:]:
             wait_until(partial(counted, replica, 6), f"{replica.name} to go on")
         assert client.post(f"http://{replicas[2].address}/add/4").json() == 10
@@ -118,8 +113,7 @@ def test_a_repeated_payment_is_made_once(
         assert pay(replicas[2], "second", 50).text == "150"
         assert [pay(replica, "first", 100).text for replica in replicas] == ["100"] * 3
         assert pay(replicas[1], "first", 999).status_code == 422
-        replicas[0].process.kill()
-        replicas[0].process.wait(10)
+        replicas[0].process.close()
         for replica in replicas[1:]:
             wait_until(lambda r=replica: pay(r, "first", 100).text == "100", f"{replica.name}")  # type: ignore[misc] # mypy infers no lambda with defaults
             assert balance(replica) == "150"
@@ -136,8 +130,7 @@ def test_one_replica_works_and_another_takes_over(
     wait_until(partial(working, replicas), "a replica to work")
     (first,) = working(replicas)
     others = [replica for replica in replicas if replica is not first]
-    first.process.kill()
-    first.process.wait(10)
+    first.process.close()
     wait_until(partial(working, others), "another to work")
     assert len(working(others)) == 1
     assert all("Traceback" not in replica.output() for replica in replicas)
@@ -162,8 +155,7 @@ def test_one_owner_holds_a_lock_also_after_a_kill(start: Callable[[str], list[Re
         token = ask(replicas[2], "POST", "first").json()["token"]
         refused = ask(replicas[1], "POST", "second")
         assert (refused.status_code, refused.json()["holder"]) == (409, "first")
-        replicas[0].process.kill()
-        replicas[0].process.wait(10)
+        replicas[0].process.close()
 
         def released() -> bool | None:
             return ask(replicas[1], "DELETE", "first").status_code in (200, 409) or None

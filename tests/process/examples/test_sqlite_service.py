@@ -9,7 +9,6 @@ import os
 import re
 import shutil
 import sqlite3
-import subprocess
 import sys
 import time
 from collections import Counter
@@ -20,6 +19,7 @@ from pathlib import Path
 import httpx
 import pytest
 
+from harness.processes.program import Program
 from harness.servers.ports import free_ports
 from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp.http import Administrator, dial_tcp, read_secrets
@@ -63,25 +63,22 @@ class Service:
         for name in names:
             port = self.url(name).rpartition(":")[2]
             server = ["uvicorn", "sqlite_service:app", "--no-access-log", "--port", port]
-            with (self.directory / f"{name}.log").open("a") as log:
-                self.processes[name] = subprocess.Popen(  # noqa: ASYNC220 - it returns at once
-                    [sys.executable, "-m", *server],
-                    cwd=EXAMPLES,
-                    env={**os.environ, **self.settings[name]},
-                    stdout=log,
-                    stderr=log,
-                )
+            self.processes[name] = Program(
+                [sys.executable, "-m", *server],
+                cwd=EXAMPLES,
+                env={**os.environ, **self.settings[name]},
+                log=self.directory / f"{name}.log",
+            )
         await self.caught_up()
 
     def kill(self, *names):
         for name in names:
-            with self.processes.pop(name) as process:
-                process.kill()
+            self.processes.pop(name).close()
 
     async def rafthttp(self, name, *arguments):
         """Run a command with the variables of a member."""
         done = await asyncio.to_thread(
-            subprocess.run,
+            Program.run,
             [sys.executable, "-m", "rafthttp", *arguments],
             cwd=self.directory,
             env={**os.environ, **self.settings[name], "RAFTHTTP_URL": self.url(name)},

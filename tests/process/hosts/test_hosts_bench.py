@@ -6,7 +6,7 @@ import pytest
 
 from bench.figures.workers import ASGI, CASES, WSGI, Case, measure, time_line
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.usefixtures("real_starts")]
 
 
 def test_only_an_asgi_worker_has_a_goal_and_a_read_has_the_stricter_one() -> None:

@@ -3,8 +3,9 @@
 This only hides those modules and functions. `tools/try_windows.py` runs on Windows itself.
 """
 
-import subprocess
 import sys
+
+from harness.processes.program import Program
 
 PROGRAM = """
 import asyncio, multiprocessing, os, shutil, signal, socket, sqlite3, ssl, sys, tempfile, time, uuid
@@ -31,5 +32,5 @@ loop.run_until_complete(in_memory())
 
 
 def test_without_posix_a_node_runs_alone_and_a_member_is_refused() -> None:
-    done = subprocess.run([sys.executable, "-c", PROGRAM], capture_output=True, text=True)
+    done = Program.run([sys.executable, "-c", PROGRAM], capture_output=True, text=True)
     assert done.returncode == 0, done.stderr

@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 import pytest
 
 from harness.hosts import Hosts, single
+from harness.processes.program import Program
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import Client
 
@@ -38,7 +39,7 @@ def test_a_killed_holders_lock_is_freed_while_leaders_keep_changing(tmp_path, mo
         monkeypatch.setenv("RAFTHTTP_MEMBERS", ",".join(host.address for host in hosts))
         monkeypatch.setenv("RAFTHTTP_SECRET_FILE", str(hosts.secret_file))
         pipe = subprocess.PIPE
-        with subprocess.Popen([sys.executable, "-c", HOLDER], stdin=pipe, stdout=pipe) as holder:
+        with Program([sys.executable, "-c", HOLDER], stdin=pipe, stdout=pipe) as holder:
             assert holder.stdout.readline() == b"held\n"
             holder.kill()
         successors = itertools.cycle(hosts)

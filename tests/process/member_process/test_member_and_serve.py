@@ -35,7 +35,7 @@ def start_member(terminal, flags=""):
 
 
 def read_refusal(server):
-    assert server.process.wait(TIMEOUT_SECONDS) == 1
+    assert server.wait(TIMEOUT_SECONDS) == 1
     assert "Traceback" not in server.output()
     return server.output().splitlines()[-1]
 
@@ -46,10 +46,10 @@ def test_the_flags_outlive_a_reload_and_every_line_is_json(terminal, tmp_path):
         "--id n1 --data-dir ~/n1 --log-format json --root-path /app1"
         " --snapshot-threshold 5 --snapshot-interval 100ms",
     )
-    (member,) = psutil.Process(server.process.pid).children()
+    (member,) = psutil.Process(server.pid).children()
     if psutil.LINUX:
         assert any("uvloop" in mapped.path for mapped in member.memory_maps())
-    terminal.run(f"$ rafthttp reload {server.process.pid}\nreloaded\n")
+    terminal.run(f"$ rafthttp reload {server.pid}\nreloaded\n")
     earlier = set(tmp_path.glob("n1/snapshots/*"))
     url = re.search(r'rafthttp://[^"]+', server.output())[0]
     with Client(url, timeout=TIMEOUT_SECONDS, key_file=tmp_path / "secret") as client:
@@ -87,6 +87,6 @@ def test_a_serve_that_has_joined_goes_on_until_it_is_removed_as_advised(terminal
     third = f"rafthttp member --listen 127.0.0.1:8103 {PAIR},127.0.0.1:8103"
     remedy = re.search("`(rafthttp leave .*?)`", read_refusal(terminal.start(third)))[1]
     terminal.run(f"$ {remedy}\n")
-    assert serve.process.wait(TIMEOUT_SECONDS) == 0
+    assert serve.wait(TIMEOUT_SECONDS) == 0
     terminal.start(third)
     terminal.ready("127.0.0.1:8103")

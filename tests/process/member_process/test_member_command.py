@@ -6,7 +6,6 @@ import re
 import shutil
 import signal
 import socket
-import subprocess
 import sys
 import textwrap
 from contextlib import suppress
@@ -32,6 +31,7 @@ from harness.hosts import (
     supervised,
     uvicorn,
 )
+from harness.processes.program import Program
 from harness.waiting import PROMPT_SECONDS_MAX, TIMEOUT_SECONDS, wait_until
 
 NODE = "node = Node(Ledger)"
@@ -132,7 +132,7 @@ def test_a_logger_from_before_its_exec_gets_every_line_and_nohup_holds_for_the_c
     logger = "exec > >(sleep 3; cat > logged; touch ended)"
     command = "sh -c 'kill -HUP $$; seq 100'"
     script = f'{logger}; trap "" HUP; exec "$0" {" ".join(MEMBER)} -- {command}'
-    run = partial(subprocess.run, cwd=host.code, env=host.environment(), timeout=TIMEOUT_SECONDS)
+    run = partial(Program.run, cwd=host.code, env=host.environment(), timeout=TIMEOUT_SECONDS)
     assert run(["bash", "-c", script, sys.executable]).returncode == 0
     wait_until((host.code / "ended").exists)
     assert len((host.code / "logged").read_text().split()) == 100
@@ -182,7 +182,7 @@ def test_in_a_terminal_the_command_prompts_gets_each_signal_once_and_ends_after_
 def test_as_the_first_process_of_a_container_it_collects_orphans_and_stops(host):
     inner = shell("(sleep 0.1 &); echo began; exec sleep 600")
     namespace = ("unshare", "--user", "--map-root-user", "--pid", "--fork", "--mount-proc")
-    if subprocess.run([*namespace, "true"], check=False).returncode:
+    if Program.run([*namespace, "true"], check=False).returncode:
         pytest.skip("this user cannot make a namespace for process ids")
     host.start(replace(inner, command=(*namespace, *inner.command)))
     host.wait_for_output("began")

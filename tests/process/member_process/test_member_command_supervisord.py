@@ -13,7 +13,8 @@ import pytest
 from supervisor.xmlrpc import SupervisorTransport
 
 from harness.hosts import DJANGO, Hosts, granian, gunicorn, is_running, kill, supervised, uvicorn
-from harness.waiting import TIMEOUT_SECONDS, wait_until
+from harness.processes.program import Program
+from harness.waiting import wait_until
 
 CONFIGURATION = """
 [supervisord]
@@ -114,9 +115,7 @@ def test_a_deployment_a_release_a_rollback_kills_and_a_stop(
             "-c",
             tmp_path / "supervisord.conf",
         ]
-        daemon = subprocess.Popen(
-            words, cwd=tmp_path, env=host.environment(), stdout=subprocess.DEVNULL
-        )
+        daemon = Program(words, cwd=tmp_path, env=host.environment(), stdout=subprocess.DEVNULL)
         transport = SupervisorTransport(serverurl=f"unix://{socket}")
         control = ServerProxy("http://localhost", transport).supervisor
 
@@ -171,5 +170,4 @@ def test_a_deployment_a_release_a_rollback_kills_and_a_stop(
         finally:
             with suppress(OSError, Fault):
                 transport.close()
-            daemon.terminate()
-            daemon.wait(TIMEOUT_SECONDS)
+            daemon.shut_down()

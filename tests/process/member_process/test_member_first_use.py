@@ -1,12 +1,12 @@
 """A sole member under `rafthttp member -- COMMAND` activates a release only when it is used."""
 
 import signal
-import subprocess
 import sys
 
 import pytest
 
 from harness.hosts import Hosts, Server, gunicorn, kill, supervised, uvicorn
+from harness.processes.program import Program
 from harness.releases.library import ROOT, Library
 from harness.servers.ports import free_ports
 from harness.waiting import TIMEOUT_SECONDS, wait_until
@@ -58,7 +58,7 @@ app = node.mount(Starlette(lifespan=lifespan))
 def run(directory, *words, is_new=True):
     (directory / "app.py").write_text(APP.replace("#new ", "") if is_new else APP)
     environment = Library("today", ROOT / "src").environment(directory)
-    done = subprocess.run(
+    done = Program.run(
         [sys.executable, "-m", "rafthttp", "member", "app:node", "--", sys.executable, *words],
         cwd=directory,
         env=environment | {"RAFTHTTP_DATA_DIR": str(directory / "data")},

@@ -76,7 +76,7 @@ def hide_extras(terminal):
 
 
 def assert_refused(server):
-    assert server.process.wait(TIMEOUT_SECONDS) == 1
+    assert server.wait(TIMEOUT_SECONDS) == 1
     assert "an application's state" in server.output().splitlines()[-1]
     assert "Traceback" not in server.output()
 
@@ -84,7 +84,7 @@ def assert_refused(server):
 def test_it_ends_with_its_supervisor_and_finds_its_data_from_another_directory(terminal):
     server = start(terminal, ALONE)
     assert count_visit(terminal) == 1
-    (member,) = psutil.Process(server.process.pid).children()
+    (member,) = psutil.Process(server.pid).children()
     server.stop(signal.SIGKILL)
     wait_until(lambda: not is_running(member.pid), "the member ends with its supervisor")
     terminal.run("$ mkdir elsewhere\n$ cd elsewhere\n")
@@ -109,11 +109,11 @@ def test_the_commands_work_without_extras_and_ignore_a_project(terminal, tmp_pat
         client.enqueue("bills", 1)
     assert count_visit(terminal) == 1
     assert "1 of 1 voters healthy" in terminal.run("$ rafthttp status")
-    terminal.run(f"$ rafthttp reload {server.process.pid}\nreloaded\n")
+    terminal.run(f"$ rafthttp reload {server.pid}\nreloaded\n")
     assert "bills" in terminal.run("$ rafthttp queue list")
     terminal.run("$ rafthttp backup saved")
     server.stop()
-    assert server.process.returncode == 0
+    assert server.returncode == 0
     terminal.run("$ rafthttp restore saved --data-dir restored --address 127.0.0.1:8103")
     start(terminal, f"{ALONE} --data-dir restored")
     assert count_visit(terminal) == 2
@@ -144,7 +144,7 @@ def test_it_refuses_the_directory_of_an_application(terminal, tmp_path, has_snap
     application = start_application(terminal, SHOP)
     assert count_visit(terminal, "127.0.0.1:8102") == 1
     if not has_snapshot:
-        for child in psutil.Process(application.process.pid).children():
+        for child in psutil.Process(application.pid).children():
             child.kill()
     application.stop()
     mark = (tmp_path / "data/member-command").read_bytes()

@@ -11,6 +11,8 @@ from harness.hosts import DJANGO, Hosts, Server, gunicorn, kill, single, uvicorn
 from harness.servers.error_ids import details
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 
+pytestmark = pytest.mark.usefixtures("real_starts")
+
 NODE = "node = Node(Ledger)"
 STARTED = "the member runs in process"
 IN_MEMBER = "from rafthttp.host.host import Host\nif Host.is_member_process:\n    "

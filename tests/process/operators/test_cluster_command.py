@@ -14,6 +14,7 @@ import httpx
 import pytest
 
 from harness.clocks.idleness import idle_seconds_until_exit
+from harness.processes.program import Program
 from harness.servers.ports import free_ports
 from harness.servers.processes import command
 from harness.waiting import PROMPT_SECONDS_MAX, TIMEOUT_SECONDS, wait_until
@@ -24,7 +25,7 @@ pytestmark = pytest.mark.process
 class Running:
     """A `rafthttp cluster` and what it has printed."""
 
-    def __init__(self, process: subprocess.Popen[bytes], output: Path, port: int) -> None:
+    def __init__(self, process: Program, output: Path, port: int) -> None:
         self.process = process
         self.output = output
         self.port = port
@@ -45,13 +46,11 @@ class Running:
 def running_cluster(tmp_path: Path, *options: str) -> Generator[Running]:
     port = free_ports(3)[0]
     output = tmp_path / "output"
-    with output.open("wb") as sink:
-        process = subprocess.Popen(
-            command("cluster", "--nodes", "3", "--port", str(port), *options),
-            stdin=subprocess.DEVNULL,
-            stdout=sink,
-            stderr=sink,
-        )
+    output.write_bytes(b"")
+    process = Program(
+        command("cluster", "--nodes", "3", "--port", str(port), *options),
+        log=output,
+    )
     running = Running(process, output, port)
     children: list[int] = []
     try:
@@ -88,7 +87,7 @@ def test_the_printed_commands_work_and_a_signal_stops_all_nodes(
         lines = [line.strip() for line in text.splitlines() if line.strip().startswith("curl")]
         assert len(lines) == 4
         answers = [
-            subprocess.run(
+            Program.run(
                 ["curl", "-sS", "--fail", *shlex.split(line)[1:]],
                 capture_output=True,
                 text=True,
@@ -131,7 +130,7 @@ def test_a_dead_child_is_reported_and_the_others_go_on(tmp_path: Path) -> None:
 def test_a_port_in_use_is_reported_in_one_line(tmp_path: Path) -> None:
     with running_cluster(tmp_path, "--data-dir", str(tmp_path / "a")) as first:
         first.wait_until_introduced()
-        second = subprocess.run(
+        second = Program.run(
             command("cluster", "--port", str(first.port), "--data-dir", str(tmp_path / "b")),
             capture_output=True,
             text=True,
@@ -159,7 +158,7 @@ def test_the_next_run_finds_the_data_also_if_the_first_node_lost_its_own(tmp_pat
     data_dir = str(tmp_path / "data")
 
     def curl(port: int, *arguments: str) -> str:
-        done = subprocess.run(
+        done = Program.run(
             ["curl", "-sS", "--fail", *arguments, f"http://127.0.0.1:{port}/kv/kept"],
             capture_output=True,
             text=True,
@@ -178,7 +177,7 @@ def test_the_next_run_finds_the_data_also_if_the_first_node_lost_its_own(tmp_pat
         (("--port", str(first.port - 1)), f"use --port {first.port}"),
         (("--port", str(first.port), "--nodes", "2"), "use --nodes 3"),
     ):
-        other = subprocess.run(
+        other = Program.run(
             command("cluster", *options, "--data-dir", data_dir),
             capture_output=True,
             text=True,
@@ -189,9 +188,8 @@ def test_the_next_run_finds_the_data_also_if_the_first_node_lost_its_own(tmp_pat
         (line,) = other.stderr.splitlines()
         assert says in line
     shutil.rmtree(tmp_path / "data" / "n1")
-    again = subprocess.Popen(
+    again = Program(
         command("cluster", "--port", str(first.port), "--data-dir", data_dir),
-        stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         text=True,
     )

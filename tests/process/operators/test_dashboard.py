@@ -61,6 +61,8 @@ def page() -> Iterator[Page]:
 class ClocksApart(ServeCluster):
     """Servers whose clocks are an hour apart."""
 
+    preloaded = ()  # see `faulty_server.py`
+
     def serve_command(self, node: ServeProcess) -> list[str]:
         file = self.directory / f"{node.id}.faults"
         write_faults(file, ServerFaults(clock_offset_seconds=-3600 * self.nodes.index(node)))

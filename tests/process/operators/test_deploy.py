@@ -19,7 +19,7 @@ import yaml
 
 from harness.pages import Terminal, block, blocks
 from harness.pages.markdown import ROOT
-from harness.pages.terminal import Server
+from harness.processes.program import Program
 from harness.waiting import TIMEOUT_SECONDS
 from rafthttp.node.member_process.guard import END_SECONDS
 from rafthttp.node.supervision.supervisor import _COMMAND_STOP_SECONDS
@@ -46,7 +46,7 @@ def write(terminal: Terminal, tokens: Path, *, application: bool) -> int:
     return httpx.request(method, url, headers=headers, timeout=30, trust_env=False).status_code
 
 
-def start_unit(terminal: Terminal, unit: str, host: str, more_variables: str = "") -> Server:
+def start_unit(terminal: Terminal, unit: str, host: str, more_variables: str = "") -> Program:
     """Start the command of a unit with the variables and credentials that systemd gives it."""
     own = terminal.directory / f"host{host[-1]}"
     own.mkdir(exist_ok=True)
@@ -322,8 +322,8 @@ def tick():
 def stop_main_processes(*servers):
     """Send TERM to each main process in turn, as systemd and Docker do, and expect a clean end."""
     for server in servers:
-        server.process.terminate()
-        assert server.process.wait(TIMEOUT_SECONDS) == 0, server.output()
+        server.terminate()
+        assert server.wait(TIMEOUT_SECONDS) == 0, server.output()
 
 
 def test_the_units_for_celery_run_a_scheduled_task(tmp_path):

@@ -7,7 +7,6 @@ import re
 import resource
 import shutil
 import signal
-import subprocess
 import sys
 from collections.abc import Generator, Iterator
 from contextlib import contextmanager, suppress
@@ -20,6 +19,7 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from harness.pages import assert_shows, block
+from harness.processes.program import Program
 from harness.servers.load import writing
 from harness.servers.ports import free_ports
 from harness.servers.processes import ServeCluster, ServeProcess, run_cli, serve_cluster
@@ -120,8 +120,8 @@ def test_promtool_accepts_the_metrics_and_fires_each_documented_alert(
 ) -> None:
     promtool, cases = installed("promtool"), "tests/admin/alerts_test.yml"
     metrics = scrape(servers, servers.leader())
-    subprocess.run([promtool, "check", "metrics"], input=metrics, text=True, check=True)
-    subprocess.run([promtool, "test", "rules", ROOT / cases], check=True)
+    Program.run([promtool, "check", "metrics"], input=metrics, text=True, check=True)
+    Program.run([promtool, "test", "rules", ROOT / cases], check=True)
     rules, tested, documented = (
         set(re.findall(r"\bRaft(?!Error)[A-Z]\w+", (ROOT / file).read_text()))
         for file in ("deploy/alerts.yml", cases, REFERENCE)
@@ -139,11 +139,8 @@ def prometheus(cluster: ServeCluster) -> Generator[str]:
     shutil.copy(ROOT / "deploy/alerts.yml", cluster.directory)
     address = f"127.0.0.1:{free_ports(1)[0]}"
     line = [installed("prometheus"), "--config.file=prometheus.yml", "--storage.tsdb.path=tsdb"]
-    with subprocess.Popen([*line, f"--web.listen-address={address}"], cwd=cluster.directory) as run:
-        try:
-            yield f"http://{address}/api/v1/query"
-        finally:
-            run.kill()
+    with Program([*line, f"--web.listen-address={address}"], cwd=cluster.directory):
+        yield f"http://{address}/api/v1/query"
 
 
 def test_prometheus_has_data_for_every_panel_of_grafana(servers: ServeCluster) -> None:

@@ -49,8 +49,8 @@ class Host:
         (self.home / "tasks.py").write_text(program)
 
     def crash(self):
-        (process,) = psutil.Process(self.member.process.pid).children()
-        self.member.process.send_signal(signal.SIGSTOP)  # so that it starts no replacement
+        (process,) = psutil.Process(self.member.pid).children()
+        self.member.send_signal(signal.SIGSTOP)  # so that it starts no replacement
         process.kill()
         self.member.stop(signal.SIGKILL)
         wait_until(lambda: not is_running(process.pid), "the member has ended")
@@ -117,7 +117,7 @@ def test_a_worker_goes_on_through_a_crash_a_new_server_a_new_disk_and_restarts(h
     third.crash()
     watch.wait_for(f"{third_id} is not healthy")
     watch.stop(signal.SIGINT)
-    assert watch.process.returncode == 130
+    assert watch.returncode == 130
     first.send_task(3)
 
     # Either server may lead now, and the write may be too old for a flush time.
@@ -191,7 +191,7 @@ def test_waiting_tasks_outlive_tls_a_lost_quorum_a_restore_and_the_way_back_to_o
     with first.terminal.on_host(first.home) as terminal:
         terminal.run(
             block(BACKUP, "trial"),
-            started=lambda: terminal.servers[0].process.wait(TIMEOUT_SECONDS),
+            started=lambda: terminal.servers[0].wait(TIMEOUT_SECONDS),
         )
         assert re.search(r"celery/celery +3 ", terminal.servers[0].output())
     for host in members:

@@ -2,18 +2,18 @@
 
 import socket
 import sqlite3
-import subprocess
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from harness.processes.program import Program
 from harness.servers.ports import free_ports
 from harness.servers.processes import ServeCluster, command, run_cli
 from harness.waiting import PROMPT_SECONDS_MAX, TIMEOUT_SECONDS, wait_until
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.usefixtures("real_starts")]
 
 MEMORY = ("--in-memory",)
 
@@ -89,13 +89,10 @@ def test_a_voter_without_a_disk_logs_a_warning(tmp_path: Path) -> None:
     (port,) = free_ports(1)
     address = f"127.0.0.1:{port}"
     log = tmp_path / "log"
-    with log.open("wb") as sink:
-        process = subprocess.Popen(
-            command("serve", "--id", "n1", "--listen", address, "--members", address, *MEMORY),
-            stdin=subprocess.DEVNULL,
-            stdout=sink,
-            stderr=sink,
-        )
+    process = Program(
+        command("serve", "--id", "n1", "--listen", address, "--members", address, *MEMORY),
+        log=log,
+    )
     try:
         wait_until(lambda: "keeps nothing on disk" in log.read_text(), "the warning")
     finally:

@@ -6,13 +6,13 @@ import pty
 import random
 import re
 import shutil
-import subprocess
 import time
 from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
+from harness.processes.program import Program
 from harness.servers.error_ids import details
 from harness.servers.processes import ServeCluster, ServeProcess, command, run_cli
 from harness.waiting import wait_until
@@ -127,11 +127,12 @@ def run_on_terminal(*arguments: str) -> None:
     """Check that a command shows its progress, and needs little memory."""
     screen, terminal = pty.openpty()
     shown, peak, began = b"", 0, time.monotonic()
-    with subprocess.Popen(command(*arguments), stderr=terminal) as process:
+    with Program(command(*arguments), stderr=terminal) as process:
         os.close(terminal)
         with suppress(OSError):  # the process has closed its terminal
             while data := os.read(screen, 4096):
                 shown, peak = shown + data, max(peak, peak_mb(process.pid))
+        process.wait()
     os.close(screen)
     print(f"{arguments[0]}: {time.monotonic() - began:.0f} s, {peak} MB")
     assert process.returncode == 0, shown[-500:]
@@ -141,6 +142,7 @@ def run_on_terminal(*arguments: str) -> None:
 
 @pytest.mark.soak
 @pytest.mark.timeout(1500)
+@pytest.mark.usefixtures("real_starts")
 def test_a_gigabyte_goes_through_in_bounded_memory(cluster: ServeCluster, tmp_path: Path) -> None:
     def value(number: int) -> bytes:
         return random.Random(number).randbytes(1_000_000)

@@ -79,7 +79,7 @@ def test_a_monitor_sees_the_tasks_of_beat_and_a_new_worker_learns_of_revocations
             beat = site.start("beat", beat_schedule={"often": entry})
             while not events or events[-1]["type"] != "task-succeeded":
                 listening.drain_events(timeout=TIMEOUT_SECONDS)
-    site.kill(beat)
+    beat.close()
     assert {"worker-online", "task-received", "task-started"} <= {one["type"] for one in events}
     assert events[-1]["result"] == "'beat'"
     control.revoke("revoked", reply=True, limit=1, timeout=TIMEOUT_SECONDS)
@@ -113,7 +113,7 @@ def test_the_tasks_of_a_killed_worker_run_again(open_site):
         prefetched = site.send("work", "prefetched")
         worker = site.worker("prefork", **SHORT_LEASE)
         wait_until(site.runs)
-        site.kill(worker)
+        worker.close()
     site.worker("solo")
     assert (value(running), value(prefetched)) == ("running", "prefetched")
     assert sorted(site.runs()) == ["prefetched", "running", "running"]
@@ -301,7 +301,7 @@ def test_messages_that_wait_for_a_rate_limit_leave_the_pool_to_others_after_a_ki
         site.send("clock")
     worker = site.worker("threads", **settings)
     site.wait_for(done=1, held=3)
-    site.kill(worker)
+    worker.close()
     site.wait_for(waiting=3)
     site.worker("threads", **settings)
     assert value(site.send("work", "harmless")) == "harmless"
@@ -384,7 +384,7 @@ def test_a_requested_stop_counts_for_no_task_even_if_a_kill_follows(open_site, p
         site.wait_for(consumers=0)
         if way == "QUIT":
             worker.wait(TIMEOUT_SECONDS)
-        site.kill(worker)
+        worker.close()
         site.wait_for(waiting=1)
     [message] = site.ask(calls.peek("celery/celery"))
     assert (message.losses, message.attempts) == (0, 0)

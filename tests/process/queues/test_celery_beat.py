@@ -3,7 +3,6 @@
 import os
 import signal
 import sqlite3
-import subprocess
 import sys
 from contextlib import closing, suppress
 
@@ -11,6 +10,7 @@ import pytest
 
 from harness.hosts.host import APPLICATIONS
 from harness.pages import block
+from harness.processes.program import Program
 from harness.queues import celery_sites
 from harness.queues.celery_sites import ALONE
 from harness.waiting import TIMEOUT_SECONDS, wait_until
@@ -74,7 +74,7 @@ def test_others_take_over_from_a_paused_and_a_killed_beat_and_no_run_is_doubled(
     first.send_signal(signal.SIGCONT)
     wait_for_log(site, "first", "was sent already")
     wait_for_log(site, "first", STANDS_BY)
-    site.kill(second)
+    second.close()
     wait_for_more_tasks(site)
     stop(first)
     with site.app.connection_for_read() as connection:
@@ -115,7 +115,7 @@ def test_a_beat_with_a_database_continues_from_the_runs_of_a_killed_one(open_sit
     wait_until(lambda: count_tasks(site, "daily"), "the daily task is sent")
     wait_for_more_tasks(site)
     [sender] = [name for name in beats if SENDS in (site.directory / name).read_text()]
-    site.kill(beats.pop(sender))
+    beats.pop(sender).close()
     [successor] = beats
     wait_for_log(site, successor, SENDS)
     wait_for_more_tasks(site)
@@ -125,7 +125,7 @@ def test_a_beat_with_a_database_continues_from_the_runs_of_a_killed_one(open_sit
 
 def run_python(*arguments):
     command = [sys.executable, *arguments]
-    return subprocess.check_output(command, text=True, timeout=4 * TIMEOUT_SECONDS)
+    return Program.check_output(command, text=True, timeout=4 * TIMEOUT_SECONDS)
 
 
 def test_the_beat_of_a_killed_worker_hands_over_and_status_names_its_successor(open_site):

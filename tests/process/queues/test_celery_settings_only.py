@@ -1,18 +1,18 @@
 """Celery's commands in an application that names the transport, and imports nothing for it."""
 
 import json
-import subprocess
 import sys
 import urllib.request
 
 import pytest
 
+from harness.processes.program import Program
 from harness.queues import celery_sites
 from harness.servers.ports import free_ports
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp.features.queues import calls
 
-pytestmark = [pytest.mark.slow, pytest.mark.process]
+pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.usefixtures("real_starts")]
 
 open_site = celery_sites.open_site
 
@@ -78,7 +78,7 @@ assert not callers.guess(Occasion.LIFESPAN, ProgramKind.WEB_SERVER).blocks_loop
 app.conf.broker_transport = "rafthttp.contrib.celery:Transport"
 assert callers.guess(Occasion.LIFESPAN, ProgramKind.WEB_SERVER).blocks_loop
 """
-    subprocess.run([sys.executable, "-c", program], check=True, timeout=TIMEOUT_SECONDS)
+    Program.run([sys.executable, "-c", program], check=True, timeout=TIMEOUT_SECONDS)
 
 
 def test_a_worker_that_cannot_read_the_key_for_its_results_takes_no_task(site, monkeypatch, capfd):

@@ -2,7 +2,6 @@
 
 import os
 import signal
-import subprocess
 import sys
 from contextlib import ExitStack
 
@@ -10,6 +9,7 @@ import pytest
 
 from harness.hosts import DJANGO, Hosts, gunicorn
 from harness.hosts.servers import supervised
+from harness.processes.program import Program
 from harness.servers.processes import run_cli
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 
@@ -52,7 +52,7 @@ class Site:
 
     def shell(self, code):
         code = f"import django; django.setup(); from shop import held\n{code}"
-        return subprocess.check_output([sys.executable, "-c", code], **self._how).split()
+        return Program.check_output([sys.executable, "-c", code], **self._how).split()
 
     def enqueue(self, names):
         return self.shell(f"for name in {names!r}: print(held.enqueue(name).id)")
@@ -63,9 +63,7 @@ class Site:
 
     def worker(self, *options):
         line = [sys.executable, "-m", "django", "rafthttp_worker", *options]
-        process = self._stack.enter_context(subprocess.Popen(line, **self._how))
-        self._stack.callback(process.kill)
-        return process
+        return self._stack.enter_context(Program(line, **self._how))
 
     def wait_for_runs(self, names):
         begun = self.directory / "begun"
@@ -143,13 +141,13 @@ def test_a_worker_and_an_operator_find_the_member_on_a_host_of_rafthttp_member(t
         def queue(*words):
             return host.run("-m", "rafthttp", "queue", *words, "--url", host.address).stdout
 
-        with subprocess.Popen(line, cwd=host.code, env=host.environment()) as worker:
+        with Program(line, cwd=host.code, env=host.environment()) as worker:
             try:
                 wait_until(lambda: "TypeError: held()" in queue("show", "django/default", "--dead"))
                 assert queue("revive", "django/default").endswith(": 1\n")
                 wait_until(lambda: '"failures": 2' in queue("list", "--json"))
             finally:
-                worker.terminate()
+                worker.shut_down()
         assert worker.returncode == 0
 
 

@@ -3,7 +3,6 @@
 import os
 import re
 import signal
-import subprocess
 import sys
 from contextlib import ExitStack
 from dataclasses import replace
@@ -11,6 +10,7 @@ from dataclasses import replace
 import pytest
 
 from harness.hosts import DJANGO, Hosts, gunicorn, is_running, kill, supervised, uvicorn
+from harness.processes.program import Program
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp.host.place.starting import read_attempt
 
@@ -92,22 +92,15 @@ def host(tmp_path, server):
 @pytest.fixture
 def start_worker(host):
     host.variables["RAFTHTTP_RUN_TASKS"] = "off"
-    with ExitStack() as stack, host.log.open("ab") as log:
+    with ExitStack() as stack:
 
         def start(*flags):
             command = [sys.executable, *WORKER, "shared:node", *flags]
-            worker = subprocess.Popen(
-                command, cwd=host.code, env=host.environment(), stdout=log, stderr=log
-            )
-            stack.callback(stop, worker)
+            worker = Program(command, cwd=host.code, env=host.environment(), log=host.log)
+            stack.callback(worker.shut_down)
             return worker
 
         yield start
-
-
-def stop(process):
-    process.terminate()
-    return process.wait(TIMEOUT_SECONDS)
 
 
 def start_site(host):
@@ -146,10 +139,10 @@ def test_a_worker_waits_for_its_member_follows_a_restart_and_takes_no_job(host, 
         host.write(f"note:{text}")
         wait_for_text(host, f"{text} task-worker first")
         host.wait_for_output("a job in ")
-        stop(host.process)
+        host.process.shut_down()
         wait_until(lambda: not member_pids(host), "the member ends with its server")
     assert "a job in task-worker" not in host.output()
-    assert (stop(worker), host.output().count(RUNS)) == (0, 1)
+    assert (worker.shut_down(), host.output().count(RUNS)) == (0, 1)
 
 
 @pytest.mark.parametrize(("how", "cause"), [("crash", "signal 11"), ("block", "has blocked it")])
@@ -310,7 +303,7 @@ def test_a_lifespan_lasts_until_the_tasks_have_had_their_stop_timeout(host, star
     wait_for_text(host, "a task-worker opened")
     begin_nap(host, 6)
     (host.code / "stopping").touch()
-    assert stop(worker) == 0
+    assert worker.shut_down() == 0
     assert re.findall("has napped|has closed", host.output()) == ["has napped", "has closed"]
 
 

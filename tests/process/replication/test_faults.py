@@ -6,7 +6,6 @@ import asyncio
 import os
 import signal
 import socket
-import subprocess
 import time
 import warnings
 from collections.abc import Iterator
@@ -28,6 +27,7 @@ from harness.faults.hostile_clients import (
     reset_peak,
     resident_bytes,
 )
+from harness.processes.program import Program
 from harness.servers.ports import free_ports
 from harness.servers.processes import ServeCluster, ServeProcess, run_cli
 from harness.waiting import PROMPT_SECONDS_MAX, TIMEOUT_SECONDS, wait_until
@@ -337,7 +337,7 @@ def test_an_unusable_data_directory_is_reported_in_one_line(tmp_path: Path) -> N
     """One clear line each."""
     disk = tmp_path / "disk"
     disk.mkdir()
-    mount = subprocess.run(
+    mount = Program.run(
         ["mount", "-t", "tmpfs", "-o", "size=64k", "rafthttp-test", str(disk)],
         capture_output=True,
         check=False,
@@ -352,13 +352,13 @@ def test_an_unusable_data_directory_is_reported_in_one_line(tmp_path: Path) -> N
         address = f"127.0.0.1:{port}"
         arguments = ("serve", "--id", "n1", "--listen", address, "--members", address)
         full = run_cli(*arguments, "--data-dir", str(disk / "n1"), timeout=30)
-        subprocess.run(
+        Program.run(
             ["mount", "-o", "remount,ro", str(disk)],
             check=True,
         )
         closed = run_cli(*arguments, "--data-dir", str(disk / "n2"), timeout=30)
     finally:
-        subprocess.run(["umount", str(disk)], check=True)
+        Program.run(["umount", str(disk)], check=True)
     for done in (full, closed):
         assert done.returncode == 1, done
         role, line = done.stderr.splitlines()

@@ -6,7 +6,6 @@ again.
 
 from __future__ import annotations
 
-import subprocess
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -16,6 +15,7 @@ import httpx
 import pytest
 
 from harness.pages import assert_shows, block
+from harness.processes.program import Program
 from harness.servers.processes import ServeCluster, ServeProcess
 from harness.waiting import wait_until
 
@@ -31,7 +31,7 @@ def disk(tmp_path: Path) -> Iterator[Path]:
     """A small file system."""
     mounted = tmp_path / "disk"
     mounted.mkdir()
-    mount = subprocess.run(
+    mount = Program.run(
         ["mount", "-t", "tmpfs", "-o", "size=128m", "rafthttp-test", str(mounted)],
         capture_output=True,
         text=True,
@@ -40,7 +40,7 @@ def disk(tmp_path: Path) -> Iterator[Path]:
     if mount.returncode != 0:
         pytest.skip(f"A FULL DISK UNDER A SERVER IS NOT TESTED: {mount.stderr.strip()}")
     yield mounted
-    subprocess.run(["umount", str(mounted)], check=True)
+    Program.run(["umount", str(mounted)], check=True)
 
 
 def fill(disk: Path) -> Path:

@@ -2,7 +2,6 @@
 
 import asyncio
 import os
-import subprocess
 import sys
 from contextlib import ExitStack, suppress
 from itertools import count, takewhile
@@ -10,6 +9,7 @@ from itertools import count, takewhile
 import httpx
 import pytest
 
+from harness.processes.program import Program
 from harness.servers.ports import free_ports
 from rafthttp.member.membership.form_cluster import form_cluster
 
@@ -110,16 +110,13 @@ async def test_snapshots_comparisons_and_a_returning_member_disturb_nothing(tmp_
     def start(name):
         port, environment = members[name]
         command = ["-m", "uvicorn", "large:app", "--no-access-log", "--port", str(port)]
-        with (tmp_path / f"{name}.log").open("a") as log:
-            processes[name] = subprocess.Popen(
-                [sys.executable, *command],
-                cwd=tmp_path,
-                env={**os.environ, **environment},
-                stdout=log,
-                stderr=log,
-            )
+        processes[name] = Program(
+            [sys.executable, *command],
+            cwd=tmp_path,
+            env={**os.environ, **environment},
+            log=tmp_path / f"{name}.log",
+        )
         stack.enter_context(processes[name])
-        stack.callback(processes[name].kill)
 
     async def post(name, path, **arguments):
         url = f"http://127.0.0.1:{members[name][0]}/{path}"

@@ -4,7 +4,6 @@ import asyncio
 import gzip
 import hashlib
 import io
-import subprocess
 import tarfile
 from collections.abc import AsyncIterator
 from contextlib import suppress
@@ -12,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from harness.processes.program import Program
 from rafthttp import Configuration, Server, ServerAddress, ServerID
 from rafthttp.member.operations.backups import describe
 from rafthttp.raft import (
@@ -46,7 +46,7 @@ def read(data: bytes) -> tuple[BackupInfo, bytes]:
 @pytest.mark.parametrize("size", [0, 512, 600_001])
 def test_tar_unpacks_a_backup(tmp_path: Path, size: int) -> None:
     state = b"x" * size
-    subprocess.run(["tar", "xzf", "-"], input=a_backup(state), cwd=tmp_path, check=True)
+    Program.run(["tar", "xzf", "-"], input=a_backup(state), cwd=tmp_path, check=True)
     assert (tmp_path / "state.bin").read_bytes() == state == read(a_backup(state))[1]
     for name in ("meta.json", "state.bin"):
         checksum = hashlib.sha256((tmp_path / name).read_bytes()).hexdigest()

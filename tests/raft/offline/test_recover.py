@@ -6,7 +6,6 @@ import asyncio
 import os
 import shutil
 import signal
-import subprocess
 import sys
 import threading
 from pathlib import Path
@@ -15,6 +14,7 @@ from typing import Any, BinaryIO, cast
 import pytest
 
 from harness.faults.faulty_store import FaultyStore
+from harness.processes.program import Program
 from harness.raft.memory_cluster import MemoryCluster, Recorder
 from harness.suite.sizes import some_quick
 from harness.waiting import until
@@ -444,7 +444,7 @@ def fork_and_die(tmp_path: Path) -> None:
 def test_a_recovery_killed_before_any_step_can_be_repeated(tmp_path: Path) -> None:
     """S49: old or new, whole; and a second try completes either."""
     command = [sys.executable, __file__, str(tmp_path)]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    done = Program.run(command, capture_output=True, text=True, timeout=60, check=False)
     assert done.returncode == 0, done.stderr
     found = [state_on_disk(tmp_path / str(step)) for step in range(1, int(done.stdout) + 1)]
     assert found == [OLD] * found.count(OLD) + [NEW] * found.count(NEW)

@@ -17,6 +17,7 @@ from pathlib import Path
 
 import pytest
 
+from harness.processes.program import Program
 from rafthttp.raft.errors import StorageError
 from rafthttp.raft.storage import log_table, reserve
 from rafthttp.raft.storage.mark import MarkFile
@@ -30,7 +31,7 @@ RECORD_SIZE_BYTES = 8192
 
 
 def run(*command: object) -> bool:
-    return subprocess.run([*map(str, command)], capture_output=True, check=False).returncode == 0
+    return Program.run([*map(str, command)], capture_output=True, check=False).returncode == 0
 
 
 @pytest.fixture(params=["tmpfs", "ext4"])
@@ -143,7 +144,7 @@ os._exit(9)
 def test_a_process_that_died_of_a_full_disk_starts_again(disk: Path) -> None:
     """Its write-ahead log is still there, and no byte is free."""
     here = Path(__file__).parent
-    child = subprocess.run(
+    child = Program.run(
         [sys.executable, "-c", CHILD, disk, here], stdout=subprocess.PIPE, check=False
     )
     assert child.returncode == 9

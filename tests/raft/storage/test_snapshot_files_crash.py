@@ -19,6 +19,7 @@ from pathlib import Path
 
 import pytest
 
+from harness.processes.program import Program
 from harness.raft.newest_snapshot import open_newest
 from rafthttp.raft.errors import StorageError
 from rafthttp.raft.storage.reserve import RESERVE_SIZE_BYTES
@@ -84,7 +85,7 @@ def killed_at_random(directory: Path, rounds: int, seed: int) -> int:
     newest = RETAIN
     for _ in range(rounds):
         command = [sys.executable, __file__, "take", str(directory), str(newest + 1)]
-        with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
+        with Program(command, stdout=subprocess.PIPE) as process:
             assert process.stdout is not None
             for _ in range(chosen.choice([1, 2, 10, 30])):
                 newest = int(process.stdout.readline())
@@ -138,7 +139,7 @@ def test_the_old_or_the_new_snapshot_is_there_when_a_process_dies_between_two_st
 ) -> None:
     """S49. Forks of one process die before each step."""
     command = [sys.executable, __file__, "die", str(tmp_path)]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    done = Program.run(command, capture_output=True, text=True, timeout=60, check=False)
     assert done.returncode == 0, done.stderr
     outcomes = [
         check(tmp_path / str(step), RETAIN, RETAIN + 1) for step in range(1, int(done.stdout) + 1)
@@ -174,10 +175,10 @@ def disk(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Path]:
     mounted.mkdir()
     options = getattr(request, "param", "size=2m,nr_inodes=24")
     command = ["mount", "-t", "tmpfs", "-o", options, "tmpfs", str(mounted)]
-    if subprocess.run(command, capture_output=True, check=False).returncode != 0:
+    if Program.run(command, capture_output=True, check=False).returncode != 0:
         pytest.skip("A FULL DISK IS NOT TESTED for snapshots: needs the right to mount tmpfs")
     yield mounted
-    subprocess.run(["umount", str(mounted)], check=True)
+    Program.run(["umount", str(mounted)], check=True)
 
 
 def state_is(store: FileSnapshotStore, index: int, state: bytes) -> None:

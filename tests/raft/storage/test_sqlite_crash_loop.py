@@ -14,7 +14,6 @@ import os
 import random
 import select
 import signal
-import subprocess
 import sys
 from collections import Counter
 from collections.abc import Iterator
@@ -24,6 +23,7 @@ from typing import Any
 
 import pytest
 
+from harness.processes.program import Program
 from rafthttp.raft.storage import reserve, wal
 from rafthttp.raft.storage.memory import MemoryStore
 from rafthttp.raft.storage.protocols import LogStore
@@ -228,7 +228,7 @@ def test_nothing_acknowledged_is_lost_when_processes_are_killed_again_and_again(
 ) -> None:
     """S1, S2, S3, S5, S8, S41, S49."""
     command = [sys.executable, __file__, str(tmp_path / "data"), str(kills), str(seed)]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=2900, check=False)
+    done = Program.run(command, capture_output=True, text=True, timeout=2900, check=False)
     assert done.returncode == 0, done.stderr
     result = json.loads(done.stdout)
     print(result)

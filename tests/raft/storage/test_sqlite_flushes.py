@@ -15,6 +15,7 @@ from pathlib import Path
 
 import pytest
 
+from harness.processes.program import Program
 from rafthttp.raft.storage.sqlite import SqliteStore
 from rafthttp.raft.types import LogBatch, LogWrite, ServerID
 
@@ -43,7 +44,7 @@ def watched(data_dir: Path) -> None:
 def trace(data_dir: Path, log: Path) -> list[str]:
     """Run the process, and return its flushes of the write-ahead log and its lines, in order."""
     command = ["strace", "-f", "-y", "-s", "64", "-e", "trace=fsync,fdatasync,write"]
-    subprocess.run(
+    Program.run(
         [*command, "-o", log, sys.executable, __file__, data_dir],
         stdout=subprocess.DEVNULL,
         check=False,

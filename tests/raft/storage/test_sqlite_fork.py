@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import subprocess
 import sys
 from pathlib import Path
 from textwrap import dedent
 
 import pytest
 
+from harness.processes.program import Program
 from rafthttp.raft.storage.sqlite import SqliteStore
 from rafthttp.raft.types import ServerID
 
@@ -78,7 +78,7 @@ def test_the_end_of_a_child_process_does_not_delete_the_log_of_its_parent(
     tmp_path: Path, ends: str, way: str
 ) -> None:
     """sqlite in the child would take the child for the last user of the database."""
-    done = subprocess.run(
+    done = Program.run(
         [sys.executable, "-c", PARENT, str(tmp_path), ends, way],
         capture_output=True,
         text=True,

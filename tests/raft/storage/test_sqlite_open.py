@@ -16,6 +16,7 @@ from zlib import crc32
 
 import pytest
 
+from harness.processes.program import Program
 from rafthttp.raft.errors import CorruptLogError, DataDirectoryError, StorageError
 from rafthttp.raft.storage import rows
 from rafthttp.raft.storage.snapshot_files import FileSnapshotStore
@@ -216,7 +217,7 @@ HOLDER = dedent("""
 
 
 def test_the_error_for_a_directory_in_use_names_the_process(tmp_path: Path) -> None:
-    with subprocess.Popen(
+    with Program(
         [sys.executable, "-c", HOLDER, str(tmp_path)],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
@@ -240,7 +241,7 @@ FORKER = HOLDER.replace(
 def test_a_forked_child_that_outlives_its_parent_does_not_hold_the_directory(
     tmp_path: Path,
 ) -> None:
-    with subprocess.Popen(
+    with Program(
         [sys.executable, "-c", FORKER, str(tmp_path)],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,

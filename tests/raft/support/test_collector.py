@@ -1,13 +1,13 @@
 """The application gets its own settings of the garbage collector back, and full runs are timed."""
 
 import gc
-import subprocess
 import sys
 import time
 from itertools import count
 
 import pytest
 
+from harness.processes.program import Program
 from rafthttp.raft.support.collector import CollectionTimer, without_collections
 
 
@@ -52,7 +52,7 @@ with without_collections():
 
 
 def test_a_process_that_is_forked_meanwhile_collects_again():
-    assert subprocess.check_output([sys.executable, "-c", FORK]) == b"1234"
+    assert Program.check_output([sys.executable, "-c", FORK]) == b"1234"
 
 
 def test_only_the_last_full_collection_counts_and_only_if_it_was_long(monkeypatch):

@@ -8,7 +8,6 @@ import re
 import signal
 import socket
 import sqlite3
-import subprocess
 import sys
 import threading
 from contextlib import closing, contextmanager
@@ -16,6 +15,7 @@ from pathlib import Path
 
 import pytest
 
+from harness.processes.program import Program
 from harness.waiting import wait_until
 from rafthttp.state.replica import child_process
 from rafthttp.state.replica.child_process import ChildError, ChildProcess
@@ -134,7 +134,7 @@ print(ChildProcess(lambda _: "forked").copy_to(sys.stdout.buffer))
 
 
 def test_no_hook_of_a_c_library_runs_in_the_parent():
-    assert subprocess.check_output([sys.executable, "-c", C_HOOK]) == b"forked\n"
+    assert Program.check_output([sys.executable, "-c", C_HOOK]) == b"forked\n"
 
 
 def test_no_signal_handler_runs_in_the_child():
@@ -238,7 +238,7 @@ child._wait(io.BytesIO())
 print("", child._pid, flush=True)
 os._exit(0)
 """
-    done = subprocess.run([sys.executable, "-c", program], capture_output=True, check=True)
+    done = Program.run([sys.executable, "-c", program], capture_output=True, check=True)
     *words, pid = done.stdout.decode().split()
     assert (words, done.stderr) == (["buffered", "done"], b"")
 
@@ -265,5 +265,5 @@ except ChildError as error:
 else:
     print(child.copy_to(io.BytesIO()))
 """
-    printed = subprocess.check_output([sys.executable, "-c", program], text=True)
+    printed = Program.check_output([sys.executable, "-c", program], text=True)
     assert ("an audit hook" if sys.version_info >= (3, 14) else "forked") in printed

@@ -1,9 +1,10 @@
 """Under gevent, a loop that polls a key in the table lets the other greenlets run."""
 
-import subprocess
 import sys
 
 import pytest
+
+from harness.processes.program import Program
 
 PROGRAM = """
 from gevent import monkey; monkey.patch_all()
@@ -25,4 +26,4 @@ for cache in (backend, Cache(None, reader=lambda: reader).namespace("n", local_r
 
 @pytest.mark.slow
 def test_a_hit_lets_timers_and_other_greenlets_run():
-    subprocess.run([sys.executable, "-c", PROGRAM], check=True, timeout=60)
+    Program.run([sys.executable, "-c", PROGRAM], check=True, timeout=60)

@@ -3,12 +3,12 @@
 import mmap
 import os
 import random
-import subprocess
 import sys
 from contextlib import closing
 
 import pytest
 
+from harness.processes.program import Program
 from harness.suite.sizes import some_quick
 from rafthttp.features.cache.local import blocks
 from rafthttp.features.cache.local import memory as sealing
@@ -255,7 +255,7 @@ def test_a_process_with_the_descriptor_can_only_read(table):
     with pytest.raises(PermissionError):
         os.ftruncate(file, 0)
     assert os.fstat(file).st_mode & 0o777 == 0o400
-    open_files = subprocess.check_output(["ls", "-l", "/proc/self/fd"], close_fds=False)
+    open_files = Program.check_output(["ls", "-l", "/proc/self/fd"], close_fds=False)
     assert b"rafthttp-cache" not in open_files
 
 
@@ -273,7 +273,7 @@ print("rafthttp-cache" in f"{open('/proc/self/maps').read()} {files}")
 @pytest.mark.slow
 @on_linux
 def test_a_forked_child_of_the_member_has_no_table():
-    assert subprocess.check_output([sys.executable, "-c", FORK]).split() == [b"False", b"True"]
+    assert Program.check_output([sys.executable, "-c", FORK]).split() == [b"False", b"True"]
 
 
 def test_without_sealed_files_it_serves_only_its_own_process(monkeypatch):

@@ -2,7 +2,6 @@
 
 import asyncio
 import io
-import subprocess
 import sys
 import threading
 from contextlib import asynccontextmanager
@@ -10,6 +9,7 @@ from dataclasses import replace
 
 import pytest
 
+from harness.processes.program import Program
 from harness.raft.memory_cluster import MemoryCluster, Recorder
 from harness.waiting import until
 from rafthttp import Node, SessionFSM
@@ -315,6 +315,6 @@ asyncio.run(main())
 @pytest.mark.slow
 def test_a_hanging_command_does_not_keep_the_process_from_ending():
     line = [sys.executable, "-c", _ENDS_DURING_A_COMMAND]
-    ended = subprocess.run(line, capture_output=True, text=True, timeout=60, check=True)
+    ended = Program.run(line, capture_output=True, text=True, timeout=60, check=True)
     assert "stops while its state machine has been applying" in ended.stderr
     assert "Traceback" not in ended.stderr

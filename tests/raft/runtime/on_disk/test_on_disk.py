@@ -6,13 +6,13 @@ import io
 import json
 import random
 import sqlite3
-import subprocess
 import sys
 from contextlib import asynccontextmanager, closing
 from dataclasses import replace
 
 import pytest
 
+from harness.processes.program import Program
 from harness.waiting import until
 from rafthttp import FSM, BytesSnapshot, Node, SessionFSM, recover_cluster
 from rafthttp.raft import InmemNetwork, InmemTransport, Raft
@@ -550,7 +550,7 @@ async def test_the_command_leaves_a_recovery_to_the_application(tmp_path, kind, 
     servers = tmp_path / "peers.json"
     servers.write_text('[{"id": "n1", "address": "n1:1"}]')
     line = [sys.executable, "-m", "rafthttp", "recover", "--data-dir", data, "--servers", servers]
-    done = await asyncio.to_thread(subprocess.run, line, capture_output=True, text=True)
+    done = await asyncio.to_thread(Program.run, line, capture_output=True, text=True)
     assert done.returncode == 1
     assert "recover_cluster" in done.stderr
     host.log = SqliteStore.open(data, "n1")

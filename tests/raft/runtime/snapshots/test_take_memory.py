@@ -14,6 +14,7 @@ from typing import Final
 
 import pytest
 
+from harness.processes.program import Program
 from harness.servers.ports import free_ports
 
 _PROGRAM: Final = '''
@@ -113,24 +114,19 @@ asyncio.run(main())
 
 
 @contextmanager
-def member(*arguments: str) -> Generator[subprocess.Popen[str]]:
+def member(*arguments: str) -> Generator[Program]:
     """A process of the program; gone at the end."""
     command = [sys.executable, "-c", _PROGRAM, *arguments]
-    with subprocess.Popen(
-        command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
-    ) as process:
-        try:
-            yield process
-        finally:
-            process.kill()
+    with Program(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+        yield process
 
 
-def line_of(process: subprocess.Popen[str]) -> str:
+def line_of(process: Program) -> str:
     assert process.stdout is not None
     return process.stdout.readline().strip()
 
 
-def tell(process: subprocess.Popen[str]) -> None:
+def tell(process: Program) -> None:
     assert process.stdin is not None
     process.stdin.write("\n")
     process.stdin.flush()

@@ -1,0 +1,1 @@
+"""`Program` starts, logs, signals and ends every program of the tests and benchmarks."""

@@ -22,9 +22,9 @@ BLOCKED_SECONDS: Final = 2 * HEARTBEAT_SECONDS + 1
 
 def make_serve_patient() -> None:
     """Give the timeouts to `serve` in this process."""
-    from rafthttp.cli.service import process
+    from rafthttp.node import options
 
-    process.Config = partial(process.Config, **TIMEOUTS)
+    options.Config = partial(options.Config, **TIMEOUTS)
 
 
 if __name__ == "__main__":

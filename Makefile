@@ -37,7 +37,7 @@ QUICK_MARKS := (not slow$(if $(ALSO), or $(ALSO))) and not soak
 QUICK_TESTS := -m '$(QUICK_MARKS)' $(addprefix --ignore tests/,process proxy interop)
 
 .DEFAULT_GOAL := help
-.PHONY: help run test test-all coverage test-oldest test-newest pins test-types test-compiled test-deploy compiled dist site test-site docs pictures interop soak mutants fuzz bench verify fix clean
+.PHONY: help run test test-all test-part coverage test-oldest test-newest pins test-types test-compiled test-deploy compiled dist site test-site docs pictures interop soak mutants fuzz bench verify fix clean
 
 help:  ## list the commands
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -83,6 +83,11 @@ test-all: $(STAMP)  ## run the slow tests, which `make test` leaves out
 	@# Without Go or its modules, pytest skips the tests that need them, and says so.
 	@if command -v $(GO) >/dev/null; then $(MAKE) --no-print-directory interop || true; fi
 	$(BIN)/python -m pytest -m 'slow and not soak' $(RUN_OPTIONS) $(TESTS)
+
+test-part: $(STAMP)  ## run the quick and the slow tests of some files or folders (TESTS="tests/kv tests/process/kv")
+	$(if $(TESTS),,$(error Name the tests in TESTS. CONTRIBUTING.md lists those of each subject))
+	@if command -v $(GO) >/dev/null; then $(MAKE) --no-print-directory interop || true; fi
+	$(BIN)/python -m pytest -m 'not soak' $(RUN_OPTIONS) $(TESTS)
 
 coverage: $(STAMP)  ## report the lines and branches of src that the quick tests miss (SLOW=1: and the slow ones)
 	@if [ -n "$(SLOW)" ] && command -v $(GO) >/dev/null; then $(MAKE) --no-print-directory interop || true; fi

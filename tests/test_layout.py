@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import re
 import tomllib
 from pathlib import Path
 
@@ -44,3 +45,32 @@ def test_no_import_contract_has_an_exception() -> None:
     options = {key for rule in settings["tool"]["importlinter"]["contracts"] for key in rule}
     assert "layers" in options
     assert [key for key in options if "ignore" in key or "skip" in key] == []
+
+
+def test_the_map_of_harness_has_each_of_its_parts():
+    harness = ROOT / "harness"
+    parts = {path.relative_to(harness).parts[0] for path in harness.rglob("*.py")} - {"__init__.py"}
+    rows = re.findall(r"^\| \[`(.+?)`\]", (harness / "README.md").read_text("utf-8"), re.MULTILINE)
+    assert sorted(rows) == sorted(parts)
+
+
+def paths_in_commands(text):
+    """Return the paths of all `make test-part` in a text. Each pattern must find something."""
+    paths = set()
+    for pattern in " ".join(re.findall(r'`make test-part TESTS="(.+?)"`', text)).split():
+        found = set(ROOT.glob(pattern))
+        assert found, pattern
+        paths |= found
+    return paths
+
+
+def test_each_test_with_processes_belongs_to_a_subject_that_contributors_can_look_up():
+    listed = paths_in_commands((ROOT / "CONTRIBUTING.md").read_text("utf-8"))
+    assert {path.parent for path in (TESTS / "process").rglob("test_*.py")} <= listed
+
+
+def test_each_recipe_ends_with_the_command_for_its_tests():
+    _, *recipes = (ROOT / "docs/internals/recipes.md").read_text("utf-8").split("\n## ")
+    assert recipes
+    for recipe in recipes:
+        assert paths_in_commands(recipe.splitlines()[-1]), recipe

@@ -22,6 +22,7 @@ PAGES = (
     ROOT / "README.md",
     ROOT / "CHANGELOG.md",
     ROOT / "CONTRIBUTING.md",
+    ROOT / "harness" / "README.md",
     ROOT / "interop" / "README.md",
     *sorted((ROOT / "docs").rglob("*.md")),
 )

@@ -19,8 +19,9 @@ import pytest
 from harness.processes.program import Program
 from rafthttp.raft.errors import CorruptLogError, DataDirectoryError, StorageError
 from rafthttp.raft.storage import rows
+from rafthttp.raft.storage.file_header import APPLICATION_ID
 from rafthttp.raft.storage.snapshot_files import FileSnapshotStore
-from rafthttp.raft.storage.sqlite import APPLICATION_ID, DATABASE_FILE, FORMAT, SqliteStore
+from rafthttp.raft.storage.sqlite import DATABASE_FILE, FORMAT, SqliteStore
 from rafthttp.raft.types import Configuration, LogBatch, LogWrite, ServerID
 
 N1 = ServerID("n1")

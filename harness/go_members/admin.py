@@ -21,7 +21,7 @@ from starlette.routing import Route
 from harness.go_members.ledger import Ledger, command
 from harness.raft.newest_snapshot import open_newest
 from rafthttp import Node, Outcome, RaftError, RaftHttpError, ServerAddress, ServerID
-from rafthttp.http import change_membership, dial_tcp
+from rafthttp.http import Dial, change_membership
 from rafthttp.http.membership import ChangeKind
 from rafthttp.raft import (
     FileSnapshotStore,
@@ -68,10 +68,11 @@ class InteropStores(NamedTuple):
 class Admin:
     """The calls of interop/README.md."""
 
-    def __init__(self, node: Node, stores: InteropStores, ledger: Ledger) -> None:
+    def __init__(self, node: Node, stores: InteropStores, ledger: Ledger, dial: Dial) -> None:
         self.node = node
         self.stores = stores
         self.ledger = ledger
+        self.dial = dial
 
     def routes(self) -> list[Route]:
         """Return the routes for Starlette. An error is a 409 with its text and outcome."""
@@ -269,7 +270,7 @@ class Admin:
     async def _membership(self, kind: ChangeKind, request: Request) -> None:
         node, via = self.node, request.query_params["via"]
         await change_membership(
-            kind, node.path, dial_tcp(), node.id, node.address, via, _JOIN_TIMEOUT
+            kind, node.path, self.dial, node.id, node.address, via, _JOIN_TIMEOUT
         )
 
 

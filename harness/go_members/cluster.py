@@ -14,7 +14,7 @@ import sys
 from collections.abc import Generator, Iterable, Mapping
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import httpx
 
@@ -22,6 +22,9 @@ from harness.go_members.member import Language, Member, Option, RefusedError
 from harness.servers.ports import free_ports
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp.http.security.secret_files import new_secret, write_secret
+
+if TYPE_CHECKING:
+    from harness.servers.table import TlsFiles
 
 LANGUAGES: Final[dict[str, Language]] = {"g": "go", "p": "python"}
 
@@ -53,6 +56,7 @@ class MixedCluster:
         directory: for data and output.
         shape: one letter for each member, `g` or `p`. The first one bootstraps, and leads at first.
         durable: False keeps logs in memory.
+        tls: the files with which all members use mutual TLS.
         options: for every member; they take precedence over `FAST`.
         go: further options of the Go members.
         python: further options of the Python members.
@@ -64,6 +68,7 @@ class MixedCluster:
         shape: str,
         *,
         durable: bool = True,
+        tls: TlsFiles | None = None,
         options: Mapping[str, Option] | None = None,
         go: Mapping[str, Option] | None = None,
         python: Mapping[str, Option] | None = None,
@@ -71,7 +76,9 @@ class MixedCluster:
         directory.mkdir(parents=True, exist_ok=True)
         self.directory = directory
         self.durable = durable
-        self.http = httpx.Client(trust_env=False)
+        self.http = httpx.Client(verify=tls.client_context() if tls else True, trust_env=False)
+        if tls is not None:
+            options = {"tls": str(tls.directory), **(options or {})}
         secret_file = directory / "secret"
         write_secret(secret_file, new_secret())
         access: dict[str, Option] = {"secret_file": str(secret_file), "trust": LOOPBACK}
@@ -291,12 +298,15 @@ def mixed_cluster(
     shape: str,
     *,
     durable: bool = True,
+    tls: TlsFiles | None = None,
     options: Mapping[str, Option] | None = None,
     go: Mapping[str, Option] | None = None,
     python: Mapping[str, Option] | None = None,
 ) -> Generator[MixedCluster]:
     """Yield a `MixedCluster` that is not started, and end all its processes afterwards."""
-    cluster = MixedCluster(directory, shape, durable=durable, options=options, go=go, python=python)
+    cluster = MixedCluster(
+        directory, shape, durable=durable, tls=tls, options=options, go=go, python=python
+    )
     try:
         yield cluster
     except BaseException:

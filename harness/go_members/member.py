@@ -180,6 +180,12 @@ class Member(Restartable):
         """The address where it listens. Other members may know it by the address of a relay."""
         return str(self.options.get("listen", self.address))
 
+    @property
+    def url(self) -> str:
+        """The URL of its admin API."""
+        scheme = "https" if "tls" in self.options else "http"
+        return f"{scheme}://{self.listening}"
+
     def get(self, call: str, **query: Option) -> dict[str, Any]:
         """Call the API without changing anything. Raises the same errors as `post`."""
         return self._answer("GET", call, None, query)
@@ -198,7 +204,7 @@ class Member(Restartable):
     ) -> dict[str, Any]:
         answer = self.http.request(
             method,
-            f"http://{self.listening}/{call}",
+            f"{self.url}/{call}",
             content=body,
             params={name: str(value) for name, value in query.items()},
             timeout=_CALL_SECONDS,
@@ -213,7 +219,7 @@ class Member(Restartable):
     def stats(self) -> dict[str, Any] | None:
         """Return its /stats, or None while it does not reply."""
         try:
-            answer = self.http.get(f"http://{self.listening}/stats", timeout=2.0)
+            answer = self.http.get(f"{self.url}/stats", timeout=2.0)
             value: dict[str, Any] = answer.json()
         except (httpx.HTTPError, ValueError):
             return None

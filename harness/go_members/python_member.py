@@ -11,11 +11,12 @@ import argparse
 import asyncio
 import logging
 import signal
+import ssl
 import sys
 from collections.abc import Sequence
 from dataclasses import fields
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import uvicorn
 from starlette.applications import Starlette
@@ -24,7 +25,7 @@ from harness.go_members.admin import Admin, InteropStores
 from harness.go_members.ledger import Ledger
 from rafthttp import Config, Configuration, Node, Server, ServerAddress, ServerID
 from rafthttp.admin import admin_app
-from rafthttp.http import raft_protocol
+from rafthttp.http import TLSFiles, dial_tcp, dial_tls, raft_protocol
 from rafthttp.raft import bootstrap_cluster, has_existing_state
 
 _TIMEOUT: Final = 10.0
@@ -41,6 +42,7 @@ def _options(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     parser.add_argument("--members", required=True, help="with commas")
     parser.add_argument("--secret-file")
     parser.add_argument("--trust", help="a network with members in Go")
+    parser.add_argument("--tls", type=Path, help="a directory with ca.pem, cert.pem and key.pem")
     parser.add_argument("--bootstrap", action="store_true", help="begin a cluster alone")
     parser.add_argument("--waits", action="store_true", help="without state, wait to be added")
     parser.add_argument("--timeout", type=float, default=_TIMEOUT)
@@ -62,6 +64,17 @@ def _config(options: argparse.Namespace) -> Config:
     return Config(ServerID(options.id), **chosen)
 
 
+def _uvicorn_tls(options: argparse.Namespace) -> dict[str, Any]:
+    if options.tls is None:
+        return {}
+    return {
+        "ssl_certfile": options.tls / "cert.pem",
+        "ssl_keyfile": options.tls / "key.pem",
+        "ssl_ca_certs": options.tls / "ca.pem",
+        "ssl_cert_reqs": ssl.CERT_REQUIRED,
+    }
+
+
 async def _serve(options: argparse.Namespace) -> None:
     ledger = Ledger()
     config = _config(options)
@@ -72,6 +85,13 @@ async def _serve(options: argparse.Namespace) -> None:
             await bootstrap_cluster(config, stores.log, stores.snapshots, alone)
         elif options.waits:
             stores.pretend_state()
+    tls = None
+    dial = dial_tcp()
+    if options.tls is not None:
+        tls = TLSFiles(
+            cert=options.tls / "cert.pem", key=options.tls / "key.pem", ca=options.tls / "ca.pem"
+        )
+        dial = dial_tls(tls)
     node = Node(
         ledger,
         id=options.id,
@@ -81,11 +101,12 @@ async def _serve(options: argparse.Namespace) -> None:
         members=options.members.split(","),
         secret_file=options.secret_file,
         trust=[options.trust] if options.trust else [],
+        tls=tls,
         path=options.path,
         config=config,
         timeout=options.timeout,
     )
-    app = Starlette(routes=Admin(node, stores, ledger).routes())
+    app = Starlette(routes=Admin(node, stores, ledger, dial).routes())
     node.mount(app).mount("/cluster", admin_app(node))
     host, _, port = (options.listen or options.address).rpartition(":")
     serving = uvicorn.Config(
@@ -97,6 +118,7 @@ async def _serve(options: argparse.Namespace) -> None:
         access_log=False,
         timeout_keep_alive=600,  # longer than a client keeps an idle connection
         timeout_graceful_shutdown=1,
+        **_uvicorn_tls(options),
     )
     await uvicorn.Server(serving).serve()
 

@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -12,6 +13,8 @@ import (
 	"os/signal"
 	"syscall"
 	"time"
+
+	rafthttp "github.com/CanonicalLtd/raft-http"
 )
 
 func main() {
@@ -30,7 +33,17 @@ func run() error {
 	if err != nil {
 		return err
 	}
-	node, err := startNode(opts)
+	dial := rafthttp.NewDialTCP()
+	if opts.tls != "" {
+		config, err := loadTLS(opts.tls)
+		if err != nil {
+			listener.Close()
+			return err
+		}
+		dial = rafthttp.NewDialTLS(config)
+		listener = tls.NewListener(listener, config)
+	}
+	node, err := startNode(opts, dial)
 	if err != nil {
 		listener.Close()
 		return err

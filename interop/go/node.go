@@ -68,14 +68,14 @@ func openStores(o *options) (*stores, error) {
 	return &stores{bolt, bolt, snapshots, bolt}, nil
 }
 
-func startNode(o *options) (*node, error) {
+func startNode(o *options, dial rafthttp.Dial) (*node, error) {
 	s, err := openStores(o)
 	if err != nil {
 		return nil, err
 	}
 	logger := log.New(os.Stderr, "", log.LstdFlags|log.Lmicroseconds)
 	handler := rafthttp.NewHandlerWithLogger(logger)
-	layer := rafthttp.NewLayer(o.path, address(o.address), handler, rafthttp.NewDialTCP())
+	layer := rafthttp.NewLayer(o.path, address(o.address), handler, dial)
 	var streams raft.StreamLayer = layer
 	own := raft.ServerAddress(o.address)
 	if o.tcp != "" {

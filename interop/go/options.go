@@ -15,6 +15,7 @@ type options struct {
 	bootstrap, newTimeFormat, noSync, count  bool
 	replay, replayFrom                       string
 	tcp, tcpHeader                           string
+	tls                                      string
 	blobBytes                                int64
 	timeout                                  time.Duration
 	raft                                     *raft.Config
@@ -29,6 +30,7 @@ func parseOptions() *options {
 	flag.StringVar(&o.path, "path", "/raft", "path of the endpoint")
 	flag.StringVar(&o.tcp, "tcp", "", "HOST:PORT for raft over plain TCP; then only the admin API is at -address")
 	flag.StringVar(&o.tcpHeader, "tcp-header", "", "with what each TCP connection of raft begins")
+	flag.StringVar(&o.tls, "tls", "", "directory with ca.pem, cert.pem and key.pem, for mutual TLS")
 	flag.StringVar(&o.dataDir, "data-dir", "", "bolt log and snapshot files; empty keeps all in memory")
 	flag.StringVar(&o.join, "join", "", "HOST:PORT of a member to ask, with raft-http's Layer.Join")
 	flag.BoolVar(&o.bootstrap, "bootstrap", false, "begin a cluster with this server alone, unless there is state")

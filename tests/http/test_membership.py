@@ -192,6 +192,15 @@ async def test_a_new_server_is_added_catches_up_and_is_promoted() -> None:
     assert raft.latest.configuration == Configuration((N1, N2))
 
 
+async def test_a_request_needs_only_an_id_and_an_address_as_in_go() -> None:
+    raft = ModelRaft()
+    raft.reachable = {N2.address: N2.id}
+    change = ChangeRequest(ChangeKind.JOIN, N2.id, N2.address)
+    await answered(raft, change)
+    await change.wait()
+    assert raft.latest.configuration == Configuration((N1, N2))
+
+
 async def test_a_voter_at_its_address_is_confirmed() -> None:
     """Its own configuration is not asked alone: `add_voter` has a quorum confirm it."""
     raft = ModelRaft(N1, N2)

@@ -55,7 +55,7 @@ class Layer:
             first, and WebSocket if the member responds 426 and names it. `auto` remembers that for
             each address. The handler accepts both, whatever this says.
         headers: Returns headers to add to each request: handshakes, joins, leaves, forwarded calls.
-        scheme: `https` if `dial` uses TLS.
+        scheme: `https` if `dial` leads into a tunnel that adds TLS. `dial_tls` does not need it.
         ping_seconds: After how long without sending a dialled WebSocket stream sends a ping.
 
     Attributes:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from enum import StrEnum
 from typing import Final, Protocol, TypeAlias
@@ -49,6 +50,8 @@ CHANGES_MAX: Final = 16
 Concurrent are the checks of the joining servers and their catching up, so that one server that
 hangs does not delay the others."""
 
+_USER_AGENT_OF_GO: Final = "Go-http-client/1.1"
+
 
 class ChangeKind(StrEnum):
     """The kinds of change requests."""
@@ -68,7 +71,8 @@ class ChangeRequest:
         kind: Join, leave or readmit.
         id: The server's id.
         address: The server's address; None when it leaves.
-        deadline: On the event loop's clock. The client has disconnected by then.
+        deadline: On the event loop's clock. The client has disconnected by then. By default,
+            only the timeout of `handle_change_requests` limits the change.
         run_id: The run id of the process that signed the request; None if it is not signed.
         force: Whether to remove the server although copies of the state differ.
     """
@@ -79,7 +83,7 @@ class ChangeRequest:
         server_id: ServerID,
         address: ServerAddress | None = None,
         *,
-        deadline: float,
+        deadline: float = math.inf,
         run_id: str | None = None,
         force: bool = False,
     ) -> None:
@@ -134,18 +138,37 @@ class ChangeRequest:
 def refusal_of(
     error: RaftHttpError, change: ChangeRequest, request: Request
 ) -> RequestRefusedError:
-    """Return the HTTP response for a change that failed, with the status that Go uses."""
+    """Return the HTTP response for a change that failed.
+
+    As in Go, a follower redirects with 308, and a refused change gets 403. Go answers 403 to most
+    other errors, too. Here, an error that may pass gets 503, because clients repeat the request
+    only then, and an internal error gets 500.
+    """
     if isinstance(error, RequestRefusedError):
         return error
     text = f"failed to {change}: {error}"
     if isinstance(error, NotLeaderError) and error.leader is not None:
-        location = f"{request.scheme}://{error.leader.address}{request.target}"
+        location = f"{_redirect_scheme(request)}://{error.leader.address}{request.target}"
         return RequestRefusedError(308, text, headers=(("Location", location),))
     if isinstance(error, ConfigurationChangeError):
         return RequestRefusedError(403, text)
     if isinstance(error, (RaftError, TransportError)):
         return RequestRefusedError(503, text, headers=(("Retry-After", "1"),))
     return RequestRefusedError(500, text)
+
+
+def _redirect_scheme(request: Request) -> str:
+    """Return the scheme with which the sender of a request reaches the leader.
+
+    Go's raft-http adds TLS when it dials, and would start a second TLS inside it for `https`.
+    Ordinary HTTP clients would follow `http` in the clear, so they keep their scheme. Those in Go
+    have the same User-Agent, but Go's raft-http never sends credentials.
+    """
+    headers = request.headers
+    has_credentials = "Authorization" in headers or "Cookie" in headers
+    if headers.get("User-Agent") == _USER_AGENT_OF_GO and not has_credentials:
+        return "http"
+    return request.scheme
 
 
 # -- the leader's side

@@ -269,7 +269,8 @@ class _RequestedChange:
             raise self._error(
                 f"{member} redirected to {where}, another path than {path}", response.status, member
             )
-        if parts.scheme not in ("http", self._scheme):
+        own_scheme = "https" if response.is_tls else self._scheme
+        if parts.scheme not in ("http", own_scheme):
             raise self._error(
                 f"{member} redirected to {where}, but this side does not speak {parts.scheme}",
                 response.status,

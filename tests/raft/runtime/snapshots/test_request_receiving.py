@@ -20,7 +20,8 @@ class Receiving:
     def __init__(self, directory, body):
         self.store, self.workers, self.last_index = FileSnapshotStore(directory), Workers(), 0
         self.events, self.applied = [], asyncio.Event()
-        owner = SimpleNamespace(applier=self, fail=self.events.append)
+        core = SimpleNamespace(commit_index=50, term_at=lambda _: 2)
+        owner = SimpleNamespace(core=core, applier=self, fail=self.events.append)
         self.requested = RequestedSnapshots(self, owner)
         self.requested.receive(
             REQUEST, Configuration((Server("n1", "a:1"),)), body, RPCHeader(), self

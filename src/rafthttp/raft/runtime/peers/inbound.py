@@ -210,7 +210,7 @@ class Inbound:
         if isinstance(configuration, str) or not self.installer.works:
             rpc.fail(configuration if isinstance(configuration, str) else "no snapshot store")
             return
-        if self.installer.requested.takes(request):
+        if self.installer.requested.takes(request, configuration):
             self.installer.requested.receive(request, configuration, body, self._header, rpc)
             return
         leader = self._sender(request.header, request.leader)

@@ -243,5 +243,6 @@ class Installer:
             request.configuration_index,
             owner.now_ns(),
         ):
+            self.requested.log_skipped_entries(index)
             await self._restores.replaced(index, term)
         owner.wake()

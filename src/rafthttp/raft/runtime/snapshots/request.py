@@ -6,8 +6,14 @@ entries which the leader has no longer. So this server asks for the beginning of
 new entries for a moment, as an empty server would. It keeps its log, its vote and all that it has
 acknowledged.
 
-The snapshot that comes covers only what is applied here already. So the state machine does not read
-it. It is stored, and the log is shortened.
+The state machine does not read the snapshot that comes. The snapshot is stored once its last entry
+is applied here, and the log is shortened.
+
+The snapshot may cover entries that are not committed here, such as the refused ones. A leader in Go
+repeats a snapshot until it is acknowledged. So this server acknowledges it, and keeps it invisible.
+The leader's next request does not match the log, and the leader goes back to the missing entries.
+Until then the leader overestimates this log, which is safe only if it can commit nothing for that
+reason (`_may_acknowledge_early`). Otherwise the snapshot is installed like any other.
 """
 
 from __future__ import annotations
@@ -15,9 +21,11 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+from collections.abc import Callable
 from typing import Final, Protocol
 
 from rafthttp.raft.config import Config
+from rafthttp.raft.errors import TransportError
 from rafthttp.raft.runtime.snapshots.copying import SnapshotTarget, TransferProgress, write_chunks
 from rafthttp.raft.runtime.snapshots.owner import SnapshotOwner
 from rafthttp.raft.runtime.worker import Workers
@@ -65,6 +73,11 @@ class RequestedSnapshots:
         """Whether a snapshot was asked for and has not come yet."""
         self._refuses_until: float | None = None
         """When to accept entries again, whether or not a snapshot has come."""
+        self._has_asked = False
+        self._leader_commit: Index = 0
+        """The highest commit index in a refused request."""
+        self._acknowledged_in: Term | None = None
+        """The term in which a snapshot was acknowledged, while it waits for its entries."""
         self._task: asyncio.Task[None] | None = None
 
     def ask(self) -> None:
@@ -77,6 +90,10 @@ class RequestedSnapshots:
             self._owner.core,
             self._owner.applier.applied,
         )
+        if self._task is not None:
+            if self._acknowledged_in not in (None, core.term):
+                self._task.cancel()  # it may be a lost backup, whose index the log never reaches
+            return
         length = applied - self._snapshots.last_index
         if (
             length < 2 * config.snapshot_threshold + config.trailing_logs
@@ -92,6 +109,7 @@ class RequestedSnapshots:
         _log.info("Asking the leader for a snapshot, to shorten the log up to index %d.", applied)
         self._ask_from, self._wanted = applied + length, True
         self._refuses_until = math.inf
+        self._has_asked = True
 
     def refuses(self, request: AppendEntriesRequest, header: RPCHeader, rpc: InboundRpc) -> bool:
         """Refuse a request with entries, if a snapshot is to come before it."""
@@ -106,20 +124,55 @@ class RequestedSnapshots:
             self._refuses_until = None
             return False
         self._refuses_until = min(self._refuses_until, now + _REFUSING_SECONDS)
+        self._leader_commit = max(self._leader_commit, request.leader_commit)
         rpc.respond(AppendEntriesResponse(header, request.term, 0, False, True))
         return True
 
-    def takes(self, request: InstallSnapshotRequest) -> bool:
-        """Return whether to store this snapshot, although the state machine does not need it."""
-        core, index = self._owner.core, request.last_log_index
-        return (
-            self._wanted
-            and self._task is None
-            and request.term == core.term
-            and core.state is State.FOLLOWER
-            and self._snapshots.last_index < index <= core.commit_index
-            and core.term_at(index) == request.last_log_term
-        )
+    def takes(self, request: InstallSnapshotRequest, configuration: Configuration) -> bool:
+        """Return whether to store this snapshot, and keep it from the state machine.
+
+        Any snapshot of the leader ends the refusing, because each further refusal brings another.
+        """
+        core = self._owner.core
+        index = request.last_log_index
+        if request.term < core.term:
+            return False
+        was_wanted = self._wanted
+        self._wanted = False
+        self._refuses_until = None
+        if (
+            not was_wanted
+            or self._task is not None
+            or request.term != core.term
+            or core.state is not State.FOLLOWER
+            or index <= self._snapshots.last_index
+        ):
+            return False
+        if core.term_at(index) == request.last_log_term:
+            return True  # a backup ends at no entry, and any other snapshot is committed
+        return index > core.commit_index and self._may_acknowledge_early(index, configuration)
+
+    def _may_acknowledge_early(self, index: Index, configuration: Configuration) -> bool:
+        """Return whether no quorum depends on this server for a snapshot that ends at `index`.
+
+        A snapshot may be a restored backup, which is committed only once a quorum holds it.
+        """
+        local_id = self._snapshots.config.local_id
+        own_configuration = self._owner.core.configuration
+        has_vote = configuration.has_vote(local_id) or own_configuration.has_vote(local_id)
+        return not has_vote or index <= self._leader_commit
+
+    def log_skipped_entries(self, index: Index) -> None:
+        """Log the entries that an installed snapshot replaces, if this server ever asked."""
+        first_index = self._owner.applier.applied + 1
+        if self._has_asked and first_index <= index:
+            _log.warning(
+                "The leader's snapshot replaced the entries %d to %d: the state machine got their"
+                " result in `restore`, and no call of `apply`. To get every command, let this"
+                " server be a nonvoter, and let the leader keep more trailing logs.",
+                first_index,
+                index,
+            )
 
     def receive(
         self,
@@ -129,8 +182,7 @@ class RequestedSnapshots:
         header: RPCHeader,
         rpc: InboundRpc,
     ) -> None:
-        """Store a snapshot for which `takes` is true, then shorten the log and reply."""
-        self._wanted, self._refuses_until = False, None
+        """Store a snapshot for which `takes` is true, reply, and shorten the log."""
         store = self._snapshots.store
         assert store is not None, "only a server with a snapshot store asks"
         target = SnapshotTarget(
@@ -141,11 +193,21 @@ class RequestedSnapshots:
             request.configuration_index,
         )
 
+        has_replied = False
+
+        def acknowledge() -> None:
+            nonlocal has_replied
+            if not has_replied:
+                has_replied = True
+                rpc.respond(InstallSnapshotResponse(header, request.term, True))
+
         async def run() -> None:
             try:
-                await self._store(target, TransferProgress(target.index, request.size), body)
+                is_stored = await self._store(request, target, body, acknowledge)
             except (Exception, asyncio.CancelledError) as error:
-                rpc.fail(f"the snapshot was not stored: {error}")
+                if not has_replied:
+                    self._wanted = isinstance(error, TransportError)  # the leader sends it again
+                    rpc.fail(f"the snapshot was not stored: {error}")
                 if isinstance(error, asyncio.CancelledError):
                     raise
                 _log.warning(
@@ -155,9 +217,9 @@ class RequestedSnapshots:
                     error,
                 )
                 return
-            rpc.respond(InstallSnapshotResponse(header, request.term, True))
+            acknowledge()
             # Meanwhile another leader may have replaced the state by a newer snapshot.
-            if target.index > self._snapshots.last_index:
+            if is_stored and target.index > self._snapshots.last_index:
                 self._ask_from = 0
                 self._snapshots.replaced(target.index, request.last_log_term)
                 await self._snapshots.compact(target.index)
@@ -177,17 +239,38 @@ class RequestedSnapshots:
             self._owner.fail(error)
 
     async def _store(
-        self, target: SnapshotTarget, progress: TransferProgress, body: SnapshotReader
-    ) -> None:
+        self,
+        request: InstallSnapshotRequest,
+        target: SnapshotTarget,
+        body: SnapshotReader,
+        acknowledge: Callable[[], None],
+    ) -> bool:
         """Write the snapshot, and make it visible once its last entry is applied.
 
         A start that finds it restores the state machine from it.
+
+        Returns:
+            False if it was deleted: another snapshot came first, or the log went on differently.
         """
+        core = self._owner.core
+        progress = TransferProgress(target.index, request.size)
         worker = self._snapshots.workers.start("rafthttp-install")
         try:
             await worker.call(target.open)
             await write_chunks(body, target, progress, worker)
-            await self._owner.applier.wait(target.index)
+            if target.index > core.commit_index:
+                self._acknowledged_in = request.term
+                acknowledge()
+            try:
+                await self._owner.applier.wait(target.index)
+            finally:
+                self._acknowledged_in = None
+            if (
+                target.index <= self._snapshots.last_index
+                or core.term_at(target.index) != request.last_log_term
+            ):
+                worker.post(target.cancel)
+                return False
             await worker.call(target.close)
         except BaseException:
             worker.post(target.cancel)
@@ -197,3 +280,4 @@ class RequestedSnapshots:
         _log.info(
             "Stored the leader's snapshot up to index %d (%d bytes).", target.index, progress.done
         )
+        return True

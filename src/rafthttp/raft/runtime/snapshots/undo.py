@@ -88,6 +88,8 @@ class PreviousState:
                 assert self._log_store is not None, "the state machine stores its state itself"
                 saved = await self._worker.call(self._storage.save)
                 await self._owner.disk.call(self._log_store.set, {SAVED_STATE: saved})
+        except NotImplementedError:  # a state machine may leave out `snapshot`
+            self._copy = None
         except Exception as error:  # noqa: BLE001 - of the application or the disk
             _log.warning(
                 "The state could not be saved before a snapshot replaces it: %s. If the state"

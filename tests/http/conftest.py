@@ -64,6 +64,7 @@ def no_connections(monkeypatch):
     """Forget the connections of earlier tests whose event loop has ended before them."""
     monkeypatch.setattr(accepting, "_clients", set())
     monkeypatch.setattr(accepting, "_waiting", {})
+    monkeypatch.setattr(accepting, "_with_large_head", {})
     monkeypatch.setattr(accepting, "_client_streams", set())
 
 

@@ -16,8 +16,10 @@ def limit_uvicorn_warnings() -> None:
     limit = LogLimit(lines_max=BURST_LINES)
 
     def passes(record: logging.LogRecord) -> bool:
-        if record.levelno != logging.WARNING:
+        if record.levelno < logging.WARNING:
             return True
+        if record.levelno > logging.WARNING:
+            return limit.allow(str(record.msg))
         limit.warn(logger, str(record.msg), *(record.args or ()))
         return False
 

@@ -6,9 +6,9 @@ from collections.abc import Iterable, Iterator, Mapping
 from functools import lru_cache
 from typing import Any, Final, NamedTuple, TypeAlias
 
-HEAD_SIZE_BYTES_MAX: Final = 16 << 10
-"""Largest request or response head. A bearer token and a proxy's cookies fit. The limit is low
-because the sender is not authenticated yet."""
+HEAD_SIZE_BYTES_MAX: Final = 320 << 10
+"""Largest request or response head, with its empty line: the 64 KiB that a usual parser keeps, and
+one read of 256 KiB that completes them. A lower limit would refuse heads that such parsers take."""
 
 _TEXT: Final = b"\t" + bytes(range(0x20, 0x7F))
 

@@ -11,10 +11,12 @@ from typing import Any
 
 import pytest
 
+from harness.clocks.log_limit_clock import stop_log_limit_clock
 from harness.servers.endpoints import (
     EchoReceiver,
     RawConnection,
     RecordingReceiver,
+    ServerKind,
     connected_pair,
     raw_connection,
     uvicorn_server,
@@ -22,13 +24,22 @@ from harness.servers.endpoints import (
 from harness.servers.web_servers import UVICORN_WS
 from harness.servers.websocket_servers import WEBSOCKET_SERVERS, dialer, local, pair, served
 from harness.waiting import until
+from rafthttp.http.incoming import asgi_websocket
 from rafthttp.http.incoming.asgi_websocket import AsgiStream
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.security.access import PeerInfo, Principal, Refusal
+from rafthttp.http.streams import websocket_stream
 from rafthttp.http.streams.framing import Framing
 from rafthttp.http.streams.websocket_frames import MESSAGE_SIZE_BYTES_MAX
 from rafthttp.http.streams.websocket_stream import PIECE_SIZE_BYTES_MAX, WebSocketStream
 from rafthttp.raft.errors import PeerUnreachableError
+from rafthttp.raft.support.log_limit import BURST_LINES, LogLimit
+
+
+@pytest.fixture(autouse=True)
+def _warn_again(monkeypatch):
+    for module in asgi_websocket, websocket_stream:
+        monkeypatch.setattr(module, "_log_limit", LogLimit(lines_max=BURST_LINES))
 
 
 @pytest.mark.slow
@@ -373,3 +384,16 @@ async def test_an_asgi_server_that_fails_ends_the_stream_with_an_error() -> None
     late.lost()
     receiver = RecordingReceiver(late)
     await receiver.until_ended()
+
+
+async def test_broken_frames_cannot_fill_the_log(caplog, monkeypatch):
+    stop_log_limit_clock(monkeypatch)
+    handler = Handler()
+    async with ServerKind("listener", None, asyncio.new_event_loop).serve(handler) as port:
+        for _ in range(BURST_LINES + 2):
+            dialled, accepted = await pair(handler, port)
+            receivers = RecordingReceiver(dialled), RecordingReceiver(accepted)
+            dialled._stream.write(b"\xff" * 20)
+            for receiver in receivers:
+                await receiver.until_ended()
+    assert caplog.text.count("violated the WebSocket protocol") == BURST_LINES

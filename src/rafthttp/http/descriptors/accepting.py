@@ -7,6 +7,7 @@ stranger could take all of them, and the node could neither serve clients nor op
 from __future__ import annotations
 
 import asyncio
+import logging
 import socket
 import ssl
 import sys
@@ -14,10 +15,16 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
+from rafthttp.raft.errors import HandshakeError
+from rafthttp.raft.support.log_limit import BURST_LINES, LogLimit
 from rafthttp.raft.support.tasks import start_task
+from rafthttp.raft.transport.socket_stream import format_address
+from rafthttp.raft.transport.tls_handshake import HANDSHAKE_FAILED, accept_tls, shut_down
 
 if sys.platform != "win32":
     import resource
+
+_log: Final = logging.getLogger("rafthttp.http")
 
 HEAD_SECONDS: Final = 5.0
 """How long a client may take for its TLS handshake, and then for a whole request head."""
@@ -39,6 +46,11 @@ _WAITING_SHARE: Final = 8
 """However many call streams are open, an eighth of `clients_max` may wait. The connections of
 members and probes begin like any other."""
 
+_LARGE_HEAD_BYTES: Final = 64 << 10
+_LARGE_HEADS_MAX: Final = 256
+"""So many connections may each keep more than `_LARGE_HEAD_BYTES` of an incomplete head. If all
+could keep the largest head, strangers could take 5 GiB."""
+
 _BURST_MAX: Final = 64
 """Further connections to accept in one event-loop iteration. Under load an iteration takes many
 milliseconds, and with one connection in each, the last of 256 clients would wait for seconds."""
@@ -51,6 +63,9 @@ _clients: set[AcceptedConnection] = set()
 
 _waiting: dict[AcceptedConnection, None] = {}
 """Those that wait for their client, the one that has waited longest first."""
+
+_with_large_head: dict[AcceptedConnection, None] = {}
+"""Those that keep a large incomplete head, the oldest first."""
 
 _client_streams: set[asyncio.Task[None]] = set()
 """Each of these tasks serves a call stream of a client, at the port or at the local socket."""
@@ -85,6 +100,13 @@ class AcceptedConnection:
             self.wait()
             self._timer = asyncio.get_running_loop().call_later(HEAD_SECONDS, self._on_timeout)
 
+    def note_incomplete_head(self, size_bytes: int) -> None:
+        """Note how much of a head or trailer the parser keeps, until `wait` or `answer`."""
+        if size_bytes > _LARGE_HEAD_BYTES and self in _clients:
+            _with_large_head[self] = None
+            if len(_with_large_head) > _LARGE_HEADS_MAX:
+                next(iter(_with_large_head))._give_up()
+
     def wait(self) -> None:
         """Note that the client is to send more of a body or its next request, or to read."""
         self.answer()
@@ -96,6 +118,7 @@ class AcceptedConnection:
             self._timer.cancel()
             self._timer = None
         _waiting.pop(self, None)
+        _with_large_head.pop(self, None)
 
     def end(self) -> None:
         """Note that the connection is closed, or belongs to a member. Idempotent."""
@@ -164,6 +187,7 @@ class SocketAcceptor:
         # descriptor of the node's share.
         self._burst_max = min(clients_max() // 100, _BURST_MAX)
         self._closed = False
+        self._log_limit = LogLimit(lines_max=BURST_LINES)
         self._listen()
 
     def close(self) -> None:
@@ -173,7 +197,7 @@ class SocketAcceptor:
             asyncio.get_running_loop().remove_reader(self.listening)
             self.listening.close()
         for connection in self._opening.values():
-            _shut_down(connection)
+            shut_down(connection)
 
     async def wait_closed(self) -> None:
         """Wait until every connection has a protocol or is closed."""
@@ -194,34 +218,31 @@ class SocketAcceptor:
         """Accept one connection, and return whether there was one."""
         loop = asyncio.get_running_loop()
         try:
-            connection, _ = self.listening.accept()
+            connection, address = self.listening.accept()
         except (BlockingIOError, InterruptedError, ConnectionAbortedError):
             return False  # no client waits, or it has left
         except OSError:
             loop.remove_reader(self.listening)
             loop.call_later(_PAUSE_SECONDS, self._listen)
             return False
-        task = start_task(self._open(connection))
+        task = start_task(self._open(connection, address))
         self._opening[task] = connection
         task.add_done_callback(self._opening.pop)
         return True
 
-    async def _open(self, connection: socket.socket) -> None:
+    async def _open(self, connection: socket.socket, address: object) -> None:
         context = self._context()
-        # The protocol counts the connection as soon as it has it: with TLS, after the handshake.
-        client = None if context is None else AcceptedConnection(lambda: _shut_down(connection))
+        if context is None:
+            loop = asyncio.get_running_loop()
+            with suppress(OSError):  # the client has left
+                await loop.connect_accepted_socket(self._make_protocol, connection)
+            return
+        # The protocol counts the connection only after the handshake.
+        client = AcceptedConnection(lambda: shut_down(connection))
         try:
-            await asyncio.get_running_loop().connect_accepted_socket(
-                self._make_protocol, connection, ssl=context
-            )
-        except OSError:
-            pass  # the client has left, or its TLS handshake failed
+            await accept_tls(connection, self._make_protocol, context)
+        except HandshakeError as error:
+            if not self._closed:
+                self._log_limit.warn(_log, HANDSHAKE_FAILED, format_address(address), error)
         finally:
-            if client is not None:
-                client.end()
-
-
-def _shut_down(connection: socket.socket) -> None:
-    """End a connection whose transport nobody has yet; the event loop then closes it."""
-    with suppress(OSError):  # the client has left
-        connection.shutdown(socket.SHUT_RDWR)
+            client.end()

@@ -24,12 +24,14 @@ from rafthttp.http.streams.websocket_frames import (
     proof_message,
 )
 from rafthttp.raft.errors import PeerUnreachableError
+from rafthttp.raft.support.log_limit import BURST_LINES, LogLimit
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.transport.protocols import StreamReceiver
 from rafthttp.raft.transport.socket_stream import LINGER_SECONDS
 from rafthttp.raft.types import ServerID
 
 log: Final = logging.getLogger("rafthttp.http")
+_log_limit: Final = LogLimit(lines_max=BURST_LINES)
 
 HIGH_WATER_BYTES: Final = 64 << 10
 LOW_WATER_BYTES: Final = 16 << 10
@@ -239,8 +241,11 @@ class AsgiStream:
         self.abort()
 
     def _violated(self, text: str) -> None:
-        log.warning(
-            "closing the stream from %s: it violated the WebSocket protocol: %s", self._peer, text
+        _log_limit.warn(
+            log,
+            "closing the stream from %s: it violated the WebSocket protocol: %s",
+            self._peer,
+            text,
         )
         self._error = PeerUnreachableError(f"the peer violated the WebSocket protocol: {text}")
 

@@ -75,6 +75,7 @@ from rafthttp.raft.errors import (
     ShutdownError,
 )
 from rafthttp.raft.support.durations import Duration, seconds_of
+from rafthttp.raft.support.log_limit import BURST_LINES, LogLimit
 from rafthttp.raft.support.timeouts import Timeouts
 from rafthttp.raft.transport.protocols import Stream
 from rafthttp.raft.types import ServerID
@@ -189,6 +190,7 @@ class Handler:
         self._requests: ClosableQueue[ChangeRequest] = ClosableQueue(requests_max)
         self._unanswered: set[ChangeRequest] = set()
         self._timeouts = Timeouts()
+        self._error_log_limit = LogLimit(lines_max=BURST_LINES)
         self._budgets = {role: CallBudget(forwards_max, forward_size_bytes_max) for role in Role}
         self.call_streams = CallServer(self._budgets[Role.MEMBER])
         self.client_streams = ClientStreams(self._budgets[Role.CLIENT])
@@ -312,8 +314,15 @@ class Handler:
         except ConnectionError as error:
             log.debug("%s disconnected before the response: %s", request.client, error)
             return text_response(400, "the connection is closed", close=True)
-        except Exception:
-            log.exception("%s from %s failed: internal error", request.method, request.client)
+        except Exception:  # noqa: BLE001 - logged
+            self._error_log_limit.warn(
+                log,
+                "%s from %s failed: internal error",
+                request.method,
+                request.client,
+                level=logging.ERROR,
+                exc_info=True,
+            )
             return text_response(500, "internal error", close=True)
 
     async def _dispatch(self, request: Request) -> Response | None:
@@ -379,8 +388,14 @@ class Handler:
             raise RequestRefusedError(503, text, headers=NOTHING_DONE) from None
         except RequestRefusedError:
             raise
-        except Exception:
-            log.exception("refused a request from %s: `authorize` raised an error", peer.client)
+        except Exception:  # noqa: BLE001 - logged
+            self._error_log_limit.warn(
+                log,
+                "refused a request from %s: `authorize` raised an error",
+                peer.client,
+                level=logging.ERROR,
+                exc_info=True,
+            )
             text = "authorisation failed: see the log of this server"
             raise RequestRefusedError(500, text, headers=NOTHING_DONE) from None
         if isinstance(verdict, Refusal):

@@ -16,7 +16,6 @@ import struct
 from collections.abc import Iterable
 from typing import Final
 
-from rafthttp.http.headers import HEAD_SIZE_BYTES_MAX as HANDSHAKE_SIZE_BYTES_MAX
 from rafthttp.http.headers import HeaderFields, Headers
 from rafthttp.http.messages import Request
 from rafthttp.http.security.signatures import SIGNATURE_HEADER
@@ -37,6 +36,9 @@ whole."""
 
 RECEIVED_SIZE_BYTES_MAX: Final = 1 << 20
 """Largest message accepted, fragmented or not: four times the largest one sent."""
+
+HANDSHAKE_SIZE_BYTES_MAX: Final = 16 << 10
+"""Largest message in which a member proves who it is."""
 
 PING_SECONDS: Final = 20.0
 """A stream that has sent nothing for this time sends a ping: many proxies close idle connections

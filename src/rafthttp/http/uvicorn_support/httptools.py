@@ -11,9 +11,15 @@ from typing import TYPE_CHECKING, Any
 import httptools
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 
+from rafthttp.http.headers import HEAD_SIZE_BYTES_MAX
 from rafthttp.http.streams.handshake import RAFT_PROTOCOL
 from rafthttp.http.streams.websocket_frames import WEBSOCKET
-from rafthttp.http.uvicorn_support.protocol import HEAD_SIZE_BYTES_MAX, PIPELINED_MAX, HandOver
+from rafthttp.http.uvicorn_support.protocol import PIPELINED_MAX, HandOver
+
+
+def _size_after_empty_line(data: bytes) -> int:
+    """Return how many bytes follow the last empty line; all of them if there is none."""
+    return len(data.rpartition(b"\r\n\r\n")[2].lstrip(b"\r\n"))
 
 
 class _ResumingParser:
@@ -77,7 +83,10 @@ else:
 
         _in_head = False
         # Bytes that the parser got since it last reported a head, a piece of a body, or the end.
+        # httptools has no limit: 140 MB of header fields take 2.9 GB of memory.
         _held_size = 0
+        # During `_parse`: the last piece of the latest request's body, unless that has chunks.
+        _body_end = b""
         # The requests that were unanswered when the last one was pipelined behind them.
         _earlier = ()
         # The `Upgrade` fields of the head that is parsed again without them.
@@ -122,6 +131,7 @@ else:
         def on_headers_complete(self) -> None:
             """Note the end of a head."""
             self._in_head = False
+            self._body_end = b""
             self._held_size = 0
             if self.parser.should_upgrade():
                 is_tunnel = self.parser.get_method() == b"CONNECT"
@@ -149,13 +159,30 @@ else:
         def on_body(self, body: bytes) -> None:
             """Note that the parser has released a piece of a body."""
             self._held_size = 0
+            self._body_end = body
             super().on_body(body)
+
+        def on_chunk_complete(self) -> None:
+            """Note that this request ends with an empty line, not with its body."""
+            self._body_end = b""
 
         def on_message_complete(self) -> None:
             """Note the end of a request, trailer fields included."""
             self._held_size = 0
             if not self.parser.again:
                 super().on_message_complete()
+
+        def _parse(self, data: bytes) -> None:
+            super()._parse(data)
+            if self._in_head and not self._held_size:
+                # The head began behind another request in `data`. httptools does not say where.
+                body_size = _size_after_empty_line(self._body_end)
+                self._held_size = _size_after_empty_line(data) - body_size
+                self._tail = data[-min(self._held_size, 3) :]
+            self._body_end = b""
+
+        def _incomplete_head_size(self) -> int:
+            return self._held_size
 
         def _is_too_much(self, size: int) -> bool:
             self._held_size += size

@@ -15,7 +15,8 @@ import h11
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from rafthttp.http.descriptors.accepting import LAST_READ_SECONDS, AcceptedConnection
-from rafthttp.http.headers import PeerCertificate, SocketAddress
+from rafthttp.http.head_limit import HeadLimitedConnection
+from rafthttp.http.headers import HEAD_SIZE_BYTES_MAX, PeerCertificate, SocketAddress
 from rafthttp.http.messages import EXTENSION
 from rafthttp.http.streams.handshake import RAFT_PROTOCOL
 from rafthttp.http.streams.websocket_frames import WEBSOCKET
@@ -30,10 +31,6 @@ from rafthttp.raft.transport.socket_stream import (
 
 HELD_SIZE_BYTES_MAX: Final = 64 << 10
 """Bytes kept behind an upgrade request before reading pauses. Clients should not send any."""
-
-HEAD_SIZE_BYTES_MAX: Final = 64 << 10
-"""Largest request head, and largest trailer with chunk heads; uvicorn's limit for h11. With
-httptools it has none: 140 MB of header fields take 2.9 GB of memory and block a follower."""
 
 PIPELINED_MAX: Final = 64
 PIPELINED_SIZE_BYTES_MAX: Final = 1 << 20
@@ -159,6 +156,7 @@ class HandOver(_Base):
         while data:
             cycle: Any = self.cycle
             cut = slice_size(data)  # of a head, too: h11 also ends one at two bare line feeds
+            cut = min(cut, HEAD_SIZE_BYTES_MAX)  # a slice of a body may hide the next head
             if not self._is_in_body():
                 cut = self._head_end(data[:cut])
                 heads += 0 if self._tail else 1
@@ -194,6 +192,8 @@ class HandOver(_Base):
             self.transport.abort()
             return
         self._note_progress()
+        if self._client is not None:
+            self._client.note_incomplete_head(self._incomplete_head_size())
         self._pace_unread_body()
 
     def _is_in_body(self) -> bool:
@@ -314,6 +314,10 @@ class HandOver(_Base):
     def _head_is_incomplete(self) -> bool:
         raise NotImplementedError
 
+    def _incomplete_head_size(self) -> int:
+        """Return how many bytes of a head or trailer the parser keeps."""
+        raise NotImplementedError
+
     def _keeps_too_much(self) -> bool:
         """Return whether too much waits in the parser; httptools parses all at once."""
         return False
@@ -358,6 +362,12 @@ class HandOver(_Base):
 class RaftH11Protocol(HandOver, H11Protocol):
     """uvicorn's protocol class for h11, able to hand over its socket."""
 
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self._has_users_limit = self.config.h11_max_incomplete_event_size is not None
+        if not self._has_users_limit:
+            self.conn = HeadLimitedConnection(h11.SERVER)
+
     def send_400_response(self, msg: str) -> None:
         """Send uvicorn's 400, or close the connection if that is impossible.
 
@@ -371,6 +381,11 @@ class RaftH11Protocol(HandOver, H11Protocol):
 
     def _head_is_incomplete(self) -> bool:
         return self.conn.their_state is h11.IDLE and bool(self.conn.trailing_data[0])
+
+    def _incomplete_head_size(self) -> int:
+        if self._has_users_limit or self.conn.their_state not in (h11.IDLE, h11.SEND_BODY):
+            return 0
+        return len(self.conn.trailing_data[0])
 
     def _keeps_too_much(self) -> bool:
         if self.conn.their_state in (h11.IDLE, h11.SEND_BODY):

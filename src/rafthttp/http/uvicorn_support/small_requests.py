@@ -86,7 +86,8 @@ class JoinedWrites:
             data, self._head = self._head + data, b""
         else:
             self.flush()
-        self._transport.write(data)
+        if not self._transport.is_closing():
+            self._transport.write(data)
 
     def flush(self) -> None:
         """Write the head, if one is kept."""

@@ -11,11 +11,13 @@ from functools import partial
 from typing import Final
 
 from rafthttp.host.passing import CONFIRMED, PassedRequest
+from rafthttp.http.headers import HEAD_SIZE_BYTES_MAX
 from rafthttp.http.messages import NOTHING_DONE, Request, Response, text_response
 from rafthttp.http.probes import is_probe, probe_paths
 from rafthttp.http.servers.listener import ServedConnections
 from rafthttp.http.streams.handshake import printable
 from rafthttp.node.served import ServedNode
+from rafthttp.raft.support.log_limit import BURST_LINES, LogLimit
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.transport.socket_stream import TransportStream, socket_port
 from rafthttp.support.frames import receive_frame
@@ -31,6 +33,7 @@ class PassedSockets:
 
     def __init__(self, node: ServedNode) -> None:
         self._node = node
+        self._log_limit = LogLimit(lines_max=BURST_LINES)
         self._connections = ServedConnections((node.path, *probe_paths(node.path)))
 
     async def serve(self, sock: socket.socket, descriptors: list[int]) -> None:
@@ -67,7 +70,9 @@ class PassedSockets:
     def _serve_connection(self, request: PassedRequest, stream: TransportStream) -> None:
         stream.data_received(request.received)
         port = socket_port(stream.transport)
-        self._connections.serve(stream, partial(self._handle_request, request.scheme, port))
+        handle = partial(self._handle_request, request.scheme, port)
+        # The web server has accepted this head, so only its limit counts.
+        self._connections.serve(stream, handle, max(HEAD_SIZE_BYTES_MAX, len(request.received)))
 
     async def _handle_request(
         self, scheme: str, port: int | None, request: Request
@@ -89,7 +94,10 @@ class PassedSockets:
         if _log.isEnabledFor(level):
             client = "a Unix socket" if request.client is None else request.client[0]
             target = printable(request.target)
-            _log.log(
-                level, "answered %s %s from %s with %d", request.method, target, client, status
-            )
+            text = "answered %s %s from %s with %d"
+            values = (printable(request.method), target, client, status)
+            if _log.isEnabledFor(logging.DEBUG):
+                _log.log(level, text, *values)
+            else:
+                self._log_limit.warn(_log, text, *values, level=level)
         return response

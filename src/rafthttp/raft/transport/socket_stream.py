@@ -66,9 +66,18 @@ _BYTES_ACKED_AT: Final = 120
 _BYTES_ACKED: Final = struct.Struct("=Q")
 
 
+def _extra_info(transport: asyncio.BaseTransport, name: str) -> Any:
+    """Return `get_extra_info`, or None if the transport has lost it with its connection."""
+    try:
+        return transport.get_extra_info(name)
+    except (*_SOCKET_CLOSED, RuntimeError, AttributeError):
+        # uvloop raises RuntimeError, and asyncio's TLS raises AttributeError after two closes.
+        return None
+
+
 def socket_peer(transport: asyncio.BaseTransport) -> tuple[str, int] | None:
     """Return host and port of the peer's end of the socket, or None for other sockets than IP."""
-    name: Any = transport.get_extra_info("peername")
+    name = _extra_info(transport, "peername")
     if not isinstance(name, (tuple, list)):
         return None
     parts = cast("tuple[Any, ...]", name)
@@ -77,7 +86,7 @@ def socket_peer(transport: asyncio.BaseTransport) -> tuple[str, int] | None:
 
 def socket_port(transport: asyncio.BaseTransport) -> int | None:
     """Return the port of this end of the socket, or None for other sockets than IP."""
-    name: Any = transport.get_extra_info("sockname")
+    name = _extra_info(transport, "sockname")
     return int(cast("tuple[Any, ...]", name)[1]) if isinstance(name, (tuple, list)) else None
 
 
@@ -91,8 +100,8 @@ def format_address(name: Any) -> str:
 
 def peer_certificate(transport: asyncio.BaseTransport) -> dict[str, Any] | None:
     """Return the verified TLS certificate of the peer, or None."""
-    ssl_object: Any = transport.get_extra_info("ssl_object")
-    certificate: dict[str, Any] | None = None if ssl_object is None else ssl_object.getpeercert()
+    # `getpeercert` raises after a damaged TLS record. The event loop has kept its first result.
+    certificate: dict[str, Any] | None = _extra_info(transport, "peercert")
     return certificate or None
 
 
@@ -106,7 +115,7 @@ def send_at_once(transport: asyncio.BaseTransport) -> None:
 
 def _set_options(transport: asyncio.BaseTransport, options: list[tuple[int, int, int]]) -> None:
     """Set options of a transport's socket, if it is an open TCP socket."""
-    raw: Any = transport.get_extra_info("socket")
+    raw = _extra_info(transport, "socket")
     if raw is None or transport.is_closing():
         return
     try:
@@ -184,7 +193,7 @@ class TransportStream(asyncio.Protocol):
     @property
     def is_tls(self) -> bool:
         """Whether the connection uses TLS."""
-        return self.transport.get_extra_info("ssl_object") is not None
+        return _extra_info(self.transport, "ssl_object") is not None
 
     @property
     def is_closing(self) -> bool:
@@ -297,7 +306,7 @@ class TransportStream(asyncio.Protocol):
         transport = self._transport
         if transport is None:
             return 0
-        raw: Any = transport.get_extra_info("socket")
+        raw = _extra_info(transport, "socket")
         if raw is not None and sys.platform == "linux":  # other systems have another layout
             with contextlib.suppress(*_SOCKET_CLOSED, struct.error):
                 info = raw.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 256)
@@ -349,7 +358,7 @@ class TransportStream(asyncio.Protocol):
     def _feed(self) -> None:
         transport, queue = self._transport, self._queue
         assert transport is not None, "nothing is queued before the connection"
-        if self._urgent and not self._transport_paused:
+        if self._urgent and not self._transport_paused and not transport.is_closing():
             urgent, self._urgent = self._urgent, b""
             transport.write(urgent)
         while queue and not self._transport_paused and not transport.is_closing():
@@ -378,7 +387,7 @@ class TransportStream(asyncio.Protocol):
         self._transport = transport
         if isinstance(cast("object", transport), asyncio.Transport):  # uvloop does it itself
             send_at_once(transport)
-        self._peer = transport.get_extra_info("peername")
+        self._peer = _extra_info(transport, "peername")
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Take the transport of a new connection."""

@@ -6,21 +6,33 @@ It corresponds to hashicorp/raft's tcp_transport.go.
 from __future__ import annotations
 
 import asyncio
+import logging
+import os
+import socket
 import ssl
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
 
-from rafthttp.raft.errors import ConfigError, PeerUnreachableError, TransportError
+from rafthttp.raft.errors import ConfigError, HandshakeError, PeerUnreachableError, TransportError
+from rafthttp.raft.support.log_limit import BURST_LINES, LogLimit
+from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.transport.connector import Connector
 from rafthttp.raft.transport.protocols import Stream
 from rafthttp.raft.transport.socket_stream import TransportStream, format_address
+from rafthttp.raft.transport.tls_handshake import HANDSHAKE_FAILED, accept_tls, shut_down
 from rafthttp.raft.types import ServerAddress, ServerID
+
+_log = logging.getLogger("rafthttp.transport")
 
 # The most streams that wait for `accept`. The transport takes each at once.
 _ACCEPTED_MAX: Final = 128
 
 # How long a peer may take to send the header.
 _HEADER_SECONDS: Final = 10.0
+
+# How long a peer may take for its TLS handshake; asyncio's default.
+_HANDSHAKE_SECONDS: Final = 60.0
 
 
 class TCPStreamLayer:
@@ -40,6 +52,8 @@ class TCPStreamLayer:
         self._header = header
         self._client_context = client_context
         self._without_header: dict[_HeaderReader, None] = {}  # ordered, so that simulations repeat
+        self._handshakes: dict[asyncio.Task[None], socket.socket] = {}
+        self._log_limit = LogLimit(lines_max=BURST_LINES)
         self._server: asyncio.Server | None = None
         # None means that the layer is closed.
         self._accepted: asyncio.Queue[TransportStream | None] = asyncio.Queue()
@@ -77,10 +91,11 @@ class TCPStreamLayer:
             raise ConfigError("server_context and client_context are needed together")
         layer = cls(advertise or ServerAddress(""), header, client_context)
         loop = asyncio.get_running_loop()
+        on_connected: Callable[[TransportStream], None] = layer.on_connected
+        if server_context is not None:
+            on_connected = partial(layer._begin_handshake, server_context)
         try:
-            server = await loop.create_server(
-                lambda: TransportStream(layer.on_connected), host, port, ssl=server_context
-            )
+            server = await loop.create_server(lambda: TransportStream(on_connected), host, port)
         except OSError as error:
             raise TransportError(f"cannot listen on {host}:{port}: {error}") from error
         layer._server = server
@@ -138,6 +153,38 @@ class TCPStreamLayer:
             if stream is not None:
                 stream.abort()
         self._accepted.put_nowait(None)
+        for connection in self._handshakes.values():
+            shut_down(connection)
+        if self._handshakes:
+            await asyncio.wait(list(self._handshakes))
+
+    def _begin_handshake(self, context: ssl.SSLContext, plain: TransportStream) -> None:
+        """Take the socket of a new connection from the event loop, which has read nothing yet."""
+        try:
+            if self._closed:
+                return
+            descriptor = os.dup(plain.transport.get_extra_info("socket").fileno())
+        except OSError as error:
+            self._log_limit.warn(_log, "Refusing a connection from %s: %s.", plain.peer, error)
+            return
+        finally:
+            plain.abort()  # the copy of the descriptor keeps the connection open
+        connection = socket.socket(fileno=descriptor)
+        task = start_task(self._run_handshake(connection, context, plain.peer))
+        self._handshakes[task] = connection
+        task.add_done_callback(self._handshakes.pop)
+
+    async def _run_handshake(
+        self, connection: socket.socket, context: ssl.SSLContext, peer: str
+    ) -> None:
+        timer = asyncio.get_running_loop().call_later(_HANDSHAKE_SECONDS, shut_down, connection)
+        try:
+            await accept_tls(connection, lambda: TransportStream(self.on_connected), context)
+        except HandshakeError as error:
+            if not self._closed:
+                self._log_limit.warn(_log, HANDSHAKE_FAILED, peer, error)
+        finally:
+            timer.cancel()
 
     def on_connected(self, stream: TransportStream) -> None:
         """Take a new connection of a peer. Called by its stream."""
@@ -146,14 +193,25 @@ class TCPStreamLayer:
         elif self._header:
             reader = _HeaderReader(stream, self._header, self._on_header)
             self._without_header[reader] = None
-            stream.start(reader)
+            stream.start_handshake(reader)
         else:
             stream.keep_alive()
             self._accepted.put_nowait(stream)
 
     def _on_header(self, reader: _HeaderReader, leftover: bytes | None) -> None:
         """Hand a stream over behind its header. `leftover` is None if it had another one."""
-        self._without_header.pop(reader, None)
+        if reader not in self._without_header:
+            return  # this is the end of a stream that was refused
+        del self._without_header[reader]
+        if leftover is None and reader.received and not self._closed:
+            self._log_limit.warn(
+                _log,
+                "Closing the connection from %s: it began with %r, not with the header %r. If that"
+                " is a member, compare the header and the TLS settings of both sides.",
+                reader.stream.peer,
+                reader.received[: len(self._header)],
+                self._header,
+            )
         if leftover is None or self._closed:
             reader.stream.abort()
         else:
@@ -179,17 +237,17 @@ class _HeaderReader:
         self.stream = stream
         self._header = header
         self._on_end = on_end
-        self._received = b""
+        self.received = b""
         self._timeout = asyncio.get_running_loop().call_later(_HEADER_SECONDS, stream.abort)
 
     def data_received(self, data: bytes) -> None:
         """Compare what has arrived with the header."""
-        self._received += data
-        begun = self._received[: len(self._header)]
+        self.received += data
+        begun = self.received[: len(self._header)]
         if not self._header.startswith(begun):
             self._end(None)
         elif begun == self._header:
-            self._end(self._received[len(begun) :])
+            self._end(self.received[len(begun) :])
 
     def closed(self, error: Exception | None) -> None:
         """Note that the peer has left."""

@@ -105,3 +105,21 @@ async def test_an_internal_error_after_a_received_snapshot_stops_the_server() ->
             if reader.failure is not None:
                 break
         assert isinstance(reader.failure, KeyError)
+
+
+@in_virtual_time
+async def test_an_idle_leader_sends_the_entries_behind_a_snapshot_that_is_ahead() -> None:
+    config = replace(CONFIG, snapshot_interval=600)
+    async with MemoryCluster(3, config=config) as cluster:
+        leader = await cluster.leader()
+        reader = cluster.rafts[next(i for i in cluster.ids if i != leader.id)]
+        commands = await apply_many(leader, LONGEST)
+        await cluster.converged()
+        cluster.isolate(reader.id)
+        reader._driver.snapshots.requested.ask()
+        commands += await apply_many(leader, 2, "missed-")
+        await leader.snapshot()
+        cluster.heal()
+        await until(lambda: reader._driver.snapshots.last_index)
+        assert recorded(cluster, reader.id) == commands
+        assert all(log.term for log in cluster.fsms[reader.id].logs), "`restore` knows no terms"

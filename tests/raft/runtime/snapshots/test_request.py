@@ -115,11 +115,11 @@ async def test_an_idle_leader_sends_the_entries_behind_a_snapshot_that_is_ahead(
         reader = cluster.rafts[next(i for i in cluster.ids if i != leader.id)]
         commands = await apply_many(leader, LONGEST)
         await cluster.converged()
-        cluster.isolate(reader.id)
+        cluster.disconnect(reader.id)
         reader._driver.snapshots.requested.ask()
         commands += await apply_many(leader, 2, "missed-")
         await leader.snapshot()
-        cluster.heal()
+        cluster.reconnect(reader.id)
         await until(lambda: reader._driver.snapshots.last_index)
         assert recorded(cluster, reader.id) == commands
         assert all(log.term for log in cluster.fsms[reader.id].logs), "`restore` knows no terms"

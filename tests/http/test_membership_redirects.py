@@ -77,6 +77,7 @@ async def cluster(tls):
     [
         (GO, "http"),
         (GO | {"Authorization": "Bearer token"}, "https"),
+        (GO | {"X-Api-Key": "key"}, "https"),
         (GO | {"Cookie": "session=1"}, "https"),
         ({"User-Agent": "Go-http-client/2.0"}, "https"),
         ({"User-Agent": "curl/8.5.0"}, "https"),
@@ -85,9 +86,12 @@ async def cluster(tls):
 )
 async def test_only_a_member_in_go_is_redirected_to_http(tls, headers, scheme):
     client = httpx.AsyncClient(verify=tls.client_context(), headers=headers, trust_env=False)
+    del client.headers["Accept"], client.headers["Connection"]  # Go sends neither
     async with cluster(tls) as (follower, _), client:
         joined = await client.post(f"https://{follower}/raft?id=n9&address=127.0.0.1:9")
         left = await client.delete(f"https://{follower}/raft?id=n9")
+        with_key = await client.delete(f"https://{follower}/raft?id=n9&key=secret")
+    assert with_key.next_request.url.scheme == "https"
     assert joined.next_request.url.scheme == scheme
     assert left.next_request.url.scheme == scheme
 

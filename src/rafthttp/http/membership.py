@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from enum import StrEnum
 from typing import Final, Protocol, TypeAlias
@@ -51,6 +52,10 @@ Concurrent are the checks of the joining servers and their catching up, so that 
 hangs does not delay the others."""
 
 _USER_AGENT_OF_GO: Final = "Go-http-client/1.1"
+_HEADERS_OF_GO: Final = frozenset(
+    {"host", "user-agent", "content-length", "accept-encoding", "referer"}
+)
+_QUERY_OF_GO: Final = re.compile(r"id=[^&]*(&address=[^&]*)?")
 
 
 class ChangeKind(StrEnum):
@@ -148,7 +153,7 @@ def refusal_of(
         return error
     text = f"failed to {change}: {error}"
     if isinstance(error, NotLeaderError) and error.leader is not None:
-        location = f"{_redirect_scheme(request)}://{error.leader.address}{request.target}"
+        location = f"{_redirect_prefix(request)}{error.leader.address}{request.target}"
         return RequestRefusedError(308, text, headers=(("Location", location),))
     if isinstance(error, ConfigurationChangeError):
         return RequestRefusedError(403, text)
@@ -157,18 +162,20 @@ def refusal_of(
     return RequestRefusedError(500, text)
 
 
-def _redirect_scheme(request: Request) -> str:
-    """Return the scheme with which the sender of a request reaches the leader.
+def _redirect_prefix(request: Request) -> str:
+    """Return what stands before the leader's address in a redirect.
 
     Go's raft-http adds TLS when it dials, and would start a second TLS inside it for `https`.
-    Ordinary HTTP clients would follow `http` in the clear, so they keep their scheme. Those in Go
-    have the same User-Agent, but Go's raft-http never sends credentials.
+    Ordinary clients in Go have the same User-Agent, and would follow `http` in the clear. So if
+    a request has more than Go's raft-http sends, which may be a credential or a proxy's header,
+    the redirect names no scheme, and the client keeps its own (RFC 9110 §10.2.2).
     """
-    headers = request.headers
-    has_credentials = "Authorization" in headers or "Cookie" in headers
-    if headers.get("User-Agent") == _USER_AGENT_OF_GO and not has_credentials:
-        return "http"
-    return request.scheme
+    if request.scheme == "http" or request.headers.get("User-Agent") != _USER_AGENT_OF_GO:
+        return f"{request.scheme}://"
+    header_names = {name for name, _ in request.headers}
+    if header_names <= _HEADERS_OF_GO and _QUERY_OF_GO.fullmatch(request.query):
+        return "http://"
+    return "//"
 
 
 # -- the leader's side

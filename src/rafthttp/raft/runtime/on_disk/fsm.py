@@ -12,6 +12,7 @@ import logging
 import sys
 from collections.abc import Callable
 from contextlib import suppress
+from functools import cached_property
 from io import BytesIO
 from typing import Any, BinaryIO, Final, cast
 
@@ -285,7 +286,7 @@ def is_on_disk(fsm: FSM, config: Config) -> bool:
 
 def _has_method(fsm: FSM, name: str) -> bool:
     defined = inspect.getattr_static(fsm, name, None)
-    if defined is None or isinstance(defined, property):
+    if defined is None or isinstance(defined, property | cached_property):
         return False
     try:
         inspect.signature(getattr(fsm, name)).bind(*_METHODS[name])

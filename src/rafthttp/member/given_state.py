@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple, TypeVar, cast
 
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.raft.errors import ConfigError, describe_error
-from rafthttp.raft.fsm import FSM
+from rafthttp.raft.fsm import FSM, FSMSnapshot
 from rafthttp.state.builtin_client import ClusterClient
 from rafthttp.state.calls import ReadIndex, Replicate, StateCalls
 from rafthttp.state.changes import Changes
@@ -141,9 +141,7 @@ class SavedInitialState:
         """
         if self._saved is None and self._failure is None:
             try:
-                self._saved = await asyncio.to_thread(
-                    _call_application, lambda: _serialize_state(self._fsm)
-                )
+                self._saved = await _save_state(self._fsm)
             except Exception as error:  # noqa: BLE001 - the application's; raised at a second start
                 self._failure = error
             return
@@ -182,8 +180,28 @@ def _call_application(call: Callable[[], _T]) -> _T:
         raise RuntimeError(describe_error(error)) from error
 
 
-def _serialize_state(fsm: FSM) -> bytes:
-    snapshot = fsm.snapshot()
+async def _save_state(fsm: FSM) -> bytes:
+    """Return the state's bytes. If `FSM.snapshot` fails on a thread, try it on the event loop.
+
+    Up to release 0.7, a start called it only on the event loop, and programs may rely on that.
+    """
+    saved = await asyncio.to_thread(_call_application, lambda: _capture_and_serialize(fsm))
+    if saved is not None:
+        return saved
+    snapshot = _call_application(fsm.snapshot)
+    return await asyncio.to_thread(_call_application, lambda: _serialize(snapshot))
+
+
+def _capture_and_serialize(fsm: FSM) -> bytes | None:
+    """Return the state's bytes, or None if this thread cannot capture the state."""
+    try:
+        snapshot = _call_application(fsm.snapshot)
+    except Exception:  # noqa: BLE001 - the application's; the second attempt reports a lasting one
+        return None
+    return _serialize(snapshot)
+
+
+def _serialize(snapshot: FSMSnapshot) -> bytes:
     buffer = _BoundedBuffer()
     try:
         snapshot.persist(buffer)

@@ -17,12 +17,13 @@ from rafthttp.features.queues import records as queues
 from rafthttp.kv import model
 from rafthttp.member.forwarding.format import ANSWER_SIZE_BYTES_MAX
 from rafthttp.raft.runtime.snapshots import undo
+from rafthttp.state.expiring import TTL_SECONDS_MAX
 from rafthttp.state.sessions import answers
 from rafthttp.state.sessions import table as sessions
 from rafthttp.state.values import packing
 
 TEXT = (ROOT / "docs/reference/limits.md").read_text("utf-8")
-UNITS = {"": 1, " s": 1, " KiB": 1 << 10, " MiB": 1 << 20}
+UNITS = {" years": 365 * 86400, "": 1, " s": 1, " KiB": 1 << 10, " MiB": 1 << 20}
 
 
 def test_each_row_has_the_limit_of_the_code():
@@ -53,6 +54,7 @@ def test_each_row_has_the_limit_of_the_code():
         "a task of Django": tasks_backend._MESSAGE_SIZE_BYTES_MAX,
         "a message of Channels": layer._MESSAGE_BYTES_MAX,
         "a priority, above or below zero": queues.PRIORITY_MAX,
+        "the delay of a message": TTL_SECONDS_MAX,
         "dead letters": queues.DEAD_MAX,
         "size of all dead letters": queues.DEAD_BYTES_MAX,
         "recent broadcasts": ring.BROADCASTS_MAX,

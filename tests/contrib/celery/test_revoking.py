@@ -1,5 +1,6 @@
 """Celery's ways to revoke a task reach its delayed message, without any worker."""
 
+from datetime import UTC, datetime
 from uuid import UUID
 
 import pytest
@@ -51,6 +52,34 @@ def test_each_way_to_revoke_marks_the_message(app, protocol, serializer):
         app.send_task("work", task_id=ID, countdown=MONTH)
         revoke(app)
         assert due_messages(app) == [(ID, True)], name
+
+
+@pytest.mark.parametrize("protocol", [1, 2])
+def test_a_task_beyond_the_longest_delay_waits_until_it_is_revoked(app, protocol):
+    app.conf.task_protocol = protocol
+    for options in (
+        {"eta": datetime(2999, 1, 1, tzinfo=UTC)},
+        {"eta": "9999-12-31T23:59:59"},
+        {"countdown": 2000 * MONTH, "expires": 3000 * MONTH, "retries": 1},
+    ):
+        result = app.send_task("work", **options)
+        assert due_messages(app) == []
+        result.revoke()
+        assert due_messages(app) == [(result.id, True)]
+
+
+def test_an_unreadable_eta_in_protocol_1_is_left_to_the_worker(app):
+    with app.producer_or_acquire() as producer:
+        message = app.amqp.as_task_v1(ID, "work")
+        message.body["eta"] = "2999-01"
+        app.amqp.send_task_message(producer, "work", message, queue="celery")
+    assert due_messages(app) == [(ID, False)]
+
+
+def test_a_message_may_expire_beyond_the_longest_delay(app):
+    with app.producer_or_acquire() as producer:
+        producer.publish("text", routing_key="celery", correlation_id=ID, expiration=2000 * MONTH)
+    assert due_messages(app) == [(ID, False)]
 
 
 def test_a_worker_that_is_full_of_another_hosts_revocations_takes_the_mark(app, monkeypatch):

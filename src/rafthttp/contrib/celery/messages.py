@@ -14,6 +14,7 @@ from rafthttp.contrib.celery.replies import reply_options
 from rafthttp.contrib.celery.revoking import make_revocation_id
 from rafthttp.features.queues.consumer import Delivery
 from rafthttp.features.queues.records import PRIORITY_MAX, Disposition
+from rafthttp.state.expiring import TTL_SECONDS_MAX
 
 
 class KombuMessage(virtual.Message):
@@ -107,12 +108,13 @@ def put_options(message: dict[str, Any], prefix: str, *, lowest_first: bool) -> 
     if task is None:
         options |= reply_options(message)
         if (milliseconds := properties.get("expiration")) is not None:
-            options["expires"] = max(int(milliseconds), 1) / 1000
+            options["expires"] = min(max(int(milliseconds), 1) / 1000, TTL_SECONDS_MAX)
     # A worker discards an expired task. If the queue did, its result would be pending for ever.
     elif eta := task.eta:
         due = datetime.fromisoformat(eta) if isinstance(eta, str) else eta
         if due.tzinfo is None:
             due = due.replace(tzinfo=UTC)  # as a worker reads it
-        options["delay"] = max((due - datetime.now(UTC)).total_seconds(), 0)
+        seconds = max((due - datetime.now(UTC)).total_seconds(), 0)
+        options["delay"] = min(seconds, TTL_SECONDS_MAX)  # the message keeps its whole ETA
         options["revocation_id"] = make_revocation_id(prefix, task.id)
     return options

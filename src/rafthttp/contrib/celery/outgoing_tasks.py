@@ -7,6 +7,7 @@ them before that.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 from contextvars import ContextVar
 from datetime import datetime
 from typing import Any, Final, NamedTuple
@@ -28,8 +29,16 @@ _ANNOUNCED: Final = ContextVar[tuple[object, OutgoingTask] | None]("rafthttp_tas
 @before_task_publish.connect
 def _note_task(body: object = None, properties: Any = None, **_: Any) -> None:
     if isinstance(body, dict) and properties:
-        task = OutgoingTask(body.get("id"), body.get("eta"))
+        task = OutgoingTask(body.get("id"), _parse_eta(body.get("eta")))
         _ANNOUNCED.set((properties.get("correlation_id"), task))
+
+
+def _parse_eta(eta: object) -> datetime | None:
+    """Return the ETA of a body. One that cannot be read here is left to the worker."""
+    if isinstance(eta, str):
+        with suppress(ValueError):
+            return datetime.fromisoformat(eta)
+    return eta if isinstance(eta, datetime) else None
 
 
 def find_task(message: Mapping[str, Any]) -> OutgoingTask | None:

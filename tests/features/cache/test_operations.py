@@ -4,6 +4,7 @@ import pytest
 
 from harness.cache.copies import Copies, contents
 from rafthttp import EntryTooLargeError
+from rafthttp.features.cache import operations
 from rafthttp.features.cache.operations import list_keys, topic_of
 from rafthttp.features.cache.requests import CacheRequests
 
@@ -62,3 +63,12 @@ def test_a_list_has_each_name_once_and_evicts_nothing():
     with pytest.raises(TypeError, match="no list"):
         cache.internals.append("k#0", "a", 1, None, 10**6)
     assert contents(copies.members[0]) == contents(copies.members[1])
+
+
+def test_an_unknown_operation_does_not_pass_for_one_without_keys():
+    class Pop(operations._WriteOperation):
+        key: str
+
+    assert operations.keys_of(operations.Clear("pages", 0)) == ()
+    with pytest.raises(AssertionError, match="Pop"):
+        operations.keys_of(Pop("pages", 0, "key"))

@@ -6,15 +6,16 @@ of an exception and its text.
 To add a call to the cache, write a class here and add it to `Change`. Raise `ClusterState.version`,
 and set the class's `since` to it. Then add its request to `requests.py`, and its methods to
 `handles.py`. Never change the fields or the effect of an existing class, because logs have it.
-If `keys_of` returns every key that it may change, list it in `local/entries.py`. Otherwise each
-call removes its whole namespace from the tables of local reads.
+`keys_of` must know the class, so that a caller reads its own writes. If that function returns every
+key that the operation may change, also list the class in `local/entries.py`. Otherwise each call
+removes its whole namespace from the tables of local reads.
 """
 
 from __future__ import annotations
 
 import hashlib
 from collections.abc import Collection
-from typing import Annotated, Any, ClassVar, Final, TypeAlias
+from typing import Annotated, Any, ClassVar, Final, TypeAlias, assert_never
 
 from msgspec import Meta, Struct, msgpack
 
@@ -308,7 +309,11 @@ def keys_of(change: Change) -> Collection[str]:
         return change.amounts
     if isinstance(change, Touch | Delete):
         return change.keys
-    return (change.key,) if isinstance(change, Hit | Append) else ()
+    if isinstance(change, Hit | Append):
+        return (change.key,)
+    if isinstance(change, Clear):
+        return ()
+    assert_never(change)
 
 
 def encode_result(result: object) -> bytes:

@@ -1,12 +1,14 @@
 """Every `--url` takes the URL that `member` prints, also as it stands in settings."""
 
+import itertools
+
 import pytest
 
 from rafthttp import cli
 from rafthttp.cli.output import CommandFailedError, ExitCode
-from rafthttp.cli.service.kv import _http_urls
+from rafthttp.cli.service.kv import _http_urls, _urls
 from rafthttp.cli.targets import parse_targets
-from rafthttp.http import TLSFiles
+from rafthttp.http import Administrator, TLSFiles, new_secret
 
 BOTH = ["http://a:1/raft", "http://b:2/raft"]
 
@@ -23,6 +25,9 @@ BOTH = ["http://a:1/raft", "http://b:2/raft"]
         ("rafthttp://[::1]:1/shop?tls=true&path=%2Fapp%2Fpeers", ["https://[::1]:1/app/peers"]),
         ("https://a/app/", ["https://a:443/app/raft"]),
         ("rafthttp://guest@a/x/y", ["http://a:80/raft"]),
+        ("rafthttp://a:1?tls=&path=", ["http://a:1/raft"]),
+        ("rafthttp://a/0 # ?tls=true", ["http://a:80/raft"]),
+        ("http://a:1 # rafthttp://b:2", ["http://a:1/raft"]),
     ],
 )
 def test_a_url_names_its_endpoints(text, endpoints, monkeypatch):
@@ -53,7 +58,8 @@ def test_the_routes_of_the_service_lie_beside_the_endpoint():
         ("a:1 stray", "'stray' is not HOST:PORT"),
         ("rafthttp://:hunter2@a:1,b:2", "a password"),
         ("rafthttp://a:1?tls=perhaps", "perhaps"),
-        ("rafthttp://a:1?ssl=true", "would encrypt nothing"),
+        ("rafthttp://:hunter2@a:1?tls=perhaps", "perhaps"),
+        ("rafthttp://a:1,b:2?ssl=true", "would encrypt nothing"),
         ("rafthttp+memory://a:1", "a storage for tests"),
         ("https://a:1,http://b:2", "the same scheme"),
     ],
@@ -72,3 +78,65 @@ def test_a_command_for_one_member_picks_none_of_several(line, tmp_path, monkeypa
     assert cli.run([*line.split(), "--url", "rafthttp://a:1,b:2/shop"]) == ExitCode.USAGE
     assert "Give --url with only one of a:1, b:2" in capsys.readouterr().err
     assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.parametrize("login", ["", "me:hunter2,@@"])
+def test_the_first_address_and_three_options_count_whatever_surrounds_them(login, capsys):
+    paths = ["", "/0", "/my shop/0"]
+    others = ["", "stale=perhaps&", "password=hunter2#,x&", "ssl_cert_reqs=none&"]
+    ends = ["", "#part", " # a comment", ";redis://b:2/0", " rafthttp://b/1?tls=false"]
+    for path, other, end in itertools.product(paths, others, ends):
+        text = f"rafthttp://{login}a:1{path}?{other}path=%2Fpeers&key_file=/my key&TLS=on{end}"
+        (target,) = parse_targets(text, None)
+        assert (str(target.url), target.path, target.key_file) == (
+            "https://a:1",
+            "/peers",
+            "/my key",
+        ), text
+        warnings = capsys.readouterr().err
+        assert ("only the first, a:1" in warnings) == ("://" in end), text
+        assert ("'ssl_cert_reqs' is ignored" in warnings) == ("ssl" in other), text
+        assert "hunter2" not in warnings
+
+
+def test_a_clusters_url_in_a_comment_does_not_count_for_the_service():
+    assert _urls("http://a:1,http://b:2 # rafthttp://c:3", "--url") == ["http://a:1", "http://b:2"]
+
+
+@pytest.fixture
+def asked(monkeypatch, tmp_path):
+    """The members that a command asks. Each refuses, without a connection."""
+    members = []
+
+    async def refuse(_, member, *arguments, **options):
+        members.append(member)
+        raise CommandFailedError("refused")
+
+    for method in ("overview", "snapshot", "repair", "backup"):
+        monkeypatch.setattr(Administrator, method, refuse)
+    monkeypatch.setattr("rafthttp.cli.asking.read_secrets", lambda _: [new_secret()])
+    monkeypatch.chdir(tmp_path)
+    return members
+
+
+@pytest.mark.parametrize("line", ["leave", "snapshot", "repair --from n1", "backup file --stale"])
+def test_a_command_for_one_member_takes_and_names_the_first_of_celerys_list(line, asked, capsys):
+    cli.run([*line.split(), "--url", "rafthttp://a:1/shop;rafthttp://b:2/shop"])
+    assert asked == ["a:1"]
+    assert capsys.readouterr().err.count("uses only the first, a:1") == 1
+
+
+def test_an_option_of_redis_for_encryption_gets_a_warning(asked, monkeypatch, capsys):
+    monkeypatch.setenv("RAFTHTTP_URL", "rafthttp://a:1/0?ssl=true")
+    cli.run(["snapshot"])
+    assert asked == ["a:1"]
+    assert "'ssl' is ignored. The connection is not encrypted" in capsys.readouterr().err
+
+
+def test_a_key_file_in_the_home_of_an_unknown_user_is_left_out(monkeypatch, capsys):
+    def refuse(addresses, key_file, **options):
+        raise CommandFailedError(f"asked {addresses} with {key_file}")
+
+    monkeypatch.setattr("rafthttp.cli.commands.queue.Client", refuse)
+    cli.run(["queue", "list", "--url", "rafthttp://a:1?key_file=~no-such-user/key"])
+    assert "asked ['a:1'] with None" in capsys.readouterr().err

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import os
-import re
 from argparse import Namespace
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
+from rafthttp.cli.lenient_url import parse_lenient_url
 from rafthttp.cli.options import read_tls
-from rafthttp.cli.output import CommandFailedError, ExitCode
+from rafthttp.cli.output import CommandFailedError, ExitCode, note
 from rafthttp.http import TLSFiles
 from rafthttp.http.address_lists import Url, parse_urls, split_list
 from rafthttp.http.cluster_url import (
@@ -20,10 +20,6 @@ from rafthttp.http.cluster_url import (
 )
 from rafthttp.http.validation import parse_path
 from rafthttp.raft.errors import ConfigError
-from rafthttp.raft.support.inputs import unquoted
-
-_LAX_URL: Final = re.compile(r"(?i)rafthttp://(?:[^/?]*@)?([^/?,;@\s]+)(?:/[^?,;@\s]*)?")
-"""Unlike the adapters, commands also take one host with a login, any path, or no port."""
 
 
 class MemberTarget(NamedTuple):
@@ -55,8 +51,20 @@ def read_targets(options: Namespace) -> list[MemberTarget]:
 
 
 def read_only_target(options: Namespace, command: str) -> MemberTarget:
-    """Return the member that a command acts on. Of several, only the user may choose."""
+    """Return the member that a command acts on.
+
+    Of several, only the user may choose. The exception is Celery's list of URLs with paths, of
+    which release 0.7 took the first.
+    """
     targets = read_targets(options)
+    if len(targets) > 1 and parse_lenient_url(options.url):
+        _warn_of_first_member(targets[0])
+        return targets[0]
+    return require_one_target(targets, command)
+
+
+def require_one_target(targets: list[MemberTarget], command: str) -> MemberTarget:
+    """Return the only member of a list, or raise `CommandFailedError`."""
     if len(targets) > 1:
         addresses = ", ".join(target.url.address for target in targets)
         raise CommandFailedError(
@@ -74,18 +82,63 @@ def parse_targets(text: str, tls: TLSFiles | None, path: str | None = None) -> l
         CommandFailedError: The text is neither.
     """
     try:
-        location = _read_location(text)
-        refuse_lost_encryption(location.options | ({"tls": tls} if tls else {}))
-        tls = tls or parse_tls(location.options.get("tls"))
-        if path is None:
-            path = parse_path(location.options.get("path", "/raft"))
-        urls = _read_urls(location.members, "https" if tls else "http")
+        return _parse_targets(text, tls, path)
     except ConfigError as error:
         raise CommandFailedError(
             "--url or RAFTHTTP_URL is not a URL of the form http[s]://HOST:PORT or"
             f" rafthttp://HOST:PORT,HOST:PORT: {error}",
             ExitCode.USAGE,
         ) from None
+
+
+def names_cluster(text: str) -> bool:
+    """Return whether a text is a cluster's URL. One in a comment or a query does not count."""
+    try:
+        parse_urls(text, "the URL", "http")
+    except ConfigError:
+        return is_cluster_url(text)
+    return False
+
+
+def _parse_targets(text: str, tls: TLSFiles | None, path: str | None) -> list[MemberTarget]:
+    """Read the text as the adapters do, and leniently if they would refuse it."""
+    try:
+        location = _read_location(text)
+        refuse_lost_encryption(location.options | ({"tls": tls} if tls else {}))
+        targets = _make_targets(location, tls, path)
+    except ConfigError:
+        lenient = parse_lenient_url(text)
+        if lenient is None:
+            raise
+        location = lenient.location
+        targets = _make_targets(location, tls, path)
+        if lenient.has_further_members:
+            _warn_of_first_member(targets[0])
+    _warn_of_ssl_options(location, has_tls=targets[0].tls is not None)
+    return targets
+
+
+def _warn_of_first_member(target: MemberTarget) -> None:
+    note(
+        "rafthttp: warning: the URL names several members, and this command uses only the first,"
+        f" {target.url.address}"
+    )
+
+
+def _warn_of_ssl_options(location: Location, *, has_tls: bool) -> None:
+    advice = "The connection is not encrypted; for TLS, write tls=true"
+    if has_tls:
+        advice = "Give certificates with the flags for TLS"
+    for name in location.options:
+        if name.startswith("ssl"):
+            note(f"rafthttp: warning: the URL's option {name!r:.100} is ignored. {advice}")
+
+
+def _make_targets(location: Location, tls: TLSFiles | None, path: str | None) -> list[MemberTarget]:
+    tls = tls or parse_tls(location.options.get("tls"))
+    if path is None:
+        path = parse_path(location.options.get("path", "/raft"))
+    urls = _read_urls(location.members, "https" if tls else "http")
     tls = None if urls[0].scheme == "http" else tls or TLSFiles()
     return [
         MemberTarget(url, tls, url.path + path, location.options.get("key_file")) for url in urls
@@ -93,16 +146,11 @@ def parse_targets(text: str, tls: TLSFiles | None, path: str | None = None) -> l
 
 
 def _read_location(text: str) -> Location:
-    if not is_cluster_url(text):
+    if not names_cluster(text):
         return Location(split_list(text, "the URL"), "", {})
     if "+memory://" in text.lower():
         raise ConfigError("rafthttp+memory:// is a storage for tests, which has no members")
-    try:
-        location = parse_location(text)
-    except ConfigError:
-        if lax := _LAX_URL.fullmatch(unquoted(text)):
-            return Location([lax[1]], "", {})
-        raise
+    location = parse_location(text)
     if location.members:
         return location
     members = split_list(os.environ.get("RAFTHTTP_MEMBERS", ""), "RAFTHTTP_MEMBERS")

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from msgspec.structs import asdict
 
-from rafthttp import Client, Outcome, RaftError, TimedOutError, VersionError
+from rafthttp import Client, ConfigError, Outcome, RaftError, TimedOutError, VersionError
 from rafthttp.cli.asking import add_member_options
 from rafthttp.cli.options import number, number_between, size_bytes
 from rafthttp.cli.output import CommandFailedError, ExitCode, note, out
@@ -245,6 +245,13 @@ def _print(options: Namespace, items: Iterable[object], lines: Iterable[str], no
         out(line)
 
 
+def _is_readable(file: str) -> bool:
+    try:
+        return os.access(parse_file_path(file), os.R_OK)
+    except ConfigError:  # as for the home of a user whom this machine lacks
+        return False
+
+
 @contextmanager
 def _client(options: Namespace) -> Generator[Client]:
     """Yield a client of the members at the URL. They take its calls with any of their keys."""
@@ -253,7 +260,7 @@ def _client(options: Namespace) -> Generator[Client]:
     addresses = [target.url.address for target in targets]
     key_file = options.secret_file
     # The URL may come from the settings of another user or machine.
-    if key_file is None and first.key_file and os.access(parse_file_path(first.key_file), os.R_OK):
+    if key_file is None and first.key_file and _is_readable(first.key_file):
         key_file = first.key_file
     try:
         with Client(

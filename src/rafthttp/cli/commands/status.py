@@ -46,19 +46,20 @@ def status_options(parser: Parser) -> None:
 
 def status(options: Namespace) -> ExitCode:
     """Print the state of the cluster."""
+    targets = read_targets(options)
     while options.watch:
-        _watch(options)
+        _watch(options, targets)
         time.sleep(_WATCH_SECONDS)
-    overview = _ask(options)
+    overview = _ask(options, targets)
     for line in _lines(overview, options):
         out(line)
     return ExitCode.DONE if overview["healthy"] else ExitCode.NOT_HEALTHY
 
 
-def _watch(options: Namespace) -> None:
+def _watch(options: Namespace, targets: list[MemberTarget]) -> None:
     """Print the state once. A member that does not answer may be restarting."""
     try:
-        lines = _lines(_ask(options), options)
+        lines = _lines(_ask(options, targets), options)
     except CommandFailedError as error:
         if error.code == ExitCode.USAGE:
             raise
@@ -118,8 +119,8 @@ def _leader(change: dict[str, Any]) -> list[object]:
     return [change["term"], change["leader"], time_text(change["since"]), why]
 
 
-def _ask(options: Namespace) -> dict[str, Any]:
-    return find_member(read_targets(options), lambda target: _ask_member(options, target))[1]
+def _ask(options: Namespace, targets: list[MemberTarget]) -> dict[str, Any]:
+    return find_member(targets, lambda target: _ask_member(options, target))[1]
 
 
 def _ask_member(options: Namespace, target: MemberTarget) -> dict[str, Any]:

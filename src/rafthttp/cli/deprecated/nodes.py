@@ -29,7 +29,7 @@ from rafthttp.cli.options import (
 from rafthttp.cli.output import out
 from rafthttp.cli.parser import Parser
 from rafthttp.cli.service.kv import with_client
-from rafthttp.cli.targets import read_only_target, read_targets
+from rafthttp.cli.targets import read_targets, require_one_target
 from rafthttp.features.text import table
 from rafthttp.http import Administrator, Dial, token_headers
 from rafthttp.http.outgoing.requests import MemberClient
@@ -184,7 +184,7 @@ def _advice(name: str) -> str:
 def _change(
     name: str, options: Namespace, request: Callable[[Administrator, str], Awaitable[str]]
 ) -> str:
-    prefix = read_only_target(options, f"{name} URL").url.path
+    prefix = require_one_target(read_targets(options), f"{name} URL").url.path
     options.path = _status_of(options)["path"].removeprefix(prefix)
 
     async def unsigned(admin: Administrator, member: str) -> str | None:

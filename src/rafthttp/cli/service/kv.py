@@ -28,10 +28,9 @@ from rafthttp.cli.output import (
     ExitCode,
 )
 from rafthttp.cli.parser import Parser
-from rafthttp.cli.targets import parse_targets
+from rafthttp.cli.targets import names_cluster, parse_targets
 from rafthttp.http import TLSFiles
 from rafthttp.http.address_lists import parse_urls, split_list
-from rafthttp.http.cluster_url import is_cluster_url
 from rafthttp.kv.consistency import Consistency
 from rafthttp.kv.model import BadRequestError, check_ttl
 
@@ -146,7 +145,7 @@ def add_client_options(parser: Parser, timeout: float = 10.0) -> None:
 
 
 def _urls(text: str, name: str) -> list[str]:
-    if is_cluster_url(text):
+    if names_cluster(text):
         return [text]  # its scheme depends on the options for TLS
     urls = split_list(text, name)
     if len(urls) > 1:
@@ -156,7 +155,7 @@ def _urls(text: str, name: str) -> list[str]:
 
 def _http_urls(text: str, tls: TLSFiles | None) -> list[str]:
     """Return the nodes of a cluster's URL, whose routes lie beside the endpoint; or the text."""
-    if not is_cluster_url(text):
+    if not names_cluster(text):
         return [text]
     targets = parse_targets(text, tls)
     return [str(target.url._replace(path=target.path.rpartition("/")[0])) for target in targets]

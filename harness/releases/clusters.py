@@ -36,6 +36,9 @@ APPLICATIONS: Final = ROOT / "tests" / "release" / "applications"
 DIFFERS: Final = "differs from"
 """Is in the log line that reports a copy of the state."""
 
+TOO_OLD: Final = f"version {ClusterState.version} of ClusterState is active"
+"""Is in the error with which an earlier release stops once today's rules are active."""
+
 _UPGRADED: Final = f"version {ClusterState.version} of ClusterState. No member can go back"
 
 _COMPARISON_SECONDS: Final = 3.0

@@ -46,19 +46,23 @@ FIRST_WITH_QUEUES: Final = "925f31c10a915deff472d84b43329dd8dff64662"
 FIRST_WITH_BEAT: Final = "a60ec48d9296fb28c86916bdbb987853879c970f"
 """Release 0.7, with version 12 of `ClusterState`. It also has members without an application."""
 
+FIRST_WITH_REVOCATIONS: Final = "f7943d2c0e0440e5279ee30e5cedb6b7efecb329"
+"""Release 0.8, with version 13 of `ClusterState`. It also has state machines on disk."""
+
 NUMBERS: Final = {
     FIRST: "0.1",
     LAST_WITH_FORMAT_1: "0.2",
     LAST_WITH_FORMAT_2: "0.3",
     FIRST_WITH_QUEUES: "0.6",
     FIRST_WITH_BEAT: "0.7",
+    FIRST_WITH_REVOCATIONS: "0.8",
 }
 """The number of each release, by its commit."""
 
-FORMATS: Final = {"0.2": 1, "0.3": 2, "0.6": 3, "0.7": 3}
+FORMATS: Final = {"0.2": 1, "0.3": 2, "0.6": 3, "0.7": 3, "0.8": 3}
 """The format that a cluster writes while it has a member of a release, by the release's number."""
 
-STATE_VERSIONS: Final = {"0.3": 5, "0.6": 9, "0.7": 12}
+STATE_VERSIONS: Final = {"0.3": 5, "0.6": 9, "0.7": 12, "0.8": 13}
 """The newest version of `ClusterState` that a release has, from 0.3 on."""
 
 RELEASES: Final = tuple(commit for commit in NUMBERS if commit != FIRST)

@@ -5,16 +5,20 @@ import random
 
 import pytest
 
+from harness.releases.clusters import TOO_OLD
 from harness.releases.library import (
     FIRST_WITH_BEAT,
     FIRST_WITH_QUEUES,
+    FIRST_WITH_REVOCATIONS,
     LAST_WITH_FORMAT_1,
     LAST_WITH_FORMAT_2,
     LAST_WITH_LARGE_SAMPLES,
     ROOT,
+    STATE_VERSIONS,
     build,
     name_of,
 )
+from rafthttp.features.cluster_state import ClusterState
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 
@@ -52,7 +56,7 @@ def test_a_rolling_upgrade_and_its_replay_find_no_difference(commits, today, run
     upgraded = run(today, "activate")
     assert upgraded[: len(mixed)] == mixed
     *checksums, refusal = run(release, "replay")
-    assert "version 13 of ClusterState is active" in refusal
+    assert TOO_OLD in refusal
     assert len(checksums) == len(mixed) + 1  # it applies the activation, and stops behind it
     assert checksums[:-1] == mixed
     assert checksums[-1] != upgraded[len(mixed)]  # the new checksums begin with the activation
@@ -67,16 +71,20 @@ def test_both_versions_have_the_same_checksums_in_format_3(today, run):
     assert run(release, "replay") == mixed
 
 
-def test_0_7_replays_all_that_todays_code_writes_before_the_activation(today, run):
-    release = build(FIRST_WITH_BEAT)
+@pytest.mark.parametrize("commit", [FIRST_WITH_BEAT, FIRST_WITH_REVOCATIONS], ids=name_of)
+def test_a_release_replays_all_that_todays_code_writes_before_the_activation(commit, today, run):
+    release = build(commit)
     run(release, "activate")
     old = run(release, "enqueue")
     mixed = run(today, "enqueue")
     assert len(mixed) > len(old)
     assert mixed[: len(old)] == old
     assert run(release, "replay") == mixed
-    run(today, "activate")
-    assert "version 13 of ClusterState is active" in run(release, "replay")[-1]
+    upgraded = run(today, "activate")
+    if STATE_VERSIONS[release.name] == ClusterState.version:
+        assert run(release, "replay") == upgraded
+    else:
+        assert TOO_OLD in run(release, "replay")[-1]
 
 
 def test_tasks_keep_the_checksums_of_0_6_until_the_activation(today, run):
@@ -88,7 +96,7 @@ def test_tasks_keep_the_checksums_of_0_6_until_the_activation(today, run):
     assert run(release, "replay") == mixed
     upgraded = run(today, "activate")
     *checksums, refusal = run(release, "replay")
-    assert "version 13 of ClusterState is active" in refusal
+    assert TOO_OLD in refusal
     assert checksums == upgraded[: len(mixed) + 1]
 
 
@@ -101,5 +109,5 @@ def test_equal_tasks_that_0_6_has_stored_with_other_bytes_agree_after_the_upgrad
     run_carts(release, "store")
     assert run_carts(release, "compare") == "differ"
     assert run_carts(today, "compare") == "agree"
-    with pytest.raises(AssertionError, match="version 13 of ClusterState is active"):
+    with pytest.raises(AssertionError, match=TOO_OLD):
         run_carts(release, "compare")

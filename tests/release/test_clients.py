@@ -12,6 +12,7 @@ from harness.releases.clusters import KeyValueCluster, TypedCluster
 from harness.releases.library import (
     FIRST_WITH_BEAT,
     FIRST_WITH_QUEUES,
+    FIRST_WITH_REVOCATIONS,
     LAST_WITH_FORMAT_1,
     LAST_WITH_FORMAT_2,
     LAST_WITH_LARGE_SAMPLES,
@@ -47,7 +48,9 @@ def test_clients_and_members_of_both_versions_work_together(release, today, tmp_
 
 
 @pytest.mark.parametrize(
-    "commit", [LAST_WITH_FORMAT_2, FIRST_WITH_QUEUES, FIRST_WITH_BEAT], ids=name_of
+    "commit",
+    [LAST_WITH_FORMAT_2, FIRST_WITH_QUEUES, FIRST_WITH_BEAT, FIRST_WITH_REVOCATIONS],
+    ids=name_of,
 )
 def test_clients_and_members_of_both_versions_share_the_cache(commit, today, tmp_path):
     release = build(commit)

@@ -12,6 +12,7 @@ from harness.releases.clusters import KeyValueCluster
 from harness.releases.library import (
     FIRST_WITH_BEAT,
     FIRST_WITH_QUEUES,
+    FIRST_WITH_REVOCATIONS,
     LAST_WITH_FORMAT_1,
     LAST_WITH_FORMAT_2,
     Library,
@@ -144,6 +145,15 @@ def test_the_surface_has_beat_holds_and_the_worker(surface):
         "rafthttp release hold --data-dir",
         "rafthttp reload",
         "rafthttp worker",
+    }
+
+
+def test_the_surface_has_state_machines_on_disk(surface):
+    release = build(FIRST_WITH_REVOCATIONS)
+    assert surface(release, release).keys() >= {
+        "rafthttp.FSM.blocking",
+        "rafthttp.raft.StoredPosition.store_position",
+        "rafthttp member --log-format",
     }
 
 

@@ -6,13 +6,12 @@ from datetime import UTC, datetime
 
 import pytest
 
-from harness.releases.clusters import DIFFERS, TypedCluster
+from harness.releases.clusters import DIFFERS, TOO_OLD, TypedCluster
 from harness.releases.library import LAST_WITH_FORMAT_1, build
 from harness.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 
-SWITCH_IS_ACTIVE = "version 13 of ClusterState is active"
 
 # The next release of the shop: a field, a command, and an attribute of a model and of a dataclass.
 GROWN = {
@@ -83,12 +82,12 @@ def test_after_the_switch_a_member_with_the_release_stops(release, today, tmp_pa
         # The member takes a snapshot after the switch. The release falls back on its older one.
         cluster.servers[third].wait_for("Took snapshot")
         cluster.kill(third)  # the snapshot of a clean stop would push the older one out
-        refuses_the_release(SWITCH_IS_ACTIVE)
+        refuses_the_release(TOO_OLD)
 
         # It has only the log, as after a crash before the first snapshot.
         cluster.kill(third)
         shutil.rmtree(cluster.data_dir(third) / "snapshots")
-        refuses_the_release(SWITCH_IS_ACTIVE)
+        refuses_the_release(TOO_OLD)
 
         # It has only snapshots in format 2.
         cluster.snapshot(third)

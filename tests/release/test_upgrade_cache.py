@@ -6,7 +6,7 @@ from contextlib import suppress
 
 import pytest
 
-from harness.releases.clusters import TypedCluster
+from harness.releases.clusters import TOO_OLD, TypedCluster
 from harness.releases.library import LAST_WITH_FORMAT_2, LAST_WITHOUT_CACHE, build
 from harness.waiting import wait_until
 from rafthttp import Client, Outcome, VersionError
@@ -46,7 +46,7 @@ def test_calls_are_refused_until_the_last_member_is_upgraded(today, tmp_path, mo
             shutil.rmtree(cluster.data_dir(old) / "snapshots")  # the release cannot read format 3
             refused = cluster.launch(release, old)
             wait_until(lambda: refused.poll() is not None, "the earlier release stops")
-            assert "version 13 of ClusterState is active" in refused.output()
+            assert TOO_OLD in refused.output()
             assert client.cache.incr("visits") == 2
             cluster.start(today, old)
             cluster.check_none_is_reported()

@@ -2,7 +2,7 @@
 
 import pytest
 
-from harness.releases.clusters import TypedCluster
+from harness.releases.clusters import TOO_OLD, TypedCluster
 from harness.releases.library import LAST_WITH_FORMAT_2, build
 from harness.waiting import wait_until
 
@@ -31,7 +31,7 @@ def test_status_tells_the_releases_apart_until_nobody_can_go_back(today, tmp_pat
         refused = cluster.launch(release, old)
         wait_until(lambda: refused.poll() is not None, "the release stops")
         assert refused.returncode != 0
-        causes = ("version 13 of ClusterState is active", "none of the snapshots can be restored")
+        causes = (TOO_OLD, "none of the snapshots can be restored")
         assert any(cause in refused.output() for cause in causes)
         cluster.start(today, old)
         cluster.write(3)

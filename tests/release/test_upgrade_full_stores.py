@@ -1,24 +1,30 @@
-"""Full stores keep the rules of 0.7 until the activation, which evicts and drops nothing."""
+"""Full stores keep the rules of a release until the activation, which evicts and drops nothing."""
 
 import json
 
 import pytest
 
 from harness.releases.clusters import APPLICATIONS
-from harness.releases.library import FIRST_WITH_BEAT, build
+from harness.releases.library import FIRST_WITH_BEAT, FIRST_WITH_REVOCATIONS, build, name_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 
 
-def test_full_stores_of_0_7_have_its_bytes_and_outlast_the_activation(today, tmp_path):
+@pytest.mark.parametrize("commit", [FIRST_WITH_BEAT, FIRST_WITH_REVOCATIONS], ids=name_of)
+def test_full_stores_of_a_release_have_its_bytes_and_outlast_the_activation(
+    commit, today, tmp_path
+):
     def run(library, *action):
         environment = library.environment(tmp_path, APPLICATIONS)
         return json.loads(library.run(environment, "full_stores", tmp_path, *action))
 
-    written = run(build(FIRST_WITH_BEAT), "write")
+    written = run(build(commit), "write")
     assert run(today, "replay") == written
 
     upgraded = run(today, "upgrade", "log")
     assert upgraded["activated"] == written["contents"]
-    assert set(upgraded["contents"]["messages"]) > set(written["contents"]["messages"])
+    if commit == FIRST_WITH_BEAT:  # delayed messages get room of their own
+        assert set(upgraded["contents"]["messages"]) > set(written["contents"]["messages"])
+    else:
+        assert upgraded["contents"]["messages"] == written["contents"]["messages"]
     assert run(today, "upgrade", "snapshot") == upgraded

@@ -11,7 +11,14 @@ from dataclasses import replace
 import pytest
 
 from harness.hosts import Hosts, gunicorn, supervised, uvicorn
-from harness.releases.library import FIRST_WITH_BEAT, FIRST_WITH_QUEUES, Library, build, name_of
+from harness.releases.library import (
+    FIRST_WITH_BEAT,
+    FIRST_WITH_QUEUES,
+    FIRST_WITH_REVOCATIONS,
+    Library,
+    build,
+    name_of,
+)
 from harness.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
@@ -33,19 +40,25 @@ logging.warning("process %d has the library of %s", os.getpid(), library)
 """
 
 
-@pytest.fixture(params=[FIRST_WITH_QUEUES, FIRST_WITH_BEAT], ids=name_of)
-def release(request):
-    return build(request.param)
+def list_cases():
+    """Of the cases of 0.8, only `make soak` runs a second one for each web server."""
+    for commit in (FIRST_WITH_QUEUES, FIRST_WITH_BEAT, FIRST_WITH_REVOCATIONS):
+        for name, server in SERVERS.items():
+            is_second = name not in ("supervised gunicorn", "uvicorn")
+            marks = pytest.mark.soak if commit == FIRST_WITH_REVOCATIONS and is_second else ()
+            yield pytest.param((commit, server), id=f"{name}-{name_of(commit)}", marks=marks)
 
 
-@pytest.fixture(params=SERVERS)
-def host(request, release, today, tmp_path):
+@pytest.fixture(params=list(list_cases()))
+def host(request, today, tmp_path):
     """A host with one write, whose processes are of a release and whose files are today's."""
+    commit, server = request.param
+    release = build(commit)
     installation = tmp_path / "site-packages"
     shutil.copytree(release.source, installation)
     with (installation / "rafthttp/__init__.py").open("a") as module:
         module.write(f"LIBRARY = {release.name!r}\n")
-    server = replace(SERVERS[request.param], library=Library("installed", installation))
+    server = replace(server, library=Library("installed", installation))
     with Hosts(tmp_path, server, size=1, starts=False) as (host,):
         (host.code / "manage.py").unlink()
         host.edit("shared.py", NODE, NODE + LOG_THE_LIBRARY)

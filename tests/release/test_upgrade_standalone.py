@@ -11,7 +11,13 @@ import pytest
 from harness.hosts import is_running
 from harness.pages import Terminal, block
 from harness.releases.clusters import APPLICATIONS, DIFFERS
-from harness.releases.library import FIRST_WITH_BEAT, Library, build, name_of
+from harness.releases.library import (
+    FIRST_WITH_BEAT,
+    FIRST_WITH_REVOCATIONS,
+    Library,
+    build,
+    name_of,
+)
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import Client
 from rafthttp.features.queues import calls
@@ -104,7 +110,7 @@ class Site:
             assert count("daily") == 1
 
 
-@pytest.fixture(params=[FIRST_WITH_BEAT], ids=name_of)
+@pytest.fixture(params=[FIRST_WITH_BEAT, FIRST_WITH_REVOCATIONS], ids=name_of)
 def release(request):
     return build(request.param)
 
@@ -132,6 +138,12 @@ def test_each_version_opens_the_log_of_the_other_and_a_backup_is_restored(releas
     site.work(today)
 
 
+@pytest.mark.parametrize(
+    "release",
+    [FIRST_WITH_BEAT, pytest.param(FIRST_WITH_REVOCATIONS, marks=pytest.mark.soak)],
+    ids=name_of,
+    indirect=True,
+)
 def test_tasks_wait_through_a_rolling_upgrade_and_the_way_back(release, today, site):
     def restart(library, *addresses):
         site.start(library, *addresses)
@@ -161,6 +173,17 @@ def test_a_running_command_of_the_release_starts_todays_member(release, today, s
     site.run(today, f"rafthttp reload {site.members[FIRST].pid}")
     site.work(today)
     assert VERSION in site.status()
+
+
+@pytest.mark.parametrize("release", [FIRST_WITH_REVOCATIONS], ids=name_of, indirect=True)
+def test_revoked_tasks_stay_revoked_and_delayed_ones_can_be_revoked(release, today, site):
+    site.start(release, FIRST)
+    site.run(release, "revoking_client send in-snapshot")
+    site.run(release, "rafthttp snapshot")
+    site.run(release, "revoking_client send in-log")
+    site.kill(FIRST)
+    site.start(today, FIRST)
+    site.run(today, "revoking_client check in-snapshot in-log")
 
 
 def test_beats_of_both_versions_take_turns_and_keep_the_last_runs(release, today, site):

@@ -12,6 +12,7 @@ from harness.releases.clusters import DIFFERS
 from harness.releases.library import (
     FIRST_WITH_BEAT,
     FIRST_WITH_QUEUES,
+    FIRST_WITH_REVOCATIONS,
     LAST_WITH_FORMAT_2,
     LAST_WITHOUT_QUEUES,
     build,
@@ -72,7 +73,9 @@ def test_no_host_has_a_lease_until_the_last_member_is_upgraded(commit, tmp_path)
             assert DIFFERS not in host.output()
 
 
-@pytest.mark.parametrize("commit", [FIRST_WITH_QUEUES, FIRST_WITH_BEAT], ids=name_of)
+@pytest.mark.parametrize(
+    "commit", [FIRST_WITH_QUEUES, FIRST_WITH_BEAT, FIRST_WITH_REVOCATIONS], ids=name_of
+)
 def test_the_tables_answer_with_fresh_values_throughout_an_upgrade(commit, tmp_path):
     release = build(commit)
     server = replace(gunicorn(app=WSGI, workers=1), library=release)

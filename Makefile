@@ -53,9 +53,10 @@ $(SERVER): $(ENVIRONMENT)
 	@touch $@
 
 $(QUICK_TOOLS): $(ENVIRONMENT)
-	$(PIP_INSTALL) --editable '.[test-quick]'
-	@# Compile the tests and their imports once. Otherwise every worker of the first run does it.
-	@$(BIN)/python -m pytest $(QUICK_TESTS) --collect-only >/dev/null || true
+	$(PIP_INSTALL) pytest
+	@# pip uses one processor core, so another one compiles the tests meanwhile.
+	$(BIN)/python -m tools.precompile $(QUICK_TESTS) & \
+		$(PIP_INSTALL) --editable '.[test-quick]'; status=$$?; wait; exit $$status
 	@touch $@ $(SERVER)
 
 $(STAMP): $(QUICK_TOOLS)

@@ -30,6 +30,7 @@ from typing import Any, Final
 
 import hypothesis
 import pytest
+import trustme
 
 # What asyncio itself begins, such as taking in an accepted connection, ends within milliseconds.
 _TASKS_END_SECONDS: Final = 5.0
@@ -48,6 +49,13 @@ _VARYING: Final = (
     "tests/raft/wire/test_stream_properties.py",
 )
 """Their slow cases can differ with Python, the libraries or the build, so CI repeats them there."""
+_DOWNLOADING: Final = (
+    "tests/deploy/check_guides.py",
+    "tests/docs/test_tutorial.py",
+    "tests/reference/test_go_names.py",
+    "tests/release/check_dist.py",
+)
+"""They call pip, apt or Go, which may fetch packages."""
 _LONGEST: Final = (*CLUSTERS, "tests/docs/", "tests/harness/", "tests/release/")
 
 
@@ -159,6 +167,24 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             item.add_marker("varying")
     if hasattr(config, "workerinput"):
         items.sort(key=lambda item: not item.nodeid.startswith(_LONGEST))
+
+
+@pytest.fixture(scope="session")
+def _unused_authority() -> Generator[str]:
+    with trustme.CA().cert_pem.tempfile() as path:
+        Path(path).chmod(0o644)  # some tests start programs as another user
+        yield path
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _no_public_authorities(
+    request: pytest.FixtureRequest, _unused_authority: str
+) -> Generator[None]:
+    """Spare each HTTP client the reading of all public certificates. Only downloads need them."""
+    with pytest.MonkeyPatch.context() as patch:
+        if not request.node.nodeid.startswith(_DOWNLOADING):
+            patch.setenv("SSL_CERT_FILE", _unused_authority)
+        yield
 
 
 @pytest.fixture

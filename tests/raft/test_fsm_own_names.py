@@ -56,11 +56,12 @@ async def test_a_field_inherits_no_default(kind):
     assert await applies_on_thread(Tickets(True, 10))
 
 
-async def test_a_model_gains_no_field():
-    class Tickets(pydantic.BaseModel, Plain):
+async def test_a_strict_model_reads_what_it_dumped_under_each_release():
+    class Tickets(pydantic.BaseModel, Plain, extra="forbid"):
         limit: int
 
-    assert Tickets(limit=1).model_dump() == {"limit": 1}
+    assert Tickets.model_validate({"limit": 1, "blocking": False}) == Tickets(limit=1)
+    assert await applies_on_thread(Tickets(limit=1, blocking=True))
     assert Tickets(limit=1).blocking is False
     assert not await applies_on_thread(Tickets(limit=1))
 

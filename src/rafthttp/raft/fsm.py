@@ -83,7 +83,8 @@ class _FalseByDefault:
     """The value of `FSM.blocking`, which gives way if the application has its own use for the name.
 
     A plain False would become the default of a dataclass's field, and would hide the attribute of a
-    later base class or of `__getattr__`. pydantic would make a field of an annotation.
+    later base class or of `__getattr__`. The annotation stays: pydantic makes a field of it, which
+    the snapshots of release 0.8 may hold.
     """
 
     def __get__(self, fsm: Any, owner: Any) -> Any:
@@ -92,7 +93,7 @@ class _FalseByDefault:
             return later_bases.blocking
         if fsm is not None:
             return _ask_getattr(fsm)
-        if any(map(_may_declare_blocking, owner.__mro__)):
+        if any(_may_declare_blocking(cls) for cls in owner.__mro__ if cls is not FSM):
             raise AttributeError(f"the field {owner.__name__}.blocking has no default")
         return False
 
@@ -135,7 +136,7 @@ class BytesSnapshot:
 class FSM(abc.ABC):
     """A replicated state machine. Subclass it with the logic of your application."""
 
-    blocking = cast("bool", _FalseByDefault())
+    blocking: bool = cast("bool", _FalseByDefault())
     """Set this to True in your class if `apply` may take long, as with a database.
 
     The calls of each batch (`apply`, `store_configuration`, `store_position`, `end_batch`) then run

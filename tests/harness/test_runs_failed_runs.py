@@ -197,7 +197,7 @@ def test_death(monkeypatch):
 def test_only_failed_tests_of_simulators_are_saved(tmp_path):
     (tmp_path / "pytest.ini").touch()
     (tmp_path / "test_runs.py").write_text(TESTS)
-    plugins = ["-pharness.failed_runs_plugin", "-pxdist.plugin", "-ppytest_timeout"]
+    plugins = ["-pharness.runs.failed_runs_plugin", "-pxdist.plugin", "-ppytest_timeout"]
     options = ["-n1", "--max-worker-restart=0", "--timeout=200"]
     output = run_python(tmp_path, "-m", "pytest", *plugins, *options)
     assert "4 failed, 1 passed" in output

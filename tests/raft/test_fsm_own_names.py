@@ -1,6 +1,7 @@
 """An application may have its own use for the names that `FSM` has gained since release 0.7."""
 
 import dataclasses
+import sys
 import threading
 from functools import cached_property
 from types import SimpleNamespace
@@ -73,6 +74,16 @@ async def test_the_field_of_a_model_is_required():
 
     assert Tickets.model_fields["blocking"].is_required()
     assert await applies_on_thread(Tickets(blocking=True))
+
+
+def test_a_model_may_name_a_class_that_is_defined_later():
+    class Tickets(pydantic.BaseModel, Plain):
+        first: Ticket if sys.version_info >= (3, 14) else "Ticket" = None  # noqa: F821 - it is lazy
+
+    class Ticket(pydantic.BaseModel):
+        pass
+
+    assert Tickets().blocking is False
 
 
 async def test_a_registered_class_needs_no_such_attribute():

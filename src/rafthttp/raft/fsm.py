@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import abc
 import inspect
+import sys
 from contextlib import suppress
 from contextvars import ContextVar
 from typing import Any, BinaryIO, Final, Protocol, cast, runtime_checkable
@@ -93,7 +94,7 @@ class _FalseByDefault:
             return later_bases.blocking
         if fsm is not None:
             return _ask_getattr(fsm)
-        if any(_may_declare_blocking(cls) for cls in owner.__mro__ if cls is not FSM):
+        if any(_declares_blocking(cls) for cls in owner.__mro__ if cls is not FSM):
             raise AttributeError(f"the field {owner.__name__}.blocking has no default")
         return False
 
@@ -111,11 +112,14 @@ def _ask_getattr(fsm: Any) -> Any:
         _ASKED_FSM.reset(token)
 
 
-def _may_declare_blocking(cls: type) -> bool:
-    try:
-        return "blocking" in inspect.get_annotations(cls)
-    except NameError:  # from Python 3.14 on, an annotation may name a class that is defined later
-        return True
+def _declares_blocking(cls: type) -> bool:
+    if sys.version_info >= (3, 14):  # an annotation may name a class that is defined later
+        from annotationlib import Format
+
+        annotations = inspect.get_annotations(cls, format=Format.FORWARDREF)
+    else:
+        annotations = inspect.get_annotations(cls)
+    return "blocking" in annotations
 
 
 class BytesSnapshot:

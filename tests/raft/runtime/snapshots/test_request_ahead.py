@@ -53,11 +53,14 @@ class Leader:
     def write(self, count):
         self.terms += [self.term] * count
 
-    async def call(self, kind, body=b"", *, is_cut=False, **fields):
+    async def call(self, kind, body=b"", *, is_cut=False, meanwhile=None, **fields):
         fields |= {"Addr": "127.0.0.1:1", "ID": "go", "ProtocolVersion": 3, "Term": self.term}
         reader, writer = await asyncio.open_connection(*self.address.split(":"))
         try:
-            writer.write(bytes([kind]) + msgpack.packb(fields, use_bin_type=False) + body)
+            writer.write(bytes([kind]) + msgpack.packb(fields, use_bin_type=False))
+            if meanwhile is not None:
+                await meanwhile()
+            writer.write(body)
             if is_cut:
                 return None
             unpacker = msgpack.Unpacker(raw=True)
@@ -69,12 +72,13 @@ class Leader:
         finally:
             writer.close()
 
-    async def send_snapshot(self, index, *, is_cut=False):
+    async def send_snapshot(self, index, *, is_cut=False, meanwhile=None):
         self.snapshots_sent += 1
         response = await self.call(
             INSTALL_SNAPSHOT,
             b"st" if is_cut else b"state",
             is_cut=is_cut,
+            meanwhile=meanwhile,
             SnapshotVersion=1,
             LastLogIndex=index,
             LastLogTerm=self.term,
@@ -84,6 +88,7 @@ class Leader:
         )
         if not is_cut and response[b"Success"]:
             self.next_index = index + 1
+        return response
 
     def entry(self, index):
         kind, data = (CONFIGURATION, self.configuration) if index == 1 else (COMMAND, b"x")
@@ -179,6 +184,30 @@ async def test_a_voter_holds_a_snapshot_that_may_be_uncommitted_before_it_replie
         await leader.replicate()
         assert leader.snapshots_sent == 1
     assert "replaced the entries 21 to 25" in caplog.text
+
+
+@pytest.mark.parametrize("index", [20, 22])
+async def test_a_leader_that_is_deposed_during_the_transfer_learns_the_new_term(index):
+    async with following(is_voter=True) as (leader, _, _):
+
+        async def depose():
+            await until(lambda: leader.raft._driver.snapshots.requested._task)
+            leader.term = 2
+            await leader.call(APPEND_ENTRIES)
+
+        await leader.write_until_refused()
+        response = await leader.send_snapshot(index, meanwhile=depose)
+        assert (response[b"Term"], response[b"Success"]) == (2, False)
+
+
+async def test_a_voter_does_not_rely_on_the_commit_index_of_an_earlier_leader():
+    async with following(is_voter=True) as (leader, _, store):
+        await leader.write_until_refused()
+        await leader.call(APPEND_ENTRIES, PrevLogEntry=99, PrevLogTerm=1, LeaderCommitIndex=99)
+        leader.term = 2
+        await leader.call(APPEND_ENTRIES)
+        await leader.send_snapshot(99)
+        assert [meta.index for meta in store.list()] == [99]
 
 
 async def test_the_log_names_the_entries_that_the_leader_has_deleted(caplog):

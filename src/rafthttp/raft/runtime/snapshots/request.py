@@ -74,8 +74,8 @@ class RequestedSnapshots:
         self._refuses_until: float | None = None
         """When to accept entries again, whether or not a snapshot has come."""
         self._has_asked = False
-        self._leader_commit: Index = 0
-        """The highest commit index in a refused request."""
+        self._leader_commit: tuple[Term, Index] = (0, 0)
+        """The latest term of a refused request, and the highest commit index of those in it."""
         self._acknowledged_in: Term | None = None
         """The term in which a snapshot was acknowledged, while it waits for its entries."""
         self._task: asyncio.Task[None] | None = None
@@ -124,7 +124,7 @@ class RequestedSnapshots:
             self._refuses_until = None
             return False
         self._refuses_until = min(self._refuses_until, now + _REFUSING_SECONDS)
-        self._leader_commit = max(self._leader_commit, request.leader_commit)
+        self._leader_commit = max(self._leader_commit, (request.term, request.leader_commit))
         rpc.respond(AppendEntriesResponse(header, request.term, 0, False, True))
         return True
 
@@ -155,12 +155,14 @@ class RequestedSnapshots:
     def _may_acknowledge_early(self, index: Index, configuration: Configuration) -> bool:
         """Return whether no quorum depends on this server for a snapshot that ends at `index`.
 
-        A snapshot may be a restored backup, which is committed only once a quorum holds it.
+        A snapshot may be a restored backup, which is committed only once a quorum holds it. Our
+        own leader may show such an index as committed, but commits only the entries after it.
         """
         local_id = self._snapshots.config.local_id
         own_configuration = self._owner.core.configuration
         has_vote = configuration.has_vote(local_id) or own_configuration.has_vote(local_id)
-        return not has_vote or index <= self._leader_commit
+        term, commit_index = self._leader_commit
+        return not has_vote or (term == self._owner.core.term and index <= commit_index)
 
     def log_skipped_entries(self, index: Index) -> None:
         """Log the entries that an installed snapshot replaces, if this server ever asked."""
@@ -199,7 +201,8 @@ class RequestedSnapshots:
             nonlocal has_replied
             if not has_replied:
                 has_replied = True
-                rpc.respond(InstallSnapshotResponse(header, request.term, True))
+                term = self._owner.core.term  # Go takes a success as proof that it still leads
+                rpc.respond(InstallSnapshotResponse(header, term, term == request.term))
 
         async def run() -> None:
             try:

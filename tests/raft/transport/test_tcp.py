@@ -201,7 +201,11 @@ async def test_a_peer_that_sends_no_header_is_closed_in_time(
     await layer.close()
 
 
-async def test_peers_of_one_authority_talk_over_tls() -> None:
+@pytest.mark.parametrize("is_like_windows", [False, True])
+async def test_peers_of_one_authority_talk_over_tls(is_like_windows, monkeypatch) -> None:
+    if is_like_windows:
+        monkeypatch.setattr("rafthttp.raft.transport.tcp._CAN_TAKE_SOCKETS", False)
+        monkeypatch.delattr("rafthttp.raft.transport.tcp.accept_tls")
     authority: Any = trustme.CA()  # its stubs know pyOpenSSL, which is not installed
     certificate = authority.issue_cert("127.0.0.1")
     server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

@@ -34,6 +34,9 @@ _HEADER_SECONDS: Final = 10.0
 # How long a peer may take for its TLS handshake; asyncio's default.
 _HANDSHAKE_SECONDS: Final = 60.0
 
+# On Windows, the event loop makes the handshake itself, and reports no failed one.
+_CAN_TAKE_SOCKETS: Final = os.name == "posix"
+
 
 class TCPStreamLayer:
     """Implements `StreamLayer`. Create one with `listen`.
@@ -92,10 +95,14 @@ class TCPStreamLayer:
         layer = cls(advertise or ServerAddress(""), header, client_context)
         loop = asyncio.get_running_loop()
         on_connected: Callable[[TransportStream], None] = layer.on_connected
-        if server_context is not None:
+        context_of_loop = server_context
+        if server_context is not None and _CAN_TAKE_SOCKETS:
             on_connected = partial(layer._begin_handshake, server_context)
+            context_of_loop = None
         try:
-            server = await loop.create_server(lambda: TransportStream(on_connected), host, port)
+            server = await loop.create_server(
+                lambda: TransportStream(on_connected), host, port, ssl=context_of_loop
+            )
         except OSError as error:
             raise TransportError(f"cannot listen on {host}:{port}: {error}") from error
         layer._server = server

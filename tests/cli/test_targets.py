@@ -25,6 +25,7 @@ BOTH = ["http://a:1/raft", "http://b:2/raft"]
         ("rafthttp://[::1]:1/shop?tls=true&path=%2Fapp%2Fpeers", ["https://[::1]:1/app/peers"]),
         ("https://a/app/", ["https://a:443/app/raft"]),
         ("rafthttp://guest@a/x/y", ["http://a:80/raft"]),
+        ("rafthttp://a:1?path=peers", ["http://a:1/peers"]),
         ("rafthttp://a:1?tls=&path=", ["http://a:1/raft"]),
         ("rafthttp://a/0 # ?tls=true", ["http://a:80/raft"]),
         ("http://a:1 # rafthttp://b:2", ["http://a:1/raft"]),

@@ -49,4 +49,6 @@ def parse_lenient_url(text: str) -> LenientUrl | None:
     for name, written in _OPTION.findall("\n".join(parts)):
         if value := unquote_plus(written.strip().strip("\"'")):
             options.setdefault(unquote_plus(name).strip().lower(), value)
+    if "path" in options:
+        options["path"] = "/" + options["path"].removeprefix("/")
     return LenientUrl(Location([member], "", options), has_further_members=len(parts) > 1)

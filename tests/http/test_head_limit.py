@@ -14,6 +14,7 @@ from rafthttp.http.head_limit import HeadLimitedConnection
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.messages import Response
 from rafthttp.http.streams.handshake import ClientHandshake
+from rafthttp.http.uvicorn_support.httptools import RaftHttpToolsProtocol
 from rafthttp.http.uvicorn_support.protocol import RaftH11Protocol
 from rafthttp.raft.errors import HandshakeError
 
@@ -122,3 +123,9 @@ async def test_only_some_connections_may_keep_a_large_head(kind, monkeypatch, no
         newer.send(head[-1:])
         assert (await newer.response())[0] == 202
         assert not accepting._with_large_head
+
+
+async def test_httptools_takes_as_many_fields_as_fit_into_64_kib():
+    async with uvicorn_server(Accepting(), RaftHttpToolsProtocol) as (port, _):
+        assert await is_accepted(port, [REQUEST + b"a:\r\n" * 16_382 + b"\r\n"])
+        assert not await is_accepted(port, [REQUEST + b"a:\r\n" * 16_383 + b"\r\n"])

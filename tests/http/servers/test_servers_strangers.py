@@ -234,3 +234,23 @@ async def test_an_unusual_request_is_no_internal_error(data, status, caplog):
         raw.send(data)
         assert b"HTTP/1.1 %d" % status in await raw.rest()
     assert "internal error" not in caplog.text
+
+
+async def test_a_client_that_reads_no_response_gets_no_further_one_until_it_does():
+    requests = []
+
+    class Verbose(Handler):
+        async def handle(self, request):
+            requests.append(request)
+            return Response(200, body=bytes(1 << 20))
+
+    async with (
+        Listener(Verbose(), "127.0.0.1", 0) as listener,
+        raw_connection(listener.port) as raw,
+    ):
+        raw.send(GET * 24)
+        await until(lambda: requests)
+        for _ in range(200):  # the listener needs one iteration for each request
+            await asyncio.sleep(0)
+        assert len(requests) < 20
+        assert [(await raw.response())[0] for _ in range(24)] == [200] * 24

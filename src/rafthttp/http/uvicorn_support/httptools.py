@@ -6,7 +6,7 @@ A separate module because httptools may not be installed.
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import httptools
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
@@ -15,6 +15,9 @@ from rafthttp.http.headers import HEAD_SIZE_BYTES_MAX
 from rafthttp.http.streams.handshake import RAFT_PROTOCOL
 from rafthttp.http.streams.websocket_frames import WEBSOCKET
 from rafthttp.http.uvicorn_support.protocol import PIPELINED_MAX, HandOver
+
+_FIELDS_MAX: Final = 16 << 10
+"""As many as fit into 64 KiB. A parsed field takes up to 30 times the memory of its bytes."""
 
 
 def _size_after_empty_line(data: bytes) -> int:
@@ -126,6 +129,9 @@ else:
             `scope["headers"]`, which the application reads.
             """
             if self._in_head:
+                if len(self.headers) >= _FIELDS_MAX:
+                    self._refuse_head()
+                    raise ConnectionAbortedError
                 super().on_header(name, value)
 
         def on_headers_complete(self) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import sys
 from collections.abc import Callable
 from dataclasses import replace
@@ -103,5 +104,32 @@ async def test_the_log_of_a_server_without_snapshots_is_shortened_by_those_of_go
         assert length < 5 * THRESHOLD + TRAILING
         assert raft.stats()["last_snapshot_index"]
         assert ledger.digest.hex() == (leader.stats() or {})["fsm"]["digest"]
+    finally:
+        await raft.shutdown()
+
+
+async def test_asking_for_snapshots_during_concurrent_writes_does_not_block_the_pipeline_of_go(
+    make_cluster, tmp_path
+):
+    """A refusal blocks the pipeline only by chance, so the server asks many times."""
+    options = {"snapshot_threshold": 10, "trailing_logs": TRAILING, "snapshot_interval": 0.02}
+    leader = start_go(make_cluster("g"), **options)
+    ledger = WithoutSnapshots()
+    layer = await TCPStreamLayer.listen("127.0.0.1")
+    raft = await Raft.start(
+        Config("p1", **options),
+        ledger,
+        SqliteStore.open(tmp_path / "p1", "p1"),
+        FileSnapshotStore(tmp_path / "p1" / "snapshots"),
+        NetworkTransport(layer),
+    )
+    try:
+        await asyncio.to_thread(leader.post, "addnonvoter", id="p1", address=layer.address)
+        for batch in range(200):
+            body = json.dumps({"ids": [f"{batch}-{number}" for number in range(10)], "size": 5})
+            await asyncio.to_thread(leader.post, "applies", body.encode())
+        await until(lambda: len(ledger.entries) == 2000)
+        assert raft.stats()["last_snapshot_index"]
+        assert ledger.digest.hex() == leader.stats()["fsm"]["digest"]
     finally:
         await raft.shutdown()

@@ -461,3 +461,42 @@ async def test_entries_reach_the_server_as_they_were_sent(raw_client: Make) -> N
         end.stream.write(_ENCODER.encode(7, 4, 1, records, 4))
         await until(lambda: node.server.requests)
         assert node.server.requests[0].entries.records == records
+
+
+async def test_an_unexpected_header_is_logged_with_advice(raw_client, caplog):
+    async with raw_client() as (_, dial):
+        (await dial()).stream.write(b"RAFT" + _HEARTBEAT)
+        await until(lambda: _logged(caplog))
+        assert "compare the header and the TLS settings" in caplog.text
+
+
+async def test_a_held_answer_reaches_a_peer_that_waits(raw_client):
+    async with raw_client() as (node, dial):
+        node.server.hold = True
+        end = await dial()
+        end.stream.write(_HEARTBEAT)
+        await until(lambda: node.server.held)
+        request, rpc = node.server.held[0]
+        rpc.close_if_pipelined(0, pytest.fail)
+        node.server.answer(request, rpc)
+        await until(lambda: _answers(end.data, [0]))
+        end.stream.write(_HEARTBEAT)
+        await until(lambda: len(node.server.held) == 2)
+
+
+@pytest.mark.parametrize("kind", ["memory"])
+async def test_a_pipeline_is_closed_without_the_held_answer_and_without_a_failover(raw_client):
+    async with raw_client() as (node, dial):
+        node.server.hold = True
+        end = await dial()
+        end.stream.write(_HEARTBEAT)
+        await until(lambda: node.server.held)
+        request, rpc = node.server.held[0]
+        closed = asyncio.Event()
+        rpc.close_if_pipelined(3600, closed.set)
+        node.server.answer(request, rpc)
+        end.stream.write(_HEARTBEAT)
+        await until(lambda: end.stream.is_closed)
+        assert closed.is_set()
+        assert not end.data
+        assert not node.server.gone

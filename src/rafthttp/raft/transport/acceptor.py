@@ -122,7 +122,8 @@ class Acceptor:
         """Tell the server if this was the last stream of the peer (`InboundOwner`)."""
         self.streams.pop(stream, None)
         was_last = self._count_closed(peer)
-        if was_last and not self.is_closing and self._handler is not None:
+        may_be_dead = was_last and not stream.was_closed_for_pipelining
+        if may_be_dead and not self.is_closing and self._handler is not None:
             self._handler.on_peer_streams_closed(peer)
         self._on_stream_ended()
 

@@ -10,7 +10,8 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from typing import Final, Protocol
+from collections.abc import Callable
+from typing import Final, NamedTuple, Protocol
 
 from rafthttp.raft.errors import PeerUnreachableError, ProtocolError
 from rafthttp.raft.support.log_limit import LogLimit
@@ -71,6 +72,18 @@ class _PendingAnswer:
         self.payload = encode_failure(text)
         self.stream.answered(self)
 
+    def close_if_pipelined(self, seconds: float, on_closed: Callable[[], None]) -> None:
+        """Hold the answer back, and close the stream if a request follows (`StreamedRpc`)."""
+        self.stream.hold(self, seconds, on_closed)
+
+
+class _HeldAnswer(NamedTuple):
+    """An answer that is sent only if the peer waits for it."""
+
+    answer: _PendingAnswer
+    timer: asyncio.TimerHandle
+    on_closed: Callable[[], None]
+
 
 class InboundStream:
     """Receives the requests of one accepted stream.
@@ -105,6 +118,8 @@ class InboundStream:
         self._is_processing = False
         self._flush_is_due = False
         self._is_closed = False
+        self._held: _HeldAnswer | None = None
+        self.was_closed_for_pipelining = False
 
     def close(self) -> None:
         """Close the stream after sending the answers, if the peer reads them. Idempotent."""
@@ -136,6 +151,8 @@ class InboundStream:
         self._is_closed = True
         self._decoder.close()
         self._answers.clear()
+        if self._held is not None:
+            self._held.timer.cancel()
         if self._body is not None:
             lost = PeerUnreachableError(
                 f"the connection from {self._stream.peer} was lost in the middle of a snapshot"
@@ -169,6 +186,15 @@ class InboundStream:
             self._flush_is_due = True
             asyncio.get_running_loop().call_soon(self._flush_soon)
 
+    def hold(self, answer: _PendingAnswer, seconds: float, on_closed: Callable[[], None]) -> None:
+        """Hold back the answer to the latest request. A further request closes the stream."""
+        timer = asyncio.get_running_loop().call_later(seconds, self._release)
+        self._held = _HeldAnswer(answer, timer, on_closed)
+
+    def _release(self) -> None:
+        self._held = None
+        self._process()
+
     def _flush_soon(self) -> None:
         self._flush_is_due = False
         self._process()
@@ -186,6 +212,11 @@ class InboundStream:
                     break
                 if isinstance(event, bytes):
                     self._add_to_body(event)
+                elif self._held is not None:
+                    self.was_closed_for_pipelining = True
+                    self._held.on_closed()
+                    self.close()
+                    return
                 else:
                     self._dispatch(event)
                 # Immediate answers share a write, up to as many as may wait.
@@ -195,7 +226,8 @@ class InboundStream:
         except ProtocolError as error:
             self._log_limit.warn(
                 _log,
-                "Closing the connection from %s, which sent an invalid message: %s",
+                "Closing the connection from %s, which sent an invalid message: %s. If that is a"
+                " member, compare the header and the TLS settings of both sides.",
                 self._stream.peer,
                 error,
             )
@@ -276,6 +308,8 @@ class InboundStream:
         while answers:
             answer = answers[0]
             if answer.payload is None or (answer.body is not None and not answer.body.complete):
+                break
+            if self._held is not None and answer is self._held.answer:
                 break
             ready.append(answer.payload)
             answers.popleft()

@@ -8,7 +8,7 @@ task for each message would cost more than the message.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
-from typing import Final, Protocol
+from typing import Final, Protocol, runtime_checkable
 
 from rafthttp.raft.transport.outbound import AppendFrame
 from rafthttp.raft.types import Leader, Server, ServerAddress, ServerID
@@ -157,6 +157,18 @@ class InboundRpc(Protocol):
 
     def fail(self, text: str) -> None:
         """Send an error text instead of a response, as hashicorp/raft does."""
+        ...
+
+
+@runtime_checkable
+class StreamedRpc(Protocol):
+    """An `InboundRpc` that came over a stream. Other transports need not implement this."""
+
+    def close_if_pipelined(self, seconds: float, on_closed: Callable[[], None]) -> None:
+        """Hold the answer back. If another request follows in that time, close the stream instead.
+
+        The server gets no `on_peer_streams_closed` for that, because the peer is alive.
+        """
         ...
 
 

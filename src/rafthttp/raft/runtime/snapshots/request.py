@@ -14,6 +14,11 @@ repeats a snapshot until it is acknowledged. So this server acknowledges it, and
 The leader's next request does not match the log, and the leader goes back to the missing entries.
 Until then the leader overestimates this log, which is safe only if it can commit nothing for that
 reason (`_may_acknowledge_early`). Otherwise the snapshot is installed like any other.
+
+A refusal must not reach the pipeline of a leader in Go. hashicorp/raft then stops taking responses,
+but may send on, and blocks for the rest of its term. Closing the connection afterwards does not
+free it. Closing it instead of the refusal is safe: the leader's next write fails, and it sends
+single requests until one succeeds. A pipeline shows itself by sending on without an answer.
 """
 
 from __future__ import annotations
@@ -31,7 +36,7 @@ from rafthttp.raft.runtime.snapshots.owner import SnapshotOwner
 from rafthttp.raft.runtime.worker import Workers
 from rafthttp.raft.storage.protocols import SnapshotStore
 from rafthttp.raft.support.tasks import start_task
-from rafthttp.raft.transport.protocols import InboundRpc, SnapshotReader
+from rafthttp.raft.transport.protocols import InboundRpc, SnapshotReader, StreamedRpc
 from rafthttp.raft.types import Configuration, Index, State, Term
 from rafthttp.raft.wire.records import (
     AppendEntriesRequest,
@@ -46,6 +51,9 @@ _log = logging.getLogger("rafthttp.raft.snapshots")
 # How long new entries are refused, from the first one on. Writes wait meanwhile if they need this
 # server for their quorum.
 _REFUSING_SECONDS: Final = 2.0
+# How long a refusal waits for a further request. An idle pipeline of hashicorp/raft sends one
+# within twice its `CommitTimeout`, which is 50 ms by default.
+_PIPELINE_SECONDS: Final = 0.25
 
 
 class _TakenSnapshots(Protocol):
@@ -74,6 +82,8 @@ class RequestedSnapshots:
         self._refuses_until: float | None = None
         """When to accept entries again, whether or not a snapshot has come."""
         self._has_asked = False
+        self._pipeline_may_follow = False
+        """Whether the leader may open a pipeline right after the snapshot, as none was closed."""
         self._leader_commit: tuple[Term, Index] = (0, 0)
         """The latest term of a refused request, and the highest commit index of those in it."""
         self._acknowledged_in: Term | None = None
@@ -113,6 +123,14 @@ class RequestedSnapshots:
 
     def refuses(self, request: AppendEntriesRequest, header: RPCHeader, rpc: InboundRpc) -> bool:
         """Refuse a request with entries, if a snapshot is to come before it."""
+        if (
+            self._pipeline_may_follow
+            and self._acknowledged_in == request.term
+            and request.prev_log_index
+        ):
+            self._pipeline_may_follow = False
+            if self._owner.core.term_at(request.prev_log_index) != request.prev_log_term:
+                self._close_if_pipelined(rpc)  # the core refuses this request
         if self._refuses_until is None or request.term != self._owner.core.term:
             return False
         from_the_beginning = not request.prev_log_index
@@ -123,10 +141,21 @@ class RequestedSnapshots:
             # The leader has no snapshot, or does not send it.
             self._refuses_until = None
             return False
+        last_refused_term, _ = self._leader_commit
+        if self._refuses_until == math.inf or request.term != last_refused_term:
+            self._pipeline_may_follow = True
+            self._close_if_pipelined(rpc)
         self._refuses_until = min(self._refuses_until, now + _REFUSING_SECONDS)
         self._leader_commit = max(self._leader_commit, (request.term, request.leader_commit))
         rpc.respond(AppendEntriesResponse(header, request.term, 0, False, True))
         return True
+
+    def _close_if_pipelined(self, rpc: InboundRpc) -> None:
+        if isinstance(rpc, StreamedRpc):
+            rpc.close_if_pipelined(_PIPELINE_SECONDS, self._on_pipeline_closed)
+
+    def _on_pipeline_closed(self) -> None:
+        self._pipeline_may_follow = False
 
     def takes(self, request: InstallSnapshotRequest, configuration: Configuration) -> bool:
         """Return whether to store this snapshot, and keep it from the state machine.

@@ -141,3 +141,66 @@ def test_a_key_file_in_the_home_of_an_unknown_user_is_left_out(monkeypatch, caps
     monkeypatch.setattr("rafthttp.cli.commands.queue.Client", refuse)
     cli.run(["queue", "list", "--url", "rafthttp://a:1?key_file=~no-such-user/key"])
     assert "asked ['a:1'] with None" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("text", "says"),
+    [
+        ("redis://a:1/0?password=hunter2", "still that of Redis"),
+        ("a:1,password=hunter2,ssl=True", "'password=...'"),
+        ("a:1,password=x@hunter2", "'password=...'"),
+        ("amqp://a:1?auth=hunter2", "is not HOST:PORT"),
+        ("amqp://me:hunter2?hunter2@a:1", "is not HOST:PORT"),
+        pytest.param(f"rafthttp://a:1?path={'^' * 200}hunter2", "must start", id="a long path"),
+    ],
+)
+def test_a_refusal_shows_no_password(text, says):
+    with pytest.raises(CommandFailedError, match=says) as raised:
+        parse_targets(text, None)
+    assert "hunter2" not in str(raised.value)
+
+
+def test_the_service_recognizes_the_url_of_redis(capsys):
+    assert cli.run(["kv", "get", "key", "--url", "redis://127.0.0.1:1/0?password=hunter2"]) != 0
+    assert "still that of Redis" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        ":p@SEK/RET@a:80/0",
+        ":p@SEK/R,ET@a/0",
+        "default:123/RET@a:80",
+        "default:123?RET@a:80",
+        "me:1/x@a:80/0;rafthttp://me:1/x@b:2/0",
+        "me:p@a/0;rafthttp://me:p@b:2/0",
+        "me:p@a:80/0,me:p@b:2/0",
+        "me:p@a/0?client=me@b:2",
+        "me:p@a/0 # me@b:2",
+        "a:80/my@shop",
+    ],
+)
+def test_the_host_is_no_part_of_a_password_or_an_option(text):
+    (target,) = parse_targets(f"rafthttp://{text}", None)
+    assert str(target.url) == "http://a:80"
+
+
+@pytest.mark.parametrize(
+    ("text", "scheme", "warns"),
+    [
+        ("a:1?tls=true", "http", True),
+        ("rafthttp://a:1/0?tls", "http", True),
+        ("https://a/0?ssl_cert_reqs=none", "https", True),
+        ("rafthttp://a:1?tls=true&tls=false", "http", True),
+        ("rafthttp://a:1?tls=false&tls=true", "https", False),
+        ("rafthttp://me@a:1?tls=false&tls=true", "https", False),
+        ("rafthttp://a:1?tls=false", "http", False),
+        ("a:1 # ?tls=true", "http", False),
+    ],
+)
+def test_an_option_for_encryption_counts_or_gets_a_warning(text, scheme, warns, capsys):
+    (target,) = parse_targets(text, None)
+    assert target.url.scheme == scheme
+    assert ("is ignored" in capsys.readouterr().err) == warns
+    _http_urls(text, None)
+    assert ("is ignored" in capsys.readouterr().err) == warns

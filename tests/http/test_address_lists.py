@@ -105,3 +105,9 @@ def test_an_error_hides_a_password_that_has_a_slash(scheme):
     with pytest.raises(ConfigError) as refused:
         parse_addresses(f"{scheme}user:hidden/x@a:1", "members")
     assert "hidden" not in str(refused.value)
+
+
+def test_a_password_is_not_taken_for_an_address_with_a_name():
+    with pytest.raises(ConfigError, match="remove it") as raised:
+        parse_addresses("a:1,password=hunter2,ssl=True", "members")
+    assert "hunter2" not in str(raised.value)

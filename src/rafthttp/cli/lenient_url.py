@@ -17,7 +17,10 @@ from rafthttp.raft.support.inputs import unquoted
 _URL: Final = re.compile(r"(?is)rafthttp://(?P<authority>[^/?]+)(?P<rest>.*)")
 _COMMENT: Final = re.compile(r"\s#.*")
 _FURTHER_MEMBER: Final = re.compile(r"[,;\s][^\s,;?&=]*(?:://|:\d)")
-_OPTION: Final = re.compile(r"[?&](?P<name>[^?&=]+)=(?P<value>[^?&#,;\n]*)")
+_OPTION: Final = re.compile(r"[?&](?P<name>[^?&=#,;\n]+)(?:=(?P<value>[^?&#,;\n]*))?")
+_AFTER_PATH: Final = re.compile(r"""\?[^@]*=|\s#|[,;\s]["']?[\w+]+://""")
+"""An option's value, a comment or the next URL begins here, so a later `@` ends no login."""
+_LOGIN_BEFORE_PORT: Final = re.compile(r"[^,;\s]*@(?=[\w.:%\[\]-]+:\d)")
 
 
 class LenientUrl(NamedTuple):
@@ -37,7 +40,10 @@ def parse_lenient_url(text: str) -> LenientUrl | None:
     url = _URL.fullmatch(unquoted(text))
     if url is None:
         return None
-    member = url["authority"].rpartition("@")[2]
+    url = _URL.fullmatch("rafthttp://" + _without_login(url["authority"], url["rest"]))
+    if url is None:
+        return None
+    member = url["authority"]
     try:
         if "," in member or len(parse_urls(member, "the URL", "http")) != 1:
             return None
@@ -46,9 +52,36 @@ def parse_lenient_url(text: str) -> LenientUrl | None:
     rest = _COMMENT.sub("", url["rest"])
     parts = _FURTHER_MEMBER.split(rest)
     options: dict[str, str] = {}
-    for name, written in _OPTION.findall("\n".join(parts)):
-        if value := unquote_plus(written.strip().strip("\"'")):
-            options.setdefault(unquote_plus(name).strip().lower(), value)
+    for part in reversed(parts):  # the first URL decides, and in a URL the last value
+        options.update((name, value) for name, value in find_options(part) if value)
     if "path" in options:
         options["path"] = "/" + options["path"].removeprefix("/")
     return LenientUrl(Location([member], "", options), has_further_members=len(parts) > 1)
+
+
+def find_options(text: str) -> list[tuple[str, str]]:
+    """Return the name, in lower case, and the value of each option. A value may be empty."""
+    return [
+        (_decoded(name).strip().lower(), _decoded(value))
+        for name, value in _OPTION.findall(_COMMENT.sub("", f" {text}"))
+        if "@" not in name  # that is the end of a password
+    ]
+
+
+def _decoded(written: str) -> str:
+    return unquote_plus(written.strip().strip("\"'"))
+
+
+def _without_login(authority: str, rest: str) -> str:
+    """Return a URL from its host on. A password with a `/` or `?` reaches into `rest`.
+
+    A path may have an `@`, too. So an address with a port gives way only to another one.
+    """
+    member = authority.rpartition("@")[2]
+    path = _AFTER_PATH.split(rest, maxsplit=1)[0]
+    if login := _LOGIN_BEFORE_PORT.match(path):
+        return rest[login.end() :]
+    has_password = ":" in authority.partition("[")[0]
+    if has_password and "@" in path and not re.search(r".:\d+$", member):
+        return rest[path.rindex("@") + 1 :]
+    return member + rest

@@ -6,7 +6,7 @@ import os
 from argparse import Namespace
 from typing import NamedTuple
 
-from rafthttp.cli.lenient_url import parse_lenient_url
+from rafthttp.cli.lenient_url import find_options, parse_lenient_url
 from rafthttp.cli.options import read_tls
 from rafthttp.cli.output import CommandFailedError, ExitCode, note
 from rafthttp.http import TLSFiles
@@ -17,6 +17,7 @@ from rafthttp.http.cluster_url import (
     parse_location,
     parse_tls,
     refuse_lost_encryption,
+    refuse_redis_url,
 )
 from rafthttp.http.validation import parse_path
 from rafthttp.raft.errors import ConfigError
@@ -109,12 +110,13 @@ def _parse_targets(text: str, tls: TLSFiles | None, path: str | None) -> list[Me
     except ConfigError:
         lenient = parse_lenient_url(text)
         if lenient is None:
+            refuse_redis_url(text)
             raise
         location = lenient.location
         targets = _make_targets(location, tls, path)
         if lenient.has_further_members:
             _warn_of_first_member(targets[0])
-    _warn_of_ssl_options(location, has_tls=targets[0].tls is not None)
+    warn_of_ignored_encryption(text, has_tls=targets[0].tls is not None)
     return targets
 
 
@@ -125,13 +127,28 @@ def _warn_of_first_member(target: MemberTarget) -> None:
     )
 
 
-def _warn_of_ssl_options(location: Location, *, has_tls: bool) -> None:
-    advice = "The connection is not encrypted; for TLS, write tls=true"
+def warn_of_ignored_encryption(text: str, *, has_tls: bool) -> None:
+    """Warn of each option in a URL that asks for encryption, and has no effect."""
+    advice = (
+        "The connection is not encrypted; for TLS, write https://HOST:PORT, or tls=true once in a"
+        " rafthttp:// URL"
+    )
     if has_tls:
         advice = "Give certificates with the flags for TLS"
-    for name in location.options:
-        if name.startswith("ssl"):
-            note(f"rafthttp: warning: the URL's option {name!r:.100} is ignored. {advice}")
+    ignored = [
+        name
+        for name, value in find_options(text)
+        if name.startswith("ssl") or (name == "tls" and not has_tls and not _is_off(value))
+    ]
+    for name in dict.fromkeys(ignored):
+        note(f"rafthttp: warning: the URL's option {name!r:.100} is ignored. {advice}")
+
+
+def _is_off(value: str) -> bool:
+    try:
+        return bool(value) and parse_tls(value) is None
+    except ConfigError:
+        return False
 
 
 def _make_targets(location: Location, tls: TLSFiles | None, path: str | None) -> list[MemberTarget]:

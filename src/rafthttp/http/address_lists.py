@@ -22,6 +22,8 @@ MEMBERS_MAX: Final = 64
 
 
 _PORTS: Final = {"http": 80, "https": 443}
+_SECRET_NAME: Final = re.compile(r"(?i)(pass(word|wd)?|pwd|secret|token|keys?)=")
+_BEFORE_SECRETS: Final = re.compile(rf"{_SECRET_NAME.pattern}|\?(?=.*=)")
 
 
 class Url(NamedTuple):
@@ -109,7 +111,12 @@ def _parse_url(entry: str, name: str, default_scheme: str) -> Url:
 
 
 def _quoted(entry: str) -> str:
-    """Return an entry for a message, without a password."""
+    """Return an entry for a message, without its login, its options or a password."""
+    if start := _BEFORE_SECRETS.search(entry):
+        shown = entry[: start.end()]
+        if "@" in entry[start.end() :]:  # the text before it may be part of a login
+            shown = re.sub(r":(?!//).*", ":", shown)
+        entry = f"{shown}..."
     return repr(re.sub(r"^([\w+]+://)?.*@", r"\1...@", entry)[:300])
 
 
@@ -122,6 +129,8 @@ def parse_addresses(texts: str | Iterable[str], name: str) -> list[ServerAddress
     addresses = []
     for entry in split_list(texts, name):
         if named := re.fullmatch(r"[\w.-]+=(.+)", entry):
+            if _SECRET_NAME.search(entry):
+                raise ConfigError(f"{name}: {_quoted(entry)} is not HOST:PORT; remove it")
             raise ConfigError(
                 f"{name}: {_quoted(entry)} has a name; write only {_quoted(named[1])}, and give"
                 " each member its name by RAFTHTTP_ID"

@@ -46,17 +46,22 @@ def is_cluster_url(location: object) -> bool:
     return _SCHEME.search(str(location)) is not None
 
 
+def refuse_redis_url(location: object) -> None:
+    """Raise `ConfigError` if a text, or a list of texts, has a scheme of Redis."""
+    if re.search(r"(?i)\b(rediss?|valkeys?|sentinel|unix)(\+\w+)?://", str(location)):
+        raise ConfigError(
+            "the URL is still that of Redis. Write the one that `rafthttp member` prints, such as"
+            " rafthttp://127.0.0.1:8100"
+        )
+
+
 def parse_location(location: str | Sequence[str] | None) -> Location:
     """Read a URL, a list of URLs of one cluster, or a list of addresses.
 
     Raises:
         ConfigError: A URL is not valid. The message shows neither its login nor its query.
     """
-    if re.search(r"(?i)\b(rediss?|valkeys?|sentinel|unix)(\+\w+)?://", str(location)):
-        raise ConfigError(
-            "the URL is still that of Redis. Write the one that `rafthttp member` prints, such as"
-            " rafthttp://127.0.0.1:8100"
-        )
+    refuse_redis_url(location)
     entries = split_list(location or (), "members")
     uncommented = ";".join(entries)
     if _LOGIN.search(uncommented) or _SECRET_OPTION.search(uncommented):

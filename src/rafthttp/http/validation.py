@@ -142,5 +142,7 @@ def parse_path(text: str) -> str:
         ConfigError: It does not start with a slash, or needs escaping.
     """
     if _PATH.fullmatch(text) is None:
-        raise ConfigError(f"path {text!r} must start with '/' and contain only URL path characters")
+        raise ConfigError(
+            f"path {text!r:.100} must start with '/' and contain only URL path characters"
+        )
     return text

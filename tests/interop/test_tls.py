@@ -30,6 +30,9 @@ def test_members_join_get_a_snapshot_fail_over_and_leave(make_cluster, tmp_path,
     assert cluster.wait_converged()["applied"] == 1
     for member in (like_first, like_follower):
         assert member.wait_serving()["first_index"] > snapshot["index"]
+    output = "".join(member.output() for member in cluster.members)
+    assert "whose leader sends no cluster id" in output
+    assert ("redirecting the request to join" in output) == (shape == "gp")
 
     like_first.post("leave", via=follower.address)
     cluster.wait_suffrage(like_first, None)

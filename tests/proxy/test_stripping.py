@@ -33,5 +33,6 @@ def test_a_joining_node_logs_that_a_proxy_removed_the_upgrade(tmp_path: Path, ca
                 r" 400: a proxy in between may have removed the Upgrade header"
             )
             wait_until(lambda: sentence.search(second.output()), "the sentence is logged")
+            assert "It asks to join anyway. A leader in Go will count it" in second.output()
             refusal = r"cannot join: .* answered 403: .* a proxy in between may have"
             wait_until(lambda: re.search(refusal, second.output()), "so is the refusal")

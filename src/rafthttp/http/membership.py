@@ -380,7 +380,10 @@ async def _make_change(
             await raft.verify_leader(timeout=_remaining(deadline))
             raise
     except RaftHttpError as error:
-        log.info("could not %s: %s", request, error)
+        if isinstance(error, NotLeaderError) and error.leader is not None:
+            log.info("redirecting the request to %s: %s", request, error)
+        else:
+            log.info("could not %s: %s", request, error)
         request.fail(error)
     except Exception:
         log.exception("could not %s", request)

@@ -87,3 +87,9 @@ def test_a_copy_of_our_database_alone_is_not_foreign(tmp_path, has_crashed):
             shutil.copy(path, tmp_path)
     with closing(SqliteStore.open(tmp_path, None)) as copy:
         assert copy.node_id == "n1"
+
+
+def test_inspect_recognizes_the_file_of_a_bolt_database(tmp_path, capsys):
+    bolt(tmp_path / "raft.db")
+    assert cli.run(["inspect", str(tmp_path / "raft.db")]) == 1
+    assert "a Bolt database" in capsys.readouterr().err

@@ -236,3 +236,16 @@ async def test_peers_of_one_authority_talk_over_tls(is_like_windows, monkeypatch
         await stranger.dial(layer.address, 5)
     await stranger.close()
     await layer.close()
+
+
+async def test_a_header_may_be_a_text():
+    layer = await TCPStreamLayer.listen("127.0.0.1", header="RAFT")
+    _, writer = await asyncio.open_connection(*layer.address.split(":"))
+    writer.write(b"RAFTfirst")
+    receiver = RecordingReceiver()
+    stream = await asyncio.wait_for(layer.accept(), 10)
+    stream.start(receiver)
+    await until(lambda: receiver.data == b"first")
+    stream.abort()
+    writer.close()
+    await layer.close()

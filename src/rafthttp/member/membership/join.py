@@ -145,7 +145,13 @@ async def _wait_for_own_address(layer: Layer, server_id: ServerID, timeout: floa
         else:
             stream.abort()
             return
-    _log.warning("cannot reach %s, this node's own address: %s", layer.address, reason)
+    _log.warning(
+        "cannot reach %s, this node's own address: %s. It asks to join anyway. A leader in Go"
+        " will count it as a voter even if it cannot reach it, which can cost that cluster its"
+        " quorum",
+        layer.address,
+        reason,
+    )
 
 
 def _is_refused(error: TransportError) -> bool:

@@ -473,7 +473,10 @@ class Membership:
             raise
         self.is_joining = False
         self.error = None
-        _log.info("%s: a member of cluster %s", self._id, layer.cluster_id)
+        if layer.cluster_id is None:
+            _log.info("%s: a member of a cluster whose leader sends no cluster id", self._id)
+        else:
+            _log.info("%s: a member of cluster %s", self._id, layer.cluster_id)
         await self.notes.end_join(layer.cluster_id)
 
     def _members_to_ask(

@@ -49,13 +49,18 @@ def check_header(path: Path, *, may_create: bool) -> None:
             return
         with path.open("rb") as file:
             header = file.read(_HEADER_BYTES)
-        if int.from_bytes(header[_BOLT_MAGIC_FIELD], "little") == _BOLT_MAGIC:
-            raise _bolt_database(path)
+        refuse_bolt(path, header)
         if may_create or _is_ours(header) or _wal_is_ours(path):
             return
     except OSError as error:
         raise open_error(path, error) from error
     raise foreign_database(path) if header else no_store(path)
+
+
+def refuse_bolt(path: Path, header: bytes) -> None:
+    """Raise `DataDirectoryError` if a file's first bytes are those of a Bolt database."""
+    if int.from_bytes(header[_BOLT_MAGIC_FIELD], "little") == _BOLT_MAGIC:
+        raise _bolt_database(path)
 
 
 def _is_ours(header: bytes) -> bool:

@@ -48,11 +48,11 @@ class TCPStreamLayer:
     def __init__(
         self,
         address: ServerAddress,
-        header: bytes = b"",
+        header: bytes | str = b"",
         client_context: ssl.SSLContext | None = None,
     ) -> None:
         self._address = address
-        self._header = header
+        self._header = header.encode() if isinstance(header, str) else header
         self._client_context = client_context
         self._without_header: dict[_HeaderReader, None] = {}  # ordered, so that simulations repeat
         self._handshakes: dict[asyncio.Task[None], socket.socket] = {}
@@ -70,7 +70,7 @@ class TCPStreamLayer:
         port: int = 0,
         advertise: ServerAddress | None = None,
         *,
-        header: bytes = b"",
+        header: bytes | str = b"",
         server_context: ssl.SSLContext | None = None,
         client_context: ssl.SSLContext | None = None,
     ) -> TCPStreamLayer:
@@ -81,7 +81,8 @@ class TCPStreamLayer:
             port: The port to listen on; 0 chooses a free one.
             advertise: The address at which peers reach this server, if it is another one.
             header: The bytes with which each connection begins, for programs that have several
-                protocols on one port. Connections that begin otherwise are closed.
+                protocols on one port. Connections that begin otherwise are closed. A text is
+                encoded as UTF-8.
             server_context: Accept TLS only.
             client_context: Dial with TLS. The peer's certificate must have the dialled host's name,
                 unless the context does without.

@@ -20,7 +20,7 @@ class Receiving:
     def __init__(self, directory, body):
         self.store, self.workers, self.last_index = FileSnapshotStore(directory), Workers(), 0
         self.events, self.applied = [], asyncio.Event()
-        core = SimpleNamespace(commit_index=50, term_at=lambda _: 2)
+        core = SimpleNamespace(term=2, commit_index=50, term_at=lambda _: 2)
         owner = SimpleNamespace(core=core, applier=self, fail=self.events.append)
         self.requested = RequestedSnapshots(self, owner)
         self.requested.receive(

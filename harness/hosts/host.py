@@ -176,9 +176,9 @@ class Host:
 
     def crash(self) -> None:
         """Kill all processes of this host."""
+        kill_all_in(self.code)
         if self.process is not None:
             self.process.close()
-        kill_all_in(self.code)
 
     def output(self) -> str:
         """Return what all its servers and members have printed."""

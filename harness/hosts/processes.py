@@ -75,6 +75,7 @@ def guarded(*directories: Path) -> Generator[None]:
 def kill_all_in(directory: Path) -> None:
     """Kill the processes in a directory, also those that they start meanwhile."""
     while left := working_in(directory):
+        _send(signal.SIGSTOP, tuple(left))  # or a member may see its server end, and stop cleanly
         kill(*left)
 
 

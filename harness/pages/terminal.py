@@ -29,6 +29,7 @@ from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import RaftHttpError
 from rafthttp.http import Administrator, dial_tcp, read_secrets
 from rafthttp.http.security.secret_files import shared_secret_file
+from tools.pins import CONSTRAINTS, pins_are_used
 
 _PORTS: Final = (*range(8000, 8010), *range(8100, 8110))
 # These run until they are stopped. A reader opens another terminal for the next command.
@@ -74,7 +75,11 @@ class Terminal:
             "UVICORN_PORT": self._ports["8000"],
             "PORT": self._ports["8101"],
             "RAFTHTTP_URL": self.local("http://127.0.0.1:8101"),
+            "PIP_COMPILE": "no",  # most installed modules are never imported
         }
+        if pins_are_used():
+            self.environment["PIP_CONSTRAINT"] = CONSTRAINTS.as_uri()
+            self.environment["PIP_BUILD_CONSTRAINT"] = CONSTRAINTS.as_uri()
 
     def __enter__(self) -> Self:
         return self

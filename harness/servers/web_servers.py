@@ -12,7 +12,7 @@ import re
 import signal
 import socket
 import sys
-from collections.abc import Callable, Generator, Mapping
+from collections.abc import Callable, Generator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -21,6 +21,7 @@ from typing import Final
 from uvicorn.config import WS_PROTOCOLS
 
 from harness.clocks.idleness import idle_seconds_until_exit
+from harness.processes import preloads
 from harness.processes.program import Program
 from harness.servers.ports import free_ports
 from harness.waiting import wait_until
@@ -97,6 +98,11 @@ class Served:
         return wait_until(attempt, "the server listens")
 
 
+def preloads_for(arguments: Sequence[str]) -> tuple[str, ...]:
+    """Return what a server may find imported. Most others start their workers anew."""
+    return preloads.UVICORN if "uvicorn" in arguments else ()
+
+
 @contextmanager
 def served(
     command: Callable[[int], list[str]], code: str, directory: Path, *, port: int | None = None
@@ -117,8 +123,10 @@ def served(
     paths = [str(directory), *filter(None, [os.environ.get("PYTHONPATH")])]
     environment = os.environ | {"PYTHONPATH": os.pathsep.join(paths)}
     log.write_bytes(b"")
+    arguments = command(port)
     with Program(
-        [sys.executable, *command(port)],
+        [sys.executable, *arguments],
+        preloaded=preloads_for(arguments),
         env=environment,
         log=log,
         start_new_session=True,

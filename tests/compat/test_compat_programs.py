@@ -6,6 +6,7 @@ from contextlib import suppress
 import httpx
 import pytest
 
+from harness.processes import preloads
 from harness.processes.program import Program
 from harness.releases.library import FIRST, ROOT, Library, build
 from harness.servers.ports import free_ports
@@ -37,6 +38,7 @@ class Replicas:
                 cwd=self.directory,
                 env=library.environment(self.directory, self.directory),
                 log=log,
+                preloaded=preloads.FASTAPI,
             )
 
     def stop(self, *numbers):

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 import trustme
 
+from harness.processes import preloads
 from harness.processes.program import Program
 from harness.releases.library import FIRST, build
 from harness.servers.ports import free_ports
@@ -111,7 +112,9 @@ def start(tmp_path, monkeypatch):
     with ExitStack() as stack:
 
         def start(*arguments):
-            return stack.enter_context(Program(command(*arguments), log=tmp_path / "log"))
+            return stack.enter_context(
+                Program(command(*arguments), log=tmp_path / "log", preloaded=preloads.COMMAND_LINE)
+            )
 
         yield start
     print((tmp_path / "log").read_text())

@@ -18,7 +18,7 @@ from harness.pages import block
 from harness.processes.program import Program
 from harness.servers.error_ids import fields
 from harness.servers.ports import free_ports
-from harness.servers.web_servers import COMMANDS, without
+from harness.servers.web_servers import COMMANDS, preloads_for, without
 from harness.waiting import wait_until
 from rafthttp import form_cluster
 
@@ -116,7 +116,7 @@ def running(server: str, settings: dict[str, str], project: Path) -> Generator[P
     command = [sys.executable, *command_of(server, int(address.rpartition(":")[2]))]
     log = project / f"{name}.log"
     log.write_bytes(b"")
-    with Program(command, env=environment, log=log) as process:
+    with Program(command, env=environment, log=log, preloaded=preloads_for(command)) as process:
         yield process
 
 

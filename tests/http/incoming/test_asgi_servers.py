@@ -17,7 +17,7 @@ import pytest
 from harness.clocks.idleness import idle_seconds_until_exit
 from harness.processes.program import Program
 from harness.servers.ports import free_ports
-from harness.servers.web_servers import COMMANDS, without
+from harness.servers.web_servers import COMMANDS, preloads_for, without
 from harness.waiting import wait_until
 from rafthttp import form_cluster
 
@@ -55,7 +55,7 @@ def served(server: str, settings: dict[str, str], inside: str) -> Generator[Serv
     environment = os.environ | settings | {"RAFT_INSIDE": inside}
     command = [sys.executable, "-m", *COMMANDS[server](port, APP)]
     log.write_bytes(b"")
-    with Program(command, env=environment, log=log) as process:
+    with Program(command, env=environment, log=log, preloaded=preloads_for(command)) as process:
         yield Served(process, port, log)
 
 

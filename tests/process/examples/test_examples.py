@@ -8,6 +8,7 @@ from pathlib import Path
 import httpx
 import pytest
 
+from harness.processes import preloads
 from harness.processes.program import Program
 from harness.servers.ports import free_ports
 from harness.waiting import wait_until
@@ -27,6 +28,7 @@ class Replica:
         self.process = Program(
             [sys.executable, EXAMPLES / example, name, address, directory / name, *members],
             log=self.log,
+            preloaded=preloads.UVICORN,
         )
 
     def output(self) -> str:

@@ -19,6 +19,7 @@ from pathlib import Path
 import httpx
 import pytest
 
+from harness.processes import preloads
 from harness.processes.program import Program
 from harness.servers.ports import free_ports
 from harness.waiting import TIMEOUT_SECONDS, until
@@ -66,6 +67,7 @@ class Service:
             self.processes[name] = Program(
                 [sys.executable, "-m", *server],
                 cwd=EXAMPLES,
+                preloaded=preloads.FASTAPI,
                 env={**os.environ, **self.settings[name]},
                 log=self.directory / f"{name}.log",
             )
@@ -82,6 +84,7 @@ class Service:
             [sys.executable, "-m", "rafthttp", *arguments],
             cwd=self.directory,
             env={**os.environ, **self.settings[name], "RAFTHTTP_URL": self.url(name)},
+            preloaded=preloads.COMMAND_LINE,
             capture_output=True,
             text=True,
         )

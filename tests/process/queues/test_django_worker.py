@@ -9,6 +9,7 @@ import pytest
 
 from harness.hosts import DJANGO, Hosts, gunicorn
 from harness.hosts.servers import supervised
+from harness.processes import preloads
 from harness.processes.program import Program
 from harness.servers.processes import run_cli
 from harness.waiting import TIMEOUT_SECONDS, wait_until
@@ -48,7 +49,7 @@ class Site:
             "RAFTHTTP_MEMBERS": ",".join(node.address for node in cluster.nodes),
             "RAFTHTTP_SECRET_FILE": str(cluster.secret_file),
         }
-        self._how = {"cwd": directory, "env": variables, "text": True}
+        self._how = {"cwd": directory, "env": variables, "text": True, "preloaded": preloads.DJANGO}
 
     def shell(self, code):
         code = f"import django; django.setup(); from shop import held\n{code}"

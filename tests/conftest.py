@@ -35,6 +35,8 @@ import trustme
 # What asyncio itself begins, such as taking in an accepted connection, ends within milliseconds.
 _TASKS_END_SECONDS: Final = 5.0
 _FAILURE_LENGTH_MAX: Final = 3000
+# With Python's lower limit, the garbage collector often visits objects that a test still uses.
+_YOUNG_OBJECTS_MAX: Final = 20_000
 
 CLUSTERS: Final = ("tests/process/", "tests/proxy/", "tests/interop/")
 _VARYING: Final = (
@@ -130,6 +132,7 @@ def pytest_collection() -> Generator[None, object, object]:
         return (yield)
     finally:
         gc.freeze()
+        gc.set_threshold(_YOUNG_OBJECTS_MAX)
         gc.enable()
 
 

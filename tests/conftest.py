@@ -187,6 +187,7 @@ def _no_public_authorities(
     with pytest.MonkeyPatch.context() as patch:
         if not request.node.nodeid.startswith(_DOWNLOADING):
             patch.setenv("SSL_CERT_FILE", _unused_authority)
+            patch.setattr("certifi.where", lambda: _unused_authority)  # for `trust_env=False`
         yield
 
 

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from harness.clocks.virtual_time import in_virtual_time
 from harness.waiting import until
 from rafthttp import (
     Leader,
@@ -160,6 +161,7 @@ async def test_after_an_unreadable_answer_the_outcome_is_unknown() -> None:
         assert caught.value.outcome is Outcome.UNKNOWN
 
 
+@in_virtual_time
 async def test_a_timeout_is_definite_only_for_a_command_that_was_not_sent() -> None:
     async with forwarding() as (leader, forwarder):
         sent = [

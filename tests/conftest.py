@@ -53,6 +53,7 @@ _VARYING: Final = (
 """Their slow cases can differ with Python, the libraries or the build, so CI repeats them there."""
 _DOWNLOADING: Final = (
     "tests/deploy/check_guides.py",
+    "tests/docs/test_django_tutorial.py",
     "tests/docs/test_tutorial.py",
     "tests/reference/test_go_names.py",
     "tests/release/check_dist.py",

@@ -6,7 +6,6 @@ import sys
 from argparse import Namespace
 from collections.abc import Generator, Iterator
 from contextlib import closing, contextmanager, nullcontext
-from io import BufferedReader
 from pathlib import Path
 from typing import BinaryIO, Final
 
@@ -18,7 +17,7 @@ from rafthttp.cli.parser import Parser
 from rafthttp.features.text import size_text, time_text
 from rafthttp.raft import BackupInfo, FileSnapshotStore, SqliteStore, get_configuration, read_backup
 from rafthttp.raft.errors import CorruptSnapshotError, DirectoryInUseError
-from rafthttp.raft.storage.file_header import refuse_bolt
+from rafthttp.raft.offline.backup_file import refuse_log_of_go
 
 SNAPSHOTS: Final = "snapshots"
 """Where `Node` keeps them in its data directory."""
@@ -44,8 +43,7 @@ def open_backup(path: Path) -> Generator[BinaryIO]:
     """Open a file, or stdin for `-`, and name it in errors."""
     try:
         with nullcontext(sys.stdin.buffer) if str(path) == "-" else path.open("rb") as file:
-            if isinstance(file, BufferedReader) and path.is_file():
-                refuse_bolt(path, file.peek())
+            refuse_log_of_go(path, file)
             yield file
     except OSError as error:
         raise CommandFailedError(f"cannot read {path}: {error.strerror}") from None

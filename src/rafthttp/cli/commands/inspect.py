@@ -17,7 +17,7 @@ from rafthttp.cli.parser import Parser
 from rafthttp.features.text import size_text, time_text
 from rafthttp.raft import BackupInfo, FileSnapshotStore, SqliteStore, get_configuration, read_backup
 from rafthttp.raft.errors import CorruptSnapshotError, DirectoryInUseError
-from rafthttp.raft.offline.backup_file import refuse_log_of_go
+from rafthttp.raft.offline.foreign_files import refuse_log_of_go
 
 SNAPSHOTS: Final = "snapshots"
 """Where `Node` keeps them in its data directory."""

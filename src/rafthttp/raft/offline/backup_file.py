@@ -12,15 +12,12 @@ import tarfile
 import zlib
 from collections.abc import AsyncIterable, Callable, Iterator
 from datetime import datetime
-from io import BufferedReader
-from pathlib import Path
 from typing import Annotated, BinaryIO, Final, Literal
 
 import msgspec
 from msgspec import Meta, Struct, field
 
 from rafthttp.raft.errors import CorruptSnapshotError
-from rafthttp.raft.storage.file_header import refuse_bolt
 
 _META: Final = "meta.json"
 _STATE: Final = "state.bin"
@@ -101,12 +98,6 @@ class _Unpacked(gzip.GzipFile):
         if self.left_bytes < 0:
             raise tarfile.ReadError("it has too much data beside the state")
         return data
-
-
-def refuse_log_of_go(path: Path, file: BinaryIO) -> None:
-    """Raise `DataDirectoryError` if a supposed backup is a Bolt database. This consumes no byte."""
-    if isinstance(file, BufferedReader) and path.is_file():
-        refuse_bolt(path, file.peek())
 
 
 def read_backup(

@@ -172,6 +172,7 @@ class Fork:
                 stderr = output_end
             self.stderr, error_end = self._open(stderr, _STDERR, stack)
             self.pid: int = self._server.ask(request, [input_end, output_end, error_end])
+        self._received = {pipe: bytearray() for pipe in (self.stdout, self.stderr) if pipe}
 
     def _open(self, stream: Stream, number: int, stack: ExitStack) -> tuple[IO[Any] | None, int]:
         """Return our end of a standard stream if it is a pipe, and the fork's descriptor."""
@@ -212,7 +213,9 @@ class Fork:
             return None
         seconds_left = began + timeout - time.monotonic()
         if seconds_left <= 0:
-            raise subprocess.TimeoutExpired(self._command, timeout)
+            output = bytes(self._received.get(self.stdout, b""))
+            errors = bytes(self._received.get(self.stderr, b""))
+            raise subprocess.TimeoutExpired(self._command, timeout, output, errors)
         return seconds_left
 
     def communicate(self, data: str | bytes | None, timeout: float | None) -> tuple[Any, Any]:
@@ -222,10 +225,11 @@ class Fork:
             if data:
                 self.stdin.write(data)
             self.stdin.close()
-        received = {pipe: bytearray() for pipe in (self.stdout, self.stderr) if pipe is not None}
+        received = self._received
         with selectors.DefaultSelector() as selector:
             for pipe in received:
-                selector.register(pipe, selectors.EVENT_READ)
+                if not pipe.closed:
+                    selector.register(pipe, selectors.EVENT_READ)
             while selector.get_map():
                 for key, _ in selector.select(self._check_time(began, timeout)):
                     piece = os.read(key.fd, _READ_BYTES)

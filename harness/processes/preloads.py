@@ -3,6 +3,9 @@
 The product looks at which frameworks are loaded, so a set has none that its programs lack. No set
 has an application, whose import must happen in each process, or suits gevent, which must come
 first. Each further set costs a start in each of pytest's workers.
+
+Do not fork a program whose test sets a variable that these modules read at their import, or that
+reads `sys.flags.safe_path`, as the supervisor of `rafthttp member` does. In a fork, it is true.
 """
 
 from typing import Final

@@ -17,6 +17,7 @@ from harness.waiting import TIMEOUT_SECONDS, wait_until
 class Program:
     """Starts a command in a process group of its own. The end of its `with` block kills that group.
 
+    Children that outlive a program which has ended by itself stay, for the check of leftovers.
     Names that `subprocess.Popen` has, too, mean the same here.
 
     Args:

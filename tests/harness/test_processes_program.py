@@ -2,6 +2,7 @@
 
 import json
 import os
+import select
 import signal
 import subprocess
 import sys
@@ -86,6 +87,16 @@ def test_the_end_of_the_block_kills_its_children_too(start):
     assert program.returncode == -signal.SIGKILL
     child = int(program.output().split()[0])
     wait_until(lambda: not is_running(child), "the child ends")
+
+
+def test_a_timeout_loses_no_output_of_a_fork():
+    command = [sys.executable, "-c", "import os, signal; os.write(1, b'early'); signal.pause()"]
+    with Program(command, stdout=subprocess.PIPE, preloaded=PRELOADED) as program:
+        select.select([program.stdout], [], [])
+        with pytest.raises(subprocess.TimeoutExpired):
+            program.communicate(timeout=0.05)
+        program.kill()
+        assert program.communicate()[0] == b"early"
 
 
 def test_a_signal_reaches_a_program_that_has_just_begun(start):

@@ -212,7 +212,7 @@ def both_modes(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) 
 
 @pytest.fixture
 def real_starts(monkeypatch):
-    """Fork no `Program`, because the test is about a start, its imports or its memory."""
+    """Fork no `Program`, because the test is about a start, or needs several hash seeds."""
     monkeypatch.setenv("HARNESS_FORKS", "0")
 
 

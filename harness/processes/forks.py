@@ -20,7 +20,7 @@ import threading
 import time
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from typing import IO, Any, Final, NamedTuple, TypeAlias
 
@@ -28,8 +28,8 @@ Stream: TypeAlias = int | IO[Any] | None
 """A standard stream, as `subprocess.Popen` takes it."""
 
 _HASH_SEEDS: Final = 2
-"""Forks of one server share its hash seed. Servers take turns, so that the members of a cluster
-still differ in the order of a `set`."""
+"""Forks of one server share its hash seed. Servers take turns, so that not all members of a
+cluster have the same order of a `set`."""
 
 _POLL_SECONDS: Final = 0.005
 _READ_BYTES: Final = 1 << 16
@@ -135,6 +135,10 @@ class _ForkServers:
 fork_servers: Final = _ForkServers()
 
 
+def _as_text(content: bytearray) -> str:
+    return content.decode().replace("\r\n", "\n").replace("\r", "\n")
+
+
 class Fork:
     """The part of `subprocess.Popen` that `Program` uses, for the child of a fork server."""
 
@@ -222,9 +226,9 @@ class Fork:
         """Write no more than a pipe holds, read the other pipes to their ends, and wait."""
         began = time.monotonic()
         if self.stdin is not None:
-            if data:
-                self.stdin.write(data)
-            self.stdin.close()
+            with suppress(BrokenPipeError), closing(self.stdin):  # it may have ended
+                if data:
+                    self.stdin.write(data)
         received = self._received
         with selectors.DefaultSelector() as selector:
             for pipe in received:
@@ -237,6 +241,6 @@ class Fork:
                     if not piece:
                         selector.unregister(key.fileobj).fileobj.close()
         self._wait(began, timeout)
-        convert = bytearray.decode if self._is_text else bytes
+        convert = _as_text if self._is_text else bytes
         contents = {pipe: convert(content) for pipe, content in received.items()}
         return contents.get(self.stdout), contents.get(self.stderr)

@@ -18,13 +18,14 @@ class Program:
     """Starts a command in a process group of its own. The end of its `with` block kills that group.
 
     Children that outlive a program which has ended by itself stay, for the check of leftovers.
-    Names that `subprocess.Popen` has, too, mean the same here.
+    Other names are those of `subprocess.Popen`, but a program gets no input by default.
 
     Args:
         log: gets its output and its errors, appended. Without it, pytest shows them on a failure.
-        preloaded: a set of `preloads.py`. In a test, a command of this Python then runs in a fork
-            of a process that has these imports done. Leave it out where the subject is the start
-            (its duration, memory or imports), or a difference between copies of a state.
+        preloaded: a set of `preloads.py`. Where `forks.can_fork` allows it, the command then runs
+            in a fork of a process that has these imports done. A fork takes no `popen_options`,
+            and no flag of Python but -P. Leave it out where the subject is the start (its
+            duration, memory or imports), or where each copy needs a hash seed of its own.
     """
 
     def __init__(

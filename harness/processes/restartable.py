@@ -1,4 +1,4 @@
-"""`Restartable`: what the servers of all test clusters share."""
+"""`Restartable`: the base of the servers of `ServeCluster`, `MixedCluster` and `chaos`."""
 
 from __future__ import annotations
 

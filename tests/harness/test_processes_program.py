@@ -21,7 +21,7 @@ import atexit, json, os, sys
 facts = [__name__, sys.argv, sys.orig_argv, sys.path, os.getcwd(), os.environ["GIVEN"], input()]
 facts += [os.getpgrp() == os.getpid(), sorted(os.listdir("/dev/fd"))]
 atexit.register(print, json.dumps(facts))
-sys.exit("größe")
+sys.exit("größe" + chr(13))
 """
 WITH_CHILD = """
 import os, signal

@@ -29,7 +29,12 @@ Stream: TypeAlias = int | IO[Any] | None
 
 _HASH_SEEDS: Final = 2
 """Forks of one server share its hash seed. Servers take turns, so that not all members of a
-cluster have the same order of a `set`."""
+cluster have the same order of a `set`. An earlier release, which cannot change, needs only one."""
+
+_SERVERS_MAX: Final = 12
+"""Each holds its imports in memory. Beyond this number, the one that was unused longest ends."""
+
+_OWN_SOURCE: Final = str(Path(__file__).parents[2] / "src")
 
 _POLL_SECONDS: Final = 0.005
 _READ_BYTES: Final = 1 << 16
@@ -54,6 +59,7 @@ class _Start(NamedTuple):
 
     preloaded: tuple[str, ...]
     variables: tuple[tuple[str, str], ...]
+    hash_seeds: int
 
     @classmethod
     def of(cls, preloaded: Sequence[str], environment: Mapping[str, str]) -> _Start:
@@ -61,8 +67,11 @@ class _Start(NamedTuple):
         # Only these entries decide which release is imported. The fork gets the others.
         entries = variables.get("PYTHONPATH", "").split(os.pathsep)
         sources = [entry for entry in entries if entry and Path(entry, "rafthttp").is_dir()]
-        variables["PYTHONPATH"] = os.pathsep.join(sources)
-        return cls(tuple(preloaded), tuple(sorted(variables.items())))
+        source = sources[0] if sources else _OWN_SOURCE
+        variables["PYTHONPATH"] = "" if source == _OWN_SOURCE else source  # ours is installed
+        is_release = Path(source).match("build/releases/*/src")
+        hash_seeds = 1 if is_release else _HASH_SEEDS
+        return cls(tuple(preloaded), tuple(sorted(variables.items())), hash_seeds)
 
 
 def _is_read_at_start(variable: str) -> bool:
@@ -89,7 +98,13 @@ class _ForkServer:
             if done.returncode != 0:
                 raise RuntimeError(f"cannot preload {start.preloaded}:\n{done.stderr}")
             self.pid = int(done.stdout)
-            self._control = ours.detach()  # it stays open until this process ends
+            self._control = ours.detach()  # it may stay open until this process ends
+        self.forks: set[Fork] = set()
+        """Those whose exit code has not been collected."""
+
+    def close(self) -> None:
+        """Let the server end."""
+        os.close(self._control)
 
     def ask(self, request: Mapping[str, Any], descriptors: Sequence[int] = ()) -> Any:
         """Send a request on a connection of its own, so that threads do not mix their answers."""
@@ -117,14 +132,21 @@ class _ForkServers:
         self._turns: dict[_Start, Iterator[int]] = defaultdict(itertools.count)
         self._mutex = threading.Lock()
 
-    def choose(self, start: _Start) -> _ForkServer:
-        """Return the server for the next fork."""
+    def assign(self, fork: Fork, start: _Start) -> _ForkServer:
+        """Return the server for a new fork."""
         with self._mutex:
             self.fork_count += 1
-            key = (start, next(self._turns[start]) % _HASH_SEEDS)
-            if key not in self._servers:
-                self._servers[key] = _ForkServer(start)
-            return self._servers[key]
+            key = (start, next(self._turns[start]) % start.hash_seeds)
+            server = self._servers.pop(key, None) or _ForkServer(start)
+            server.forks.add(fork)
+            self._servers[key] = server  # they stand in the order of their last use
+            self._close_unused()
+            return server
+
+    def _close_unused(self) -> None:
+        for key, server in list(self._servers.items()):
+            if len(self._servers) > _SERVERS_MAX and not server.forks:
+                self._servers.pop(key).close()
 
     def pids(self) -> set[int]:
         """Return the ids of the servers themselves."""
@@ -168,7 +190,7 @@ class Fork:
         self._command = command
         self._is_text = text
         self._mutex = threading.Lock()
-        self._server = fork_servers.choose(_Start.of(preloaded, environment))
+        self._server = fork_servers.assign(self, _Start.of(preloaded, environment))
         with ExitStack() as stack:
             self.stdin, input_end = self._open(stdin, _STDIN, stack)
             self.stdout, output_end = self._open(stdout, _STDOUT, stack)
@@ -199,6 +221,8 @@ class Fork:
         with self._mutex:
             if self.returncode is None:
                 self.returncode = self._server.ask({"kind": "poll", "pid": self.pid})
+            if self.returncode is not None:
+                self._server.forks.discard(self)
             return self.returncode
 
     def wait(self, timeout: float | None) -> int:

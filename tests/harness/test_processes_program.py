@@ -11,7 +11,7 @@ from functools import partial
 import pytest
 
 from harness.hosts.processes import is_running
-from harness.processes.forks import can_fork
+from harness.processes.forks import can_fork, fork_servers
 from harness.processes.program import Program
 from harness.waiting import wait_until
 
@@ -107,6 +107,18 @@ def test_a_signal_reaches_a_program_that_has_just_begun(start):
 def test_a_wait_for_output_fails_with_the_log_of_a_program_that_has_ended(start):
     with start("1 / 0") as program, pytest.raises(AssertionError, match="ZeroDivisionError"):
         program.wait_for("ready")
+
+
+def test_only_a_server_without_forks_makes_room_for_another(monkeypatch):
+    monkeypatch.setattr("harness.processes.forks._SERVERS_MAX", 0)
+    waits = [sys.executable, "-c", "input()"]
+    parent = [sys.executable, "-c", "import os; print(os.getppid())"]
+    with Program(waits, stdin=subprocess.PIPE, preloaded=PRELOADED) as waiting:
+        unused = int(Program.check_output(parent, preloaded=PRELOADED))
+        Program.check_output(parent, preloaded=["random"])
+        assert unused not in fork_servers.pids()  # the check for leftovers waits for its end
+        waiting.communicate(b"\n")
+        assert waiting.returncode == 0
 
 
 def test_forks_end_with_a_test_run_that_is_killed():

@@ -59,7 +59,7 @@ def test_a_task_beyond_the_longest_delay_waits_until_it_is_revoked(app, protocol
     app.conf.task_protocol = protocol
     for options in (
         {"eta": datetime(2999, 1, 1, tzinfo=UTC)},
-        {"eta": "9999-12-31T23:59:59"},
+        {"eta": datetime.fromisoformat("9999-12-31T23:59:59")},
         {"countdown": 2000 * MONTH, "expires": 3000 * MONTH, "retries": 1},
     ):
         result = app.send_task("work", **options)

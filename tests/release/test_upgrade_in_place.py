@@ -21,7 +21,7 @@ from harness.releases.library import (
 )
 from harness.waiting import wait_until
 
-pytestmark = [pytest.mark.slow, pytest.mark.process]
+pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.usefixtures("real_starts")]
 
 # uvicorn gives up a reload if a new worker needs over 5 s, as on a busy machine without bytecode.
 UVICORN = uvicorn("--timeout-worker-healthcheck", "60", workers=2)
@@ -41,12 +41,9 @@ logging.warning("process %d has the library of %s", os.getpid(), library)
 
 
 def list_cases():
-    """Of the cases of 0.8, only `make soak` runs a second one for each web server."""
     for commit in (FIRST_WITH_QUEUES, FIRST_WITH_BEAT, FIRST_WITH_REVOCATIONS):
         for name, server in SERVERS.items():
-            is_second = name not in ("supervised gunicorn", "uvicorn")
-            marks = pytest.mark.soak if commit == FIRST_WITH_REVOCATIONS and is_second else ()
-            yield pytest.param((commit, server), id=f"{name}-{name_of(commit)}", marks=marks)
+            yield pytest.param((commit, server), id=f"{name}-{name_of(commit)}")
 
 
 @pytest.fixture(params=list(list_cases()))

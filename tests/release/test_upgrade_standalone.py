@@ -140,7 +140,7 @@ def test_each_version_opens_the_log_of_the_other_and_a_backup_is_restored(releas
 
 @pytest.mark.parametrize(
     "release",
-    [FIRST_WITH_BEAT, pytest.param(FIRST_WITH_REVOCATIONS, marks=pytest.mark.soak)],
+    [FIRST_WITH_BEAT, FIRST_WITH_REVOCATIONS],
     ids=name_of,
     indirect=True,
 )

@@ -12,6 +12,7 @@ from __future__ import annotations
 import itertools
 import json
 import os
+import re
 import selectors
 import socket
 import subprocess
@@ -21,6 +22,7 @@ import time
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, suppress
+from importlib.machinery import PathFinder
 from pathlib import Path
 from typing import IO, Any, Final, NamedTuple, TypeAlias
 
@@ -51,6 +53,17 @@ def can_fork(command: Sequence[str]) -> bool:
         and "PYTEST_CURRENT_TEST" in os.environ  # a benchmark measures real starts
         and "COVERAGE_RUN" not in os.environ  # coverage.py begins to measure at Python's start
         and os.environ.get("HARNESS_FORKS") != "0"
+    )
+
+
+def replaces_imports(environment: Mapping[str, str] | None, preloaded: Sequence[str]) -> bool:
+    """Return whether PYTHONPATH has a module that would come too late in a fork."""
+    variables = os.environ if environment is None else environment
+    entries = set(variables.get("PYTHONPATH", "").split(os.pathsep)) - {"", *sys.path}
+    packages = {re.split(r"[.:]", name)[0] for name in preloaded}
+    packages.discard("rafthttp")  # each of its versions has servers of its own
+    return any(
+        PathFinder.find_spec(package, list(entries)) for package in ("sitecustomize", *packages)
     )
 
 

@@ -10,7 +10,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any, Self
 
-from harness.processes.forks import Fork, Stream, can_fork
+from harness.processes.forks import Fork, Stream, can_fork, replaces_imports
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 
 
@@ -60,7 +60,7 @@ class Program:
                 "start_new_session": start_new_session,
                 **popen_options,
             }
-            if preloaded and can_fork(self.args):
+            if preloaded and can_fork(self.args) and not replaces_imports(env, preloaded):
                 self._process = Fork(self.args, preloaded, **options)
             else:
                 group = None if start_new_session else 0

@@ -70,6 +70,14 @@ def test_forks_have_the_imports_done_unless_they_are_switched_off(monkeypatch):
     assert Program.run(command, preloaded=PRELOADED).returncode == 0
 
 
+@pytest.mark.parametrize("module", ["colorsys", "sitecustomize"])
+def test_a_module_that_a_test_puts_first_takes_effect(module, tmp_path, monkeypatch):
+    (tmp_path / f"{module}.py").write_text("print('replaced')")
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path))
+    command = [sys.executable, "-c", "import colorsys"]
+    assert Program.check_output(command, preloaded=PRELOADED) == b"replaced\n"
+
+
 def test_consecutive_forks_differ_in_their_hashes_and_all_in_their_random_numbers(monkeypatch):
     monkeypatch.delenv("PYTHONHASHSEED", raising=False)
     command = [sys.executable, "-c", "import random; print(hash('a'), random.random())"]

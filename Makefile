@@ -18,7 +18,10 @@ SITE_TOOLS := $(VENV)/.site-tools
 PIP_INSTALL := $(BIN)/python -m tools.install $(VENV)
 PORT ?= 8101
 # How many tests run at a time. Most of them wait for processes or timers, so there can be more than
-# processor cores. `JOBS=` runs them one by one.
+# processor cores. `JOBS=` runs them one by one. The quick tests start few processes, so more of them fit.
+ifeq ($(MAKECMDGOALS),test)
+JOBS ?= 6
+endif
 JOBS ?= 4
 # `SHUFFLE=1` runs the files, and the tests of each file, in the random order of this seed.
 RUN_OPTIONS := $(if $(JOBS),-n $(JOBS)) $(if $(SHUFFLE),--random-order --random-order-seed $(SHUFFLE))
@@ -57,6 +60,9 @@ $(QUICK_TOOLS): $(ENVIRONMENT)
 	@# pip uses one processor core, so another one compiles the tests meanwhile.
 	$(BIN)/python -m tools.precompile $(QUICK_TESTS) & \
 		$(PIP_INSTALL) --editable '.[test-quick]'; status=$$?; wait; exit $$status
+	@# Compile the libraries once, or each worker of the first run does it. That run reports any error.
+	@for tests in "tests/contrib tests/admin" "tests/http tests/state/values"; do \
+		$(BIN)/python -m pytest --collect-only $$tests >/dev/null & done; wait
 	@touch $@ $(SERVER)
 
 $(STAMP): $(QUICK_TOOLS)
@@ -77,7 +83,7 @@ run: $(SERVER)  ## start a cluster of three nodes on one port each (PORT=8101)
 	@# `set -m` lets Ctrl-C reach only the cluster, which then exits with 0. Otherwise make reports an error.
 	@if [ -t 0 ]; then set -m; fi; $(BIN)/rafthttp cluster --nodes 3 --port $(PORT)
 
-test: $(QUICK_TOOLS)  ## run the quick tests, in 3 minutes (JOBS=4 at a time; SHUFFLE=1: in a random order)
+test: $(QUICK_TOOLS)  ## run the quick tests, in 3 minutes (JOBS=6 at a time; SHUFFLE=1: in a random order)
 	$(BIN)/python -m pytest $(QUICK_TESTS) $(RUN_OPTIONS) $(TESTS)
 
 test-all: $(STAMP)  ## run the slow tests, which `make test` leaves out

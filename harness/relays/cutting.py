@@ -10,11 +10,11 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
+import struct
 import sys
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import cache, partial
-from pathlib import Path
 from typing import Final, Protocol
 
 from harness.relays.server import LoopThread, RelayServer, connect, relay
@@ -22,7 +22,17 @@ from harness.servers.ports import free_ports
 from rafthttp.testing.member_relay import CHUNK_BYTES
 
 _Link = tuple[int | None, int | None]
-_LISTEN: Final = "0A"  # the state of a listening socket in /proc/net/tcp
+
+# sock_diag(7)
+_NETLINK_SOCK_DIAG: Final = 4
+_SOCK_DIAG_BY_FAMILY: Final = 20
+_NLM_F_REQUEST: Final = 1
+_HEAD: Final = struct.Struct("=IHHII")
+"""`nlmsghdr`: the size, the type, flags, a sequence number and the sender."""
+_REQUEST: Final = struct.Struct("!BBxxi HH16s16s4xq")
+"""`inet_diag_req_v2`: family, protocol, states, two ports, two addresses and a cookie."""
+_INODE: Final = struct.Struct("=68xI")
+"""`inet_diag_msg`, which ends with the inode."""
 
 
 class _Process(Protocol):
@@ -127,14 +137,13 @@ class CuttingRelays:
             await writer.drain()
 
     async def _passable(self, link: Callable[[], _Link]) -> None:
-        # Finding the sender takes milliseconds, so it is done only while some link is cut.
+        # Finding the sender takes time, so it is done only while some link is cut.
         while self._cut and link() in self._cut:
             await self._healed.wait()
 
     def _opener_of(self, writer: asyncio.StreamWriter) -> int | None:
         """Return the number of the server that opened this connection; None for any other."""
-        port: int = writer.get_extra_info("peername")[1]
-        inode = _inode_of(port)
+        inode = inode_of(writer.get_extra_info("peername")[1], writer.get_extra_info("sockname")[1])
         for number, server in enumerate(self._opened_by):
             process = server.process
             if inode and process is not None and _has_open(process.pid, inode):
@@ -142,17 +151,24 @@ class CuttingRelays:
         return None
 
 
-def _inode_of(port: int) -> str | None:
-    """Return the inode of the connected socket that has this loopback port."""
-    local = f"{socket.inet_aton('127.0.0.1')[::-1].hex().upper()}:{port:04X}"
-    for row in Path("/proc/net/tcp").read_text("ascii").splitlines()[1:]:
-        fields = row.split()
-        if fields[1] == local and fields[3] != _LISTEN:
-            return fields[9]
-    return None
+def inode_of(port: int, peer_port: int) -> int | None:
+    """Return the inode of the socket at `port` that is connected to `peer_port`, on loopback.
+
+    One port alone does not identify it: connections to other peers, also closed ones, share it.
+    A search of /proc/net/tcp would stall all links, as it has thousands of rows during tests.
+    """
+    host = socket.inet_aton("127.0.0.1")
+    request = _REQUEST.pack(socket.AF_INET, socket.IPPROTO_TCP, -1, port, peer_port, host, host, -1)
+    head = _HEAD.pack(_HEAD.size + _REQUEST.size, _SOCK_DIAG_BY_FAMILY, _NLM_F_REQUEST, 0, 0)
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, _NETLINK_SOCK_DIAG) as kernel:
+        kernel.send(head + request)
+        answer = kernel.recv(4096)
+    if _HEAD.unpack_from(answer)[1] != _SOCK_DIAG_BY_FAMILY:  # the connection has closed
+        return None
+    return _INODE.unpack_from(answer, _HEAD.size)[0]
 
 
-def _has_open(pid: int, inode: str) -> bool:
+def _has_open(pid: int, inode: int) -> bool:
     wanted = f"socket:[{inode}]"
     with suppress(OSError):
         for entry in os.scandir(f"/proc/{pid}/fd"):

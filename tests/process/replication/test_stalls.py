@@ -5,6 +5,7 @@ A short block has no consequences: `tests/harness/test_server_simulator_delays.p
 
 from __future__ import annotations
 
+import sys
 import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -27,8 +28,8 @@ WRITES = 10
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServeServers]:
-    """Start one cluster for all tests. Each test leaves it complete."""
+def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServeServers]:
+    """Start one cluster for all tests."""
     network = CuttingRelays(3)
     servers = ServeServers(tmp_path_factory.mktemp("stalls"), network, 3, OPTIONS)
     servers.is_patient = True
@@ -39,6 +40,17 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServeServers]:
     finally:
         servers.close()
         network.close()
+
+
+@pytest.fixture
+def cluster(shared_cluster: ServeServers) -> Iterator[ServeServers]:
+    """End the faults after each test, also a failed one, whose report then has the logs."""
+    yield shared_cluster
+    sys.stderr.write(shared_cluster.logs())
+    shared_cluster.network.heal()
+    for server in shared_cluster.servers:
+        server.faults = NO_FAULTS
+    shared_cluster.wait_until_whole()
 
 
 def leader_of(cluster: ServeServers) -> Server:

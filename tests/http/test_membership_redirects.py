@@ -73,27 +73,24 @@ async def cluster(tls):
 
 
 @pytest.mark.parametrize(
-    ("headers", "scheme"),
+    ("headers", "prefix"),
     [
-        (GO, "http"),
-        (GO | {"Authorization": "Bearer token"}, "https"),
-        (GO | {"X-Api-Key": "key"}, "https"),
-        (GO | {"Cookie": "session=1"}, "https"),
-        ({"User-Agent": "Go-http-client/2.0"}, "https"),
-        ({"User-Agent": "curl/8.5.0"}, "https"),
-        ({"User-Agent": "raft-http"}, "https"),
+        (GO, "//"),
+        (GO | {"Authorization": "Bearer token"}, "//"),
+        ({"User-Agent": "Go-http-client/2.0"}, "https://"),
+        ({"User-Agent": "curl/8.5.0"}, "https://"),
+        ({"User-Agent": "raft-http"}, "https://"),
     ],
 )
-async def test_only_a_member_in_go_is_redirected_to_http(tls, headers, scheme):
+async def test_a_redirect_lets_each_client_keep_its_scheme(tls, headers, prefix):
+    """Go's raft-http has the scheme `http` inside its own TLS, and other programs in Go `https`."""
     client = httpx.AsyncClient(verify=tls.client_context(), headers=headers, trust_env=False)
-    del client.headers["Accept"], client.headers["Connection"]  # Go sends neither
     async with cluster(tls) as (follower, _), client:
         joined = await client.post(f"https://{follower}/raft?id=n9&address=127.0.0.1:9")
         left = await client.delete(f"https://{follower}/raft?id=n9")
-        with_key = await client.delete(f"https://{follower}/raft?id=n9&key=secret")
-    assert with_key.next_request.url.scheme == "https"
-    assert joined.next_request.url.scheme == scheme
-    assert left.next_request.url.scheme == scheme
+    for response in (joined, left):
+        assert response.headers["Location"].startswith(f"{prefix}127.0.0.1:")
+        assert response.next_request.url.scheme == "https"
 
 
 async def test_a_layer_needs_only_its_dial_function_for_tls_as_in_go(tls):

@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from enum import StrEnum
 from typing import Final, Protocol, TypeAlias
@@ -52,10 +51,6 @@ Concurrent are the checks of the joining servers and their catching up, so that 
 hangs does not delay the others."""
 
 _USER_AGENT_OF_GO: Final = "Go-http-client/1.1"
-_HEADERS_OF_GO: Final = frozenset(
-    {"host", "user-agent", "content-length", "accept-encoding", "referer"}
-)
-_QUERY_OF_GO: Final = re.compile(r"id=[^&]*(&address=[^&]*)?")
 
 
 class ChangeKind(StrEnum):
@@ -165,17 +160,13 @@ def refusal_of(
 def _redirect_prefix(request: Request) -> str:
     """Return what stands before the leader's address in a redirect.
 
-    Go's raft-http adds TLS when it dials, and would start a second TLS inside it for `https`.
-    Ordinary clients in Go have the same User-Agent, and would follow `http` in the clear. So if
-    a request has more than Go's raft-http sends, which may be a credential or a proxy's header,
-    the redirect names no scheme, and the client keeps its own (RFC 9110 §10.2.2).
+    Go's raft-http requests `http` and adds TLS when it dials, so for `https` it would start a
+    second TLS inside the first. Ordinary clients in Go have the same User-Agent, and would follow
+    `http` in the clear. Without a scheme in the redirect, each keeps its own (RFC 9110 §10.2.2).
     """
-    if request.scheme == "http" or request.headers.get("User-Agent") != _USER_AGENT_OF_GO:
-        return f"{request.scheme}://"
-    header_names = {name for name, _ in request.headers}
-    if header_names <= _HEADERS_OF_GO and _QUERY_OF_GO.fullmatch(request.query):
-        return "http://"
-    return "//"
+    if request.scheme == "https" and request.headers.get("User-Agent") == _USER_AGENT_OF_GO:
+        return "//"
+    return f"{request.scheme}://"
 
 
 # -- the leader's side

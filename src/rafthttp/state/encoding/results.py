@@ -22,6 +22,7 @@ from typing import Any, Final, TypeAlias
 import msgspec
 
 from rafthttp.raft.errors import CommandError, ResultUnavailableError, describe_error
+from rafthttp.state.encoding import places
 from rafthttp.state.encoding.methods import Method
 from rafthttp.state.sessions import answers
 from rafthttp.state.values import exceptions
@@ -48,6 +49,7 @@ _DROPPED: Final = (
     "the command has succeeded once, and was not applied again. Its result is no longer known: it"
     " was too large to keep, or there were too many"
 )
+_RAISED: Final = "raised on the copies of the state"
 _TEXT_MAX: Final = 1000
 """Characters that are kept of an exception that is too large to keep."""
 
@@ -92,14 +94,26 @@ def _result(table: ClassTable, result: Any, losses: Sequence[str]) -> bytes:
     return pack([_WALKED, tree, list(dict.fromkeys(losses))])
 
 
-def with_place(error: Exception, encode: Callable[[Exception], bytes]) -> bytes:
-    """Encode what a method raised, with the line that raised it as a note.
+def with_place(
+    error: Exception,
+    encode: Callable[[Exception], bytes],
+    method: Method,
+    *,
+    may_vary: bool = True,
+) -> bytes:
+    """Encode what a method raised, with a note in place of its traceback.
 
-    The exception stays as it is.
+    Args:
+        error: it stays as it is.
+        encode: encodes the exception while it has the note.
+        method: the command or query.
+        may_vary: false before format 2, when the length of an answer decides which sessions are
+            kept. The note then has only the line that raised, as on members of earlier releases.
     """
+    lines = places.lines_to(error, method.function) if may_vary else places.raising_line(error)
     attributes = vars(error)
     notes = attributes.get("__notes__")
-    attributes["__notes__"] = [*(notes or ()), _place(error)]
+    attributes["__notes__"] = [*(notes or ()), ", ".join([_RAISED, *lines])]
     try:
         return encode(error)
     finally:
@@ -249,15 +263,3 @@ def decode_error(table: ClassTable, answer: bytes) -> Exception:
     except UnreadableError as unreadable:
         return CommandError(f"{name}, which this program cannot read: {describe_error(unreadable)}")
     return found if isinstance(found, Exception) else CommandError(name)
-
-
-def _place(error: Exception) -> str:
-    """Return where an exception was raised: its traceback stays on the copies."""
-    trace = error.__traceback__
-    while trace is not None and trace.tb_next is not None:
-        trace = trace.tb_next
-    if trace is None:
-        return "raised on the copies of the state"
-    code = trace.tb_frame.f_code
-    file = code.co_filename.replace("\\", "/").rpartition("/")[2]
-    return f"raised on the copies of the state, in {code.co_name} ({file}, line {trace.tb_lineno})"

@@ -230,7 +230,7 @@ class TypedFSM(FSM, Generic[_S]):
                 method.function.__name__, partial(method.with_values, machine, *values)
             )
         except Exception as error:  # noqa: BLE001 - the caller's
-            return results.with_place(error, partial(results.encode_error, method.table))
+            return results.with_place(error, partial(results.encode_error, method.table), method)
         return results.encode_result(method, method.table, result)
 
     # -- for the consensus server
@@ -319,7 +319,9 @@ class TypedFSM(FSM, Generic[_S]):
             result = machine._run(log, function, values)
         except BaseException as error:  # noqa: BLE001 - a result, or raised again
             raised = _refusal(error, method, log)
-            answer = results.with_place(raised, rules.encode_error)
+            answer = results.with_place(
+                raised, rules.encode_error, method, may_vary=before.is_format_2
+            )
             seen, data, has_raised = type(raised).__name__.encode(), b"", True
         else:
             if result is None:

@@ -133,7 +133,8 @@ def encode_error(table: ClassTable, error: Exception) -> bytes:
         answer, text = encode_plain_error(error), describe_error(error)
         if answer != encode_text(text):
             return answer
-        return encode_text(f"{text} (it has lost its class, because {refusal})")
+        notes = vars(error).get("__notes__")
+        return encode_text(f"{text} (it has lost its class, because {refusal})", notes)
 
 
 def encode_plain_error(error: Exception) -> bytes:
@@ -149,11 +150,23 @@ def encode_plain_error(error: Exception) -> bytes:
     return encode_text(describe_error(error))
 
 
-def encode_text(text: str) -> bytes:
-    """Encode a `CommandError`."""
-    return ENCODER.encode(
-        (_PLAIN_ERROR, "", (text.encode("utf-8", "backslashreplace").decode(),), {})
-    )
+def encode_text(text: str, notes: Any = None) -> bytes:
+    """Encode a `CommandError`. Of the notes of an exception, it keeps that of `with_place`."""
+    last = notes[-1] if isinstance(notes, list) and notes else None
+    is_place = isinstance(last, str) and last.startswith(_RAISED)
+    attributes = {"__notes__": [_encodable(str(last)[:_TEXT_MAX])]} if is_place else {}
+    return ENCODER.encode((_PLAIN_ERROR, "", (_encodable(text),), attributes))
+
+
+def _encodable(text: str) -> str:
+    return text.encode("utf-8", "backslashreplace").decode()
+
+
+def _notes_in(parts: list[Any]) -> Any:
+    """Return the notes of the exception in an unpacked answer, if it has any."""
+    if parts[0] != _ERROR:
+        return parts[3].get("__notes__")
+    return dict(zip(parts[1]["k"], parts[1]["i"], strict=True)).get("__notes__")
 
 
 def _is_plain(value: Any, depth: int = 8) -> bool:
@@ -184,7 +197,8 @@ def to_remember(answer: bytes) -> bytes:
         name, text = (parts[1]["c"], parts[1]["v"]) if parts[0] == _ERROR else parts[1:3]
         answer = encode_text(
             f"{name.rpartition(':')[2]}: {str(text)[:_TEXT_MAX]} (the command has raised this, and"
-            " it was too large to keep whole)"
+            " it was too large to keep whole)",
+            _notes_in(parts),
         )
     return answers.encode_outcome(answer, is_refusal=is_refusal)
 

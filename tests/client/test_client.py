@@ -140,7 +140,7 @@ def test_wrong_use_is_refused_before_anything_is_sent() -> None:
     client: Any = Client()
     with pytest.raises(TypeError, match=r"Counter.add\(\): Expected `int`"):
         client.call(Counter.add, "one")
-    with pytest.raises(TypeError, match="be taken from its class"):
+    with pytest.raises(TypeError, match="from its class, not from an object"):
         client.call(Counter().add)
     with pytest.raises(ConfigError, match="set RAFTHTTP_MEMBERS"):
         client.call(Counter.add)

@@ -14,7 +14,7 @@ from rafthttp.raft.errors import (
     ConfigError,
     EntryTooLargeError,
 )
-from rafthttp.state.encoding import results
+from rafthttp.state.encoding import results, wrong_calls
 from rafthttp.state.encoding.callers import caller_id, describe_caller
 from rafthttp.state.encoding.definition import KIND, OWNER, Definition
 from rafthttp.state.encoding.methods import PLAIN, Method
@@ -73,13 +73,16 @@ class Invocation:
 
     def __init__(
         self,
-        function: Callable[..., Any],
+        function: object,
         args: Sequence[Any],
         kwargs: Mapping[str, Any],
         key: str | None,
         *,
         is_stale: bool = False,
     ) -> None:
+        if not callable(function):  # it may have no hash
+            wrong_calls.check_key_is_first(key, function)
+            raise TypeError(wrong_calls.why_no_command(function))
         self._class, self._method, self._base = _find_method(function)
         method = self._method
         self._table: ClassTable = self._class.definition.whole_table
@@ -148,7 +151,7 @@ def _find_method(function: Callable[..., Any]) -> tuple[_CalledClass, Method, st
     """Return the class and the method that a function stands for, and the class that defines it."""
     label: str = getattr(function, "__qualname__", repr(function))
     if getattr(function, KIND, None) is None or inspect.ismethod(function):
-        raise TypeError(f"{label} must have @command or @query, and be taken from its class")
+        raise TypeError(wrong_calls.why_no_command(function))
     base = label.rpartition(".")[0].rpartition(".")[2]
     owner: Any = getattr(function, OWNER, None)
     try:

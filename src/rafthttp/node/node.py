@@ -75,6 +75,7 @@ from rafthttp.raft.types import Index, Leader, ServerAddress, ServerID
 from rafthttp.state.calls import StateCalls
 from rafthttp.state.changes import Change
 from rafthttp.state.encoding.definition import KIND, QUERY
+from rafthttp.state.encoding.wrong_calls import check_key_is_first
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.sessions.attempts import Effect
 from rafthttp.state.sessions.client import ClientSession
@@ -458,6 +459,7 @@ class Node(Generic[M]):
                 more than 16 KiB, or the results of all keys have filled 64 MiB.
             Exception: as `call`.
         """
+        check_key_is_first(key, function)
         if (patience := find_patience()) is FAIL_FAST:
             call = self._typed_calls().call(function, args, kwargs, key=key)
         else:
@@ -907,16 +909,17 @@ class Node(Generic[M]):
         return self._features("subscribe()")[QueueFeature].get_listener_loop(self._call_timeout)
 
     @refusable
-    async def _ask(self, call: Decoding[R]) -> R:
+    async def _ask(self, call: Decoding[R], *, is_own: bool = True) -> R:
+        """Send a call of a feature. The node's own calls count for no HTTP request."""
         feature = self._features(call.kind.subject).by_request[call.kind]
-        pending_answer = feature.answer(call.operation, self._call_timeout, None, "")
-        return await counted(result_of(call, pending_answer), call.operation.is_query)
+        result = result_of(call, feature.answer(call.operation, self._call_timeout, None, ""))
+        return await (result if is_own else counted(result, call.operation.is_query))
 
     async def _send_message(self, call: Decoding[R]) -> R:
-        """Do the same as `_ask`. Within a task, wait out an outage for as long as the node runs."""
+        """Send the application's call. Within a task, wait out an outage while the node runs."""
         patience = find_patience()
         if patience is FAIL_FAST or (serving := self._runner.serving) is None:
-            return await self._ask(call)
+            return await self._ask(call, is_own=False)
         feature = self._features(call.kind.subject).by_request[call.kind]
         pending_answer = serving.requests.apply_patiently(
             lambda number: feature.answer(call.operation, self._call_timeout, number, ""),

@@ -39,6 +39,7 @@ from rafthttp.state.encoding.context import (
     inside,
 )
 from rafthttp.state.encoding.definition import COMMAND, KIND, OWNER, QUERY, Definition
+from rafthttp.state.encoding.wrong_calls import NO_SELF, refuse_self
 
 _logger: Final = logging.getLogger("rafthttp.node")
 
@@ -96,7 +97,9 @@ def command(function: _F) -> _F:
     _check_plain(function, "command")
 
     @functools.wraps(function)
-    def call(self: StateMachine, *args: Any, **kwargs: Any) -> Any:
+    def call(self: StateMachine = NO_SELF, *args: Any, **kwargs: Any) -> Any:
+        if not hasattr(self, "_log"):
+            refuse_self(self, function)
         if self._log is not None:  # one command calls another
             return function(self, *args, **kwargs)
         if self._is_copy:
@@ -122,7 +125,9 @@ def query(function: _F) -> _F:
     _check_plain(function, "query")
 
     @functools.wraps(function)
-    def call(self: StateMachine, *args: Any, **kwargs: Any) -> Any:
+    def call(self: StateMachine = NO_SELF, *args: Any, **kwargs: Any) -> Any:
+        if not hasattr(self, "_context"):
+            refuse_self(self, function)
         if inside.get() is self._context or _query_entry.get():  # a command or query calls it
             return function(self, *args, **kwargs)
         return self._ask(function.__name__, functools.partial(function, self, *args, **kwargs))

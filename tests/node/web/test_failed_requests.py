@@ -1,6 +1,7 @@
 """A visitor learns no internals, a browser gets the site's page, and "definite" is about all."""
 
 import asyncio
+import contextvars
 import sys
 import weakref
 from concurrent.futures import ThreadPoolExecutor
@@ -17,6 +18,7 @@ from harness.processes.program import Program
 from harness.servers.error_ids import details, fields
 from harness.servers.ports import free_ports
 from harness.suite.sizes import some_quick
+from harness.waiting import until
 from rafthttp import AsyncClient, Client, Node, Outcome, RaftError, StateMachine, command, query
 from rafthttp.admin import admin_app
 from rafthttp.contrib.clients import AdapterCluster
@@ -74,6 +76,10 @@ STEPS = {
     "call_once": (lambda node: node.call_once("key", Bank.pay), 504),
     "task": (lambda node: asyncio.create_task(node.call(Bank.pay)), 504),
     "cache write": (lambda node: node.cache.set("key", b""), 504),
+    "enqueue": (lambda node: node.enqueue("receipt"), 504),
+    "enqueue in a task": (lambda node: asyncio.create_task(node.enqueue("receipt")), 504),
+    "publish": (lambda node: node.publish("news", 1), 504),
+    "thread": (lambda node: asyncio.to_thread(Client(node).enqueue, "receipt"), 504),
     "client": (lambda node: AsyncClient(node).call(Bank.pay), 504),
     "raft": (lambda node: node.raft.barrier(), 504),
     "query": (lambda node: node.call(Bank.total), 503),
@@ -124,6 +130,48 @@ async def test_a_command_counts_that_another_task_makes_for_the_request(started_
     async with node:
         await (start() if started_by == "the lifespan" else get(app, "/start"))
         assert (await get(app)).json()["outcome"] == "unknown"
+
+
+@pytest.mark.parametrize("has_command", [False, True])
+async def test_of_a_run_beside_a_request_only_the_commands_of_the_application_count(has_command):
+    node, has_begun, has_job_run = Node(Bank), asyncio.Event(), asyncio.Event()
+    app = node.mount(FastAPI())
+
+    @node.task
+    async def receipt() -> None:
+        await has_begun.wait()
+        if has_command:
+            await node.call(Bank.pay)
+
+    @node.job(once=True)
+    async def report(lock) -> None:
+        await has_begun.wait()
+        has_job_run.set()
+
+    @app.get("/")
+    async def view():
+        has_begun.set()
+        await has_job_run.wait()
+        await until(lambda: queues["task/receipt"].done)
+        fail()
+
+    async with node:
+        queues = node.task._cluster.state.message_queues
+        await node.enqueue(receipt)
+        assert (await get(app)).status_code == (504 if has_command else 503)
+
+
+async def test_an_enqueue_that_a_thread_makes_without_the_context_of_the_request_counts():
+    node = Node(Bank)
+    app = node.mount(FastAPI())
+
+    @app.get("/")
+    async def view():
+        await asyncio.create_task(node.enqueue("receipt"), context=contextvars.Context())
+        fail()
+
+    async with node:
+        assert (await get(app)).status_code == 504
 
 
 def test_an_outage_logs_each_cause_once_also_if_the_logger_is_disabled(monkeypatch, capsys):

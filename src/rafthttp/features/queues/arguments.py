@@ -25,6 +25,7 @@ from rafthttp.features.queues.parts import check_parts, drop_shared_defaults, pa
 from rafthttp.features.queues.running import claim_room
 from rafthttp.raft.support.durations import Duration
 from rafthttp.state.encoding.methods import Method, MethodSignature
+from rafthttp.state.encoding.wrong_calls import why_no_task
 from rafthttp.state.values.annotations.declared import form_of
 from rafthttp.state.values.annotations.types import Types
 from rafthttp.state.values.measures import Measure, measure
@@ -252,7 +253,7 @@ def _resolve_task(
         task if isinstance(task, TaskSignature) else getattr(task, SIGNATURE_ATTRIBUTE, None)
     )
     if signature is None:
-        raise TypeError(f"{task!r:.100} is no task: give it @node.task, or pass the name of a task")
+        raise TypeError(why_no_task(task))
     return QUEUE_PREFIX + signature.name, signature
 
 

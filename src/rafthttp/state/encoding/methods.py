@@ -19,6 +19,7 @@ from typing import Any, Final, NoReturn, get_type_hints
 import msgspec
 from msgspec.structs import asdict, astuple
 
+from rafthttp.state.encoding.wrong_arguments import advice
 from rafthttp.state.values.annotations.declared import NO_DEFAULT
 from rafthttp.state.values.annotations.descriptions import Typed
 from rafthttp.state.values.annotations.kinds import Check, Kind, MisfitError
@@ -335,7 +336,8 @@ class Method:
         try:
             self.signature.python.bind(*self.signature.selves, *args, **kwargs)
         except TypeError as wrong_call:
-            raise TypeError(f"{self.label}: {wrong_call}") from None
+            hint = advice(self.arguments, args, kwargs)
+            raise TypeError(f"{self.label}: {wrong_call}{hint}") from None
         raise TypeError(f"{self.label}: {error}") from error
 
 

@@ -90,6 +90,10 @@ def _is_installed(frame: FrameType) -> bool:
 
 
 def _is_of_state_machine(frame: FrameType) -> bool:
-    owner = frame.f_globals.get(frame.f_code.co_qualname.partition(".")[0])
-    bases = owner.__mro__ if isinstance(owner, type) else ()
+    return is_state_machine(frame.f_globals.get(frame.f_code.co_qualname.partition(".")[0]))
+
+
+def is_state_machine(kind: object) -> bool:
+    """Return whether this is a subclass of `StateMachine`, whose module imports this package."""
+    bases = kind.__mro__ if isinstance(kind, type) else ()
     return any(base.__module__ == _MACHINE_MODULE for base in bases)

@@ -15,7 +15,7 @@ from rafthttp.raft.fsm import FSM, FSMSnapshot
 from rafthttp.raft.runtime.commands.fsm_calls import answer_of
 from rafthttp.raft.types import Log, LogType
 from rafthttp.state.builtin.versions import Versions
-from rafthttp.state.encoding import results
+from rafthttp.state.encoding import results, wrong_calls
 from rafthttp.state.encoding.methods import HEAD_SIZES, MAGIC, NAME_AT, Method, decode_call
 from rafthttp.state.encoding.schema import digest
 from rafthttp.state.format1.methods import decode_old_result
@@ -137,7 +137,7 @@ class TypedFSM(FSM, Generic[_S]):
             TypeError: it is no command of these state machines, or its arguments do not fit.
             VersionError: not all members know the command or an argument yet.
         """
-        method = self._functions.get(function) or self.method(function)
+        method = (callable(function) and self._functions.get(function)) or self.method(function)
         if method.is_query:
             return method, method.encode(args, kwargs, method.table)
         active = self.rules
@@ -196,20 +196,17 @@ class TypedFSM(FSM, Generic[_S]):
         for machine in self.machines:
             definition = machine._definition
             bases = [base for base in type(machine).__mro__ if vars(base).get(name) is function]
-            if not bases:
+            if not bases or function is None:
                 continue
             method = definition.methods.get(machine._prefix + name)
             if method is None:
-                raise TypeError(f"{function.__qualname__} needs @command or @query")
+                raise TypeError(wrong_calls.why_undecorated(function))
             hidden = definition.why_hidden(bases[0], name)
             if hidden is not None:
                 raise TypeError(hidden)
             self._functions[function] = method
             return method
-        raise TypeError(
-            f"{getattr(function, '__qualname__', function)} is no method of"
-            f" {type(self.application).__name__}, which this node runs"
-        )
+        raise TypeError(wrong_calls.why_no_command(function, type(self.application)))
 
     def describe_command_after(self, index: int) -> str:
         """Return words for the command behind a log index, with its name if that is known."""

@@ -1,0 +1,63 @@
+"""`with_entry`: choose what `self.entry` holds in a unit test."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from datetime import UTC, datetime, timedelta
+from typing import ParamSpec, TypeVar
+
+from rafthttp.raft.types import Log, LogType
+from rafthttp.state.encoding.definition import KIND, QUERY
+from rafthttp.state.machine import _EPOCH, Entry, StateMachine, _indexes, _query_entry
+
+_P = ParamSpec("_P")
+_R = TypeVar("_R")
+
+
+def with_entry(
+    method: Callable[_P, _R], /, *, time: datetime | None = None, version: int | None = None
+) -> Callable[_P, _R]:
+    """Return a function that calls a command or query with a chosen `self.entry`.
+
+        with_entry(seats.hold, time=datetime(2030, 1, 1, tzinfo=UTC))("A1")
+
+    Args:
+        method: a command or query of a state machine that no node runs.
+        time: becomes `self.entry.time`. By default it is the present time.
+        version: becomes `self.entry.version`. By default it is the version of the class.
+
+    Raises:
+        TypeError: `method` is no command or query of an object, or a node runs that object.
+        ValueError: `time` has no time zone.
+    """
+    machine, kind = getattr(method, "__self__", None), getattr(method, KIND, None)
+    if not isinstance(machine, StateMachine) or kind is None or machine._is_copy:
+        raise TypeError(
+            "with_entry takes a command or query of a state machine that the test has created,"
+            " as in with_entry(Seats().book, version=1)"
+        )
+    if time is not None and time.utcoffset() is None:
+        raise ValueError(f"the time {time} has no time zone. Add one, such as tzinfo=UTC")
+
+    def call(*args: _P.args, **kwargs: _P.kwargs) -> _R:
+        time_ns = ((time or datetime.now(UTC)) - _EPOCH) // timedelta(microseconds=1) * 1000
+
+        def run() -> _R:
+            if kind == QUERY:  # this sets the variable only in the query's own context
+                _query_entry.set(Entry(machine.entry.index, time_ns, machine.entry.version))
+            return method(*args, **kwargs)
+
+        own_version = machine._active_version
+        machine._active_version = own_version if version is None else version
+        result: _R
+        try:
+            if kind == QUERY:
+                result = machine._ask(method.__name__, run)
+            else:
+                log = Log(next(_indexes), 0, LogType.COMMAND, b"", appended_at_ns=time_ns)
+                result = machine._run(log, run, ())
+        finally:
+            machine._active_version = own_version
+        return result
+
+    return call

@@ -21,6 +21,12 @@ ROOT: Final = Path(__file__).parents[1]
 DOCS: Final = ROOT / "docs"
 PAGES: Final = ROOT / "build" / "pages"
 MERMAID_VERSION: Final = "12.4.1"
+# The page of `rafthttp` begins with what an application uses, and so does the section of `Node`.
+_FIRST_NAMES: Final = ("Node", "StateMachine", "command", "query", "Client", "AsyncClient", "Lock")
+_FIRST_OF_NODE: Final = (
+    *("mount", "wsgi", "call", "call_once", "read", "state", "changes", "lock", "job", "task"),
+    *("enqueue", "publish", "subscribe", "cache", "start", "stop"),
+)
 # Code is matched first, so that what looks like a link in it stays as it is.
 _LINK: Final = re.compile(
     r"```.*?```|`[^`\n]+`|(\]\(|\bsrc(?:set)?=\")(?!\w+:)([^\s#\")]+)", re.DOTALL
@@ -76,11 +82,26 @@ def add_api_reference() -> None:
         names: list[str] = import_module(package).__all__
         if package == "rafthttp.contrib.django":  # `__all__` omits what needs `django.tasks`
             names = [*names, "Tasks"]
-        names = sorted(names, key=lambda name: (name != "Node", name.endswith("Error")))
+        names = sorted(names, key=lambda name: name.endswith("Error"))
+        if package == "rafthttp":
+            names = list(dict.fromkeys([*_FIRST_NAMES, *names]))
         text = "".join(f"::: {package}.{name}\n\n" for name in names)
+        if package == "rafthttp":
+            options = f"{{group_by_category: false, members: [{', '.join(_members_of_node())}]}}"
+            text = text.replace(".Node\n", f".Node\n    options: {options}\n")
+            # Programs get an `Entry` from `self.entry`, and never import the class.
+            text = text.replace(".query\n", ".query\n\n::: rafthttp.state.machine.Entry\n")
         # Only `Raft.start` calls the constructor.
         text = text.replace(".Raft\n", ".Raft\n    options: {merge_init_into_class: false}\n")
         (PAGES / "api" / f"{package}.md").write_text(f"# {package}\n\n{text}", "utf-8")
+
+
+def _members_of_node() -> list[str]:
+    """Return the documented members: the most used, then the other methods, then the attributes."""
+    node = import_module("griffe").load("rafthttp.node.node.Node", search_paths=[ROOT / "src"])
+    members = sorted(node.members.values(), key=lambda member: member.is_attribute)
+    names = (member.name for member in members if member.docstring and member.name[0] != "_")
+    return list(dict.fromkeys([*_FIRST_OF_NODE, *names]))
 
 
 def add_mermaid() -> None:

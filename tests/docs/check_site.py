@@ -52,6 +52,16 @@ def test_the_api_reference_has_every_public_name(package: str) -> None:
     assert [name for name in names if f'id="{package}.{name}"' not in html] == []
 
 
+def test_the_section_of_node_begins_with_its_calls_and_has_the_decorators_parameters() -> None:
+    html = (SITE / "api" / "rafthttp" / "index.html").read_text("utf-8")
+    sections = dict(re.findall(r'(?s)<h3 id="rafthttp\.Node\.(\w+)"(.*?)(?=<h[23] )', html))
+    names = list(sections)
+    assert names.index("call") < names.index("lock") < names.index("applies_once")
+    assert "<code>cron</code>" in sections["job"]
+    assert "<code>attempts</code>" in sections["task"]
+    assert 'id="rafthttp.state.machine.Entry.time"' in html
+
+
 def test_lists_and_tables_are_the_same_as_in_the_repository() -> None:
     """The site needs an empty line before a list, and four spaces before a block in a list."""
     for path in (ROOT / "docs").rglob("*.md"):

@@ -34,6 +34,7 @@ plugins:
         python:
           paths: [src]
           options:
+            extensions: [tools/api_decorators.py]
             inherited_members: true
             filters: ['!^_']
             members_order: source
@@ -48,7 +49,8 @@ plugins:
             show_bases: false
             show_source: false
 
-# The decisions (docs/adr) are not listed. The design page links to them.
+# The decisions (docs/adr), the scenarios and the upgrades from 0.1 and 0.2 are not listed. Other
+# pages link to them.
 nav:
   - Home: index.md
   - Tutorial:
@@ -61,6 +63,8 @@ nav:
   - Building:
       - how-to/building/which-object.md
       - how-to/building/share-state.md
+      - how-to/building/lay-out-an-application.md
+      - how-to/building/use-a-database.md
       - how-to/building/take-a-lock.md
       - how-to/building/use-workers.md
       - how-to/building/use-a-client.md
@@ -77,6 +81,7 @@ nav:
       - how-to/building/use-channels.md
       - how-to/building/retry-safely.md
       - how-to/building/test-your-application.md
+      - how-to/building/test-without-waiting.md
       - how-to/building/release-a-change.md
   - Operating:
       - how-to/operating/choose-a-way.md
@@ -95,7 +100,6 @@ nav:
           - how-to/operating/queues.md
           - how-to/operating/restart-one-by-one.md
           - how-to/operating/upgrade.md
-          - how-to/operating/upgrade-early-releases.md
           - how-to/operating/back-up.md
           - how-to/operating/change-servers.md
           - how-to/operating/autopilot.md
@@ -173,4 +177,3 @@ nav:
       - internals/local-socket.md
       - internals/tasks.md
       - internals/simulations.md
-      - scenarios.md

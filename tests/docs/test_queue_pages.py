@@ -1,13 +1,17 @@
 """The pages about tasks, broadcasts and queues, block by block."""
 
 import asyncio
+import logging
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
+from websockets.asyncio.client import connect
 
 from harness.pages import Terminal, block, run_python
+from harness.servers.endpoints import uvicorn_server
 from harness.waiting import until, wait_until
-from rafthttp import MissedBroadcastsError, Node
+from rafthttp import Node
 from rafthttp.features.queues import calls, ring
 
 BROADCAST = "docs/how-to/building/broadcast.md"
@@ -45,32 +49,52 @@ async def test_a_message_with_options_is_delayed_and_takes_a_second_one_with_its
 
 async def test_a_slow_subscriber_is_told_of_its_gap_and_goes_on(monkeypatch):
     monkeypatch.setattr(ring, "BROADCASTS_MAX", 1)
-    sent, subscriptions, resume = [], [], asyncio.Event()
+    page = await run_python(block(BROADCAST, "Please reload"))
+    sent, resume = [], asyncio.Event()
 
     async def send_text(text):
         sent.append(text)
         await resume.wait()
 
-    def subscribe(topic):
-        subscriptions.append(node.subscribe(topic))
-        return subscriptions[0]
-
-    async with Node() as node, node.subscribe("room/1") as witness:
-        names = {
-            "node": SimpleNamespace(subscribe=subscribe),
-            "websocket": SimpleNamespace(send_text=send_text),
-            "MissedBroadcastsError": MissedBroadcastsError,
-        }
-        page = asyncio.create_task(run_python(block(BROADCAST, "Please reload"), **names))
-        await until(lambda: subscriptions and subscriptions[0].index is not None)
+    async with page.node as node, node.subscribe("room/1") as witness:
+        texts = await node.subscribe("room/1").__aenter__()
+        sender = asyncio.create_task(page.forward(texts, SimpleNamespace(send_text=send_text)))
         for text in ("first", "missed", "last"):
             await node.publish("room/1", text)
             assert await anext(witness) == text
             await until(lambda: sent)
         resume.set()
         await until(lambda: "last" in sent)
-    await page
+    await sender
     assert sent == ["first", "Please reload.", "last"]
+
+
+async def test_a_broadcast_to_a_socket_that_has_just_closed_ends_the_sender():
+    page = await run_python(block(BROADCAST, "Please reload"))
+    send_text = AsyncMock(side_effect=page.WebSocketDisconnect)
+    async with page.node as node, node.subscribe("room/1") as texts:
+        await node.publish("room/1", "late")
+        await page.forward(texts, SimpleNamespace(send_text=send_text))
+    send_text.assert_awaited_once_with("late")
+
+
+@pytest.mark.slow
+async def test_the_handler_of_a_closed_websocket_ends_quietly(caplog, monkeypatch):
+    page = await run_python(block(BROADCAST, "Please reload"))
+    monkeypatch.setattr(logging.getLogger("uvicorn"), "propagate", True)
+    options = {"ws": "auto", "lifespan": "on", "log_config": None}
+    async with uvicorn_server(page.app, "auto", **options) as (port, server):
+        url = f"ws://127.0.0.1:{port}/room"
+        async with connect(url) as browser:
+            await browser.send("ignored")
+            await page.node.publish("room/1", "hello")
+            assert await browser.recv() == "hello"
+            assert server.server_state.tasks
+        await until(lambda: not server.server_state.tasks, "the end, without a further broadcast")
+        async with connect(url) as browser:  # an open socket does not hold up a stop
+            server.should_exit = True
+            await browser.wait_closed()
+    assert [record.getMessage() for record in caplog.records if record.exc_info] == []
 
 
 @pytest.mark.slow

@@ -162,7 +162,7 @@ def _encodable(text: str) -> str:
     return text.encode("utf-8", "backslashreplace").decode()
 
 
-def _notes_in(parts: list[Any]) -> Any:
+def _notes_in(parts: Any) -> Any:
     """Return the notes of the exception in an unpacked answer, if it has any."""
     if parts[0] != _ERROR:
         return parts[3].get("__notes__")

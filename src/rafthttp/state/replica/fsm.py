@@ -126,7 +126,7 @@ class TypedFSM(FSM, Generic[_S]):
 
     def encode(
         self,
-        function: Callable[..., Any],
+        function: Any,
         args: Sequence[Any],
         kwargs: Mapping[str, Any],
         is_exact: bool = False,

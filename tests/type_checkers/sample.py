@@ -1,9 +1,12 @@
 """A user's program for `check_types.py`. Type checkers must report exactly the marked lines."""
 
-from dataclasses import replace
+import asyncio
+from collections.abc import Callable
+from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
+from enum import Enum
 from functools import partial
-from typing import assert_type
+from typing import Any, Generic, Literal, Protocol, TypedDict, TypeVar, assert_type
 
 from rafthttp import (
     AsyncClient,
@@ -17,6 +20,8 @@ from rafthttp import (
     query,
 )
 from rafthttp.raft import ReloadableConfig
+
+T = TypeVar("T")
 
 
 class Seats(StateMachine):
@@ -105,3 +110,110 @@ def with_jobs(node: Node[Seats]) -> None:
     node.job(every=60)(blocking)  # mistake: it does not take `due`
     node.job(once=True)(report)  # mistake: it takes `due`
     node.job(every=60, timezone="Europe/London")  # mistake: a time zone without cron
+
+
+class Speed(Enum):
+    SLOW = 1
+    FAST = 2
+
+
+class Address(TypedDict):
+    street: str
+
+
+@dataclass
+class Box(Generic[T]):
+    items: list[T]
+
+
+async def receipt(order: int, to: str = "", *, copies: int = 1) -> None: ...
+
+
+def ship(to: Address, weights: list[float]) -> None: ...
+
+
+def hurry(how: Literal["air", "sea"], speed: Literal[Speed.FAST]) -> None: ...
+
+
+def pack(box: Box[float]) -> None: ...
+
+
+def sweep() -> None: ...
+
+
+class Enqueuer(Protocol):
+    def enqueue(
+        self, task: Callable[..., Any] | str, /, *args: Any, delay: float = 0, **kwargs: Any
+    ) -> int: ...
+
+
+async def queues_of_node(node: Node[Seats]) -> None:
+    assert_type(await node.enqueue(receipt, 7, "ada", copies=2, delay=60), int)
+    await node.enqueue(receipt, order=7)
+    await node.enqueue("receipt", 7, "ada", 3, key="7")
+    await node.enqueue(sweep, priority=1)
+    await node.enqueue(ship, {"street": "Main"}, [1], expires=60)
+    await node.enqueue(hurry, "air", Speed.FAST, delay=1)
+    await node.enqueue(pack, Box([1]))
+    await node.enqueue(receipt, "7")  # mistake: the type of the first argument
+    await node.enqueue(receipt, 7, 8, delay=60)  # mistake: the type of the second argument
+    await node.enqueue(sweep, 7)  # mistake: an argument too many
+    await node.enqueue(receipt, 7, priority="high")  # mistake: the type of an option
+    assert_type(await anext(node.subscribe("news", Seats)), Seats)
+    assert_type(await anext(node.subscribe("news", list[int], after=7)), list[int])
+    assert_type(await anext(node.subscribe("news", str)), str)
+    assert_type(await anext(node.subscribe("news", dict)), Any)
+    assert_type(await anext(node.subscribe("news", int | None)), Any)
+    assert_type(await anext(node.subscribe("news")), Any)
+
+
+def queues_of_client(client: Client) -> None:
+    assert_type(client.enqueue(receipt, 7, "ada", copies=2, delay=60), int)
+    client.enqueue(receipt, order=7)
+    client.enqueue("receipt", 7, "ada", 3, key="7")
+    client.enqueue(sweep, priority=1)
+    client.enqueue(ship, {"street": "Main"}, [1], expires=60)
+    client.enqueue(hurry, "air", Speed.FAST, delay=1)
+    client.enqueue(pack, Box([1]))
+    client.enqueue(receipt, "7")  # mistake: the type of the first argument
+    client.enqueue(receipt, 7, 8, delay=60)  # mistake: the type of the second argument
+    client.enqueue(sweep, 7)  # mistake: an argument too many
+    client.enqueue(receipt, 7, priority="high")  # mistake: the type of an option
+    assert_type(next(client.subscribe("news", Seats)), Seats)
+    assert_type(next(client.subscribe("news", list[int], after=7)), list[int])
+    assert_type(next(client.subscribe("news", str)), str)
+    assert_type(next(client.subscribe("news", dict)), Any)
+    assert_type(next(client.subscribe("news", int | None)), Any)
+    assert_type(next(client.subscribe("news")), Any)
+
+
+async def queues_of_async_client(client: AsyncClient) -> None:
+    assert_type(await client.enqueue(receipt, 7, "ada", copies=2, delay=60), int)
+    await client.enqueue(receipt, order=7)
+    await client.enqueue("receipt", 7, "ada", 3, key="7")
+    await client.enqueue(sweep, priority=1)
+    await client.enqueue(ship, {"street": "Main"}, [1], expires=60)
+    await client.enqueue(hurry, "air", Speed.FAST, delay=1)
+    await client.enqueue(pack, Box([1]))
+    await client.enqueue(receipt, "7")  # mistake: the type of the first argument
+    await client.enqueue(receipt, 7, 8, delay=60)  # mistake: the type of the second argument
+    await client.enqueue(sweep, 7)  # mistake: an argument too many
+    await client.enqueue(receipt, 7, priority="high")  # mistake: the type of an option
+    assert_type(await anext(client.subscribe("news", Seats)), Seats)
+    assert_type(await anext(client.subscribe("news", list[int], after=7)), list[int])
+    assert_type(await anext(client.subscribe("news", str)), str)
+    assert_type(await anext(client.subscribe("news", dict)), Any)
+    assert_type(await anext(client.subscribe("news", int | None)), Any)
+    assert_type(await anext(client.subscribe("news")), Any)
+
+
+async def enqueue_indirectly(
+    client: Client, task: Callable[..., Any] | str, args: list[Any], options: dict[str, Any]
+) -> tuple[Enqueuer, Callable[[], object]]:
+    client.enqueue(task, 7)
+    client.enqueue(receipt, *args, **options)
+    client.enqueue(sweep, *args)
+    client.enqueue(pack, *args, delay=1)
+    await asyncio.to_thread(client.enqueue, receipt, 7, delay=60)
+    await asyncio.get_running_loop().run_in_executor(None, client.enqueue, receipt, 7)
+    return client, partial(client.enqueue, receipt, 7)

@@ -15,7 +15,17 @@ from contextlib import (
 )
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, Self, TypeVar
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    Concatenate,
+    Final,
+    Generic,
+    ParamSpec,
+    Self,
+    TypeVar,
+    overload,
+)
 from uuid import UUID
 
 from rafthttp.client.features import locks, queues
@@ -28,6 +38,15 @@ from rafthttp.features.cache.handles import AsyncCache, Cache
 from rafthttp.features.locks.hold import current_task, watch_enclosing_locks
 from rafthttp.features.locks.lock import Lock
 from rafthttp.features.queues.arguments import build_enqueue_call
+from rafthttp.features.queues.signatures import (
+    Argument,
+    BareContainer,
+    First,
+    Second,
+    TaskOfOne,
+    TaskOfTwo,
+    Value,
+)
 from rafthttp.features.queues.subscription import (
     AsyncSubscription,
     Subscription,
@@ -196,7 +215,52 @@ class Client(_BaseClient[ClientInternals]):
         """
         return locks.block(self.internals.get_background, self, name, ttl, timeout)
 
+    @overload
     def enqueue(
+        self,
+        task: Callable[..., Any] | str,
+        /,
+        *,
+        delay: Duration = 0,
+        key: str | int | UUID | None = None,
+        priority: int = 0,
+        expires: Duration | None = None,
+        **kwargs: Any,
+    ) -> int: ...
+
+    @overload
+    def enqueue(
+        self,
+        task: TaskOfOne[First],
+        first: Argument[First],
+        /,
+        *,
+        delay: Duration = 0,
+        key: str | int | UUID | None = None,
+        priority: int = 0,
+        expires: Duration | None = None,
+        **kwargs: Any,
+    ) -> int: ...
+
+    @overload
+    def enqueue(
+        self,
+        task: TaskOfTwo[First, Second],
+        first: Argument[First] = ...,
+        second: Argument[Second] = ...,
+        /,
+        *args: Any,
+        delay: Duration = 0,
+        key: str | int | UUID | None = None,
+        priority: int = 0,
+        expires: Duration | None = None,
+        **kwargs: Any,
+    ) -> int: ...
+
+    @overload
+    def enqueue(self, task: Callable[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> int: ...
+
+    def enqueue(  # type: ignore[misc]  # no task has a keyword of enqueue
         self,
         task: Callable[..., Any] | str,
         /,
@@ -215,6 +279,21 @@ class Client(_BaseClient[ClientInternals]):
     def publish(self, topic: str, value: object) -> int:
         """Send a value to all subscribers of a topic; see `Node.publish`."""
         return self.internals.ask(build_publish_call(topic, value))
+
+    @overload
+    def subscribe(
+        self, topic: str, kind: BareContainer, *, after: int | None = None
+    ) -> Subscription[Any]: ...
+
+    @overload
+    def subscribe(
+        self, topic: str, kind: type[Value], *, after: int | None = None
+    ) -> Subscription[Value]: ...
+
+    @overload
+    def subscribe(
+        self, topic: str, kind: Any = Any, *, after: int | None = None
+    ) -> Subscription[Any]: ...
 
     def subscribe(
         self, topic: str, kind: Any = Any, *, after: int | None = None
@@ -290,7 +369,54 @@ class AsyncClient(_BaseClient[AsyncClientInternals]):
             self.internals.get_background, self, current_task(), name, ttl, timeout
         )
 
+    @overload
     async def enqueue(
+        self,
+        task: Callable[..., Any] | str,
+        /,
+        *,
+        delay: Duration = 0,
+        key: str | int | UUID | None = None,
+        priority: int = 0,
+        expires: Duration | None = None,
+        **kwargs: Any,
+    ) -> int: ...
+
+    @overload
+    async def enqueue(
+        self,
+        task: TaskOfOne[First],
+        first: Argument[First],
+        /,
+        *,
+        delay: Duration = 0,
+        key: str | int | UUID | None = None,
+        priority: int = 0,
+        expires: Duration | None = None,
+        **kwargs: Any,
+    ) -> int: ...
+
+    @overload
+    async def enqueue(
+        self,
+        task: TaskOfTwo[First, Second],
+        first: Argument[First] = ...,
+        second: Argument[Second] = ...,
+        /,
+        *args: Any,
+        delay: Duration = 0,
+        key: str | int | UUID | None = None,
+        priority: int = 0,
+        expires: Duration | None = None,
+        **kwargs: Any,
+    ) -> int: ...
+
+    @overload
+    async def enqueue(
+        self, task: Callable[P, Any], /, *args: P.args, **kwargs: P.kwargs
+    ) -> int: ...
+
+    async def enqueue(  # type: ignore[misc]  # no task has a keyword of enqueue
         self,
         task: Callable[..., Any] | str,
         /,
@@ -309,6 +435,21 @@ class AsyncClient(_BaseClient[AsyncClientInternals]):
     async def publish(self, topic: str, value: object) -> int:
         """Send a value to all subscribers of a topic; see `Node.publish`."""
         return await self.internals.ask(build_publish_call(topic, value))
+
+    @overload
+    def subscribe(
+        self, topic: str, kind: BareContainer, *, after: int | None = None
+    ) -> AsyncSubscription[Any]: ...
+
+    @overload
+    def subscribe(
+        self, topic: str, kind: type[Value], *, after: int | None = None
+    ) -> AsyncSubscription[Value]: ...
+
+    @overload
+    def subscribe(
+        self, topic: str, kind: Any = Any, *, after: int | None = None
+    ) -> AsyncSubscription[Any]: ...
 
     def subscribe(
         self, topic: str, kind: Any = Any, *, after: int | None = None

@@ -11,7 +11,17 @@ from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
 from functools import cached_property, partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, Self, TypeVar
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    Concatenate,
+    Final,
+    Generic,
+    ParamSpec,
+    Self,
+    TypeVar,
+    overload,
+)
 from uuid import UUID
 
 from rafthttp.features.cache.feature import CacheFeature
@@ -25,6 +35,15 @@ from rafthttp.features.locks.hold import LockHold, watch_enclosing_locks
 from rafthttp.features.locks.lock import Lock
 from rafthttp.features.queues.arguments import build_enqueue_call
 from rafthttp.features.queues.feature import QueueFeature
+from rafthttp.features.queues.signatures import (
+    Argument,
+    BareContainer,
+    First,
+    Second,
+    TaskOfOne,
+    TaskOfTwo,
+    Value,
+)
 from rafthttp.features.queues.subscription import (
     AsyncSubscription,
     ListenerLoop,
@@ -520,7 +539,54 @@ class Node(Generic[M]):
             raise TypeError("locks need a StateMachine; an FSM has no place for them in its log")
         return LockBlock(features[LockFeature].keeper, LockHold(name, ttl, timeout))
 
+    @overload
     async def enqueue(
+        self,
+        task: Callable[..., Any] | str,
+        /,
+        *,
+        delay: Duration = 0,
+        key: str | int | UUID | None = None,
+        priority: int = 0,
+        expires: Duration | None = None,
+        **kwargs: Any,
+    ) -> int: ...
+
+    @overload
+    async def enqueue(
+        self,
+        task: TaskOfOne[First],
+        first: Argument[First],
+        /,
+        *,
+        delay: Duration = 0,
+        key: str | int | UUID | None = None,
+        priority: int = 0,
+        expires: Duration | None = None,
+        **kwargs: Any,
+    ) -> int: ...
+
+    @overload
+    async def enqueue(
+        self,
+        task: TaskOfTwo[First, Second],
+        first: Argument[First] = ...,
+        second: Argument[Second] = ...,
+        /,
+        *args: Any,
+        delay: Duration = 0,
+        key: str | int | UUID | None = None,
+        priority: int = 0,
+        expires: Duration | None = None,
+        **kwargs: Any,
+    ) -> int: ...
+
+    @overload
+    async def enqueue(
+        self, task: Callable[P, Any], /, *args: P.args, **kwargs: P.kwargs
+    ) -> int: ...
+
+    async def enqueue(  # type: ignore[misc]  # no task has a keyword of enqueue
         self,
         task: Callable[..., Any] | str,
         /,
@@ -567,6 +633,21 @@ class Node(Generic[M]):
             TypeError: the value cannot be kept, and nothing was sent.
         """
         return await self._send_message(build_publish_call(topic, value))
+
+    @overload
+    def subscribe(
+        self, topic: str, kind: BareContainer, *, after: int | None = None
+    ) -> AsyncSubscription[Any]: ...
+
+    @overload
+    def subscribe(
+        self, topic: str, kind: type[Value], *, after: int | None = None
+    ) -> AsyncSubscription[Value]: ...
+
+    @overload
+    def subscribe(
+        self, topic: str, kind: Any = Any, *, after: int | None = None
+    ) -> AsyncSubscription[Any]: ...
 
     def subscribe(
         self, topic: str, kind: Any = Any, *, after: int | None = None

@@ -82,6 +82,7 @@ nav:
       - how-to/building/retry-safely.md
       - how-to/building/test-your-application.md
       - how-to/building/test-without-waiting.md
+      - how-to/building/look-at-the-state.md
       - how-to/building/release-a-change.md
   - Operating:
       - how-to/operating/choose-a-way.md

@@ -1,4 +1,7 @@
-"""What operators see of a cluster: dashboard, metrics and logs. It needs `raft-http[server]`."""
+"""What operators see of a cluster: dashboard, metrics, logs, and its state as JSON.
+
+All but `dump` needs `raft-http[server]`.
+"""
 
 from rafthttp.public_names import load_on_first_use
 

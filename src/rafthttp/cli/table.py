@@ -43,6 +43,7 @@ COMMANDS: Final = {
     "restore": CommandRow("commands.restore", "Begin a new cluster from a backup, on one server."),
     "recover": CommandRow("commands.recover", "Change a stopped node's members, if most are lost."),
     "inspect": CommandRow("commands.inspect", "Check a backup, or the data of a stopped server."),
+    "dump": CommandRow("commands.dump", "Write the state of a backup or a cluster as JSON."),
     "release hold": CommandRow(
         "commands.release", "Keep the active release, so that you can go back."
     ),

@@ -16,7 +16,7 @@ from rafthttp.cli.options import (
 )
 from rafthttp.cli.output import CommandFailedError, ExitCode, out, progress_bar
 from rafthttp.cli.parser import Parser
-from rafthttp.cli.targets import read_only_target
+from rafthttp.cli.targets import MemberTarget, read_only_target
 from rafthttp.disk_flush import flush, flush_directory
 from rafthttp.features.text import size_text
 from rafthttp.raft import BackupInfo, read_backup
@@ -26,11 +26,30 @@ from rafthttp.raft.errors import CorruptSnapshotError
 def backup_options(parser: Parser) -> None:
     """Add the options."""
     parser.argument("file", "FILE", "a .tar.gz; only a complete backup replaces it", file_path)
+    add_backup_source(parser)
+
+
+def add_backup_source(parser: Parser) -> None:
+    """Add the options of `fetch_backup`."""
     add_member_options(parser, SNAPSHOT_SECONDS)
     parser.switch(
         "--stale",
         "take what this member has, also without a quorum; the newest writes may be missing",
     )
+
+
+def fetch_backup(
+    options: Namespace, file: BinaryIO, label: str, target: MemberTarget | None
+) -> BackupInfo:
+    """Write a backup to a file, and show the progress. `target` is as for `administer`."""
+    with progress_bar(label) as advance:
+        return administer(
+            options,
+            lambda admin, member: admin.backup(
+                member, file, options.timeout, stale=options.stale, on_progress=advance
+            ),
+            target,
+        )
 
 
 def backup(options: Namespace) -> None:
@@ -40,14 +59,8 @@ def backup(options: Namespace) -> None:
         raise CommandFailedError("a backup cannot go to stdout: name a file", ExitCode.USAGE)
     target = read_only_target(options, "backup --stale") if options.stale else None
     try:
-        with _replacing(path) as file, progress_bar("Backing up") as advance:
-            info = administer(
-                options,
-                lambda admin, member: admin.backup(
-                    member, file, options.timeout, stale=options.stale, on_progress=advance
-                ),
-                target,
-            )
+        with _replacing(path) as file:
+            info = fetch_backup(options, file, "Backing up", target)
             _check_replaceable(path, info)
     except OSError as error:
         raise CommandFailedError(f"cannot write {path}: {error.strerror}") from None

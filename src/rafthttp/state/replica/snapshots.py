@@ -184,7 +184,7 @@ def read_snapshot(
         history.begin_results(int.from_bytes(read_up_to(source, _RESULTS_SIZE_BYTES)))
     values = [machine._definition.initial_values() for machine in machines]
     known = [Rules(machine) for machine in machines]
-    for number, group in itertools.groupby(_read_pieces(source), itemgetter(0)):
+    for number, group in itertools.groupby(read_pieces(source), itemgetter(0)):
         pieces = map(itemgetter(1, 2), group)
         is_library = number == len(machines) - 1
         try:
@@ -266,7 +266,8 @@ def _declared_error(attribute: NotActiveError) -> ReplicaFailedError:
     )
 
 
-def _read_pieces(source: BinaryIO) -> Iterator[tuple[int, str, Data]]:
+def read_pieces(source: BinaryIO) -> Iterator[tuple[int, str, Data]]:
+    """Yield the number of the state machine, the field and the content of each piece."""
     while (head := read_up_to(source, _PIECE.size)) != _END:
         if len(head) < _PIECE.size:
             raise ValueError("the snapshot is incomplete")

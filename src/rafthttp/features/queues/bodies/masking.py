@@ -52,6 +52,8 @@ _CREDENTIALS: Final = (
     re.compile(r"Bearer ([\w.~+/=-]{8,})"),
     re.compile(r"PRIVATE KEY-----([^-]+)"),
 )
+_SIGN_OF_CREDENTIALS: Final = re.compile(r"[:=(\[]|--|Bearer ")
+"""Each match of `_CREDENTIALS` and of `_ASSIGNMENT` has one of these, and most texts have none."""
 _PART_OF_HEADER: Final = re.compile(r"(?:^\w+ |\w=)([^\s;]{8,}+)(?:;|$)")
 """This matches the credentials behind their scheme, or the value of a cookie."""
 _OMISSION: Final = re.compile(r"\.\.\.|…|(?<=.{100})\Z", re.DOTALL)
@@ -80,6 +82,25 @@ def _has_secret_word(name: str) -> bool:
     words = " ".join(_WORD_IN_NAME.findall(name)).lower()
     is_amount = words.startswith(("max ", "min ", "num "))
     return not is_amount and _SECRET_NAME.search(words) is not None
+
+
+def can_be_secret(value: object) -> bool:
+    """Return whether a value is masked if its name suggests a secret."""
+    return value is not None and not isinstance(value, bool)
+
+
+def names_next_secret(item: object, length: int) -> bool:
+    """Return whether an item of a sequence is a flag, or a header's name, whose value is secret."""
+    if not isinstance(item, str | bytes):
+        return False
+    name = text_of(item)
+    is_pair = length == 2 and name.replace("-", "_").isidentifier()
+    return (is_pair or name.startswith("--")) and is_secret_name(item)
+
+
+def mask_credentials(text: str) -> str:
+    """Return a text without what it marks as secret itself, such as the password of a URL."""
+    return _mask_spans(text, _find_credentials(text)) if _SIGN_OF_CREDENTIALS.search(text) else text
 
 
 class Secrets:

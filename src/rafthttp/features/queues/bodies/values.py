@@ -7,7 +7,14 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from rafthttp.features.queues.bodies.decoding import CUT
-from rafthttp.features.queues.bodies.masking import MASK, Secrets, is_secret_name, text_of
+from rafthttp.features.queues.bodies.masking import (
+    MASK,
+    Secrets,
+    can_be_secret,
+    is_secret_name,
+    names_next_secret,
+    text_of,
+)
 
 TEXT_LENGTH_MAX: Final = 200
 TOTAL_LENGTH_MAX: Final = 2000
@@ -42,17 +49,13 @@ class Compound:
         item = self.items[position]
         if self.is_secret:
             return True
-        if item is None or isinstance(item, bool):
+        if not can_be_secret(item):
             return False
         if position in self.keys:
             key = self.keys[position]
             names = key.items if isinstance(key, Compound) else [key]  # such as an enum
             return any(map(is_secret_name, names))
-        if position == 0 or not is_secret_name(self.items[position - 1]):
-            return False
-        name = text_of(self.items[position - 1])
-        is_pair = len(self.items) == 2 and name.replace("-", "_").isidentifier()
-        return is_pair or name.startswith("--")
+        return position > 0 and names_next_secret(self.items[position - 1], len(self.items))
 
 
 def convert_plain(value: Any) -> Any:

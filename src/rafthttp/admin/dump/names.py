@@ -13,7 +13,6 @@ from rafthttp.admin.dump.stored import StoredObject
 from rafthttp.state.encoding.schema import Description
 from rafthttp.state.values.annotations.descriptions import OPTIONAL
 from rafthttp.state.values.annotations.kinds import ANY, CLASS, ITEMS, Shape
-from rafthttp.state.values.records import EXTRA
 
 Entry: TypeAlias = tuple[Any, Any, Shape]
 """A key or a present name, its value, and the shape of that value."""
@@ -30,7 +29,7 @@ class PresentNames:
 
     def __init__(self, active: Description) -> None:
         self._active = active
-        self._names = {
+        self._names: dict[str, dict[str, str | None]] = {
             owner: {stored: later[-1] for stored, later in names.items() if later}
             for owner, names in getattr(active, "names", {}).items()
         }
@@ -51,11 +50,11 @@ class PresentNames:
         owner = value.stored_name
         names = self._names.get(owner, {}) if owner else {}
         for stored, item in zip(value.names, value.values, strict=True):
-            if stored == EXTRA:
-                yield from ((key, extra, UNKNOWN) for key, extra in (item or {}).items())
-            elif (name := names.get(stored, stored)) is not None:
+            if (name := names.get(stored, stored)) is not None:
                 inner = self._part_shape(owner, stored, shape) if self._follows_shapes else UNKNOWN
                 yield name.removesuffix(_UNDECLARED), item, inner
+        if value.extra:
+            yield from zip(value.extra, value.extra.values(), repeat(UNKNOWN))
 
     def entries(self, value: dict[Any, Any], shape: Shape) -> Iterator[Entry]:
         """Yield the items of a dictionary, without the removed keys of a typed one."""

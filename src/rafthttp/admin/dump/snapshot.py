@@ -13,7 +13,7 @@ from operator import itemgetter
 from typing import Any, BinaryIO, Final
 
 from rafthttp.admin.dump.names import PresentNames
-from rafthttp.admin.dump.stored import StoredReader
+from rafthttp.admin.dump.stored import StoredReader, tagged_trees, with_custom_json
 from rafthttp.raft.errors import RaftHttpError, describe_error
 from rafthttp.state.encoding.schema import Description, Schema, descriptions_in
 from rafthttp.state.format1.unusual_values import decode_unusual
@@ -28,6 +28,7 @@ from rafthttp.state.replica.snapshots import (
 )
 from rafthttp.state.sessions.snapshot import read_up_to
 from rafthttp.state.values.annotations.descriptions import ClassDescription
+from rafthttp.state.values.custom import CUSTOM
 from rafthttp.state.values.fields import _ITEMS
 from rafthttp.state.values.large_trees import Data, unpack_in_steps
 
@@ -53,11 +54,13 @@ class StoredField:
         name: the present one, or None if the field was removed.
         key_classes: of the keys in all its pieces, if it is a dictionary. `object` stands for any.
         has_references: whether it has an object that was written before.
+        has_custom_types: whether it has a value that only its own serializer can write.
     """
 
     name: str | None
     key_classes: set[type] = field(default_factory=set)
     has_references: bool = False
+    has_custom_types: bool = False
 
 
 class StoredState:
@@ -66,7 +69,7 @@ class StoredState:
     Attributes:
         names: of the active release.
         fields: by their stored names, in the snapshot's order.
-        shared: the ids of the objects that `values` has read, and that stand in several places.
+        is_shared: returns whether a part of `values` stands in several places.
 
     Raises:
         UnreadableStateError: also from `values`.
@@ -75,7 +78,7 @@ class StoredState:
     def __init__(self, source: BinaryIO) -> None:
         self._source = source
         self._active = Description(0, {}, {}, {})
-        self._referred: set[int] = set()
+        self._referred = bytearray()
         self.fields: dict[str, StoredField] = {}
         with _reading("the snapshot"):
             self._is_format_1 = _skip_head(source) == _OLD_MAGIC
@@ -86,7 +89,7 @@ class StoredState:
             for stored, data in self._pieces():
                 self._survey(stored, data)
         self._reader = StoredReader(self._active.classes, self._referred)
-        self.shared = self._reader.shared
+        self.is_shared = self._reader.is_shared
 
     def values(self, chosen: Collection[str]) -> Iterator[tuple[str, Iterator[Any]]]:
         """Yield the stored name of each chosen field, with its value in one or more parts.
@@ -109,8 +112,8 @@ class StoredState:
         whole = None
         for data in pieces:
             with _reading(f"the field {self.fields[stored].name or stored}"):
-                value = _read_format_1(data) if self._is_format_1 else self._reader.read_piece(data)
-            if id(value) in self.shared:
+                value = self._read(self.fields[stored], data)
+            if self.is_shared(value):
                 whole = value
                 continue
             yield value
@@ -118,6 +121,11 @@ class StoredState:
                 value.clear()
         if whole is not None:
             yield whole
+
+    def _read(self, found: StoredField, data: Data) -> Any:
+        if self._is_format_1:
+            return _read_format_1(data)
+        return self._reader.read_piece(with_custom_json(data) if found.has_custom_types else data)
 
     def _pieces(self) -> Iterator[tuple[str, Data]]:
         """Yield the active fields. A hold also stores them under other names."""
@@ -127,7 +135,7 @@ class StoredState:
                 yield stored, data
 
     def _read_description(self) -> None:
-        reader = StoredReader(_SCHEMA_CLASSES, range(1 << 62))
+        reader = StoredReader(_SCHEMA_CLASSES, bytearray())  # the schemas are one piece
         stored: dict[str, Any] = {}
         for number, name, data in read_pieces(self._source):
             if number == _APPLICATION:
@@ -150,9 +158,14 @@ class StoredState:
         _, form, *trees = unpack_in_steps(data)
         if form == _ITEMS and trees[0] is not None:
             found.key_classes.update(map(type, trees[0]) if type(trees[0]) is list else [object])
-        for number in _references_in(trees):
-            found.has_references = True
-            self._referred.add(number)
+        for tree in tagged_trees(trees):
+            tag = tree[""]
+            if type(tag) is int:
+                found.has_references = True
+                self._referred += bytes(max(tag + 1 - len(self._referred), 0))
+                self._referred[tag] = 1
+            elif tag == CUSTOM:
+                found.has_custom_types = True
 
 
 def _skip_head(source: BinaryIO) -> bytes:
@@ -174,14 +187,6 @@ def _skip_head(source: BinaryIO) -> bytes:
 
 def _read_format_1(data: Data) -> Any:
     return decode_unusual(bytes(data), Any)
-
-
-def _references_in(tree: list[Any] | dict[Any, Any]) -> Iterator[int]:
-    for part in tree.values() if isinstance(tree, dict) else tree:
-        if type(part) is dict and type(part.get("")) is int:
-            yield part[""]
-        elif type(part) is dict or type(part) is list:
-            yield from _references_in(part)
 
 
 @contextmanager

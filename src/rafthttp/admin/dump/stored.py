@@ -2,12 +2,14 @@
 
 A container becomes a `list` or a `dict`, an object a `StoredObject`, and most other values that
 are not plain a `StoredValue`. Those two are equal only to themselves, so keys stay distinct.
+
+The compiled build allows no subclass of `Record` or of the readers of trees.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Container, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from datetime import timedelta, timezone
 from functools import cache, lru_cache, partial
 from typing import Any, ClassVar, Final
@@ -15,16 +17,18 @@ from typing import Any, ClassVar, Final
 from rafthttp.features.queues.bodies.masking import is_secret_name
 from rafthttp.state.values import library
 from rafthttp.state.values.annotations.descriptions import ClassDescription
-from rafthttp.state.values.columns import ColumnReader
 from rafthttp.state.values.custom import CUSTOM
 from rafthttp.state.values.fields import FieldReader
-from rafthttp.state.values.large_trees import Data
+from rafthttp.state.values.large_trees import Data, unpack_in_steps
 from rafthttp.state.values.library import Box, Row, Value
-from rafthttp.state.values.records import ABSENT, GIVEN, Record
+from rafthttp.state.values.packing import pack
+from rafthttp.state.values.records import ABSENT, Record
 from rafthttp.state.values.table import ClassTable, Layout
 
 _PRIVATE: Final = "__pydantic_private__"
 """The stored attribute in which a `RootModel` has its private attributes."""
+_CUSTOM_JSON: Final = ".custom JSON"
+"""Takes the place of `CUSTOM`, for which a reader would ask the application's model."""
 _LISTS: Final = (".list", ".deque")
 _DICTIONARIES: Final = (".dict", ".OrderedDict", ".Counter", ".defaultdict", ".SortedDict")
 _BUILT: Final = (
@@ -44,15 +48,21 @@ class StoredObject:
 
     Attributes:
         stored_name: of its class.
-        names: the stored names of its attributes. The extra fields of a model are under `EXTRA`.
+        names: the stored names of its attributes.
         values: of these attributes.
+        extra: the extra fields of a model, or None.
+        is_shared: whether it stands in several places.
     """
 
-    __slots__ = ("names", "values")
+    __slots__ = ("extra", "is_shared", "names", "values")
 
     stored_name: ClassVar[str] = ""
-    names: tuple[str, ...]
-    values: tuple[Any, ...]
+
+    def __init__(self) -> None:
+        self.names: tuple[str, ...] = ()
+        self.values: tuple[Any, ...] = ()
+        self.extra: dict[str, Any] | None = None
+        self.is_shared = False
 
 
 class StoredValue:
@@ -65,19 +75,23 @@ class StoredValue:
         self.is_secret = is_secret
 
 
-class _AnyAttributes(Record):
-    """Takes whichever attributes the data has."""
+def _any_attributes(kind: type[StoredObject]) -> Record:
+    """Return a record that takes whichever attributes the data has, also those of a model."""
+    record = Record(kind, ())
+    record.new = kind
+    record.slots = {}
+    record.takes_setattr = False
+    record.own_dict = property(fset=_keep_attributes)
+    record.extra = vars(StoredObject)["extra"]
+    record.given = property(fset=lambda _, __: None)
+    return record
 
-    def __init__(self, kind: type[StoredObject]) -> None:
-        super().__init__(kind, ())
-        self.takes_setattr = False
 
-    def fill(self, made: Any, attributes: dict[str, Any]) -> None:
-        attributes.pop(GIVEN, None)
-        attributes.pop(ABSENT, None)
-        attributes.update(attributes.pop(_PRIVATE, None) or {})
-        made.names = _interned(tuple(attributes))
-        made.values = tuple(attributes.values())
+def _keep_attributes(made: StoredObject, attributes: dict[str, Any]) -> None:
+    attributes.pop(ABSENT, None)
+    attributes.update(attributes.pop(_PRIVATE, None) or {})
+    made.names = _interned(tuple(attributes))
+    made.values = tuple(attributes.values())
 
 
 @lru_cache(maxsize=1024)
@@ -101,7 +115,7 @@ def _enum_member(value: Any, name: str | None = None) -> StoredValue:
 def _layout(kind: type[StoredObject], described: ClassDescription) -> Layout:
     build: Callable[..., Any]
     if described.form == "object":
-        return _AnyAttributes(kind)
+        return _any_attributes(kind)
     if described.form == "tuple":
         build = partial(_named_parts, kind, tuple(described.values))
     elif described.form == "enum":
@@ -121,6 +135,8 @@ def _library_row(name: str) -> Row:
         return Box(name, tuple, lambda *_: {})
     if name == ".TzInfo":
         return Value(name, tuple, lambda seconds: timezone(timedelta(seconds=seconds)))
+    if name == _CUSTOM_JSON:  # its type is unknown, and may be a secret
+        return Value(name, tuple, lambda *parts: StoredValue(json.loads(parts[-1]), is_secret=True))
     if name in _PART_NAMES:
         return Value(name, tuple, partial(_named_parts, StoredObject, _PART_NAMES[name]))
     return Value(name, tuple, partial(StoredValue, is_secret=is_secret_name(name)))
@@ -138,11 +154,22 @@ class _StandIns(ClassTable):
         return _library_row(name) if name.startswith(".") else super().row_named(name)
 
 
-class _TreeReader(ColumnReader):
-    def other(self, name: Any, tree: dict[str, Any]) -> Any:
-        if name == CUSTOM:  # its type is unknown, and may be a secret
-            return StoredValue(json.loads(tree["v"][-1]), is_secret=True)
-        return super().other(name, tree)
+def tagged_trees(tree: list[Any] | dict[Any, Any]) -> Iterator[dict[Any, Any]]:
+    """Yield each tree inside another that names a class, or the number of an object."""
+    for part in tree.values() if isinstance(tree, dict) else tree:
+        if type(part) is dict or type(part) is list:
+            if type(part) is dict and "" in part:
+                yield part
+            yield from tagged_trees(part)
+
+
+def with_custom_json(data: Data) -> Data:
+    """Return a piece whose values of custom types can be read without these types."""
+    piece = unpack_in_steps(data)
+    for tree in tagged_trees(piece):
+        if tree[""] == CUSTOM:
+            tree[""] = _CUSTOM_JSON
+    return pack(piece)
 
 
 class StoredReader(FieldReader):
@@ -150,18 +177,19 @@ class StoredReader(FieldReader):
 
     Args:
         classes: by their stored names.
-        referred: the numbers of these objects.
-
-    Attributes:
-        shared: the ids of those that were read so far.
+        referred: has a 1 at the number of each of these objects.
     """
 
-    def __init__(self, classes: Mapping[str, ClassDescription], referred: Container[int]) -> None:
-        table = _StandIns(classes)
-        super().__init__(table)
-        self._reader = _TreeReader(table)
+    def __init__(self, classes: Mapping[str, ClassDescription], referred: bytearray) -> None:
+        super().__init__(_StandIns(classes))
         self._kept = referred
-        self.shared: set[int] = set()
+        self._shared_containers: set[int] = set()
+
+    def is_shared(self, value: Any) -> bool:
+        """Return whether a value that was read stands in several places."""
+        if isinstance(value, StoredObject):
+            return value.is_shared
+        return id(value) in self._shared_containers
 
     def read_piece(self, data: Data) -> Any:
         """Read the next piece, and return its field. A damaged piece may raise any exception."""
@@ -169,8 +197,11 @@ class StoredReader(FieldReader):
         first = len(objects)
         value = self.read(data, dict)
         for number in range(first, len(objects)):
-            if number in self._kept and objects[number] is not None:  # or its field was skipped
-                self.shared.add(id(objects[number]))
-            else:
+            found = objects[number]
+            if number >= len(self._kept) or not self._kept[number]:
                 objects[number] = None
+            elif isinstance(found, StoredObject):
+                found.is_shared = True
+            elif found is not None:  # or its field was skipped
+                self._shared_containers.add(id(found))
         return value

@@ -126,7 +126,7 @@ class JsonWriter:
             self._value(first, shape, place, 1)
             return
         key_classes = self._state.fields[stored].key_classes
-        if id(first) in self._state.shared:
+        if self._state.is_shared(first):
             key_classes = {object}
             if not self._is_small(first):
                 self._homes[id(first)] = place
@@ -149,7 +149,7 @@ class JsonWriter:
         """Write items of a field. A reader looks for an object there first, so it is its home."""
         at_home: set[str] = set()
         for _, step, value, _ in items:
-            is_homeless = id(value) in self._state.shared and id(value) not in self._field_items
+            is_homeless = self._state.is_shared(value) and id(value) not in self._field_items
             if is_homeless and self._homes.get(id(value)) != field and not self._is_small(value):
                 self._homes[id(value)] = (field, step)
                 self._field_items.add(id(value))
@@ -188,7 +188,7 @@ class JsonWriter:
         if depth >= _DEPTH_MAX:
             home = ((None, f'"{_MORE}"'), str(len(self._more)))
             self._more.append((value, shape))
-        if id(value) in self._state.shared and not self._is_small(value):
+        if self._state.is_shared(value) and not self._is_small(value):
             self._homes[id(value)] = home or place
         return home
 
@@ -296,7 +296,7 @@ class JsonWriter:
 
 def _parts_of(value: Any) -> Iterable[Any]:
     if isinstance(value, StoredObject):
-        return value.values
+        return value.values if value.extra is None else (*value.values, value.extra)
     if isinstance(value, StoredValue):
         return (value.shown,)
     if isinstance(value, dict):

@@ -98,3 +98,9 @@ def test_an_undeclared_attribute_loses_its_mark():
     crate = Crate([])
     vars(crate)["note#"] = 1
     assert dumped(member_with(Shop, crate=crate))["crate"] == {"content": [], "note": 1}
+
+
+@pytest.mark.usefixtures("renamed")
+def test_an_undeclared_key_of_a_typed_dictionary_loses_its_mark():
+    member = member_with(Shop, crate=Crate([label() | {"fax#": "2"}]))
+    assert dumped(member)["crate"] == {"content": [{"customer": "ann", "fax": "2"}]}

@@ -21,7 +21,7 @@ UNKNOWN: Final[Shape] = []
 
 _SEQUENCES: Final = (".list", ".tuple", ".deque")
 _UNDECLARED: Final = "#"
-"""Ends the stored name of an undeclared attribute."""
+"""Ends the stored name of an undeclared attribute, or of such a key of a typed dictionary."""
 
 
 class PresentNames:
@@ -65,7 +65,9 @@ class PresentNames:
             return
         names = self._names.get(owner, {})
         for stored, item in value.items():
-            if stored not in names or names[stored] is not None:
+            if names and _is_undeclared(stored):
+                yield stored.removesuffix(_UNDECLARED), item, UNKNOWN
+            elif stored not in names or names[stored] is not None:
                 yield names.get(stored, stored), item, self._part_shape(owner, stored, shape)
 
     def typed_class(self, value: dict[Any, Any], shape: Shape) -> str | None:
@@ -76,7 +78,8 @@ class PresentNames:
                 fields = described.fields
                 lacked = [name for name in fields if name not in value]
                 required = sum(fields[name].default != OPTIONAL for name in lacked)
-                misfits[parts[0]] = (required, len(value) - len(fields) + len(lacked))
+                foreign = sum(key not in fields and not _is_undeclared(key) for key in value)
+                misfits[parts[0]] = (required, foreign)
         best = min(misfits, key=misfits.__getitem__, default=None)
         may_be_plain = any(one[0] == ANY or (one[0][0] == "." and len(one) == 3) for one in shape)
         return None if best is None or (may_be_plain and any(misfits[best])) else best
@@ -98,6 +101,10 @@ class PresentNames:
         arguments = [part for one in shape if one[:2] == [CLASS, owner] for part in one[2:]]
         given = [one for argument in arguments for one in argument]
         return _with_arguments(described.fields[stored].shape, given)
+
+
+def _is_undeclared(key: object) -> bool:
+    return isinstance(key, str) and key.endswith(_UNDECLARED)
 
 
 def _with_arguments(shape: Shape, given: Shape) -> Shape:

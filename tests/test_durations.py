@@ -142,7 +142,7 @@ def required_arguments(nobody):
         "task": "other",
         **dict.fromkeys(("data", "body", "value"), b""),
         **dict.fromkeys(("heartbeat_timeout", "election_timeout", "snapshot_interval"), 1),
-        **dict.fromkeys(("trailing_logs", "snapshot_threshold"), 1),
+        **dict.fromkeys(("trailing_logs", "snapshot_threshold", "version"), 1),
         **dict.fromkeys(("file", "source"), io.BytesIO()),
         "dial": dial_tcp(),
         "state_machine": Empty,

@@ -58,8 +58,8 @@ def test_the_reference_lists_every_public_name_under_its_package() -> None:
     assert sorted(listed) == sorted(NAMES)
 
 
-def test_an_application_needs_about_forty_names() -> None:
-    assert len(import_module("rafthttp").__all__) <= 48
+def test_an_application_needs_about_fifty_names() -> None:
+    assert len(import_module("rafthttp").__all__) <= 52
 
 
 def test_an_unknown_name_is_an_attribute_error() -> None:

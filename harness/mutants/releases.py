@@ -89,8 +89,8 @@ def inactive_fields_in_snapshots(patch: Patch) -> None:
     """A snapshot has the fields of a release that is not active."""
     original = rules.capture
 
-    def capture(machine: Any, table: Any, _: object, writer: FieldWriter) -> Any:
-        return original(machine, table, machine._definition.fields, writer)
+    def capture(machine: Any, table: Any, _: object, writer: FieldWriter, names: Any) -> Any:
+        return original(machine, table, machine._definition.fields, writer, names)
 
     patch.set(rules, "capture", capture)
 

@@ -9,9 +9,11 @@ from typing import Any
 from rafthttp import Log, StateMachine
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.raft.types import LogType
+from rafthttp.state.encoding.schema import PassedTrial
 from rafthttp.state.replica.active_rules import encode_activation
 from rafthttp.state.replica.format1_rules import old_schema
 from rafthttp.state.replica.fsm import TypedFSM
+from rafthttp.state.replica.trial import TrialOrder, TrialResult, try_activation
 
 _EPOCH_NS = 1_700_000_000_000_000_000
 
@@ -96,6 +98,23 @@ class Members:
         method, entry = fsm.encode(function, args, kwargs)
         answer = fsm.answer_query(method, entry) if method.is_query else self.apply(entry)
         return fsm.result(method, answer)
+
+    def deploy(self, machine: type[StateMachine]) -> None:
+        """Restart all copies with another class, which is not active yet."""
+        self.members = [member.restarted(machine) for member in self.members]
+
+    def activate(self) -> None:
+        """Make the program of the first copy active. One that needs a trial must pass it."""
+        fsm = self.first.fsm
+        trial = None
+        if fsm.rules.needs_trial:
+            assert self.try_activation().faults == []
+            trial = PassedTrial(len(self.log), _EPOCH_NS, len(self.log) + 1)
+        self.apply(fsm.rules.activation(trial))
+
+    def try_activation(self) -> TrialResult:
+        """Return what a trial finds on a copy of the first copy."""
+        return try_activation(self.first.restarted().fsm, TrialOrder(len(self.log), _EPOCH_NS))
 
     def replayed(self, machine: type[StateMachine] | None = None) -> Member:
         """Return a new copy that has applied the whole log, perhaps with another class."""

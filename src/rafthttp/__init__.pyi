@@ -42,7 +42,11 @@ from rafthttp.raft.types import Suffrage as Suffrage
 from rafthttp.state.changes import Change as Change
 from rafthttp.state.machine import StateMachine as StateMachine
 from rafthttp.state.machine import command as command
+from rafthttp.state.machine import migration as migration
 from rafthttp.state.machine import query as query
 from rafthttp.state.sessions.client import ClientSession as ClientSession
 from rafthttp.state.sessions.envelope import SessionRequest as SessionRequest
 from rafthttp.state.sessions.fsm import SessionFSM as SessionFSM
+from rafthttp.state.values.annotations.marks import Removed as Removed
+from rafthttp.state.values.annotations.marks import Renamed as Renamed
+from rafthttp.state.values.annotations.marks import Was as Was

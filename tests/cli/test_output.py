@@ -28,7 +28,7 @@ def test_status_shows_the_release_of_a_member(version: str | None, shown: str) -
     server |= dict.fromkeys(("answers", "healthy", "lag", "may_stop"))
     server["report"] = version and {"version": version}
     *_, head, row = describe({"headline": "", "detail": "", "servers": [server], "leaders": []})
-    assert row[head.index("version") : head.index("may stop")].strip() == shown
+    assert row[head.index("version") : head.index("release")].strip() == shown
 
 
 def test_names_from_a_node_cannot_control_the_terminal(capsys: pytest.CaptureFixture[str]) -> None:

@@ -52,7 +52,7 @@ def used_state(activation=None):
 
 
 def test_the_schema_has_its_digest_and_its_commands():
-    assert TypedFSM(StateMachine, ClusterState).digest.hex() == "729fc5220d019f35e4e6afd199653579"
+    assert TypedFSM(StateMachine, ClusterState).digest.hex() == "7dda0f0b3dec975077aa9a1c4b73a856"
     names = """acquire activate begin begin_attempt change_cache change_queues compare
         confirm_lease_members consume declare end end_attempt expire expire_all find_holders
         mark_cache_reads poll_clocks release renew report_clock rewind_cache share_cache trim_cache
@@ -61,7 +61,7 @@ def test_the_schema_has_its_digest_and_its_commands():
 
 
 def test_a_snapshot_has_its_bytes():
-    assert crc32(snapshot_of(used_state())) == 0x38E800C4
+    assert crc32(snapshot_of(used_state())) == 0x62FCA8AB
 
 
 def test_a_snapshot_of_version_6_is_restored():

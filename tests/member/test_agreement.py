@@ -344,7 +344,7 @@ async def test_a_snapshot_of_another_release_is_not_reported_as_damage(tmp_path,
         await until(lambda: node._typed.fsm.rules.is_active("free"), "the release is active")
         await node.call(MoreSeats.book, "b")
         await node.raft.snapshot()
-    with pytest.raises(ReplicaFailedError, match="as before; the data are unchanged") as raised:
+    with pytest.raises(ReplicaFailedError, match="the new one; the data are unchanged") as raised:
         await Node(Seats, data_dir=tmp_path, config=config).start()
     assert isinstance(raised.value, StorageError)
     assert "Traceback" not in caplog.text

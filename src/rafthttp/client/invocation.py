@@ -109,7 +109,7 @@ class Invocation:
     def request(self, *, is_described: bool = False) -> Invoke:
         """Return the request, with or without the description of the class."""
         return Invoke(
-            self._method.function.__name__,
+            self._method.signature.name,
             self._arguments,
             self.request_id,
             self._fingerprint,
@@ -126,7 +126,7 @@ class Invocation:
     def old_request(self) -> Call:
         """Return the request for a member that only has format 1, or raise `VersionError`."""
         encoded = encode_request(self._method, self._table, self._arguments, self._payload)
-        return Call(self._method.function.__name__, encoded, self.request_id)
+        return Call(self._method.signature.name, encoded, self.request_id)
 
     def explain(self, error: EntryTooLargeError | CommandError) -> Exception:
         """Return the error for arguments or a result too large to send, with the method's name."""

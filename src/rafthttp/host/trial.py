@@ -51,7 +51,7 @@ class _OldMember(msgspec.Struct, frozen=True):
 
 async def try_code(
     application: type[StateMachine], place: MemberPlace, guest: Hello, silent_seconds: float | None
-) -> None:
+) -> str | None:
     """Return if this program fits the state of the member at a place, or if none serves there.
 
     Args:
@@ -59,6 +59,9 @@ async def try_code(
         place: says where the old member listens.
         guest: the greeting of a guest with a copy.
         silent_seconds: how long to wait for the member's first answer; None for no limit.
+
+    Returns:
+        A warning for the operator, or None.
 
     Raises:
         ReplicaFailedError: this program does not fit the state.
@@ -69,7 +72,7 @@ async def try_code(
         try:
             sock = place.connect(_ANSWER_SECONDS)
         except OSError:
-            return
+            return None
         with sock:
             try:
                 sock.sendall(WORKER + framed(guest))
@@ -77,18 +80,17 @@ async def try_code(
                 async with asyncio.timeout(silent_seconds):
                     welcome = await receive_frame(sock, Welcome)
             except ConnectionError:  # it is stopping
-                return
+                return None
             if welcome.refusal is not None:
                 raise ConfigError(welcome.refusal)
             try:
                 async with asyncio.timeout(_TRIAL_SECONDS_MAX):
                     old_member = await asyncio.to_thread(_ask_for_report, place)
-                    await _TrialCopy(application, sock).run(old_member)
+                    return await _TrialCopy(application, sock).run(old_member)
             except (ConnectionError, FileNotFoundError):
                 continue
             except TimeoutError:
                 break
-            return
     raise ConfigError(
         f"{place.name_occupant()} has not sent its state, so the new code was not tried. Reload"
         " again, or restart the server"
@@ -120,8 +122,8 @@ class _TrialCopy:
         self._sock = sock
         self._fsm.begin(replayed_to=0)
 
-    async def run(self, old_member: _OldMember | None) -> None:
-        """Make the checks of a start, and free the copy."""
+    async def run(self, old_member: _OldMember | None) -> str | None:
+        """Make the checks of a start, free the copy, and return any warning."""
         # A snapshot in format 1 may change values. A copy that is withheld proves nothing.
         is_usable = (
             old_member is not None and not old_member.is_format_1 and old_member.withheld is None
@@ -134,9 +136,10 @@ class _TrialCopy:
                 index = await self._load_snapshot()
                 if old_member is None or index < old_member.applied_index:
                     await self._replay_log(compares_checksums=is_usable and not accepts_replay)
-                check_marks(self._typed, (), 0, is_durable=True)
+                return check_marks(self._typed, (), 0, is_durable=True).warn_of_lacking()
         finally:
             self._typed.adopt(initial_contents(self._typed.machines))
+        return None
 
     async def _receive_message(self) -> ToWorker:
         async with asyncio.timeout(_ANSWER_SECONDS):  # a status comes every second

@@ -2,7 +2,8 @@
 
 In a *round*, the leader requests a report from each member (`Poller`), and passes the reports on:
 
-1. The `Activator` activates the leader's program, if all members run it.
+1. The `Activator` activates the leader's program, if all members run it. The `Migrator` does so
+   if that converts or drops values.
 2. `Disputes` records which copies differ, and the `Judge` decides which of them are withheld.
 3. The `Sweeper` compares the whole state, after a snapshot or when the judge needs that.
 """
@@ -14,6 +15,7 @@ import logging
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from pathlib import Path
 from typing import Any, Final
 
 import msgspec
@@ -34,8 +36,13 @@ from rafthttp.member.copies.reports import (
 )
 from rafthttp.member.copies.sweeps import Sweeper
 from rafthttp.member.releases.activation import Activator
+from rafthttp.member.releases.held_reads import HeldReads
 from rafthttp.member.releases.hold import ReleaseHold, Step
+from rafthttp.member.releases.lacking_commands import LackingCommands
+from rafthttp.member.releases.migration import Migrator
+from rafthttp.member.releases.migration_backups import MigrationBackups
 from rafthttp.member.releases.offer import Offer
+from rafthttp.member.releases.trials import Trials
 from rafthttp.raft.errors import (
     EntryTooLargeError,
     RaftError,
@@ -75,12 +82,15 @@ class Agreement:
     """Runs the rounds while this member leads, and answers those of another leader.
 
     `address_of` returns the address at which to dial a member now. The features learn from each
-    round which members run this program.
+    round which members run this program. `call_seconds` is the timeout of a call.
 
     Attributes:
         hold: The hold delays activations for this member.
         offer: The offer is what this member reports about its program.
         activator: The activator writes activations, also for `rafthttp release activate`.
+        migrator: The migrator writes those that need a trial.
+        trials: This makes the trials of this member.
+        reads: This lets reads wait for a migration at a start.
         deciding: This lock is held from the request for reports until the activation. Without it,
             a round could pass on a hold that `rafthttp release activate` has just ended.
     """
@@ -94,6 +104,8 @@ class Agreement:
         guard: CopyGuard,
         features: Features,
         hold: ReleaseHold,
+        data_dir: Path | None,
+        call_seconds: float,
     ) -> None:
         self.hold = hold
         self.deciding = asyncio.Lock()
@@ -104,6 +116,14 @@ class Agreement:
         self.offer = Offer(raft, fsm, hold)
         self._poller = Poller(raft, layer, address_of, fsm, self._build_report)
         self.activator = Activator(raft, fsm, guard, self.offer, self._poller)
+        self.reads = HeldReads(raft, fsm)
+        self.trials = Trials(raft, layer, address_of, fsm)
+        backups = MigrationBackups(raft, lambda: layer.cluster_id, data_dir)
+        self.migrator = Migrator(
+            raft, fsm, self.activator, self.trials, backups, self.reads, self.deciding, call_seconds
+        )
+        hold.describe_wait = self._describe_wait
+        self._lacking = LackingCommands(raft.id, fsm)
         self._sweeper = Sweeper(raft, fsm, guard, self._advance_next_index)
         self._judge = Judge(raft, fsm, self._poller.ask_member)
         self._disputes = Disputes(raft, fsm, self._poller.ask_member)
@@ -123,11 +143,22 @@ class Agreement:
         """What this member knows of copies that differ."""
         return self._guard.dispute
 
+    @property
+    def needs_trial(self) -> bool:
+        """Whether only the `migrator` can activate this member's program."""
+        return self._fsm.rules.needs_trial
+
+    def _describe_wait(self) -> str:
+        if self._raft.state is not State.LEADER:
+            return ""
+        return self.migrator.waits_for or ", ".join(self.activator.obstacles)
+
     def start(self, tasks: BackgroundTasks) -> None:
         """Start the background tasks. The member can serve without them."""
         tasks.keep("changes to format 2", self.offer.follow_upgrades, is_needed=False)
         tasks.keep("compares the whole state", self._sweeper.run, is_needed=False)
         tasks.keep("compares programs and copies", self._run_rounds, is_needed=False)
+        tasks.keep("tries migrations", self.migrator.run, is_needed=False)
         tasks.keep("looks for filled new fields", self.hold.filled.watch, is_needed=False)
 
     def watch_worker_copies(self, has_copies: Callable[[], bool]) -> None:
@@ -138,9 +169,9 @@ class Agreement:
         """Return this member's `StateReport` for the body of a request, encoded."""
         question = ReportRequest.decode(body)
         if question is not None:
-            report = self._build_report(question)
-            fields = report if question.knows_disputes else report.without_dispute()
-            return msgspec.msgpack.encode(fields)
+            if question.holds_reads is not None or (question.after and not question.knows_marks):
+                self.reads.follow(is_held=bool(question.holds_reads))
+            return msgspec.msgpack.encode(self._build_report(question).fields_for(question))
         # The sender may run an earlier release, which can read only the first fields.
         index = int(body) if body.isdigit() else 0
         report = self._build_report(ReportRequest(index))
@@ -150,7 +181,9 @@ class Agreement:
 
     def _build_report(self, question: ReportRequest) -> StateReport:
         """Follow any verdict in the question, and return this member's report."""
-        return self._guard.report(self.offer.digest, question)
+        report = self._guard.report(self.offer.digest, question)
+        lacks = tuple(self._fsm.rules.lacking_commands)
+        return report._replace(has_served=self.reads.has_served, lacks=lacks)
 
     def _advance_next_index(self) -> None:
         """Let the next round compare the checksums of the last command that is applied now."""
@@ -176,6 +209,8 @@ class Agreement:
                 # A later leadership must not build on what an earlier one has found.
                 self._judge = Judge(self._raft, self._fsm, self._poller.ask_member)
                 self.activator.cancel_warning()
+                self.migrator.forget()
+                self._lacking.forget()
                 self._advance_next_index()
                 self._judged_index = self._next_index
             await self._wait_for_next_round(self._choose_pause())
@@ -213,9 +248,13 @@ class Agreement:
             await raft.read_index(timeout=ANSWER_SECONDS)  # the log may have later rules
         index = fsm.history.recent(self._next_index)
         results_after = max(self._judged_index, fsm.history.floor)
-        question = ReportRequest(index, after=min(results_after, index))
+        # Until its first round has shown why, a leader with a migration lets no read go on.
+        holds_reads = self.reads.are_held
+        question = ReportRequest(index, after=min(results_after, index), holds_reads=holds_reads)
         async with self.deciding:
             poll = await self._poller.ask_others(question)
+            self._lacking.note(poll)
+            self.migrator.consider(poll)
             await self.activator.activate_if_due(poll, term)
             await self.hold.spread(self.activator.collect_digests(poll))
         self.activator.warn_if_inactive(poll)

@@ -7,6 +7,7 @@ start and stop is up to `Runner` (`runner.py`).
 from __future__ import annotations
 
 import asyncio
+import logging
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, replace
 from functools import partial
@@ -45,7 +46,7 @@ from rafthttp.member.stores import SNAPSHOTS, Stores, as_only_process, open_stor
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import StorageError
 from rafthttp.raft.fsm import is_blocking
-from rafthttp.raft.raft import Raft, leases_of, reads_of
+from rafthttp.raft.raft import Raft, is_only_voter, leases_of, reads_of
 from rafthttp.raft.runtime.loading import check_storage
 from rafthttp.raft.runtime.on_disk.fsm import is_on_disk
 from rafthttp.raft.storage.memory import MemoryStore
@@ -53,11 +54,13 @@ from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.raft.transport.network import NetworkTransport
 from rafthttp.raft.types import Index, ServerAddress, ServerID
 from rafthttp.state.machine import NoState
-from rafthttp.state.replica.replay import CHECKPOINTS
+from rafthttp.state.replica.replay import CHECKPOINTS, Stored
 from rafthttp.state.replica.stored_log import LogLandmark, check_marks, find_marks, refuse_format_0
 from rafthttp.state.sessions.first_log import convert_first_log
 from rafthttp.state.sessions.fsm import SessionFSM
 from rafthttp.support.supervisor import BackgroundTasks
+
+_log: Final = logging.getLogger("rafthttp.node")
 
 FORWARD_EXTRA_BYTES: Final = 2 * BATCH_SIZE_BYTES_MAX
 """A forwarded request may have envelopes and many small commands beside its largest command."""
@@ -303,7 +306,7 @@ class Assembly:
         data_dir = self._owner.settings.data_dir
         assert typed is not None, "nothing is read for an FSM"
         try:
-            check_marks(typed.fsm, stored.marks, raft.commit_index, is_durable=stored.is_durable)
+            _check_program(raft, typed, stored)
             copy = OwnCopy.of(
                 raft,
                 typed,
@@ -372,8 +375,17 @@ class Assembly:
             )
             typed.calls.ask_for_release = hold.ask_for_release
             agreement = Agreement(
-                raft, layer, transport.address_of, typed.fsm, copy.guard, self._features, hold
+                raft,
+                layer,
+                transport.address_of,
+                typed.fsm,
+                copy.guard,
+                self._features,
+                hold,
+                self._owner.settings.data_dir,
+                self._owner.arguments.call_timeout,
             )
+            typed.calls.hold_read = agreement.reads.wait
         return NodeParts(
             loop=asyncio.get_running_loop(),
             raft=raft,
@@ -429,6 +441,22 @@ class Assembly:
             self._state.fsm.begin(replayed_to=0)
             await self._owner.initial_state.enter()
         return self._state.fsm
+
+
+def _check_program(raft: Raft, typed: TypedState, stored: _StoredAtStart) -> None:
+    """Raise `ReplicaFailedError` unless this program fits the log. Warn of deleted commands."""
+    points = Stored.decode(stored.checkpoints).points
+    last_run_index = points[-1].index if points else 0
+    rules = check_marks(
+        typed.fsm,
+        stored.marks,
+        raft.commit_index,
+        is_durable=stored.is_durable,
+        repairable_after=None if is_only_voter(raft) else last_run_index,
+    )
+    has_others = len(raft.get_configuration().configuration.servers) > 1
+    if has_others and (warning := rules.warn_of_lacking()) is not None:
+        _log.warning("%s: %s", raft.id, warning)
 
 
 def _read_stored(stores: Stores) -> _StoredAtStart:

@@ -498,8 +498,10 @@ class Node(Generic[M]):
         """
         if (patience := find_patience()) is FAIL_FAST:
             await self._for_call().requests.read_index(None)
+            if self._typed is not None and self._typed.fsm.rules.needs_trial:
+                await self._typed.calls.wait_for_migration()
         else:
-            await self._limit_patience(patience).repeat(self.read_index, Effect.HARMLESS)
+            await self._limit_patience(patience).repeat(self._wait_readable, Effect.HARMLESS)
         state: M = self._given.state
         return state
 
@@ -748,9 +750,15 @@ class Node(Generic[M]):
             RaftError: as `read_index`.
         """
         if timeout is not None or (patience := find_patience()) is FAIL_FAST:
-            await self.read_index(timeout=timeout)
+            await self._wait_readable(_seconds(timeout))
         else:
-            await self._limit_patience(patience).repeat(self.read_index, Effect.HARMLESS)
+            await self._limit_patience(patience).repeat(self._wait_readable, Effect.HARMLESS)
+
+    async def _wait_readable(self, seconds: float | None = None) -> None:
+        if self._typed is None:
+            await self.read_index(timeout=seconds)
+        else:
+            await self._typed.calls.read_application(timeout=seconds)
 
     def changes(
         self,

@@ -66,6 +66,10 @@ class CopyControl:
         """Wait until an index is applied, or raise `ShutdownError`."""
         await self._applier.wait(index)
 
+    def expect_pauses(self, pause_seconds: float, within_seconds: float) -> None:
+        """Begin no election because the other servers apply a slow entry, which will come soon."""
+        self._driver.expect_pauses(pause_seconds, within_seconds)
+
     def store_with_commit(self, values: Callable[[bool], Values]) -> None:
         """Store further values with the commit index (`StoredCommit.values`)."""
         self._driver.stored_commit.values = values

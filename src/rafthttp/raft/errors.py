@@ -26,7 +26,8 @@ RaftHttpError
 │   ├── LockLostError                unknown: a lock was lost while its block of code ran
 │   ├── SessionExpiredError          the replicas no longer remember the session
 │   ├── RequestReusedError           definite: the request id belongs to another request
-│   ├── VersionError                 definite: not all members know the command yet
+│   ├── VersionError                 definite: the call does not fit the active release
+│   │   └── DeletedCommandError      definite: the release of some member lacks the command
 │   └── ForwardError                 the command could not be forwarded to the leader
 ├── CommandError                     the state machine raised, or a repetition's answer is lost
 │   └── ResultUnavailableError       the command succeeded, but its result is not available
@@ -228,10 +229,15 @@ class RequestReusedError(RaftError):
 
 
 class VersionError(RaftError):
-    """The command, or one of its arguments, is new, and not all members know it yet.
+    """The call does not fit the active release. Nothing was done.
 
-    This happens while members run different releases, and during a hold. Nothing was done.
+    The command or an argument is new, and not all members know it yet. This happens while members
+    run different releases, and during a hold. Or a release has removed it, or changed its type.
     """
+
+
+class DeletedCommandError(VersionError):
+    """The command is active, but a member runs a release without it. The leader has refused it."""
 
 
 class SessionFormatError(RaftHttpError, ValueError):

@@ -17,6 +17,7 @@ from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.sessions.attempts import Effect
 from rafthttp.state.sessions.envelope import Payload, SessionRequest
 from rafthttp.state.sessions.patience import Patience
+from rafthttp.state.values.records import renamed
 
 Replicate: TypeAlias = Callable[
     [bytes, float, str | SessionRequest | None, Payload], Awaitable[Any]
@@ -53,6 +54,7 @@ class StateCalls:
     Attributes:
         ask_for_release: tells this host's member that a call needs its program to be active. It
             waits at most the given seconds while a sole member activates it.
+        hold_read: waits at most the given seconds while the member expects a migration at once.
     """
 
     def __init__(
@@ -68,6 +70,7 @@ class StateCalls:
         self._timeout = timeout
         self._may_wait = True
         self.ask_for_release: Callable[[float], Awaitable[None]] | None = None
+        self.hold_read: Callable[[float], Awaitable[None]] | None = None
 
     async def call(
         self,
@@ -106,9 +109,9 @@ class StateCalls:
         except VersionError:
             method, entry = await self.encode(function, args, sent, seconds)
         if method.is_query:
-            await self.read_index(timeout=seconds)
+            await self.read_application(timeout=seconds)
             return fsm.result(method, fsm.answer_query(method, entry))
-        payload = None if key is None else method.encode_given(method.given(args, kwargs))
+        payload = None if key is None else self._encode_given(method, args, kwargs)
         try:
             answer = await self.replicate(entry, seconds, key, payload)
         except RaftError:
@@ -134,15 +137,45 @@ class StateCalls:
         encode = partial(self.encode, function, args, kwargs, self._timeout)
         method, entry = await patience.repeat(encode, Effect.HARMLESS)
         if method.is_query:
-            await patience.repeat(self.read_index, Effect.HARMLESS)
+            await patience.repeat(self.read_application, Effect.HARMLESS)
             return fsm.result(method, fsm.answer_query(method, entry))
         send = partial(self.replicate, entry, self._timeout)
         if key is None:
             answer = await apply_numbered(lambda number: send(number, None), patience)
         else:
-            payload = method.encode_given(method.given(args, kwargs))
+            payload = self._encode_given(method, args, kwargs)
             answer = await patience.repeat(partial(send, key, payload), Effect.ONCE)
         return fsm.result(method, answer)
+
+    def _encode_given(
+        self, method: Method, args: Sequence[Any], kwargs: Mapping[str, Any]
+    ) -> bytes:
+        """Return what a repetition must match. It may come from a release with other names."""
+        given = method.given(args, kwargs)
+        marked = self._fsm.rules.of[method.prefix].marked_calls.get(method.name)
+        return method.encode_given(given if marked is None else renamed(given, marked.stored_names))
+
+    async def read_application(self, *, timeout: float | None = None) -> None:
+        """Wait until the application's state can be read: it is up to date, and migrated if due.
+
+        Raises:
+            RaftError: definite.
+        """
+        await self.read_index(timeout=timeout)
+        if self._fsm.rules.needs_trial:
+            await self.wait_for_migration(timeout)
+
+    async def wait_for_migration(self, timeout: float | None = None) -> None:
+        """Wait for a migration that runs at a start, so that nobody sees the earlier shape.
+
+        Call this once the copy is up to date, and only if its rules need a trial.
+
+        Raises:
+            RaftError: definite.
+        """
+        if self.hold_read is not None:
+            await self.hold_read(self._timeout if timeout is None else timeout)
+            await self.read_index(timeout=timeout)
 
     async def encode(
         self,
@@ -167,6 +200,8 @@ class StateCalls:
         with suppress(VersionError):  # this copy may only have been behind
             return fsm.encode(function, args, kwargs, self._may_wait)
         await self.activate_if_alone(seconds)
+        if fsm.rules.needs_trial:
+            await self.wait_for_migration(seconds)
         if fsm.rules.is_too_old and fsm.rules.refusal is None:  # as after a restore
             with suppress(TimeoutError):
                 async with asyncio.timeout_at(deadline):

@@ -45,8 +45,9 @@ class Change:
 
     Attributes:
         index: of its log entry. Pass it to `Node.changes` to go on from here.
-        command: the name of the method; or None if earlier changes are not known. Then begin with
-            the present state. Empty if the change only reports progress.
+        command: the name of the method, or its `name`; or None if earlier changes are not known,
+            or a migration has run. Then begin with the present state. Empty if the change only
+            reports progress.
         arguments: of the method, by name, as plain values: a dataclass is a dictionary, a UUID,
             decimal or date is text, and an enum is its value. Commands from before a release lack
             the arguments that it has added.
@@ -65,11 +66,17 @@ class _DecodedCommand:
         self.name, raw = decode_call(memoryview(entry)[len(MAGIC) :])
         data = memoryview(raw)
         form = bytes(data[: len(PLAIN)])
-        values = unpack(data[len(PLAIN) :]) if form in (PLAIN, WALKED) else decode(data)
+        rules = fsm.rules.of[fsm.application._prefix]
+        if form not in (PLAIN, WALKED):
+            values = decode(data)
+        elif self.name in rules.marked_calls:
+            values = rules.marked_calls[self.name].decode(data)
+        else:
+            values = unpack(data[len(PLAIN) :])
+            if form == WALKED:
+                ValueReader(rules.table).values(values)
         if form == WALKED:
-            table = fsm.rules.of[fsm.application._prefix].table
-            ValueReader(table).values(values)
-            values = {key: as_plain(table, value) for key, value in values.items()}
+            values = {key: as_plain(rules.table, value) for key, value in values.items()}
         if prepare is not None:
             values = prepare(self.name, values)
         self._values: dict[str, Any] = values
@@ -163,7 +170,7 @@ class _Readers:
     def _next_call(self, index: int) -> tuple[int, _DecodedCommand | None] | None:
         """Return the command behind an index, if it is known. One that is left out has no call."""
         applied = self._fsm.history.next_after(index)
-        if applied is None:
+        if applied is None or index < self._fsm.history.migrated_index:
             return None
         index, entry = applied
         call = self._calls.get(index)

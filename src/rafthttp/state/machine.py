@@ -19,10 +19,11 @@ from contextlib import AbstractContextManager, nullcontext
 from contextvars import ContextVar
 from datetime import UTC, datetime, timedelta
 from functools import cached_property
-from typing import Any, ClassVar, Final, TypeVar
+from typing import Any, ClassVar, Final, TypeVar, overload
 from uuid import UUID
 
-from rafthttp.raft.support.durations import Duration
+from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.raft.types import Log, LogType
 from rafthttp.state.encoding.caches import (
     Lent,
@@ -39,6 +40,8 @@ from rafthttp.state.encoding.context import (
     inside,
 )
 from rafthttp.state.encoding.definition import COMMAND, KIND, OWNER, QUERY, Definition
+from rafthttp.state.encoding.methods import IS_REMOVED, LOG_NAME
+from rafthttp.state.encoding.migrations import MIGRATED, MIGRATION, Migration
 from rafthttp.state.encoding.wrong_calls import NO_SELF, refuse_self
 
 _logger: Final = logging.getLogger("rafthttp.node")
@@ -84,16 +87,37 @@ class Entry:
         return random.Random(self.index)  # noqa: S311 - all copies must have the same
 
 
-def command(function: _F) -> _F:
+@overload
+def command(function: _F) -> _F: ...
+
+
+@overload
+def command(*, name: str | None = None, removed: bool = False) -> Callable[[_F], _F]: ...
+
+
+def command(function: Any = None, *, name: str | None = None, removed: bool = False) -> Any:
     """Declare a method that changes the state. It runs on every copy, in the same order.
 
     It must do the same everywhere: use `self.entry` in place of clocks and random numbers, read
     nothing but the state and the arguments, and raise before it changes anything. It sees no
     context variable of its caller, and has the decimal settings with which the program has started.
 
+    Args:
+        function: the method, for a decorator without arguments.
+        name: by which the log, clients and `Node.changes` know the command. By default it is the
+            name of the method. To rename the method, give its first name here.
+        removed: the command works until this release is active, and then raises `VersionError`.
+            A later release can delete it.
+
     Raises:
-        TypeError: the method is async.
+        TypeError: the method is async, or `name` could not be that of a method.
     """
+    if name is not None and not (isinstance(name, str) and name.isidentifier()):
+        raise TypeError(f"name is {name!r:.100}; it must be the first name of the method, as text")
+    if function is None:
+        return functools.partial(command, name=name, removed=removed)
+    if isinstance(function, str):
+        raise TypeError(f"write @command(name={function!r:.100})")
     _check_plain(function, "command")
 
     @functools.wraps(function)
@@ -110,8 +134,8 @@ def command(function: _F) -> _F:
         log = Log(next(_indexes), 0, LogType.COMMAND, b"", appended_at_ns=time.time_ns())
         return self._run(log, functools.partial(function, self, **kwargs), args)
 
-    vars(call)[KIND] = COMMAND
-    return call  # type: ignore[return-value]  # it has the signature of `function`
+    vars(call).update({KIND: COMMAND, LOG_NAME: name, IS_REMOVED: bool(removed)})
+    return call
 
 
 def query(function: _F) -> _F:
@@ -134,6 +158,39 @@ def query(function: _F) -> _F:
 
     vars(call)[KIND] = QUERY
     return call  # type: ignore[return-value]  # it has the signature of `function`
+
+
+def migration(*, version: int, timeout: Duration = 30) -> Callable[[_F], _F]:
+    """Declare a method that converts the state once, when the release with a version gets active.
+
+    It takes no arguments, follows the rules of a command, and cannot enqueue. The members first
+    try it on copies of the state, so one that fails changes nothing. A new cluster does not run it.
+    To delete it later, write `class Shop(StateMachine, migrated=VERSION)`.
+
+    Args:
+        version: the `version` of the class in the release that adds the migration.
+        timeout: the trial fails if the method takes longer.
+
+    Raises:
+        TypeError: the method is async, or takes arguments.
+    """
+    if type(version) is not int:
+        raise TypeError(f"version is {version!r:.100}; it must be a whole number")
+    seconds = seconds_of(timeout, "timeout")
+    if not seconds > 0:
+        raise ConfigError(f"timeout is {timeout}; it must be above 0")
+
+    def declare(function: _F) -> _F:
+        _check_plain(function, "migration")
+        if KIND in vars(function) or len(inspect.signature(function).parameters) != 1:
+            raise TypeError(
+                f"the migration {function.__qualname__} must be a method that takes only self, and"
+                " is neither a command nor a query"
+            )
+        vars(function)[MIGRATION] = Migration(function, version, seconds)
+        return function
+
+    return declare
 
 
 def _check_plain(function: Callable[..., Any], kind: str) -> None:
@@ -201,10 +258,15 @@ class StateMachine:
     def __init_subclass__(cls, *, prefix: str = "", **kwargs: Any) -> None:
         """Declare a state machine. `prefix` begins the names of its commands in the log.
 
+        The keyword `migrated` has the version of the last `@migration` that the class has deleted.
+
         Raises:
             TypeError: the class has an `__init__`; every copy must begin alike.
         """
-        super().__init_subclass__(**kwargs)
+        later_base = super().__init_subclass__
+        if "migrated" in kwargs and "migrated" not in _keywords_of(later_base):
+            setattr(cls, MIGRATED, kwargs.pop("migrated"))
+        later_base(**kwargs)
         if "__init__" in vars(cls):
             raise TypeError(
                 f"{cls.__name__} has an __init__: give its fields defaults in the class instead"
@@ -388,6 +450,11 @@ class StateMachine:
             f"{', '.join(unknown)} is no field of {type(self).__name__}, and was removed: annotate"
             " it in the class, so that all copies keep it"
         )
+
+
+def _keywords_of(function: Callable[..., Any]) -> Collection[str]:
+    """Return the parameters that the `__init_subclass__` of an application's mixin declares."""
+    return inspect.signature(function).parameters if inspect.ismethod(function) else ()
 
 
 def _is_cache(machine: type, name: str) -> bool:

@@ -1,20 +1,22 @@
 """The JSON has the present names of all parts, and lacks the removed ones."""
 
 from dataclasses import dataclass
-from types import SimpleNamespace
-from typing import Generic, NamedTuple, TypeVar
+from typing import Annotated, Generic, NamedTuple, TypeVar
 
-import msgspec
 import pydantic
 import pytest
 from typing_extensions import TypedDict
 
 from harness.state.dumps import dumped, member_with
-from rafthttp import StateMachine
-from rafthttp.admin.dump import snapshot
-from rafthttp.state.encoding.schema import descriptions_in
+from harness.state.typed_members import Members
+from rafthttp import Removed, Renamed, StateMachine
 
 T = TypeVar("T")
+
+
+@dataclass
+class Crate(Generic[T]):
+    content: list[T]
 
 
 class Label(TypedDict):
@@ -23,13 +25,8 @@ class Label(TypedDict):
 
 
 class Place(NamedTuple):
-    fax: str | None
+    fax: str
     name: str
-
-
-@dataclass
-class Crate(Generic[T]):
-    content: list[T]
 
 
 class Order(pydantic.BaseModel, extra="allow"):
@@ -42,53 +39,63 @@ class Shop(StateMachine):
     coupons: list[Order]
     items: list[Order]
     places: list[Place]
-    label: Label = {"name": "ann", "fax": "1"}  # noqa: RUF012 - each copy gets its own
-    mixed: dict[str, Label | dict[str, str]]
+    labels: dict[str, Label]
     plain: dict[str, str]
     crate: Crate[Label] | None = None
 
 
-LATER = {"name": ["title", "customer"], "fax": [None]}
-NAMES = {
-    "": {"items": ["orders"], "coupons": [None]},
-    "Label": LATER,
-    "Place": LATER,
-    "Order": LATER,
-}
+class NextLabel(TypedDict):
+    customer: Annotated[str, Renamed("name")]
+    fax: Annotated[str, Removed]
 
 
-@pytest.fixture
-def renamed(monkeypatch):
-    def with_names(schemas):
-        parts = msgspec.structs.asdict(descriptions_in(schemas)[""])
-        return {"": SimpleNamespace(**parts | {"names": NAMES})}
+class NextPlace(NamedTuple):
+    customer: Annotated[str, Renamed("name")]
+    fax: Annotated[str, Removed] = ""
 
-    monkeypatch.setattr(snapshot, "descriptions_in", with_names)
+
+class NextOrder(pydantic.BaseModel, extra="allow"):
+    customer: Annotated[str, Renamed("name")]
+    fax: Annotated[str, Removed] = ""
+    labels: tuple[int, NextLabel | None] = (0, None)
+
+
+class NextShop(StateMachine):
+    version = 2
+    coupons: Annotated[list[NextOrder], Removed]
+    orders: Annotated[list[NextOrder], Renamed("items")]
+    places: list[NextPlace]
+    labels: dict[str, NextLabel]
+    plain: dict[str, str]
+    crate: Crate[NextLabel] | None = None
 
 
 def label():
     return Label(name="ann", fax="1")
 
 
-@pytest.mark.usefixtures("renamed")
 @pytest.mark.parametrize("count", [1, 20], ids=["rows", "columns"])
-def test_every_kind_of_class_has_its_present_names(count):
-    orders = [Order(name="ann", labels=(1, label()), customer=2) for _ in range(count)]
-    member = member_with(
-        Shop,
+def test_every_kind_of_class_has_the_names_of_the_active_release(count):
+    members = Members(Shop)
+    orders = [Order(name="ann", labels=(1, label()), note=2) for _ in range(count)]
+    vars(members.first.state).update(
         coupons=orders[:1],
         items=orders,
-        places=[Place(None, "ann")] * count,
-        mixed={"typed": label(), "plain": {"name": "ann"}},
+        places=[Place("1", "ann")] * count,
+        labels={"typed": label()},
         plain=label(),
         crate=Crate([label()]),
     )
+    before = dumped(members.first)
+    members.deploy(NextShop)
+    assert dumped(members.first) == before
+
+    members.activate()
     ann = {"customer": "ann"}
-    assert dumped(member) == {
-        "orders": [ann | {"labels": [1, ann], "customer#2": 2}] * count,
+    assert dumped(members.first) == {
+        "orders": [ann | {"labels": [1, ann], "note": 2}] * count,
         "places": [ann] * count,
-        "label": ann,
-        "mixed": {"typed": ann, "plain": {"name": "ann"}},
+        "labels": {"typed": ann},
         "plain": label(),
         "crate": {"content": [ann]},
     }
@@ -98,9 +105,3 @@ def test_an_undeclared_attribute_loses_its_mark():
     crate = Crate([])
     vars(crate)["note#"] = 1
     assert dumped(member_with(Shop, crate=crate))["crate"] == {"content": [], "note": 1}
-
-
-@pytest.mark.usefixtures("renamed")
-def test_an_undeclared_key_of_a_typed_dictionary_loses_its_mark():
-    member = member_with(Shop, crate=Crate([label() | {"fax#": "2"}]))
-    assert dumped(member)["crate"] == {"content": [{"customer": "ann", "fax": "2"}]}

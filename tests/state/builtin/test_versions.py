@@ -8,7 +8,7 @@ from typing import cast
 import pytest
 
 from harness.state.typed_members import Member, Members
-from rafthttp import CommandError, ReplicaFailedError, StateMachine, VersionError, command
+from rafthttp import ReplicaFailedError, StateMachine, VersionError, command
 
 
 @dataclass
@@ -181,5 +181,5 @@ def test_a_late_call_of_a_removed_command_is_refused_by_every_copy() -> None:
     members.members = [members.first.restarted(LastSeats)]
     for _ in range(2):  # a later activation remembers it, too
         members.apply(members.first.fsm.activation())
-        with pytest.raises(CommandError, match="there is no command clear, and nothing was done"):
+        with pytest.raises(VersionError, match="there is no command clear, and nothing was done"):
             members.first.fsm.result(method, members.apply(late))

@@ -1,6 +1,7 @@
 """A program that is too old always gets the same refusal, which names the way forward."""
 
 import io
+import re
 from contextlib import contextmanager
 from dataclasses import dataclass
 
@@ -21,7 +22,8 @@ UPGRADE = (
     f" {ClusterState.version}. Upgrade raft-http on this member"
 )
 GO_FORWARD = (
-    f"{CANNOT}: Shop.note is missing. Start the active release, or a new one that has it as before"
+    f'{CANNOT}: Shop.note is missing: mark its new name with Renamed("note"), or keep it for one'
+    " release with the mark Removed. Start the active release, or correct the new one"
 )
 
 
@@ -109,7 +111,7 @@ def test_a_program_that_runs_gets_the_same_refusal():
     later = activated(TypedFSM(LaterShop, ClusterState))
     fsm = TypedFSM(Shop, ClusterState)
     fsm.apply(Log(1, 1, LogType.COMMAND, TypedFSM(LaterShop, ClusterState).activation()))
-    with pytest.raises(ReplicaFailedError, match=GO_FORWARD):
+    with pytest.raises(ReplicaFailedError, match=re.escape(GO_FORWARD)):
         fsm.apply(Log(2, 1, LogType.COMMAND, later.encode(Shop.order, ["first"], {})[1]))
     assert refusal_of(snapshot_of(later)) == GO_FORWARD
 

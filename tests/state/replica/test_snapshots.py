@@ -122,7 +122,7 @@ def snapshot_with_all_fields(member):
     rules = member.fsm.rules.of[""]
     names = sorted(vars(member.state), key=lambda name: name not in rules.fields)
     member.state.credit += 3
-    captured = capture(member.state, rules.table, names, FieldWriter(rules.compared))
+    captured = capture(member.state, rules.table, names, FieldWriter(rules.compared), {})
     taken._captured[-1] = (0, "", captured)
     taken.persist(file)
     file.seek(0)

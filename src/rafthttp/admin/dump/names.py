@@ -31,7 +31,7 @@ class PresentNames:
         self._active = active
         self._names: dict[str, dict[str, str | None]] = {
             owner: {stored: later[-1] for stored, later in names.items() if later}
-            for owner, names in getattr(active, "names", {}).items()
+            for owner, names in active.names.items()
         }
         self._follows_shapes = any(
             one.form == "dict" and self._names.get(name) for name, one in active.classes.items()

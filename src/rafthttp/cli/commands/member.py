@@ -14,7 +14,7 @@ from msgspec.structs import asdict
 from rafthttp.cli.member_settings import add_member_settings
 from rafthttp.cli.node_flags import add_node_flags, read_node_options, refuse_node_flags
 from rafthttp.cli.options import add_token_file, file_path, number_between, one_address, seconds
-from rafthttp.cli.output import CommandFailedError, ExitCode, out
+from rafthttp.cli.output import CommandFailedError, ExitCode, note, out
 from rafthttp.cli.parser import Parser
 from rafthttp.cli.server_log import log_failure_as_json
 from rafthttp.cli.standalone import announce, complete_options
@@ -164,7 +164,7 @@ def reload(options: Namespace) -> None:
     from rafthttp.node.supervision.reloads import request_reload
 
     try:
-        failure = request_reload(options.pid)
+        failure = request_reload(options.pid, note)
     except OSError:
         raise CommandFailedError(
             f"process {options.pid} has ended during the reload. Its log says why",

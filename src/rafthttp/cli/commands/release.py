@@ -49,6 +49,8 @@ def activate_options(parser: Parser) -> None:
     """Add the options."""
     add_member_options(parser, _ACTIVATE_SECONDS)
     parser.switch("--force", "also while copies differ; discard the values of new fields")
+    parser.switch("--without-trial", "migrate although a member cannot try that first")
+    parser.switch("--without-backup", "keep no backup of the state before a migration")
     text = "only remove the hold from this data directory; needs --force"
     parser.option("--data-dir", "DIR", text, file_path)
 
@@ -68,7 +70,13 @@ def activate(options: Namespace) -> None:
         return
     lines = administer(
         options,
-        lambda admin, member: admin.activate_release(member, options.timeout, force=options.force),
+        lambda admin, member: admin.activate_release(
+            member,
+            options.timeout,
+            force=options.force,
+            without_trial=options.without_trial,
+            without_backup=options.without_backup,
+        ),
     )
     for line in lines:
         out(line)

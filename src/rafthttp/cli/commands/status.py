@@ -29,7 +29,7 @@ _CLEAR_SCREEN: Final = "\x1b[H\x1b[2J"
 _ANSWER_BYTES_MAX: Final = 1 << 20
 _COLUMNS: Final = (
     *("id", "address", "role", "behind", "flush p99"),
-    *("disk free", "version", "may stop", "health"),
+    *("disk free", "version", "release", "may stop", "health"),
 )
 _RELEASES: Final = {"0.1.0": "0.3 or earlier"}
 """The releases before 0.6 all report one version, and their reports do not tell them apart."""
@@ -98,6 +98,7 @@ def _server(server: dict[str, Any]) -> list[object]:
     report = last if server["answers"] else {}
     flush, free = report.get("store_logs"), report.get("disk_free_bytes")
     version: Any = last.get("version")
+    release: dict[str, Any] = last.get("release") or {}
     health = {True: "healthy", False: None, None: "unknown"}[server["healthy"]]
     return [
         server["id"],
@@ -107,6 +108,7 @@ def _server(server: dict[str, Any]) -> list[object]:
         None if flush is None else f"{flush['p99'] * 1000:.1f} ms",
         None if free is None else size_text(free),
         _RELEASES.get(version, version),
+        release.get("program") or None,
         "yes" if server["may_stop"] else "no",
         "; ".join(filter(None, (health, server["reason"]))),
     ]

@@ -20,12 +20,14 @@ from msgspec.structs import astuple
 
 from rafthttp.features.jobs.job import check_name
 from rafthttp.features.queues import calls
+from rafthttp.features.queues.earlier_arguments import EarlierArguments
 from rafthttp.features.queues.operations import Put
 from rafthttp.features.queues.parts import check_parts, drop_shared_defaults, parts_in
 from rafthttp.features.queues.running import claim_room
 from rafthttp.raft.support.durations import Duration
 from rafthttp.state.encoding.methods import Method, MethodSignature
 from rafthttp.state.encoding.wrong_calls import why_no_task
+from rafthttp.state.marks.fit import Fit
 from rafthttp.state.values.annotations.declared import form_of
 from rafthttp.state.values.annotations.types import Types
 from rafthttp.state.values.measures import Measure, measure
@@ -69,6 +71,9 @@ class TaskSignature:
     def __init__(self, name: str, function: Callable[..., Any]) -> None:
         self.name = name
         self._function = function
+        self._types = Types()
+        self._earlier: tuple[Fit | None, EarlierArguments] | None = None
+        """What adapts messages under the latest rules."""
 
     @cached_property
     def method(self) -> Method:
@@ -86,6 +91,7 @@ class TaskSignature:
                     f"the task {self.name} has a parameter {name}, which is an option of enqueue."
                     " Rename it, or put a / behind it"
                 )
+        self._types = types
         return Method(signature, "", types.table(signature.defaults()), is_query=False)
 
     def write(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> bytes:
@@ -97,7 +103,12 @@ class TaskSignature:
         return _encode_body(method.table, (), arguments, _SOURCE_CHECKED)
 
     def read(
-        self, body: bytes, state_table: ClassTable, *, is_strict: bool = True
+        self,
+        body: bytes,
+        state_table: ClassTable,
+        *,
+        is_strict: bool = True,
+        fit: Fit | None = None,
     ) -> tuple[Any, ...]:
         """Return all arguments in a body by position, or raise `TypeError` if they do not fit.
 
@@ -105,20 +116,43 @@ class TaskSignature:
             body: This body of a message has the encoded arguments.
             state_table: The state machine's table of classes decodes a body from a command.
             is_strict: If true, a body of another release is refused if a value would change.
+            fit: The state machine's fit knows the earlier names and types of its classes.
         """
         method = self.method
+        earlier = self._find_earlier(fit)
         try:
             source, trees, kwargs, parts = unpack(body)
-            reader = ValueReader(state_table if source == _SOURCE_COMMAND else method.table)
+            table = state_table if source == _SOURCE_COMMAND else method.table
+            if earlier and source != _SOURCE_COMMAND:
+                table, parts = earlier.adapt(table, [trees, kwargs], parts)
+            reader = ValueReader(table)
             args = [reader.value(tree) for tree in trees]
             reader.values(kwargs)
             check_parts(parts if is_strict else {}, method.table)
         except (UnreadableError, ValueError, TypeError, AttributeError, LookupError) as error:
             raise TypeError(f"the message cannot be read: {error}") from error
+        if earlier:
+            kwargs = earlier.rename_arguments(kwargs)
         method.bound(args, kwargs)  # raises if an argument is missing or unknown
         arguments = method.given(args, kwargs)
+        if earlier:
+            earlier.convert(arguments)
         method.write(arguments, method.table, has_limits=source != _SOURCE_CHECKED)
         return astuple(method.bind(**arguments))
+
+    def check_classes_of_state(self, body: bytes, fit: Fit) -> None:
+        """Raise `EarlierTypeError` if a message of any task has an object with an earlier type."""
+        source, trees, kwargs, parts = unpack(body)
+        earlier = self._find_earlier(fit)
+        table = fit.table
+        if source != _SOURCE_COMMAND:
+            table, _ = earlier.adapt(fit.definition.table, [trees, kwargs], parts)
+        earlier.convert({"values": ValueReader(table).value([trees, list(kwargs.values())])})
+
+    def _find_earlier(self, fit: Fit | None) -> EarlierArguments:
+        if self._earlier is None or self._earlier[0] is not fit:
+            self._earlier = fit, EarlierArguments(self.method, self._types, fit)
+        return self._earlier[1]
 
 
 def build_enqueue_call(

@@ -152,7 +152,7 @@ class TaskRunner:
         """
         rules = self._fsm.rules.of[self._fsm.application._prefix]
         try:
-            arguments = task.signature.read(delivery.body, rules.table)
+            arguments = task.signature.read(delivery.body, rules.table, fit=rules.fit)
         except Exception as error:  # noqa: BLE001 - also of the application's annotations
             self._refuse_message(task, delivery, error)
             return

@@ -16,6 +16,8 @@ from rafthttp.features.locks.claims import CLAIMS_MAX, too_many_claims
 from rafthttp.features.queues import operations, records
 from rafthttp.features.queues.allowances import SEQUEL_LIMIT_FACTOR, Allowances
 from rafthttp.features.queues.arguments import (
+    QUEUE_PREFIX,
+    TaskSignature,
     build_command_put,
     is_written_by_command,
     measure_arguments,
@@ -39,9 +41,11 @@ from rafthttp.features.queues.records import Consumer, Figures, Message, Queue
 from rafthttp.features.queues.replies import Replies
 from rafthttp.features.queues.revocations import Revocations
 from rafthttp.features.queues.ring import Ring
+from rafthttp.features.queues.waiting_tasks import find_unfit_tasks
 from rafthttp.raft.errors import QueueFullError, VersionError
 from rafthttp.state.builtin.feature_state import CHECKED_TASKS
 from rafthttp.state.machine import StateMachine, command
+from rafthttp.state.marks.fit import Fit
 from rafthttp.state.values.measures import Measure
 from rafthttp.state.values.table import ClassTable
 
@@ -57,7 +61,7 @@ _BODY_DEPENDENT_FIELDS: Final = frozenset(
 class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
     """The queues, their consumers, and the position of the broadcasts."""
 
-    __slots__ = ("_ring",)
+    __slots__ = ("_ring", "_signatures")
 
     quiet_commands: ClassVar[Any] = ("change_queues",)
 
@@ -121,6 +125,20 @@ class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
         """Take the messages of `StateMachine.enqueue` (`FeatureState.attach`)."""
         super().attach(application, table)
         application._put = partial(self._enqueue_from_command, application, table)
+
+    def declare_task(self, signature: TaskSignature) -> None:
+        """Let `find_faults` check the messages of a task that this process has."""
+        signatures: dict[str, TaskSignature] = getattr(self, "_signatures", {})
+        self._signatures = signatures | {QUEUE_PREFIX + signature.name: signature}
+
+    def find_faults(self, fit: Fit) -> list[str]:
+        """Name the tasks whose messages a release cannot read (`FeatureState.find_faults`)."""
+        message_maps = [consumer.held for consumer in self.consumers.values()]
+        for queue in self.message_queues.values():
+            message_maps += (queue.waiting, queue.delayed)
+        messages = (message for messages in message_maps for message in messages.values())
+        signatures = getattr(self, "_signatures", {})
+        return [*super().find_faults(fit), *find_unfit_tasks(messages, signatures, fit)]
 
     def upgrade(self, earlier_version: int) -> None:
         """Give earlier messages the form of the active version (`FeatureState.upgrade`)."""

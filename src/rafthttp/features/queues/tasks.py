@@ -97,6 +97,7 @@ class TaskRegistry:
         """
         if self._cluster is None:
             raise TypeError("tasks need a StateMachine; an FSM has no place for them in its log")
+        state = self._cluster.state
         attempts = calls.check_number(attempts, "attempts", 1)
         concurrency = calls.check_number(concurrency, "concurrency", 1, records.HELD_MAX)
         seconds = timeout_of(timeout)
@@ -113,6 +114,7 @@ class TaskRegistry:
             self._jobs.add_task(task_name, function, self._run_tasks)
             task = Task(function, signature, attempts, seconds, concurrency)
             self._tasks_by_queue[QUEUE_PREFIX + task_name] = task
+            state.declare_task(signature)
             with suppress(AttributeError):  # a bound method is enqueued by its name
                 setattr(function, SIGNATURE_ATTRIBUTE, signature)
             return function

@@ -23,6 +23,7 @@ from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.types import Index, Log
 from rafthttp.raft.wire.entries import decode_records
 from rafthttp.state.replica.fsm import TypedFSM
+from rafthttp.state.replica.refusals import LackingCommandError
 from rafthttp.state.sessions.fsm import SessionFSM
 
 _log: Final = logging.getLogger("rafthttp.workers")
@@ -77,6 +78,8 @@ class StateCopy:
         """The last slice of time has left these entries of the first queued message."""
         self._load: SnapshotLoad | None = None
         self._next_slice: asyncio.Handle | None = None
+        self._skipped_epoch = 0
+        """In this epoch, the log has a command that this program lacks. The copy ends before it."""
         self._differing_epoch = 0
         self._reload_count = 0
         self._next_reload_at = -math.inf
@@ -92,6 +95,7 @@ class StateCopy:
         if self._is_broken:
             self.index = 0
             self._last_entry = None
+        self._skipped_epoch = 0
         self._differing_epoch = 0
         self.is_ready = False
         self._is_broken = False
@@ -151,12 +155,18 @@ class StateCopy:
         if message.records and not self._apply_records(message.records, deadline):
             self._next_slice = self._loop.call_soon(self._run_slice)
             return False
+        if self._has_skipped:
+            return True
         if message.checksum is not None:
             self._compare_checksums(message.checksum, message.results)
         if message.is_ready:
             self.is_ready = True
             self.failure = None
         return True
+
+    @property
+    def _has_skipped(self) -> bool:
+        return 0 < self._skipped_epoch == self.epoch
 
     def _ensure_load(self) -> SnapshotLoad:
         if self._load is None:
@@ -177,10 +187,16 @@ class StateCopy:
         return True
 
     def _apply_records(self, records: list[bytes], deadline: float) -> bool:
+        if self._has_skipped:
+            return True
         logs = self._unapplied_entries or decode_records(records)
         assert logs[0].index == self.index + 1, "the member sends each entry once, in order"
         results: list[Any] = []
-        apply_entries(self._fsm, None, logs, results, deadline)
+        try:
+            apply_entries(self._fsm, None, logs, results, deadline)
+        except LackingCommandError as error:
+            self._skip_epoch(error)
+            return True
         count = len(results)
         results.clear()  # an exception in it refers to this frame
         self._last_entry = logs[count - 1]
@@ -189,6 +205,15 @@ class StateCopy:
         if not self._unapplied_entries and self._typed.rules.refusal is not None:
             raise ReplicaFailedError(self._typed.rules.refusal)
         return not self._unapplied_entries
+
+    def _skip_epoch(self, error: LackingCommandError) -> None:
+        """Let reads wait for the member's state, which has the effect of a deleted command."""
+        _log.warning("worker %d loads the state again: %s", os.getpid(), error)
+        self._skipped_epoch = self.epoch
+        self._unapplied_entries = []
+        self._last_entry = None
+        self.index = error.index - 1
+        self._request_reload()
 
     def _compare_checksums(self, checksum: tuple[Index, int], results: int) -> None:
         history = self._typed.history

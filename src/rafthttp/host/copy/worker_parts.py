@@ -34,7 +34,7 @@ from rafthttp.member.obstacles import Obstacle
 from rafthttp.member.serving import Standing
 from rafthttp.member.settings import NO_ADDRESS
 from rafthttp.member.web_server import call_while_port_is_closed
-from rafthttp.raft.errors import Outcome, RaftError
+from rafthttp.raft.errors import Outcome, RaftError, VersionError
 from rafthttp.raft.types import Index, Leader
 from rafthttp.support.supervisor import BackgroundTasks
 
@@ -91,6 +91,7 @@ class WorkerParts:
         self._typed = typed
         typed.withheld = lambda: self.status.standing.withheld
         typed.calls.ask_for_release = self._ask_for_release
+        typed.calls.hold_read = self._hold_read
         self._stale_read_index: Index | None = None
         """From which entry on the member has answered stale reads; None while it answers none."""
         self._note_status(self.status)
@@ -236,6 +237,10 @@ class WorkerParts:
         # then refused.
         with suppress(RaftError):
             await self._ask_member(questions.RELEASE, WorkerQuestion(seconds), seconds)
+
+    async def _hold_read(self, seconds: float) -> None:
+        with suppress(VersionError):  # a member before 0.9 runs no migration
+            await self._ask_member(questions.HOLD_READ, WorkerQuestion(seconds), seconds)
 
     async def _keep_reporting(self) -> None:
         while True:

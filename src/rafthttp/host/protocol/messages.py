@@ -195,6 +195,7 @@ class ProcessReport(msgspec.Struct, frozen=True):
         member_directory: the `MemberStatus.directory` of that member.
         is_retiring: whether a task worker needs a successor, because a task hangs in it.
         member_changes: see `WorkerParts`. A task worker of release 0.7 does not count them.
+        warning: what a member has found when it tried its code, for `rafthttp reload`.
     """
 
     directory: bytes | None = None
@@ -216,3 +217,4 @@ class ProcessReport(msgspec.Struct, frozen=True):
     member_directory: int | None = None
     is_retiring: bool = False
     member_changes: int = 0
+    warning: str | None = None

@@ -30,6 +30,7 @@ TRANSFER: Final = "transfer"
 REPORT: Final = "report"
 METRICS: Final = "metrics"
 RELEASE: Final = "release"
+HOLD_READ: Final = "hold_read"
 
 _T = TypeVar("_T")
 
@@ -62,7 +63,7 @@ class WorkerQuestion(msgspec.Struct, frozen=True):
     """The arguments of all questions, and counts that the member adds to its own metrics.
 
     Attributes:
-        seconds: the timeout of `LEAVE`, `FORCED_LEAVE`, `TRANSFER` or `RELEASE`.
+        seconds: the timeout of `LEAVE`, `FORCED_LEAVE`, `TRANSFER`, `RELEASE` or `HOLD_READ`.
         to: the next leader, for `TRANSFER`.
         must_be_ready: whether `PROBE` checks readiness, and not only health.
         commands: how many commands the worker has called since its last report.

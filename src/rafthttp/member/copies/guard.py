@@ -85,12 +85,15 @@ class CopyGuard:
         """A withheld copy may differ from this log index on."""
         self._difference: Difference | None = None
         """This says where the replay has departed from the stored checkpoints, if it has."""
+        self._has_skipped = False
+        """Whether the copy was usable until it met an entry that only other programs can apply."""
         self.needs_backup = False
         self.keeps_data = keeps_data
         self._is_confirmed = len(raft.get_configuration().configuration.servers) <= 1
         """Whether the replay needs no further comparison with other members."""
         self._is_only_voter = is_only_voter(raft)
         self._fsm.replay = self._replay_check
+        self._fsm.can_be_repaired = self._note_skipped
         typed.withheld = self.withheld
         control.take_no_snapshot_before(self._replay_check.until)
         if keeps_data:
@@ -119,6 +122,7 @@ class CopyGuard:
     def close(self) -> None:
         """Stop checking and withholding the copy. Call this after the server was shut down."""
         self._fsm.replay = None
+        self._fsm.can_be_repaired = None
         self._typed.withheld = lambda: None
 
     @property
@@ -149,6 +153,11 @@ class CopyGuard:
     def awaits_repair(self) -> bool:
         """Whether the replay differs, and the member may take another state without an operator."""
         return self.condition is CopyCondition.REPLAY_DIFFERS and not self._has_stored_own_answers
+
+    @property
+    def has_nothing_of_its_own(self) -> bool:
+        """Whether the copy is withheld only because it has skipped an entry."""
+        return self._has_skipped and self.condition is CopyCondition.REPLAY_DIFFERS
 
     @property
     def _has_stored_own_answers(self) -> bool:
@@ -199,7 +208,7 @@ class CopyGuard:
         The first run is what the commands did before they were applied again after a restart.
         `has_majority` says that the offered state is that of a majority of the voters.
         """
-        if has_majority and self._stored.answered < self._since:
+        if self.has_nothing_of_its_own or (has_majority and self._stored.answered < self._since):
             return None  # callers have had their results from the others
         index = self._first_run_index
         checksum = self._first_run_checksum
@@ -366,6 +375,21 @@ class CopyGuard:
         self._difference = difference
         self._withhold_until_repair(difference.first, difference.explain())
 
+    def _note_skipped(self, index: Index, cause: str) -> bool:
+        """Withhold the copy, whose program cannot apply an entry (`TypedFSM.can_be_repaired`)."""
+        if is_only_voter(self._raft):
+            return False
+        if self.condition is CopyCondition.USABLE:
+            text = (
+                f"{self._raft.id} answers no reads until it has the state of a member that can"
+                f" apply its log: {cause}"
+            )
+            _log.error("%s", text)
+            self._set_condition(CopyCondition.REPLAY_DIFFERS, text, index)
+            self._has_skipped = index > self._replay_check.until
+            self._fsm.cluster_waiters.wake()
+        return True
+
     def _withhold_until_repair(self, since: Index, cause: str) -> None:
         """Withhold a copy whose replay differs, and log the cause and what will repair it."""
         text = (
@@ -392,6 +416,7 @@ class CopyGuard:
         """
         self._condition = condition
         self._since = since
+        self._has_skipped = False
         self._control.withhold(text)
         if text is not None:
             self._typed.end_reads()

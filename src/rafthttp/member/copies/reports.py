@@ -67,6 +67,8 @@ class ReportRequest(msgspec.Struct, array_like=True):
         verdict: The leader has reached this verdict on the member's earlier report for `index`.
         dispute: The member stores this dispute in place of the one that it has.
         knows_disputes: Whether the sender can read `StateReport.dispute`, which 0.6 cannot.
+        knows_marks: Whether it can read `StateReport.has_served` and later fields. 0.8 cannot.
+        holds_reads: Whether reads wait for a migration (`HeldReads`). Only a leader's round says.
     """
 
     index: int
@@ -74,6 +76,8 @@ class ReportRequest(msgspec.Struct, array_like=True):
     verdict: Verdict | None = None
     dispute: Dispute | None = None
     knows_disputes: bool = False
+    knows_marks: bool = False
+    holds_reads: bool | None = None
 
     def encode(self) -> bytes:
         """Return the body of the request."""
@@ -141,6 +145,9 @@ class StateReport(NamedTuple):
         dispute: The member has stored this dispute. It is None from release 0.6, which stores none.
         has_own_answers: Whether the member was outvoted, and may have answered callers from
             its differing copy.
+        has_served: Whether the member's program may have shown the state before its migration. It
+            is None from a release before 0.9, which knows no marks.
+        lacks: The member's program has deleted these active commands.
     """
 
     digest: bytes
@@ -154,15 +161,19 @@ class StateReport(NamedTuple):
     start: KnownAtStart = KnownAtStart()
     dispute: Dispute | None = None
     has_own_answers: bool = False
+    has_served: bool | None = None
+    lacks: tuple[str, ...] = ()
 
     @property
     def is_withheld(self) -> bool:
         """Whether the member gives no reads, results or snapshots from its copy."""
         return self.condition != CopyCondition.USABLE
 
-    def without_dispute(self) -> tuple[object, ...]:
-        """Return the fields that release 0.6 can read."""
-        return self[: self._fields.index("dispute")]
+    def fields_for(self, question: ReportRequest) -> tuple[object, ...]:
+        """Return the fields that the sender of a request can read."""
+        if question.knows_marks:
+            return self
+        return self[: self._fields.index("has_served" if question.knows_disputes else "dispute")]
 
 
 Reports: TypeAlias = dict[ServerID, StateReport]

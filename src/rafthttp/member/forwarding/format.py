@@ -70,6 +70,7 @@ _MILLISECONDS_MAX: Final = (1 << 32) - 1
 
 _KINDS: Final = frozenset(
     {
+        "DeletedCommandError",
         "DifferentLeaderError",
         "EntryTooLargeError",
         "ForwardError",

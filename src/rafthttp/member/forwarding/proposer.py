@@ -7,6 +7,9 @@ entry, or if the first attempt never reached the log.
 
 A new leader whose program is not active holds commands back until it has tried to activate it. So
 does a sole member that has waited for the first command of its application.
+
+The leader refuses the application's commands while the members try a migration, and their callers
+repeat them. It refuses for good those that some member's release lacks.
 """
 
 from __future__ import annotations
@@ -16,14 +19,15 @@ import math
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 
 from rafthttp.features.cluster_state import is_urgent
 from rafthttp.member.forwarding.admission import SMALL_SIZE_BYTES, CommandAdmission
-from rafthttp.raft.errors import Outcome, TimedOutError
+from rafthttp.raft.errors import DeletedCommandError, Outcome, RaftError, TimedOutError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.types import State
 from rafthttp.state.builtin_client import is_of_application
+from rafthttp.state.replica.active_rules import find_called
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.sessions import answers
 from rafthttp.state.sessions.envelope import is_numbered, request_head
@@ -73,7 +77,10 @@ class Proposer:
 
     def checked_size_bytes(self) -> int:
         """Return from which size on a command needs `apply_forwarded`, and not only `Raft`."""
-        is_plain = self.typed is None or not (self.typed.rules.differ or self._released)
+        typed = self.typed
+        is_plain = typed is None or not (
+            typed.rules.differ or typed.refused_commands or self._released
+        )
         return SMALL_SIZE_BYTES if is_plain else 0
 
     def apply_forwarded(self, raft: Raft, data: bytes, timeout: float) -> Awaitable[Any]:
@@ -85,7 +92,7 @@ class Proposer:
     def apply(self, raft: Raft, data: bytes, timeout: float) -> Awaitable[Any]:
         """Do the same as `Raft.apply`."""
         typed = self.typed
-        if typed is not None and (typed.rules.differ or self._released is not None):
+        if typed is not None and (typed.rules.differ or typed.refused_commands or self._released):
             if typed.waits_for_use and is_of_application(data):
                 if typed.awaits_worker:
                     return self._apply_later(
@@ -100,6 +107,8 @@ class Proposer:
                 )
             if self._released is not None:
                 return self._apply_later(raft, self._released.wait, _NO_ROUND, data, timeout)
+            if raft.state is State.LEADER and (refusal := _find_refusal(typed, data)) is not None:
+                return _refuse(refusal)
             if typed.rules.is_too_old:
                 return self._apply_if_writable(raft, typed, data, timeout)
         is_large = len(data) >= _LARGE_SIZE_BYTES
@@ -169,6 +178,22 @@ class Proposer:
         except (TimedOutError, asyncio.CancelledError):
             self._given_up_index = raft.last_index
             raise
+
+
+def _find_refusal(typed: TypedFSM[Any], data: bytes) -> RaftError | None:
+    """Return why the leader must not write a command of the application now, or None."""
+    deleted = find_called(data, [*typed.rules.lacking_commands, *typed.refused_commands])
+    if deleted is not None and typed.rules.is_active(deleted):
+        return DeletedCommandError(
+            f"a member runs a release without the command {deleted}, and nothing was done"
+        )
+    if typed.is_migrating and typed.rules.needs_trial and is_of_application(data):
+        return TimedOutError("the state is being migrated", outcome=Outcome.DEFINITE)
+    return None
+
+
+async def _refuse(error: RaftError) -> NoReturn:
+    raise error
 
 
 async def _wait_for_new_worker(typed: TypedFSM[Any]) -> None:

@@ -253,6 +253,7 @@ def _describe_releases(reports: Mapping[str, ServerReport]) -> list[str]:
     ]
     holders = ", ".join(name for name, release in releases if release.is_held)
     waiting = ", ".join(name for name, release in releases if release.is_waiting)
+    others = ", ".join(name for name, release in releases if not release.is_waiting)
     filled = ", ".join(sorted({name for _, release in releases for name in release.filled}))
     remarks = []
     if holders:
@@ -262,8 +263,14 @@ def _describe_releases(reports: Mapping[str, ServerReport]) -> list[str]:
             remarks.append(f"A new release waits on {waiting}.")
     elif any(release.is_unused for _, release in releases):
         remarks.append("The new release becomes active when it is first used.")
+    if causes := [release.waits_for for _, release in releases if release.waits_for]:
+        remarks.append(f"The new release is not active, because {causes[0]}.")
+    elif waiting and others and not holders:
+        remarks.append(f"A new release waits on {waiting}, until it also runs on {others}.")
     if filled:
         remarks.append(f"Commands have filled {filled}, which the activation will reset.")
+    if lost := sorted({name for _, release in releases for name in release.lost_writes}):
+        remarks.append(f"Commands write to the removed {', '.join(lost)}, which is not stored.")
     return remarks
 
 

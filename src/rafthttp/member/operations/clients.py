@@ -61,6 +61,8 @@ class ClientEndpoint:
         self._has_usable_copy = has_usable_copy
         self._decode = messages.request_decoder(features.by_request)
         self._callers: dict[bytes, CallerClass] = {}
+        self._callers_rules = fsm.rules
+        """The callers were compared under these rules, which have the former names of parts."""
 
     async def answer(self, request: ForwardRequest) -> ForwardResponse:
         """Return the result or the error of a request, or status 400 if it is malformed."""
@@ -119,6 +121,8 @@ class ClientEndpoint:
             return None
         method, arguments = self._decode_call(caller, call)
         if may_read_stale and self._fsm.cluster.schemas:
+            if self._fsm.rules.needs_trial and self._calls.hold_read is not None:
+                await self._calls.hold_read(seconds)
             answer = self._fsm.run_query(method, _check_arguments(method, arguments))
             return _check_answer_size(method, caller.answer(method, method.table, answer))
         payload = Hashed(call.fingerprint) if call.fingerprint else None
@@ -139,20 +143,29 @@ class ClientEndpoint:
         self, caller: CallerClass, call: messages.Invoke
     ) -> tuple[Method, dict[str, Any]]:
         """Return the method of a call, and the arguments that the client gave."""
-        refusal = caller.refusal or caller.why_hidden(call.base, call.name)
-        if refusal is not None:
-            raise VersionError(refusal)
+        if caller.refusal is not None:
+            raise VersionError(caller.refusal)
         method = self._find_method(call)
+        if (hidden := caller.why_hidden(call.base, method.function.__name__)) is not None:
+            raise VersionError(hidden)
         try:
-            return method, caller.arguments(call.arguments)
+            return method, caller.arguments(method, call.arguments)
         except Exception as error:  # noqa: BLE001 - whatever damaged arguments cause
             raise _other_release_error(f"{method.label}: {error}") from None
 
     def _find_caller(self, call: messages.Invoke) -> CallerClass | None:
+        if self._callers_rules is not self._fsm.rules:
+            self._callers_rules = self._fsm.rules
+            self._callers.clear()
         if not call.description:
             return self._callers.get(call.caller)
+        machine = self._fsm.application
+        fit = self._fsm.rules.of[machine._prefix].fit
         try:
-            caller = CallerClass(self._fsm.application._definition, call.description)
+            if fit is None:
+                caller = CallerClass(machine._definition, call.description)
+            else:
+                caller = CallerClass(machine._definition, call.description, fit.find_former)
         except Exception as error:  # noqa: BLE001 - whatever a damaged description causes
             raise _other_release_error(
                 f"its class cannot be read: {describe_error(error)}"
@@ -190,9 +203,9 @@ class ClientEndpoint:
             values = _check_arguments(method, arguments)
             if not self._fsm.cluster.schemas:
                 await self._calls.wait_active(seconds)
-            await self._calls.read_index(timeout=seconds)
+            await self._calls.read_application(timeout=seconds)
             return self._fsm.run_query(method, values)
-        function = getattr(type(self._fsm.application), call.name)
+        function = getattr(type(self._fsm.application), method.function.__name__)
         try:
             _, entry = await self._calls.encode(function, (), arguments, seconds)
         except TypeError as error:

@@ -6,7 +6,6 @@ force, and no release becomes active without the check for filled fields.
 
 from __future__ import annotations
 
-import asyncio
 import json
 import logging
 from collections.abc import Collection
@@ -17,6 +16,8 @@ from rafthttp.member.agreement import Agreement
 from rafthttp.member.operations.administrators import response_for
 from rafthttp.member.parts import NodeOfParts, NodeParts
 from rafthttp.member.releases.hold import HOLD, ReleaseHold, Step
+from rafthttp.member.releases.migration import MigrationOptions, NotMigratedError
+from rafthttp.member.releases.trials import TRIAL
 from rafthttp.raft.errors import NotLeaderError, RaftError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.types import State
@@ -27,9 +28,6 @@ _log: Final = logging.getLogger("rafthttp.node")
 
 RELEASE_HOLD: Final = "release.hold"
 RELEASE_ACTIVATE: Final = "release.activate"
-
-_SETTLE_SECONDS: Final = 2.0
-"""Before an activation, new commands wait at most this long for those that are under way."""
 
 _SEARCH_SECONDS: Final = 60.0
 """A search for filled fields, or an activation, may take this long. Both may read all state."""
@@ -50,15 +48,24 @@ async def answer(node: NodeOfParts, parts: NodeParts, request: ForwardRequest) -
         return ForwardResponse(409, b"only a member with a StateMachine has releases")
     if request.op == HOLD:
         return await agreement.hold.answer(request.body)
+    if request.op == TRIAL:
+        return await agreement.trials.answer(request.body)
     _log.info("%s: asked for %s by %s", node.id, request.op, request.client or "a member")
     if request.op == RELEASE_HOLD:
         return await _begin_hold(parts.raft, agreement.hold)
+    words = request.body.split()
+    force = b"force" in words
     try:
         filled = await _search_members(parts.raft, agreement)
-        async with agreement.deciding:
-            return await _activate_release(
-                parts.raft, agreement, filled, force=request.body == b"force"
+        if agreement.needs_trial:
+            options = MigrationOptions(
+                may_take_long=True,
+                without_trial=b"without-trial" in words,
+                without_backup=b"without-backup" in words,
             )
+            return await _migrate(parts.raft, agreement, filled, options, force=force)
+        async with agreement.deciding:
+            return await _activate_release(parts.raft, agreement, filled, force=force)
     except _ActivationRefusedError as error:
         return ForwardResponse(error.status, str(error).encode())
     except RaftError as error:
@@ -109,9 +116,14 @@ async def _activate_release(
     _check_members(obstacles)
     summary = "The members' release was already active"
     if activation is not None:
+        if agreement.needs_trial:  # the log had other rules than this copy
+            raise _ActivationRefusedError(503, "the leader has only just caught up. Try again")
         _check_losses(filled, agreement.dispute, force=force)
         agreement.activator.pause_commands()
-        await _wait_for_commands(raft)
+        try:
+            await agreement.activator.wait_for_commands()  # they could still fill a field
+        except TimeoutError as error:
+            raise _ActivationRefusedError(503, f"{error}. Try again") from None
         filled = filled.union(await hold.filled.search())
         _check_losses(filled, agreement.dispute, force=force)
         if raft.current_term != term or raft.get_configuration().configuration != members:
@@ -119,27 +131,43 @@ async def _activate_release(
                 503, "the leader or the members have just changed. Try again"
             )
         await agreement.activator.write_activation(activation, term, _SEARCH_SECONDS)
-        summary = "The new release is active"
-        if filled:
-            summary += f", and has reset {', '.join(sorted(filled))}"
-    _, failures = await hold.ask(members, Step.END)
+        summary = _describe_activation(filled)
+    return await _end_hold(raft, hold, summary)
+
+
+async def _migrate(
+    raft: Raft, agreement: Agreement, filled: set[str], options: MigrationOptions, *, force: bool
+) -> ForwardResponse:
+    async def check() -> None:
+        _, obstacles = await agreement.activator.prepare_activation()
+        _check_members(obstacles)
+        filled.update(await agreement.hold.filled.search())
+        _check_losses(filled, agreement.dispute, force=force)
+
+    _check_losses(filled, agreement.dispute, force=force)
+    try:
+        backup = await agreement.migrator.activate(options, check)
+    except NotMigratedError as error:
+        _log.error("%s: the new release is not active: %s", raft.id, error.in_full())
+        raise _ActivationRefusedError(503 if error.is_passing else 409, error.in_full()) from None
+    summary = _describe_activation(filled)
+    if backup is not None:
+        summary += f". The state from before is the backup {backup} on {raft.id}"
+    async with agreement.deciding:
+        return await _end_hold(raft, agreement.hold, summary)
+
+
+def _describe_activation(filled: Collection[str]) -> str:
+    reset = f", and has reset {', '.join(sorted(filled))}" if filled else ""
+    return f"The new release is active{reset}"
+
+
+async def _end_hold(raft: Raft, hold: ReleaseHold, summary: str) -> ForwardResponse:
+    _, failures = await hold.ask(raft.get_configuration().configuration, Step.END)
     if failures:
         text = f"{summary}, but the hold may remain: {', '.join(failures)}. Repeat this command"
         return ForwardResponse(504, text.encode())
     return ForwardResponse(200, json.dumps([f"{summary}. Nothing is held"]).encode())
-
-
-async def _wait_for_commands(raft: Raft) -> None:
-    """Wait until the commands that are under way are applied. They could still fill a field."""
-    try:
-        async with asyncio.timeout(_SETTLE_SECONDS):
-            await raft.barrier()
-            while raft.applied_index < raft.last_index:
-                await raft.barrier()
-    except (TimeoutError, RaftError):
-        raise _ActivationRefusedError(
-            503, "earlier commands were not applied in time. Try again"
-        ) from None
 
 
 def _check_members(obstacles: Collection[str]) -> None:

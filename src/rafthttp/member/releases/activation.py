@@ -3,7 +3,8 @@
 Each member offers a digest of what its program knows (`Offer`). When all offer the same one, and it
 is not the active one, the leader writes an *activation*: an entry from which on all members use
 that program. The commands of a new leader wait for its first round (`TypedFSM.awaits_round`), so
-that they follow the activation. A `ReleaseHold` puts the activation off.
+that they follow the activation. A `ReleaseHold` puts the activation off. One that converts or drops
+values is left to the `Migrator`.
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ from rafthttp.member.releases.hold import without_hold
 from rafthttp.member.releases.offer import MIXED, Offer
 from rafthttp.raft.errors import (
     EntryTooLargeError,
+    RaftError,
 )
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.support.log_limit import LogLimit
@@ -38,6 +40,12 @@ _log: Final = logging.getLogger("rafthttp.node")
 _READY_SECONDS: Final = 2.0
 """A new leader's commands wait this long if all members run its program, but one is not ready for
 it. A member with workers needs about a second. `rafthttp release activate` waits as long."""
+
+_START_SECONDS: Final = 5.0
+"""Requests wait this long for a silent member, if all others have started with a migration."""
+
+_SETTLE_SECONDS: Final = 2.0
+"""Before an activation, new commands wait at most this long for those that are under way."""
 
 _RETRY_SECONDS: Final = 0.2
 """`rafthttp release activate` pauses this long between two polls of members that are not ready."""
@@ -56,6 +64,7 @@ class Activator:
     Attributes:
         leads_since: At this monotonic time, the member had the first round of its latest term as
             the leader. The time moves on while the program waits for its first use.
+        obstacles: In the last round, these members kept this program from becoming active.
     """
 
     def __init__(
@@ -67,6 +76,7 @@ class Activator:
         self._offer = offer
         self._poller = poller
         self.leads_since = -math.inf
+        self.obstacles: list[str] = []
         self._led_term = 0
         self._inactive_log_limit: LogLimit | None = None
         """This limit exists while this leader waits for its program to become active."""
@@ -82,6 +92,7 @@ class Activator:
     def cancel_warning(self) -> None:
         """Stop counting the time until the warning that this program is not active."""
         self._inactive_log_limit = None
+        self.obstacles = []
 
     async def activate_if_due(self, poll: Poll, term: int) -> None:
         """Write an activation if all members are ready, and resume the commands that wait for it.
@@ -93,7 +104,7 @@ class Activator:
             self.leads_since = time.monotonic()
         self._was_unused = fsm.waits_for_use
         activation = self._build_activation(poll, despite_hold=not fsm.rules.active)
-        if activation is not None:
+        if activation is not None and not fsm.rules.needs_trial:
             await self.write_activation(activation, term)
             return
         unready_digests = set(self.collect_digests(poll).values()) - {fsm.digest}
@@ -102,6 +113,24 @@ class Activator:
             self._resume_commands(term)
         if unready_digests == {fsm.digest + OUTDATED}:  # nothing else delays format 2
             await self._repeat_checks(poll)
+
+    def awaits_trial(self, poll: Poll) -> bool:
+        """Return whether only its trial keeps this program from becoming active."""
+        needs_trial = self._fsm.rules.needs_trial
+        return needs_trial and self._build_activation(poll, despite_hold=False) is not None
+
+    def is_starting(self, poll: Poll) -> bool:
+        """Return whether the members that keep this program inactive will probably join it soon."""
+        digest = self._fsm.digest
+        unready_digests = set(self.collect_digests(poll).values()) - {digest}
+        seconds = _START_SECONDS if None in unready_digests else _READY_SECONDS
+        is_early = time.monotonic() < self.leads_since + seconds
+        may_start = self._fsm.rules.needs_trial and unready_digests <= {None, digest + MIXED}
+        return may_start and is_early
+
+    async def are_all_ready(self) -> bool:
+        """Poll the members, and return whether all run this program, and none has a hold."""
+        return self.awaits_trial(await self._poller.ask_others(ReportRequest(0)))
 
     async def _repeat_checks(self, poll: Poll) -> None:
         """Make this member and the polled ones repeat their checks for format 2, if outdated."""
@@ -151,6 +180,17 @@ class Activator:
         """Let new commands wait for an activation, or else for the next round."""
         self._fsm.asked_term = 0
 
+    async def wait_for_commands(self) -> None:
+        """Wait until the commands that are under way are applied, or raise `TimeoutError`."""
+        raft = self._raft
+        try:
+            async with asyncio.timeout(_SETTLE_SECONDS):
+                await raft.barrier()
+                while raft.applied_index < raft.last_index:
+                    await raft.barrier()
+        except (TimeoutError, RaftError):
+            raise TimeoutError("earlier commands were not applied in time") from None
+
     def _resume_commands(self, term: int) -> None:
         """Record that the leader has polled the members in this term, and wake waiting commands."""
         were_waiting = self._fsm.awaits_round(term)
@@ -197,10 +237,17 @@ class Activator:
             digest + UNCHECKED: "has not yet checked its state for format 2",
             digest + UNFIT: "has a state that format 2 cannot keep (its log names the field)",
         }
+        own_rules = self._fsm.rules.of[self._fsm.application._prefix]
+        has_marks = own_rules.fit is not None and own_rules.fit.has_marks_to_activate
+        without_marks = {
+            member.id for member, report in poll.items() if report and report.has_served is None
+        }
         causes = []
         for server_id, offered in self.collect_digests(poll).items():
             program = None if offered is None else without_hold(offered)
-            if program not in (digest, digest + OUTDATED):
+            if has_marks and server_id in without_marks:
+                causes.append(f"{server_id} runs a raft-http before 0.9, which knows no marks")
+            elif program not in (digest, digest + OUTDATED):
                 causes.append(f"{server_id} {cause_by_digest.get(program, 'runs another program')}")
         return causes
 
@@ -208,18 +255,18 @@ class Activator:
         """Name the members that have kept this program from becoming active for long."""
         rules = self._fsm.rules
         if not rules.differ or rules.refusal is not None:
-            self._inactive_log_limit = None
+            self.cancel_warning()
             return
         if self._inactive_log_limit is None:
             patience = _INACTIVE_SECONDS if rules.active else _FIRST_INACTIVE_SECONDS
             self._inactive_log_limit = LogLimit(_INACTIVE_REMINDER_SECONDS, patience=patience)
-        causes = self._list_obstacles(poll)
-        if causes and self._inactive_log_limit.allow():
+        self.obstacles = self._list_obstacles(poll)
+        if self.obstacles and self._inactive_log_limit.allow():
             _log.warning(
                 "%s: the program of this leader is not active yet, because %s. Until it is, %s."
                 " Start the same program on every member, or remove a member that is gone. A"
                 " default such as datetime.now() or uuid4() makes every process another program",
                 self._raft.id,
-                ", ".join(causes),
+                ", ".join(self.obstacles),
                 "nothing new in it takes effect" if rules.active else "all calls fail",
             )

@@ -62,6 +62,10 @@ class ReleaseReport(msgspec.Struct, frozen=True):
         is_waiting: The member's program differs from the active one.
         is_unused: The member is the only one, and waits for the first use of its program.
         filled: An activation would discard the values of these new fields and attributes.
+        program: The member runs this release of the application (`TypedFSM.release`).
+        active_version: This version of the application's class is active.
+        waits_for: A leader says here why its program is not active. It has no data of the state.
+        lost_writes: Commands have written to these attributes after their removal.
     """
 
     is_held: bool = False
@@ -69,6 +73,10 @@ class ReleaseReport(msgspec.Struct, frozen=True):
     is_waiting: bool = False
     is_unused: bool = False
     filled: tuple[str, ...] = ()
+    program: str = ""
+    active_version: int = 0
+    waits_for: str = ""
+    lost_writes: tuple[str, ...] = ()
 
 
 def without_hold(digest: bytes) -> bytes:
@@ -84,6 +92,7 @@ class ReleaseHold:
 
     Attributes:
         filled: This searches the member's copy for values that an activation would discard.
+        describe_wait: This returns `ReleaseReport.waits_for`.
     """
 
     def __init__(
@@ -103,6 +112,7 @@ class ReleaseHold:
         self._logged_suffix = b""
         self._spread_at = 0.0
         self.filled = FilledParts(raft.id, fsm)
+        self.describe_wait: Callable[[], str] = lambda: ""
         fsm.is_held = lambda: self.is_held
 
     @property
@@ -125,6 +135,10 @@ class ReleaseHold:
             is_waiting=is_waiting,
             is_unused=is_waiting and self._fsm.waits_for_use and self._is_alone,
             filled=tuple(self.filled.names),
+            program=self._fsm.release,
+            active_version=self._fsm.application._active_version,
+            waits_for=self.describe_wait() if is_waiting else "",
+            lost_writes=tuple(self.filled.removed_names),
         )
 
     def suffix(self) -> bytes:

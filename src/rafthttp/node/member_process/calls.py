@@ -78,6 +78,11 @@ async def _ask_for_release(parts: NodeParts, question: WorkerQuestion) -> None:
     await parts.agreement.hold.ask_for_release(question.seconds or 0.0)
 
 
+async def _hold_read(parts: NodeParts, question: WorkerQuestion) -> None:
+    assert parts.agreement is not None, "a node with an FSM has no member process"
+    await parts.agreement.reads.wait(question.seconds or 0.0)
+
+
 _ANSWERS: Final[dict[str, Callable[[NodeParts, WorkerQuestion], Awaitable[object]]]] = {
     questions.OVERVIEW: lambda parts, _: parts.overview(),
     questions.STATUS_PAGE: lambda parts, _: parts.status_page(),
@@ -92,5 +97,6 @@ _ANSWERS: Final[dict[str, Callable[[NodeParts, WorkerQuestion], Awaitable[object
     questions.REPORT: lambda _, __: asyncio.sleep(0),
     questions.METRICS: _collect_metrics,
     questions.RELEASE: _ask_for_release,
+    questions.HOLD_READ: _hold_read,
     OUTAGE: lambda parts, question: parts.monitor.outage(question.reports.get(OUTAGE)),
 }

@@ -248,15 +248,15 @@ class HostMember(ABC):
             )
             self._tasks.keep("serves a signpost", serve, is_needed=False)
 
-    async def _try_code(self, silent_seconds: float | None = None) -> None:
+    async def _try_code(self, silent_seconds: float | None = None) -> str | None:
         """Raise if this program does not fit the data of a running member; see `try_code`."""
         if self._place.data_dir is None:  # this member begins with an empty state
-            return
+            return None
         hello = self._node._host.hello(has_copy=True, is_guest=True)
         # The trial ignores the id and the address. `_send_greeting` finds out whether they may
         # change.
         guest = msgspec.structs.replace(hello, server_id=None, address=None)
-        await try_code(type(self._node._given.state), self._place, guest, silent_seconds)
+        return await try_code(type(self._node._given.state), self._place, guest, silent_seconds)
 
     async def _send_greeting(self, hello: Hello) -> Welcome | None:
         """Return the answer of the running member to a successor, or None if none listens."""

@@ -149,7 +149,7 @@ class SupervisedMember(HostMember):
         silent_seconds = SILENT_SECONDS + self._place.extra_stop_seconds()
         seconds = None if self._supervision.watches_predecessor else silent_seconds
         with suppress(TimeoutError):
-            await self._try_code(seconds)
+            self._control.send_report(warning=await self._try_code(seconds))
             async with asyncio.timeout(seconds):
                 return await self._send_greeting(self._first_hello)
         if (occupant := self._place.occupant()) is not None:

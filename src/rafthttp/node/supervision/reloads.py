@@ -1,7 +1,8 @@
 """The socket over which `rafthttp reload` requests a reload, and waits for its outcome.
 
 A signal has no answer, and systemd takes a reload for failed only if its `ExecReload=` fails or
-times out. Each connection is one request. The answer is why the reload has failed, or nil.
+times out. Each connection is one request. The answer is why the reload has failed, or nil. A
+second message has a warning, or nil. Releases before 0.9 do not send that, and do not read it.
 
 There is one socket in /tmp, for a shell, and one in the `RuntimeDirectory=` of a unit: from
 systemd 257 on, `DynamicUser=` gives each command of the unit a /tmp of its own.
@@ -30,14 +31,21 @@ _log: Final = logging.getLogger("rafthttp.workers")
 _POLL_SECONDS: Final = 1.0
 """The supervisor checks this often whether a cleaner of temporary files has removed a socket."""
 
-_Reload = Callable[[], Awaitable[str | None]]
+_Reload = Callable[[], Awaitable[bytes]]
 
 
-async def serve_reloads(reload: _Reload) -> None:
-    """Answer each request with the result of `reload`, until cancelled."""
+async def serve_reloads(
+    reload: Callable[[], Awaitable[str | None]], warning: Callable[[], str | None] = lambda: None
+) -> None:
+    """Answer each request with the result of `reload`, and any warning, until cancelled."""
+
+    async def answer() -> bytes:
+        failure = await reload()
+        return framed((failure,)) + framed((None if failure else warning(),))
+
     async with asyncio.TaskGroup() as tasks:
         for path in _socket_paths(os.getpid()):
-            tasks.create_task(_keep_listening(path, reload, tasks))
+            tasks.create_task(_keep_listening(path, answer, tasks))
 
 
 async def _keep_listening(path: Path, reload: _Reload, tasks: asyncio.TaskGroup) -> None:
@@ -58,11 +66,11 @@ async def _keep_listening(path: Path, reload: _Reload, tasks: asyncio.TaskGroup)
 
 
 async def _answer_request(sock: socket.socket, reload: _Reload) -> None:
-    """Reload, and send the caller the reason of a failure, or else None."""
+    """Reload, and send the caller the answer."""
     with sock:
-        failure = await reload()
+        answer = await reload()
         with suppress(OSError):  # the caller has not waited
-            await asyncio.get_running_loop().sock_sendall(sock, framed((failure,)))
+            await asyncio.get_running_loop().sock_sendall(sock, answer)
 
 
 @contextmanager
@@ -93,7 +101,7 @@ async def _accept_connection(listening: socket.socket, path: Path) -> socket.soc
         await asyncio.wait([accepting])
 
 
-def request_reload(pid: int) -> str | None:
+def request_reload(pid: int, warn: Callable[[str], object] = lambda _: None) -> str | None:
     """Reload the `rafthttp member` with a process id. Return why that has failed, or None.
 
     Raises:
@@ -108,7 +116,12 @@ def request_reload(pid: int) -> str | None:
                 sock.connect(os.fspath(path))
             except OSError:
                 continue
-            return read_frame(sock, tuple[str | None])[0]
+            (failure,) = read_frame(sock, tuple[str | None])
+            with suppress(ConnectionError):
+                (warning,) = read_frame(sock, tuple[str | None])
+                if warning is not None:
+                    warn(warning)
+            return failure
     raise ConfigError(
         f"process {pid} is no `rafthttp member` that takes requests, and nothing was done."
         " Give the id of that command, as its user and with its /tmp; under systemd, use"

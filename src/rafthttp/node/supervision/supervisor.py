@@ -160,7 +160,8 @@ class _MemberSupervisor:
         """
         keeping = start_task(self._keeper.run())
         waiting = start_task(self._wait_for_member())
-        self._tasks.start("answers requests to reload", serve_reloads(self._reload))
+        reloads = serve_reloads(self._reload, lambda: self._keeper.reload_warning)
+        self._tasks.start("answers requests to reload", reloads)
         try:
             await _wait_for_first(keeping, waiting, self._stop_signal)
             if self._stop_signal.done():

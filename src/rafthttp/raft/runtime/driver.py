@@ -108,6 +108,8 @@ class Driver:
         self._wall_ns = wall_ns
         self._on_failed = on_failed
         self._collections = collections
+        self._expected_pause_ns = 0
+        self._expects_pause_until_ns = 0
         self.core = Consensus(
             core_config(config), state, rng or random.SystemRandom(), self.now_ns()
         )
@@ -304,6 +306,12 @@ class Driver:
         self._outbound.vote_timeout = config.election_timeout
         self.wake()
 
+    def expect_pauses(self, pause_seconds: float, within_seconds: float) -> None:
+        """Allow for a pause of each other server soon, as for its garbage collection."""
+        self._expected_pause_ns = int(pause_seconds * 1e9)
+        self._expects_pause_until_ns = self.now_ns() + int(within_seconds * 1e9)
+        self.wake()
+
     # -- a turn
 
     def _turn(self) -> None:
@@ -313,7 +321,8 @@ class Driver:
         try:
             self._reads.begin_turn()
             now = self.now_ns()
-            self.core.on_collected(self._collections.last_ns)
+            expected_ns = self._expected_pause_ns if now < self._expects_pause_until_ns else 0
+            self.core.on_collected(max(self._collections.last_ns, expected_ns))
             paused_ns = self.loop_watch.look(now)
             if paused_ns:
                 self.core.on_paused(paused_ns, now)

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import ClassVar, Final
 
 from rafthttp.state.machine import StateMachine
+from rafthttp.state.marks.fit import Fit
 from rafthttp.state.values.table import ClassTable
 
 CHECKED_TASKS: Final = 10
@@ -45,6 +46,13 @@ class FeatureState(StateMachine):
         Args:
             earlier_version: of `ClusterState`, which was active until this entry.
         """
+
+    def find_faults(self, fit: Fit) -> list[str]:
+        """Say what a release could no longer use, once its trial has activated it.
+
+        The sentences have no values of the state. An override calls `super()`.
+        """
+        return []
 
     def uncompared_fields(self) -> frozenset[str]:
         """Return the fields in which equal copies may differ now. An override calls `super()`."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from rafthttp.state.builtin.feature_state import FeatureState
-from rafthttp.state.encoding.schema import FORMAT_2, Schema, Schemas, count_activations
+from rafthttp.state.encoding.schema import FORMAT_2, Schema, Schemas, count_activations, trial_of
 from rafthttp.state.format1.shapes import why_unfit
 from rafthttp.state.machine import command
 
@@ -17,10 +17,19 @@ SMALL_SAMPLES: Final = 4
 CHECKED_REPLAYS: Final = 6
 """From this version on, results have a checksum of their own (`History`), snapshots have format 3,
 members store checksums for their replay, and an activation resets what is new."""
+MARKS: Final = 14
+"""From this version on, a release may rename, remove, retype and migrate (`state.marks`), and a
+call that every copy refuses raises `VersionError`."""
 
 
-def may_follow(schemas: Schemas, active: Schemas) -> bool:
-    """Return whether an activation takes effect: it does not if another one has overtaken it."""
+def may_follow(schemas: Schemas, active: Schemas, log_index: int) -> bool:
+    """Return whether the activation at a log index takes effect.
+
+    It does not if another one has overtaken it, or if an entry has come between its trial and it.
+    """
+    trial = trial_of(schemas)
+    if trial is not None and trial.log_index != log_index:
+        return False
     if FORMAT_2 in active:
         return count_activations(schemas) == count_activations(active) + 1
     return count_activations(schemas) <= 1 and all(
@@ -41,7 +50,7 @@ class Versions(FeatureState):
     @command
     def activate(self, schemas: dict[str, Schema]) -> None:
         """Let new schemas apply from here on, if they include what is active now."""
-        if may_follow(schemas, self.schemas):
+        if may_follow(schemas, self.schemas, self.entry.index):
             self.schemas = schemas
 
     @command

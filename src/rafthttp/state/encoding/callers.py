@@ -16,17 +16,18 @@ from rafthttp.raft.errors import CommandError
 from rafthttp.state.encoding import results
 from rafthttp.state.encoding.definition import Definition
 from rafthttp.state.encoding.methods import PLAIN, Method
-from rafthttp.state.values.annotations.binding import Binding
+from rafthttp.state.values.annotations.binding import Binding, FindFormerNames
 from rafthttp.state.values.annotations.descriptions import (
     Classes,
     Fields,
     describe_classes,
     describe_fields,
 )
+from rafthttp.state.values.annotations.names import FIELDS, FormerNames, owner_of_command
 from rafthttp.state.values.checksums import Checksums
 from rafthttp.state.values.packing import SCALARS, unpack
 from rafthttp.state.values.reader import ValueReader
-from rafthttp.state.values.table import ClassTable
+from rafthttp.state.values.table import ClassTable, renamed_keys
 
 
 class _Described(msgspec.Struct):
@@ -52,7 +53,7 @@ def describe_caller(definition: Definition, machine: type) -> bytes:
     """Return what a client tells a member of a class, which has this definition."""
     table = definition.whole_table
     methods = {
-        one.function.__name__: describe_fields(one.typed(), table)
+        one.signature.name: describe_fields(one.typed(), table)
         for one in definition.methods.values()
     }
     classes = describe_classes(definition.types, table.names, table)
@@ -76,28 +77,41 @@ class CallerClass:
     Args:
         definition: of the member's class.
         description: from `describe_caller`. If it is damaged, any exception may be raised.
+        find_former: has the names by which a client of an earlier release knows the parts.
 
     Attributes:
         refusal: why no call of this client may run, or None.
     """
 
-    def __init__(self, definition: Definition, description: bytes) -> None:
+    def __init__(
+        self,
+        definition: Definition,
+        description: bytes,
+        find_former: FindFormerNames = lambda _: None,
+    ) -> None:
         described = _decode(description)
         self._definition = definition
-        own = {one.function.__name__: one for one in definition.methods.values()}
+        self._described = described
+        self._find_former = find_former
+        own = {one.signature.name: one for one in definition.methods.values()}
+        binding = Binding(
+            definition.types, definition.whole_table, described.classes, find_former=find_former
+        )
+        for name in sorted(own.keys() & described.methods.keys()):
+            owner = owner_of_command(own[name].name)
+            binding.add(own[name].typed(), described.methods[name], name, owner)
+        binding.add(definition.fields, described.fields, "")
+        self._table = binding.end(adds_classes=False)
+        self._table.drops_new_fields = True
+        self._parts = binding.parts
         self.refusal: str | None = None
-        if _is_foreign(described, definition, own):
+        former = find_former(FIELDS) or binding.parts[FIELDS].former
+        if _is_foreign(described, definition, own, former):
             self.refusal = (
                 f"the client's class {described.names[0][:100]} is of another program than the"
                 f" members' class {definition.name}, and nothing was done. Check the client's list"
                 " of members, and from which module it takes the class"
             )
-        binding = Binding(definition.types, definition.whole_table, described.classes)
-        for name in sorted(own.keys() & described.methods.keys()):
-            binding.add(own[name].typed(), described.methods[name], name)
-        binding.add(definition.fields, described.fields, "")
-        self._table = binding.end(adds_classes=False)
-        self._table.drops_new_fields = True
         self._shared: dict[bool, tuple[ClassTable, bool]] = {}
         """For queries and for commands: the latest table, and whether the client reads it."""
 
@@ -108,21 +122,48 @@ class CallerClass:
                 return self._definition.why_hidden(base, name)
         return None
 
-    def arguments(self, data: bytes) -> dict[str, Any]:
+    def arguments(self, method: Method, data: bytes) -> dict[str, Any]:
         """Return the arguments that the client gave. Damaged ones may raise any exception."""
         values: dict[str, Any] = unpack(data[len(PLAIN) :])
-        if SCALARS.issuperset(map(type, values.values())):
+        if not SCALARS.issuperset(map(type, values.values())):
+            self._read_objects(values)
+        if not values.keys() <= method.arguments.keys() or self._has_other_names(method):
+            values = self._with_present_names(method, values)
+        if self._table.keys is not None:
+            self._table.keys.restore(method.roots(values))
+        return values
+
+    def _has_other_names(self, method: Method) -> bool:
+        names = self._parts.get(owner_of_command(method.name))
+        return names is not None and bool(names.present)
+
+    def _with_present_names(self, method: Method, values: dict[str, Any]) -> dict[str, Any]:
+        """Rename arguments, and leave out a removed one that has the client's default."""
+        owner = owner_of_command(method.name)
+        if owner not in self._parts:
             return values
+        described = self._described.methods[method.signature.name]
+        former = self._find_former(owner)
+        names = self._parts[owner].present.copy()
+        for name in values.keys() & described.keys() - self._parts[owner].matched.values():
+            if former is not None and name in former.gone:
+                if Checksums(self._table).of(values[name]) != described[name].default:
+                    raise TypeError(f"a release has removed the argument {name}")
+                names[name] = None
+        return renamed_keys(values, names)
+
+    def _read_objects(self, values: dict[str, Any]) -> None:
         reader = ValueReader(self._table)
         reader.values(values)
         for kind, name, value in reader.unknown:
             if Checksums(self._table).of(value) != self._table.unknown_fields[kind][name]:
                 raise TypeError(f"{kind.__name__} has no field {name}")
-        return values
 
     def answer(self, method: Method, table: ClassTable, answer: bytes) -> bytes:
         """Return an answer that was written with `table` as the client can read it."""
-        if results.is_portable(answer):
+        results.check_not_refused(answer)  # a client of release 0.8 would not know it as such
+        has_keys = self._table.keys is not None or table.keys is not None
+        if results.is_portable(answer) and not (has_keys and results.has_value(answer)):
             return answer
         if results.is_error(answer):
             return results.encode_error(self._table, results.decode_error(table, answer))
@@ -141,14 +182,20 @@ class CallerClass:
         """Return whether the client has each class of a table, with the same name and parts."""
         own = self._table
         has_parts = not own.new_parts and not table.unknown_fields
-        return has_parts and table.names.items() <= own.names.items()
+        has_names = (
+            own.stored_names == table.stored_names and own.stored_items == table.stored_items
+        )
+        return has_parts and has_names and table.names.items() <= own.names.items()
 
 
-def _is_foreign(client: _Described, definition: Definition, methods: Collection[str]) -> bool:
+def _is_foreign(
+    client: _Described, definition: Definition, methods: Collection[str], former: FormerNames
+) -> bool:
     """Return whether a client's class is evidently not the member's, of any release or name."""
-    theirs, own = client.fields.keys(), definition.fields.keys()
+    theirs = renamed_keys(client.fields, former.present_names(client.fields)).keys()
+    own = definition.fields.keys()
     has_name = not set(client.names).isdisjoint(_names(definition.machine))
-    if theirs and own:  # a release never removes a field
+    if theirs and own:  # a release only adds to the fields that it has not removed
         return not (theirs & own) if has_name else not (theirs <= own or own <= theirs)
     common = client.methods.keys() & methods
     is_part = len(common) > 1 and len(common) in (len(client.methods), len(methods))

@@ -6,19 +6,40 @@ import inspect
 import sys
 import warnings
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from types import GenericAlias, NoneType
 from typing import Any, ClassVar, Final, NamedTuple, get_args, get_origin, get_type_hints
 
 from rafthttp.state.encoding.methods import Method, MethodSignature, copier
+from rafthttp.state.encoding.migrations import find_migrations
 from rafthttp.state.encoding.schema import Description
 from rafthttp.state.values import library
 from rafthttp.state.values.annotations.aliases import unwrapped
 from rafthttp.state.values.annotations.declared import NO_DEFAULT
-from rafthttp.state.values.annotations.descriptions import Typed, describe_classes, describe_fields
-from rafthttp.state.values.annotations.kinds import Check, Kind, MisfitError
+from rafthttp.state.values.annotations.descriptions import (
+    Fields,
+    Typed,
+    describe_classes,
+    describe_fields,
+)
+from rafthttp.state.values.annotations.kinds import (
+    Check,
+    Kind,
+    MisfitError,
+    RetypedKind,
+    present_kind,
+)
+from rafthttp.state.values.annotations.marks import (
+    NO_MARKS,
+    Marks,
+    check_renames,
+    marks_in,
+    without_marks,
+)
+from rafthttp.state.values.annotations.names import FIELDS, PartNames, owner_of_command
 from rafthttp.state.values.annotations.types import Types
-from rafthttp.state.values.table import ClassTable
+from rafthttp.state.values.packing import RefusedError
+from rafthttp.state.values.table import ClassTable, renamed_keys
 
 KIND: Final = "_raft_kind"
 """Attribute of a function that is a command or a query."""
@@ -59,6 +80,8 @@ class Definition:
     Attributes:
         name: of the class, for errors.
         methods: commands and queries, by their names in the log.
+        by_function: the same, by the names of their functions.
+        migrations: see `Migrations`.
         fields: the type and the default of each field.
         annotations: of the fields, with `dict` in the place of its subclasses.
         types: the classes that its annotations name.
@@ -80,7 +103,10 @@ class Definition:
         for name, annotation in get_type_hints(machine, include_extras=True).items():
             if get_origin(annotation) is not ClassVar and annotation is not ClassVar:
                 self._add_field(name, annotation)
+        check_renames({name: one.marks for name, one in self.fields.items()}, self.name)
+        self.migrations = find_migrations(machine)
         self.methods: dict[str, Method] = {}
+        self.by_function: dict[str, Method] = {}
         # The classes of queries come last, so that they change no stored name.
         self.table = self._add_methods(
             prefix, COMMAND, [one.default for one in self.fields.values()]
@@ -88,7 +114,9 @@ class Definition:
         self.whole_table = self._add_methods(prefix, QUERY, [])
         for name, field in self.fields.items():
             try:
-                field.kind.conform(field.default, Check(self.table, is_argument=False))
+                present_kind(field.kind).conform(
+                    field.default, Check(self.table, is_argument=False)
+                )
             except MisfitError as error:
                 text = f"{self._place(name)} has a default that does not fit its type: {error}"
                 raise TypeError(text) from None
@@ -97,8 +125,13 @@ class Definition:
     def _place(self, name: str) -> str:
         return f"the field {name} of {self.name}"
 
-    def _add_field(self, name: str, annotation: Any) -> None:
+    def _add_field(self, name: str, marked: Any) -> None:
         machine, where = self.machine, self._place(name)
+        try:
+            marks = marks_in(marked)
+        except RefusedError as error:
+            raise TypeError(f"{where}{error}") from None
+        annotation = without_marks(marked)
         # A field `enqueue` may be older than the method, and hides it.
         has_default = hasattr(machine, name) and not _is_enqueue(getattr(machine, name))
         if name in vars(machine.__mro__[-2]) and name != "enqueue":
@@ -110,7 +143,7 @@ class Definition:
         if is_subclass:  # format 1 writes it like a dictionary
             self.annotations[name] = GenericAlias(dict, get_args(plain))
             checked = annotation if library.name_of(origin) else self.annotations[name]
-        kind = self.types.add(checked, where)
+        kind = present_kind(self.types.add(checked, where))
         if has_default:
             default = getattr(machine, name)
         elif origin is defaultdict:
@@ -120,7 +153,9 @@ class Definition:
             default = self._implied_defaultdict(name, item)
         else:
             default = origin() if is_subclass else _empty(annotation, kind, where)
-        self.fields[name] = Typed(kind, default)
+        if marks.was is not None:
+            kind = RetypedKind(marked, kind, self.types.add_earlier(marked, where))
+        self.fields[name] = Typed(kind, default, marks)
 
     def _implied_defaultdict(self, name: str, item: Any) -> defaultdict[Any, Any]:
         factory = get_origin(item) or item
@@ -143,7 +178,14 @@ class Definition:
         table = self.types.table(defaults + [one for some in signatures for one in some.defaults()])
         for signature in signatures:
             method = Method(signature, prefix, table, is_query=kind == QUERY)
+            other = self.methods.get(method.name, method)
+            if other.function.__name__ != method.function.__name__:
+                raise TypeError(
+                    f"{other.label} and {method.label} both have the name {signature.name} in the"
+                    " log. Give the new one another, with @command(name=...)"
+                )
             self.methods[method.name] = method
+            self.by_function[method.function.__name__] = method
         return table
 
     def commands(self) -> dict[str, Method]:
@@ -158,17 +200,79 @@ class Definition:
         """Return a new value for one field."""
         return self._copiers[name]()
 
-    def describe(self, version: int, table: ClassTable) -> Description:
-        """Return what a program with this class and version knows, with the names of a table."""
-        whole = ClassTable(
-            self.types.layouts, table.names, self.table
-        )  # nothing in it counts as new
+    def describe(
+        self, version: int, table: ClassTable, parts: Mapping[str, PartNames] | None = None
+    ) -> Description:
+        """Return what a program with this class and version knows, without what it removes.
+
+        Args:
+            version: of the program.
+            table: has the stored names of classes and attributes.
+            parts: have those of fields and arguments, by owner.
+        """
+        whole = self._table_once_active(table)
+        names = parts or {}
+
+        def describe_parts(own: Mapping[str, Typed], owner: str) -> Fields:
+            stored = names[owner].stored if owner in names else {}
+            kept = {name: part for name, part in own.items() if not part.marks.is_removed}
+            return renamed_keys(describe_fields(kept, whole), stored)
+
+        commands = {
+            name: describe_parts(method.typed(), owner_of_command(name))
+            for name, method in self.commands().items()
+            if not method.signature.is_removed
+        }
         return Description(
             version,
-            describe_fields(self.fields, whole),
-            {name: describe_fields(one.typed(), whole) for name, one in self.commands().items()},
+            describe_parts(self.fields, FIELDS),
+            commands,
             describe_classes(self.types, whole.names, whole),
+            migrated=self.migrations.last_version,
         )
+
+    def _table_once_active(self, table: ClassTable) -> ClassTable:
+        """Return a table with the same stored names, in which nothing counts as new."""
+        whole = ClassTable(self.types.layouts, table.names, self.table)
+        whole.stored_names = table.stored_names
+        whole.drops_new_fields = True
+        for kind in table.names:
+            known = self.types.classes[kind]
+            removed = frozenset(name for name, marks in known.marks.items() if marks.is_removed)
+            if removed:
+                whole.new_parts[kind] = removed
+                whole.removed_parts[kind] = removed
+            names = table.present_names.get(kind, {})
+            stored = table.stored_names.get(kind, {})
+            whole.present_names[kind] = names | {stored.get(name, name): None for name in removed}
+            if kind in table.stored_items:
+                whole.place_items(kind, table.stored_items[kind])
+            elif known.form == "tuple" and removed:
+                whole.place_items(kind, [name for name in known.marks if name not in removed])
+        return whole
+
+    def list_marks(self) -> list[str]:
+        """Return a line for each mark and migration. They are part of the program's digest."""
+        owners: dict[str, Mapping[str, Marks]] = {
+            FIELDS: {name: field.marks for name, field in self.fields.items()}
+        }
+        lines = [f"migration {version}" for version in self.migrations.by_version]
+        for name, method in self.commands().items():
+            owners[owner_of_command(name)] = {
+                one: part.marks for one, part in method.typed().items()
+            }
+            if method.signature.is_removed:
+                lines.append(f"removed {name}")
+        for kind, name in self.table.names.items():
+            owners[name] = self.types.classes[kind].marks
+        for owner, parts in owners.items():
+            for name, marks in parts.items():
+                if marks != NO_MARKS:
+                    has_was = marks.was is not None
+                    lines.append(
+                        f"{owner}.{name} {marks.is_removed} {marks.earlier_names} {has_was}"
+                    )
+        return sorted(lines)
 
     def defaults(self) -> Iterator[Default]:
         """Yield the defaults that `describe` has."""

@@ -11,7 +11,7 @@ from __future__ import annotations
 import copy
 import inspect
 import warnings
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final, NoReturn, get_type_hints
@@ -23,6 +23,7 @@ from rafthttp.state.encoding.wrong_arguments import advice
 from rafthttp.state.values.annotations.declared import NO_DEFAULT
 from rafthttp.state.values.annotations.descriptions import Typed
 from rafthttp.state.values.annotations.kinds import Check, Kind, MisfitError
+from rafthttp.state.values.annotations.marks import Marks, check_renames, marks_in
 from rafthttp.state.values.annotations.nested_kinds import conform_fields
 from rafthttp.state.values.annotations.types import Types
 from rafthttp.state.values.checksums import Checksums
@@ -59,6 +60,11 @@ HEAD_SIZES: Final = [NAME_AT + 1 + (byte & 0x1F) + len(PLAIN) for byte in range(
 RETURN: Final = "return"
 """Stands for the result among the arguments in a description."""
 
+LOG_NAME: Final = "_raft_name"
+"""Attribute of a command that has another name in the log than its function."""
+IS_REMOVED: Final = "_raft_is_removed"
+"""Attribute of a command that only serves the release before this one."""
+
 _ARRAY_OF_TWO: Final = b"\x92"
 _encode_scalars: Final = msgspec.msgpack.Encoder().encode
 
@@ -77,8 +83,12 @@ class MethodSignature:
         types: learns the classes that the annotations name.
         is_method: false for a task, which has no `self` and whose result is not kept.
 
+    Attributes:
+        name: by which the log and clients know it, without a prefix.
+        is_removed: whether it has `removed=True`.
+
     Raises:
-        TypeError: an argument or the result cannot be sent.
+        TypeError: an argument or the result cannot be sent, or has a wrong mark.
     """
 
     def __init__(
@@ -86,6 +96,8 @@ class MethodSignature:
     ) -> None:
         self.selves = [None] if is_method else []
         self.decorated = _decorated(function)
+        self.name: str = getattr(function, LOG_NAME, None) or inspect.unwrap(function).__name__
+        self.is_removed: bool = getattr(function, IS_REMOVED, False)
         self.function = function = inspect.unwrap(function)
         self.label = label = f"{owner}.{function.__name__}()".removeprefix(".")
         self.python = inspect.signature(function)
@@ -101,9 +113,17 @@ class MethodSignature:
             self.arguments[name] = Typed(
                 types.add(self.hints.get(name, Any), f"the argument {name} of {label}"),
                 NO_DEFAULT if parameter.default is parameter.empty else parameter.default,
+                marks_in(self.hints.get(name)),
             )
+            if self.arguments[name].marks.is_removed and parameter.default is parameter.empty:
+                raise TypeError(
+                    f"the argument {name} of {label} has the mark Removed, and needs a default for"
+                    " the time after the activation"
+                )
+        check_renames({name: one.marks for name, one in self.arguments.items()}, label)
         result = self.hints.get(RETURN, Any) if is_method else Any
         self.result = types.add(result, f"the result of {label}")
+        self.result_marks = Marks(was=marks_in(result).was)
 
     def defaults(self) -> list[Any]:
         """Return the defaults of the arguments."""
@@ -150,13 +170,13 @@ class Method:
     ) -> None:
         self.function = signature.function
         self.prefix = prefix
-        self.name = prefix + self.function.__name__
+        self.name = prefix + signature.name
         self.label = signature.label
         self.is_query = is_query
         self.table = table
         self.result: Kind = signature.result
         self.arguments = {
-            name: Typed(one.kind, _conformed_default(one, table))
+            name: Typed(one.kind, _conformed_default(one, table), one.marks)
             for name, one in signature.arguments.items()
         }
         self.signature = signature
@@ -184,7 +204,7 @@ class Method:
 
     def typed(self) -> dict[str, Typed]:
         """Return the arguments, and the result as `RETURN`."""
-        return {**self.arguments, RETURN: Typed(self.result)}
+        return {**self.arguments, RETURN: Typed(self.result, marks=self.signature.result_marks)}
 
     def encode(self, args: Sequence[Any], kwargs: Mapping[str, Any], table: ClassTable) -> bytes:
         """Return a call of this method as it is written to the log.
@@ -235,8 +255,22 @@ class Method:
         """Return the arguments of a correct call by name, without the defaults."""
         return {**dict(zip(self._positional, args, strict=False)), **kwargs}
 
-    def write(self, values: dict[str, Any], table: ClassTable, has_limits: bool = True) -> bytes:
+    def roots(self, values: Mapping[str, Any]) -> Iterator[tuple[Kind, Any]]:
+        """Yield each of some arguments with its type, for an `ObjectSearch`."""
+        for name, value in values.items():
+            if name in self._kinds:
+                yield self._kinds[name], value
+
+    def write(
+        self,
+        values: dict[str, Any],
+        table: ClassTable,
+        has_limits: bool = True,
+        stored_names: Mapping[str, str] | None = None,
+    ) -> bytes:
         """Check arguments, replace those that must be converted, and return them as bytes.
+
+        `stored_names` has those that differ from the arguments' names.
 
         Raises:
             NotActiveError: a value has a part that is new in `table`.
@@ -246,7 +280,7 @@ class Method:
         check.has_limits = has_limits
         try:
             losses = self._conform(values, check)
-            data = self._written(values, table, losses)
+            data = self._written(values, table, losses, stored_names or {})
         except NotActiveError:
             raise
         except MisfitError as misfit:
@@ -261,10 +295,12 @@ class Method:
         self.warn(losses)
         return data
 
-    def _written(self, values: dict[str, Any], table: ClassTable, losses: list[str]) -> bytes:
+    def _written(
+        self, values: dict[str, Any], table: ClassTable, losses: list[str], names: Mapping[str, str]
+    ) -> bytes:
         """Write arguments. Only if that fails, look for objects whose class nothing names."""
         try:
-            return _written(values, table)
+            return self._pack(values, table, names)
         except (NotActiveError, TooDeepError):
             raise
         except RefusedError as refusal:
@@ -272,7 +308,18 @@ class Method:
                 losses += self._conform(values, Check(table, is_argument=True, is_deep=True))
             except RecursionError:
                 raise refusal from None
-        return _written(values, table)
+        return self._pack(values, table, names)
+
+    def _pack(self, values: dict[str, Any], table: ClassTable, names: Mapping[str, str]) -> bytes:
+        writer = Writer(table, ARGUMENT_DEPTH_MAX)
+        writer.is_strict = True
+        if table.keys is not None:
+            writer.stored_keys = table.keys.find(self.roots(values))
+        data = pack({names.get(name, name): writer.tree(value) for name, value in values.items()})
+        if writer.is_plain:
+            return PLAIN + data
+        ValueReader(table).values(unpack(data))  # an unreadable entry would stop every replica
+        return WALKED + data
 
     def _conform(self, values: dict[str, Any], check: Check) -> list[str]:
         kinds = {
@@ -339,16 +386,6 @@ class Method:
             hint = advice(self.arguments, args, kwargs)
             raise TypeError(f"{self.label}: {wrong_call}{hint}") from None
         raise TypeError(f"{self.label}: {error}") from error
-
-
-def _written(values: Mapping[str, Any], table: ClassTable) -> bytes:
-    writer = Writer(table, ARGUMENT_DEPTH_MAX)
-    writer.is_strict = True
-    data = pack({name: writer.tree(value) for name, value in values.items()})
-    if writer.is_plain:
-        return PLAIN + data
-    ValueReader(table).values(unpack(data))  # an entry that cannot be read would stop every replica
-    return WALKED + data
 
 
 def _conformed_default(argument: Typed, table: ClassTable) -> Any:

@@ -4,7 +4,8 @@ An answer is a msgpack array whose first element says what it is. It has the for
 
     [0, nil]                   no result. Format 1 has every result in this form
     [1, name, [...], {...}]    an exception with plain arguments and attributes: `module:Class`, or
-                               an empty name for a `CommandError`. Format 1 has no other form
+                               an empty name for a `CommandError`. Format 1 has no other form.
+                               With the attribute `refused`, it stands for a `VersionError`
     [2, result]                a plain result
     [3, tree, [warning, ...]]  any other result
     [4, tree]                  an exception
@@ -21,7 +22,12 @@ from typing import Any, Final, TypeAlias
 
 import msgspec
 
-from rafthttp.raft.errors import CommandError, ResultUnavailableError, describe_error
+from rafthttp.raft.errors import (
+    CommandError,
+    ResultUnavailableError,
+    VersionError,
+    describe_error,
+)
 from rafthttp.state.encoding import places
 from rafthttp.state.encoding.methods import Method
 from rafthttp.state.sessions import answers
@@ -42,6 +48,9 @@ _WALKED: Final = 3
 _ERROR: Final = 4
 _UNSENDABLE: Final = 5
 _PLAIN_HEAD: Final = b"\x92\x02"
+
+_REFUSED: Final = {"refused": True}
+"""The attributes of a refusal. Release 0.8 takes it for a `CommandError`."""
 
 _PLAIN_ERROR_TYPE: Final[Any] = tuple[int, str, tuple[Any, ...], dict[str, Any]]
 
@@ -66,11 +75,11 @@ def encode_result(
         return _PLAIN_HEAD + pack(result)
     try:
         try:
-            return _result(table, result, losses)
+            return _result(method, table, result, losses)
         except RefusedError:
             check = Check(table, is_argument=False, is_deep=True)
             conformed = method.result.conform(result, check)
-            return _result(table, conformed, [*losses, *check.losses])
+            return _result(method, table, conformed, [*losses, *check.losses])
     except (TypeError, ValueError, RecursionError) as error:
         return encode_unavailable(why_unsendable(result, error, method.is_query))
 
@@ -86,8 +95,10 @@ def encode_unavailable(text: str) -> bytes:
     return pack([_UNSENDABLE, text])
 
 
-def _result(table: ClassTable, result: Any, losses: Sequence[str]) -> bytes:
+def _result(method: Method, table: ClassTable, result: Any, losses: Sequence[str]) -> bytes:
     writer = Writer(table)
+    if table.keys is not None:
+        writer.stored_keys = table.keys.find([(method.result, result)])
     tree = writer.tree(result)
     if writer.is_plain and not losses:
         return _PLAIN_HEAD + pack(tree)
@@ -169,6 +180,19 @@ def _notes_in(parts: Any) -> Any:
     return dict(zip(parts[1]["k"], parts[1]["i"], strict=True)).get("__notes__")
 
 
+def encode_refusal(text: str) -> bytes:
+    """Encode the `VersionError` for a call that every copy has refused without running it."""
+    return ENCODER.encode((_PLAIN_ERROR, "", (text,), _REFUSED))
+
+
+def check_not_refused(answer: bytes) -> None:
+    """Raise the `VersionError` if an answer is from `encode_refusal`."""
+    if len(answer) > 1 and answer[1] == _PLAIN_ERROR:
+        _, name, arguments, attributes = msgspec.msgpack.decode(answer, type=_PLAIN_ERROR_TYPE)
+        if not name and attributes == _REFUSED:
+            raise VersionError(*arguments)
+
+
 def _is_plain(value: Any, depth: int = 8) -> bool:
     """Return whether a value is the same after it was encoded and decoded without its type."""
     if value is None or isinstance(value, bool | int | float | str | bytes):
@@ -187,6 +211,11 @@ def is_error(answer: bytes) -> bool:
 def is_portable(answer: bytes) -> bool:
     """Return whether an answer names no class of a table."""
     return len(answer) < 2 or answer[1] not in (_WALKED, _ERROR)
+
+
+def has_value(answer: bytes) -> bool:
+    """Return whether an answer has a result in format 2."""
+    return len(answer) > 1 and answer[1] in (_PLAIN, _WALKED)
 
 
 def to_remember(answer: bytes) -> bytes:
@@ -216,6 +245,7 @@ def decode_result(
     if answer == NONE:
         return None
     if is_error(answer):
+        check_not_refused(answer)
         raise decode_error(table, answer)
     result, losses = read_result(method, table, answer, decode_old)
     if type(result) not in method.result.free:
@@ -245,10 +275,10 @@ def read_result(
     kind = answer[1]
     try:
         if kind == _PLAIN:
-            return unpack(answer[len(_PLAIN_HEAD) :]), []
+            return _with_present_keys(method, table, unpack(answer[len(_PLAIN_HEAD) :])), []
         if kind == _WALKED:
             _, tree, losses = unpack(answer)
-            return ValueReader(table).value(tree), losses
+            return _with_present_keys(method, table, ValueReader(table).value(tree)), losses
         if kind == _UNSENDABLE:
             raise ResultUnavailableError(unpack(answer)[1])
         if kind == NONE[1] and decode_old is not None:
@@ -259,6 +289,12 @@ def read_result(
         raise ResultUnavailableError(
             f"{method.name}(){applied} did not return what its annotation says: {error}"
         ) from None
+
+
+def _with_present_keys(method: Method, table: ClassTable, result: Any) -> Any:
+    if table.keys is not None:
+        table.keys.restore([(method.result, result)])
+    return result
 
 
 def decode_error(table: ClassTable, answer: bytes) -> Exception:

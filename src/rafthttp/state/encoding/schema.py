@@ -8,14 +8,15 @@ the activation, is always in format 1, so that every release can tell whether it
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias
 
 import msgspec
 
 from rafthttp.state.encoding.context import DecimalSettings
 from rafthttp.state.values.annotations.descriptions import Classes, Fields
+from rafthttp.state.values.annotations.names import LaterNames
 
 Shape: TypeAlias = dict[str, Any]
 """A type as format 1 describes it."""
@@ -28,6 +29,8 @@ _WAS_FORMAT_1: Final = "format 1"
 """Is among the `commands` of that `Schema` if the cluster did not begin with format 2."""
 _REMOVED: Final = "removed"
 """Is among them with the names of the commands that were once active."""
+_TRIAL: Final = "trial"
+"""Is among them with a `PassedTrial`, if the activation converts or drops values."""
 
 
 @dataclass
@@ -60,6 +63,11 @@ class Description(msgspec.Struct, omit_defaults=True):
         classes: By their stored names.
         decimals: With which commands compute. Only an activation has them, and only for the
             application. They are no part of the `digest`: all copies use those of the leader.
+        migrated: The version of the last migration, or 0.
+        names: By owner, what has become of stored names. Each activation takes this over, because
+            a call or a task from before it may be read at any later time.
+        retyped: By owner, the stored names of the attributes and arguments that once had another
+            type. Every copy refuses a late call with such a value. This is taken over, too.
     """
 
     version: int
@@ -67,6 +75,24 @@ class Description(msgspec.Struct, omit_defaults=True):
     commands: dict[str, Fields]
     classes: Classes
     decimals: DecimalSettings | None = None
+    migrated: int = 0
+    names: dict[str, LaterNames] = {}
+    retyped: dict[str, list[str]] = {}
+
+
+class PassedTrial(NamedTuple):
+    """What an activation has of its trial.
+
+    Attributes:
+        entry_index: Migrations see this as `Entry.index`, as they did in the trial.
+        time_ns: They see this time.
+        log_index: The activation counts only at this position in the log. Anywhere else, a command
+            may have come between the trial and it.
+    """
+
+    entry_index: int
+    time_ns: int
+    log_index: int
 
 
 class _Activation(msgspec.Struct):
@@ -87,7 +113,10 @@ def descriptions_in(schemas: Schemas) -> dict[str, Description]:
 
 
 def with_descriptions(
-    active: Schemas, descriptions: Mapping[str, Description], commands: Iterable[str]
+    active: Schemas,
+    descriptions: Mapping[str, Description],
+    commands: Iterable[str],
+    trial: PassedTrial | None = None,
 ) -> Schemas:
     """Return the schemas that make descriptions of format 2 active.
 
@@ -99,6 +128,7 @@ def with_descriptions(
         active: the active schemas.
         descriptions: of this program.
         commands: the names of the active commands.
+        trial: of the activation, if it needs one.
     """
     is_switch = bool(active) and FORMAT_2 not in active
     schemas = {
@@ -112,12 +142,20 @@ def with_descriptions(
     kept = {name for one in descriptions.values() for name in one.commands}
     if removed := {*removed_commands(active), *commands} - kept:
         marks[_REMOVED] = dict.fromkeys(sorted(removed))
+    if trial is not None:
+        marks[_TRIAL] = trial._asdict()
     return {**schemas, FORMAT_2: Schema(count_activations(active) + 1, plain, marks)}
 
 
 def removed_commands(active: Schemas) -> Iterable[str]:
     """Return the names of the commands that an activation in format 2 has removed."""
     return active[FORMAT_2].commands.get(_REMOVED, ()) if FORMAT_2 in active else ()
+
+
+def trial_of(schemas: Schemas) -> PassedTrial | None:
+    """Return the trial that the activation of these schemas has passed, if it needed one."""
+    trial = schemas[FORMAT_2].commands.get(_TRIAL) if FORMAT_2 in schemas else None
+    return None if trial is None else PassedTrial(**trial)
 
 
 def was_format_1(active: Schemas) -> bool:
@@ -130,6 +168,7 @@ def count_activations(schemas: Schemas) -> int:
     return schemas[FORMAT_2].version if FORMAT_2 in schemas else 0
 
 
-def digest(descriptions: Mapping[str, Description]) -> bytes:
-    """Return 16 bytes that are equal if the descriptions are."""
-    return hashlib.sha256(msgspec.msgpack.encode(descriptions, order="deterministic")).digest()[:16]
+def digest(descriptions: Mapping[str, Description], marks: Sequence[str] = ()) -> bytes:
+    """Return 16 bytes that are equal if the descriptions and the programs' marks are."""
+    data = msgspec.msgpack.encode(descriptions, order="deterministic") + "\n".join(marks).encode()
+    return hashlib.sha256(data).digest()[:16]

@@ -7,7 +7,7 @@ log last.
 from __future__ import annotations
 
 import copy
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from types import MethodType
 from typing import Any, Final, TypeAlias
@@ -15,10 +15,11 @@ from typing import Any, Final, TypeAlias
 import msgspec
 
 from rafthttp.state.builtin.feature_state import CHECKED_TASKS
-from rafthttp.state.builtin.versions import CHECKED_REPLAYS, PREFIX, SMALL_SAMPLES
+from rafthttp.state.builtin.versions import CHECKED_REPLAYS, MARKS, PREFIX, SMALL_SAMPLES
 from rafthttp.state.encoding.methods import PLAIN, WALKED, Method, head_of
 from rafthttp.state.encoding.schema import (
     FORMAT_2,
+    PassedTrial,
     Schemas,
     descriptions_in,
     removed_commands,
@@ -27,7 +28,12 @@ from rafthttp.state.encoding.schema import (
 )
 from rafthttp.state.machine import NoState, StateMachine
 from rafthttp.state.replica.format1_rules import OldRules
-from rafthttp.state.replica.refusals import application_refusal, bare_node_refusal, library_refusal
+from rafthttp.state.replica.refusals import (
+    KEEP_COMMAND,
+    application_refusal,
+    bare_node_refusal,
+    library_refusal,
+)
 from rafthttp.state.replica.rules import ACTIVATE, ExactRules, Rules
 from rafthttp.state.sessions.envelope import ENVELOPE_SIZE_BYTES
 from rafthttp.state.sessions.envelope import MAGIC as ENVELOPE_MAGIC
@@ -35,6 +41,11 @@ from rafthttp.state.values.conversion import ENCODER
 from rafthttp.state.values.samples import sample
 
 ACTIVATION_HEAD: Final = head_of(ACTIVATE)
+
+_TOO_OLD_FOR_MARKS: Final = (
+    "a raft-http before 0.6 has stored it, which allows no marks and no migrations. First upgrade"
+    " raft-http on all members, with the application's release that they run"
+)
 
 Runnable: TypeAlias = tuple[Rules, Method, Callable[..., Any], Callable[[bytes], Any]]
 """A command with its rules, its bound function, and what reads its arguments."""
@@ -55,6 +66,9 @@ class ActiveRules:
         earlier_version: of `ClusterState`, if an earlier one than this release's is active; or 0.
         is_checked: whether `CHECKED_REPLAYS` or a later version of `ClusterState` is active.
         checks_tasks: the same for `CHECKED_TASKS`.
+        has_marks: the same for `MARKS`.
+        needs_trial: whether the activation of this program would convert or drop values.
+        lacking_commands: the application's active commands that this program has deleted.
         by_head: commands that may be applied now, by all that is before the map of their arguments.
         refusal: why this program must not apply entries now, or None.
         is_too_old: whether it lacks the active rules of the application (`StateMachine.oldest`).
@@ -94,6 +108,13 @@ class ActiveRules:
                 rules.compared.is_checked = rules.answers.is_checked = True
                 rules.compared.is_canonical = self.checks_tasks
         own = self.of[machines[0]._prefix]
+        self.has_marks = self.is_format_2 and version >= MARKS
+        if self.refusal is None and active and not self.is_checked and _has_marks_to_activate(own):
+            self.refusal = application_refusal(_TOO_OLD_FOR_MARKS)
+        self.needs_trial = self.refusal is None and own.fit is not None and own.fit.needs_trial
+        self.lacking_commands = sorted(
+            set(own.commands) - own.machine._definition.commands().keys()
+        )
         has_other_decimals = own.decimals not in (None, own.machine._decimals.settings())
         self.differ = has_other_decimals or any(rules.differ for rules in self.of.values())
         self.by_head: dict[bytes, Runnable] = {}
@@ -108,6 +129,8 @@ class ActiveRules:
         for rules in self.of.values():
             if rules.why_unfit is not None and isinstance(rules.machine, NoState):
                 return bare_node_refusal(rules.why_unfit)
+            if rules.why_unfit is not None and self.is_format_1 and _has_marks_to_activate(rules):
+                return application_refusal(_TOO_OLD_FOR_MARKS)
             if rules.why_unfit is not None:
                 return application_refusal(rules.why_unfit)
         return None
@@ -115,8 +138,10 @@ class ActiveRules:
     def _add_commands(self, rules: Rules) -> None:
         has_validators = any(one.custom for one in rules.table.records.values())
         for name, method in rules.machine._definition.commands().items():
-            if name in rules.commands and rules.why_too_old is None:
-                function = MethodType(method.with_values, rules.machine)
+            marked = rules.marked_calls.get(name)
+            is_read_as_declared = marked is None or not marked.changes_reading
+            if name in rules.commands and rules.why_too_old is None and is_read_as_declared:
+                function = rules.checked(MethodType(method.with_values, rules.machine))
                 read_walked = (
                     partial(_read_in_context, rules, method)
                     if has_validators
@@ -147,10 +172,21 @@ class ActiveRules:
         The sender may have had other rules: it runs an earlier release, or a backup was restored.
         """
         if self.is_too_old:
-            start = ENVELOPE_SIZE_BYTES if entry.startswith(ENVELOPE_MAGIC) else 0
             for rules in self.of.values():
-                if any(entry.startswith(head_of(name), start) for name in rules.commands):
+                if find_called(entry, rules.commands) is not None:
                     rules.check_not_too_old()
+
+    def warn_of_lacking(self) -> str | None:
+        """Return the warning for a program that has deleted active commands, or None."""
+        if not self.lacking_commands:
+            return None
+        machine_name = next(iter(self.of.values())).machine._definition.name
+        names = ", ".join(f"{machine_name}.{name}()" for name in self.lacking_commands)
+        return (
+            f"this release lacks {names}, which processes with the active release may still call."
+            " The leader refuses such calls as soon as it knows, and a member that meets one must"
+            f" take the state of another. To avoid both, {KEEP_COMMAND}"
+        )
 
     def is_active(self, name: str) -> bool:
         """Return whether a command is active, also if this program does not have it."""
@@ -176,13 +212,29 @@ class ActiveRules:
             return run(sample, table, vars(rules.machine), rules.fields, index)
         return run(rules.newest_items)
 
-    def activation(self) -> bytes:
-        """Return the log entry after which all members use what this program knows."""
+    def activation(self, trial: PassedTrial | None = None) -> bytes:
+        """Return the log entry after which all members use what this program knows.
+
+        If it `needs_trial`, give that. Otherwise no copy would convert its values.
+        """
         descriptions = {prefix: rules.description() for prefix, rules in self.of.items()}
         prefix, own = next(iter(self.of.items()))
         descriptions[prefix].decimals = own.machine._decimals.settings()
         commands = [name for rules in self.of.values() for name in rules.commands]
-        return encode_activation(with_descriptions(self.active, descriptions, commands))
+        return encode_activation(with_descriptions(self.active, descriptions, commands, trial))
+
+
+def find_called(entry: bytes, names: Iterable[str]) -> str | None:
+    """Return which of some commands an entry calls, with any envelope, or None."""
+    start = ENVELOPE_SIZE_BYTES if entry.startswith(ENVELOPE_MAGIC) else 0
+    return next((name for name in names if entry.startswith(head_of(name), start)), None)
+
+
+def _has_marks_to_activate(rules: Rules) -> bool:
+    if rules.fit is not None:
+        return rules.fit.has_marks_to_activate
+    definition = rules.machine._definition
+    return bool(definition.list_marks() or definition.migrations.deleted_version)
 
 
 def _read_in_context(rules: Rules, method: Method, data: bytes) -> Any:

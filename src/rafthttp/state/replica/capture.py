@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import itertools
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterator, Sized
+from collections.abc import Callable, Collection, Iterator, Mapping, Sized
 from contextlib import AbstractContextManager, closing, contextmanager
 from functools import partial
+from types import MappingProxyType
 from typing import Any, Final, NamedTuple
 
 from rafthttp.raft.errors import describe_error
@@ -24,10 +25,24 @@ NOT_YET: Final = (
 
 
 class Captured(NamedTuple):
-    """The pieces of one state machine, with their fields' names, and what makes their encoder."""
+    """The pieces of one state machine, with their fields' names, and what makes their encoder.
+
+    `stored_names` has the names of the fields in a snapshot, as far as they differ.
+    """
 
     pieces: list[tuple[str, Any]]
     encoder: Callable[[], AbstractContextManager[Callable[[str, Any], Packed]]]
+    stored_names: Mapping[str, str] = MappingProxyType({})
+
+
+class FieldError(TypeError):
+    """A snapshot cannot keep a field.
+
+    Attributes:
+        summary: says so without the cause, which may have data.
+    """
+
+    summary = ""
 
 
 def check_unused(machine: StateMachine, table: ClassTable, active: Collection[str]) -> None:
@@ -44,11 +59,16 @@ def check_unused(machine: StateMachine, table: ClassTable, active: Collection[st
 
 
 def capture(
-    machine: StateMachine, table: ClassTable, names: Collection[str], writer: FieldWriter
+    machine: StateMachine,
+    table: ClassTable,
+    names: Collection[str],
+    writer: FieldWriter,
+    stored_names: Mapping[str, str],
 ) -> Captured:
     """Capture some fields with a writer. The encoder reads each piece back with the table."""
     definition, values = machine._definition, vars(machine)
     pieces: list[tuple[str, Any]] = []
+    writer.find_keys((definition.fields[name].kind, values[name]) for name in names)
     for name in names:
         try:
             captured = writer.capture(values[name], definition.fields[name].default)
@@ -56,7 +76,7 @@ def capture(
         except Exception as error:
             raise field_error(definition, name, error) from error
     writer.close()
-    return Captured(pieces, partial(_encoder, definition, table, writer.referred))
+    return Captured(pieces, partial(_encoder, definition, table, writer.referred), stored_names)
 
 
 @contextmanager
@@ -76,9 +96,11 @@ def _encode(definition: Definition, reader: FieldReader, name: str, piece: Any) 
     return data
 
 
-def field_error(definition: Definition, name: str, error: Exception) -> TypeError:
+def field_error(definition: Definition, name: str, error: Exception) -> FieldError:
     """Return the error for a field that a snapshot cannot keep."""
     text = str(error) if isinstance(error, RefusedError) else describe_error(error)
     if isinstance(error, NotActiveError):
         text = f"{error} {NOT_YET}"
-    return TypeError(f"the field {name} of {definition.name}: {text}")
+    failure = FieldError(f"the field {name} of {definition.name}: {text}")
+    failure.summary = f"the field {name} of {definition.name} has a value that no snapshot can keep"
+    return failure

@@ -63,12 +63,14 @@ class ChildProcess:
 
     Args:
         function: runs in the child. It writes to a file, and returns a text.
+        may_be_idle: whether it may do nothing for long. The caller then limits its time.
 
     Raises:
         ChildError: this process cannot fork.
     """
 
-    def __init__(self, function: Callable[[BinaryIO], str]) -> None:
+    def __init__(self, function: Callable[[BinaryIO], str], *, may_be_idle: bool = False) -> None:
+        self._may_be_idle = may_be_idle
         try:
             self._pid, self._pipe = _start(function)
         except Exception as error:  # also of an audit hook, or if Python hides its C functions
@@ -137,7 +139,7 @@ class ChildProcess:
             is_running, ticks = _activity(self._pid)
             idle_polls = 0 if is_running or ticks != seen_ticks else idle_polls + 1
             seen_ticks = ticks
-            if idle_polls >= _IDLE_POLLS_MAX:
+            if idle_polls >= _IDLE_POLLS_MAX and not self._may_be_idle:
                 raise StalledChildError(
                     f"the forked process {self._pid} did nothing for"
                     f" {idle_polls * _POLL_MILLISECONDS / 1000:g} s, perhaps because it needs a"

@@ -162,7 +162,7 @@ class _Container:
         is_ordered = isinstance(value, OrderedDict) and isinstance(self.keys, _ORDERED_KEYS)
         self._ordered = _OrderedKeys(self.keys) if is_ordered else None
         self._has_lookup = is_ordered or (
-            isinstance(value, dict) and row_of(type(value)) is not None
+            isinstance(value, dict) and row_of(type(value)) is not None and not table.renamed_keys
         )
         self._value = value
         self._keys: list[Any] = []

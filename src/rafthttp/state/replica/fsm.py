@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any, BinaryIO, Final, Generic, TypeVar
@@ -17,7 +17,7 @@ from rafthttp.raft.types import Log, LogType
 from rafthttp.state.builtin.versions import Versions
 from rafthttp.state.encoding import results, wrong_calls
 from rafthttp.state.encoding.methods import HEAD_SIZES, MAGIC, NAME_AT, Method, decode_call
-from rafthttp.state.encoding.schema import digest
+from rafthttp.state.encoding.schema import digest, trial_of
 from rafthttp.state.format1.methods import decode_old_result
 from rafthttp.state.machine import NoState, StateMachine
 from rafthttp.state.replica import inspection
@@ -26,7 +26,9 @@ from rafthttp.state.replica.comparison import COMPARE, checksum_of
 from rafthttp.state.replica.format1_rules import OldCallRules
 from rafthttp.state.replica.history import History
 from rafthttp.state.replica.inspection import Inspector
+from rafthttp.state.replica.migration import MigrationFailedError, give_earlier_defaults, migrate
 from rafthttp.state.replica.new_parts import reset_new_parts
+from rafthttp.state.replica.refusals import LackingCommandError
 from rafthttp.state.replica.replay import ReplayCheck
 from rafthttp.state.replica.rules import ACTIVATE, Rules
 from rafthttp.state.replica.snapshots import Snapshot, SnapshotContents, read_snapshot
@@ -37,6 +39,8 @@ from rafthttp.support.object_graphs import discard
 from rafthttp.support.waiters import Waiters
 
 _S = TypeVar("_S", bound=StateMachine)
+
+_RELEASE_SIZE_BYTES: Final = 3
 
 
 class TypedFSM(FSM, Generic[_S]):
@@ -55,6 +59,7 @@ class TypedFSM(FSM, Generic[_S]):
         waiters: tasks that wait for a change of either.
         cluster_waiters: tasks that wait for a change of `cluster`. See `quiet_commands`.
         digest: of what this program knows, to compare it with that of other members.
+        release: names the application's part of this program for operators, or is empty.
         rules: by which entries are applied now.
         history: the last commands.
         changed_index: the last log index at which a command may have changed a state.
@@ -69,6 +74,11 @@ class TypedFSM(FSM, Generic[_S]):
         is_held: returns whether this member has an operator's hold.
         waits_for_use: whether a sole member keeps its active release until `note_use`.
         awaits_worker: whether commands of the application wait for that, instead of calling it.
+        is_migrating: whether this leader refuses the application's commands, for a trial.
+        refused_commands: the active commands that some member lacks, as far as this leader knows.
+        can_be_repaired: is called with the log index and the cause if this program cannot apply an
+            entry that other members can. It withholds the copy and returns True, or else the
+            member stops.
         inspector: checks each command and query, in tests.
 
     Raises:
@@ -92,9 +102,12 @@ class TypedFSM(FSM, Generic[_S]):
             machine._last_command = self._last_command
         self.rules = ActiveRules(self.machines, {})
         self.cluster.attach(self.application, self._compared_table)
-        self.digest: Final = digest(
-            {name: one.description() for name, one in self.rules.of.items()}
-        )
+        descriptions = {name: one.description() for name, one in self.rules.of.items()}
+        marks = self.application._definition.list_marks()
+        self.digest: Final = digest(descriptions, marks)
+        own_digest = digest({"": descriptions[self.application._prefix]}, marks)
+        release = f"{self.application.version} ({own_digest[:_RELEASE_SIZE_BYTES].hex()})"
+        self.release: Final = "" if isinstance(self.application, NoState) else release
         self.history = History()
         self.changed_index = 0
         self.is_sampled = True
@@ -106,6 +119,9 @@ class TypedFSM(FSM, Generic[_S]):
         self.is_held: Callable[[], bool] = lambda: False
         self.waits_for_use = False
         self.awaits_worker = False
+        self.is_migrating = False
+        self.refused_commands: Collection[str] = ()
+        self.can_be_repaired: Callable[[int, str], bool] | None = None
         self._encoder = answers.Encoder()
         self.inspector: Inspector | None = None
         if inspection.reporter is not None:
@@ -144,7 +160,7 @@ class TypedFSM(FSM, Generic[_S]):
         rules = active.of[method.prefix]
         if active.refusal is not None:
             raise VersionError(f"{active.refusal}. Nothing was done")
-        if rules.differ:
+        if rules.checks_calls:
             return method, rules.encode(method, args, kwargs, is_exact)
         return method, method.encode(args, kwargs, rules.table)
 
@@ -198,7 +214,7 @@ class TypedFSM(FSM, Generic[_S]):
             bases = [base for base in type(machine).__mro__ if vars(base).get(name) is function]
             if not bases or function is None:
                 continue
-            method = definition.methods.get(machine._prefix + name)
+            method = definition.by_function.get(name)
             if method is None:
                 raise TypeError(wrong_calls.why_undecorated(function))
             hidden = definition.why_hidden(bases[0], name)
@@ -251,11 +267,22 @@ class TypedFSM(FSM, Generic[_S]):
         return self._run(log, rules, method, function, values)
 
     def _apply_other(self, log: Log) -> bytes:
-        read = self._read_entry(log)
+        try:
+            read = self._read_entry(log)
+        except LackingCommandError as error:
+            self._go_on_withheld(log, error)
+            return results.encode_text(str(error))
         if isinstance(read, str):
-            return results.encode_text(read)
+            return (results.encode_refusal if self.rules.has_marks else results.encode_text)(read)
         rules, method, function, values = read
-        return self._run(log, rules, method, partial(function, rules.machine), values)
+        return self._run(
+            log, rules, method, rules.checked(partial(function, rules.machine)), values
+        )
+
+    def _go_on_withheld(self, log: Log, error: ReplicaFailedError) -> None:
+        """Let the member withhold this copy until it has another's state, or raise the error."""
+        if self.can_be_repaired is None or not self.can_be_repaired(log.index, str(error)):
+            raise error
 
     def _read_entry(self, log: Log) -> tuple[Rules, Method, Callable[..., Any], Any] | str:
         """Return an entry's rules, its command, its function, and its arguments (`Rules.read`).
@@ -286,6 +313,8 @@ class TypedFSM(FSM, Generic[_S]):
             if (refusal := active.refusal_of(name)) is not None:
                 raise ReplicaFailedError(f"{refusal} (at log index {log.index})")
             is_lacking = found is None or found[1].is_query
+            if is_lacking and name in active.lacking_commands:
+                raise LackingCommandError(name, log.index)
             if is_lacking and (active.is_active(name) or not active.may_have_had(name)):
                 raise _unreadable(log, f"the log has the command {name}, which this program lacks")
             # A call can be under way while its command is removed, or an older backup is restored.
@@ -300,6 +329,8 @@ class TypedFSM(FSM, Generic[_S]):
             function, values = rules.read(method, arguments)
         except Exception as error:
             raise _unreadable(log, describe_error(error)) from error
+        if values is None:
+            return f"a release has changed a type in the arguments of {name}, and nothing was done"
         return rules, method, function, values
 
     def _run(
@@ -354,6 +385,8 @@ class TypedFSM(FSM, Generic[_S]):
             history.add(log.index, data, seen)
         if self.replay is not None and log.index <= self.replay.until:
             name = method.label if machine is self.application else None
+            if history.migrated_index == log.index:
+                name = "a migration"
             self.replay.passed(name, history, self.rules)
         return answer
 
@@ -376,11 +409,20 @@ class TypedFSM(FSM, Generic[_S]):
         self._adopt_rules(before.of)
         if before.active:
             self.activated_index = log.index
+        prefix = self.application._prefix
         if self.rules.is_checked:
-            prefix = self.application._prefix
             reset_new_parts(before.of[prefix], before.active.get(prefix))
+            give_earlier_defaults(before.of[prefix], self.rules.of[prefix])
             if not before.is_checked:
                 self.history.begin_afresh()
+        if (trial := trial_of(self.rules.active)) is not None:
+            if before.refusal is not None:  # it would skip a migration that it has deleted
+                raise ReplicaFailedError(f"{before.refusal} (at log index {log.index})")
+            self.history.migrated_index = log.index
+            try:
+                migrate(before.of[prefix], self.rules.of[prefix], trial)
+            except MigrationFailedError as error:
+                self._go_on_withheld(log, error)
         if before.earlier_version:
             self.cluster.upgrade(before.earlier_version)
 

@@ -42,6 +42,7 @@ class History:
         results: The sum of the checksums of all results, and of the commands that have raised.
         time_ns: Of the last command; 0 after a snapshot in format 1.
         floor: All commands behind this index are kept.
+        migrated_index: Of the last activation that has converted values in this process, or 0.
     """
 
     def __init__(self, index: int = 0, checksum: int = 0, next_sample_ns: int = 0) -> None:
@@ -49,6 +50,7 @@ class History:
         self.checksum = self._floor_checksum = checksum
         self.next_sample_ns = next_sample_ns
         self.time_ns = 0
+        self.migrated_index = 0
         self.results = self._floor_results = 0
         self._size_bytes = 0
         # One item for each command, so that a command needs no object of its own.
@@ -149,9 +151,10 @@ class History:
     def continues_from(self, index: int) -> bool:
         """Return whether the state once ended with this command, and all later ones are kept.
 
-        It did not if the command was undone by the restore of a backup.
+        It did not if the command was undone by the restore of a backup. After a migration, the
+        later commands do not explain the state either.
         """
-        return self.checksum_at(index) is not None
+        return index >= self.migrated_index and self.checksum_at(index) is not None
 
     def after(self, index: int) -> list[int]:
         """Return the indexes of all commands behind one, which must not be lower than `floor`."""

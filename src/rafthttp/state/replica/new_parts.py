@@ -73,12 +73,24 @@ def filled_new_parts(rules: Rules, schema: Schema) -> Iterator[list[str]]:
             yield fields + sorted(f"{kind.__name__}.{name}" for kind, name in filled)
 
 
+def filled_removed_parts(rules: Rules) -> Iterator[list[str]]:
+    """Search for the removed attributes that have a value, as `filled_new_parts` does."""
+    table = rules.table
+    if removed := resettable(table, table.removed_parts):
+        values = vars(rules.machine)
+        for filled in filled_attributes(table, removed, [values[name] for name in rules.fields]):
+            yield sorted(f"{kind.__name__}.{name}" for kind, name in filled)
+
+
 def _active_and_new(rules: Rules, schema: Schema) -> tuple[list[str], NewAttributes]:
     """Return the active fields, and the new attributes of the classes in them."""
     table = rules.table
     if isinstance(rules, ExactRules):
         active = list(rules.fields)
-        parts = table.new_parts
+        removed = table.removed_parts
+        parts = {
+            kind: new.difference(removed.get(kind, ())) for kind, new in table.new_parts.items()
+        }
     else:
         active = list(schema.fields["object"])
         parts = OldFields(rules.machine._definition).new_parts(schema.fields)

@@ -5,9 +5,32 @@ The text is the same whether the program finds that in a snapshot, in its log or
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
+from rafthttp.raft.errors import ReplicaFailedError
+
 CANNOT_GO_ON: Final = "this program cannot go on with the state of its cluster"
+
+KEEP_COMMAND: Final = "keep a command for one release, with @command(removed=True)"
+
+
+class LackingCommandError(ReplicaFailedError):
+    """The log has a call of an active command that this program has deleted."""
+
+    def __init__(self, name: str, index: int) -> None:
+        self.index = index
+        super().__init__(
+            f"the entry at log index {index} cannot be read: the log has the command {name}, which"
+            f" this program lacks. Before you delete it, {KEEP_COMMAND}"
+        )
+
+
+def list_faults(faults: Sequence[str]) -> str:
+    """Return all faults of a release as one line. If there are several, each has a number."""
+    if len(faults) == 1:
+        return faults[0]
+    return " ".join(f"({number}) {fault}." for number, fault in enumerate(faults, 1))[:-1]
 
 
 def library_refusal(cause: str) -> str:
@@ -17,7 +40,7 @@ def library_refusal(cause: str) -> str:
 
 def application_refusal(cause: str) -> str:
     """Return the text for a release of the application that lacks something of the active one."""
-    return f"{CANNOT_GO_ON}: {cause}. Start the active release, or a new one that has it as before"
+    return f"{CANNOT_GO_ON}: {cause}. Start the active release, or correct the new one"
 
 
 def bare_node_refusal(cause: str) -> str:

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Callable, Collection, Mapping, Sequence
+from functools import partial
 from typing import Any, Final
 
 from msgspec.structs import astuple, replace
@@ -17,12 +18,18 @@ from msgspec.structs import astuple, replace
 from rafthttp.raft.errors import VersionError
 from rafthttp.state.encoding import results
 from rafthttp.state.encoding.context import DecimalSettings
-from rafthttp.state.encoding.methods import PLAIN, RETURN, WALKED, Method
+from rafthttp.state.encoding.methods import PLAIN, WALKED, Method
 from rafthttp.state.encoding.schema import Description, schemas_in
 from rafthttp.state.machine import StateMachine
+from rafthttp.state.marks.calls import MarkedCall, removed_error
+from rafthttp.state.marks.fit import Fit
+from rafthttp.state.marks.removed import RemovedParts
+from rafthttp.state.marks.retyped import RetypedParts
+from rafthttp.state.marks.writes import WriteCheck
 from rafthttp.state.replica.capture import Captured, capture, check_unused
+from rafthttp.state.replica.refusals import list_faults
 from rafthttp.state.values.annotations.admission import ShapeCheck
-from rafthttp.state.values.annotations.binding import Binding
+from rafthttp.state.values.annotations.names import FIELDS
 from rafthttp.state.values.checksums import Checksums, whole_as_int
 from rafthttp.state.values.fields import FieldWriter
 from rafthttp.state.values.packing import SCALARS
@@ -46,16 +53,21 @@ class Rules:
     Attributes:
         version: of the rules that apply.
         commands: the names of the active commands, also of those that this program lacks.
-        fields: the names of the active fields, sorted.
+        fields: the names of the active fields, sorted by their stored names.
+        stored_fields: those stored names, as far as they differ.
         table: has the stored names of this program's classes.
         compared: the same, for snapshots and for the checksums with which copies are compared.
         answers: the same, for the answers of commands, which the table of sessions remembers.
         differ: whether this program knows more than what is active.
+        checks_calls: whether calls must be written with `encode`, as it does or marks concern some.
         why_unfit: why this program must not apply entries, or None.
         why_too_old: why it must not apply the commands of this state machine, or None. It may
             have the state, and become active.
         decimals: with which commands compute, or None if the log does not say.
         kept_defaults: see `Binding`.
+        fit: how this program fits the active description, in format 2.
+        removed: the parts that it marks as removed and that are no longer active, if it has any.
+        marked_calls: by name, the active commands that marks concern.
     """
 
     def __init__(self, machine: StateMachine) -> None:
@@ -64,11 +76,16 @@ class Rules:
         self.commands: Collection[str] = ()
         self.fields: Sequence[str] = ()
         self.table = self.compared = self.answers = machine._definition.table
+        self.stored_fields: Mapping[str, str] = {}
         self.differ = True
+        self.checks_calls = True
         self.why_unfit: str | None = None
         self.why_too_old: str | None = None
         self.kept_defaults: Collection[tuple[type | str, str]] = ()
         self.decimals: DecimalSettings | None = None
+        self.fit: Fit | None = None
+        self.removed: RemovedParts | None = None
+        self.marked_calls: dict[str, MarkedCall] = {}
 
     def description(self) -> Description:
         """Return what this program knows, as an activation has it."""
@@ -87,12 +104,12 @@ class Rules:
 
         Raises:
             TypeError: the arguments do not fit the function, or cannot be kept.
-            VersionError: the command, or a part of an argument, is new.
+            VersionError: the command, or a part of an argument, is new or removed.
         """
         self.check_not_too_old()
         values = method.bound(args, kwargs)
         if method.name not in self.commands:
-            raise new_error(method.label)
+            raise (removed_error if method.signature.is_removed else new_error)(method.label)
         return method.head + self._write(method, values, is_exact)
 
     def _write(self, method: Method, values: dict[str, Any], is_exact: bool) -> bytes:
@@ -108,7 +125,7 @@ class Rules:
         return arguments.startswith((PLAIN, WALKED)) or method.name == ACTIVATE
 
     def read(self, method: Method, arguments: bytes) -> tuple[Callable[..., Any], Any]:
-        """Return the function of a call, and its arguments as a tuple.
+        """Return the function of a call, and its arguments as a tuple, or None to refuse it.
 
         Ask `can_read` first. Damaged arguments may raise any exception.
         """
@@ -116,6 +133,10 @@ class Rules:
             return method.with_values, astuple(method.read(self.table, arguments))
         assert method.name == ACTIVATE, "no other call of these rules has bare arguments"
         return method.with_values, (schemas_in(arguments),)
+
+    def checked(self, function: Callable[..., Any]) -> Callable[..., Any]:
+        """Return a command's function with the check that the marks need after it, if any."""
+        return function
 
     def answer(self, method: Method, result: Any) -> tuple[bytes, bytes]:
         """Return the answer with a command's result, and what of it is the same on equal copies.
@@ -146,7 +167,8 @@ class Rules:
         if not is_checked:
             check_unused(self.machine, self.table, self.fields)
         names = [name for name in self.machine._definition.fields if name in self.fields]
-        return capture(self.machine, self.table, names, FieldWriter(self.compared, is_strict=True))
+        writer = FieldWriter(self.compared, is_strict=True)
+        return capture(self.machine, self.table, names, writer, self.stored_fields)
 
     def take_over(self, before: Rules | None) -> None:
         """Let the state machine go on with these rules, after others or after a restore."""
@@ -183,50 +205,78 @@ class ExactRules(Rules):
 
     def __init__(self, machine: StateMachine, active: Description, was_format_1: bool) -> None:
         super().__init__(machine)
-        definition, name = machine._definition, machine._definition.name
-        self.version, self.commands, self.fields = (
-            active.version,
-            active.commands,
-            sorted(active.fields),
-        )
-        binding = Binding(definition.types, definition.table, active.classes)
-        if machine.version < active.version:
-            text = f"version {active.version} of {name} is active, and it has {machine.version}"
-            binding.differences.append(text)
-        binding.add(definition.fields, active.fields, name)
-        commands = definition.commands()
-        for command, fields in active.commands.items():
-            if command in commands:
-                binding.add(commands[command].typed(), fields, f"{name}.{command}()")
-            elif machine.version == active.version:
-                binding.differences.append(f"{name}.{command}() is missing")
-        self.table = binding.end(adds_classes=True)
-        for command in commands.keys() & active.commands.keys():
-            arguments = {
-                one: field for one, field in active.commands[command].items() if one != RETURN
-            }
-            binding.require(arguments, f"{name}.{command}()")
-        self.compared, self.answers = for_comparing(self.table, was_format_1), copy.copy(self.table)
-        self.why_unfit = next(iter(binding.differences), None)
+        definition = machine._definition
+        fit = Fit(definition, machine.version, active)
+        self.fit = fit
+        self.version = active.version
+        self.commands = active.commands
+        self.fields = fit.fields
+        self.stored_fields = fit.parts[FIELDS].stored
+        self.table = fit.table
+        self.compared = for_comparing(self.table, was_format_1)
+        self.answers = copy.copy(self.table)
+        self.why_unfit = list_faults(fit.faults) if fit.faults else None
         self.why_too_old = self._why_too_old()
-        self.decimals, self.kept_defaults = active.decimals, binding.kept_defaults
-        self._active, self._own = active, self.description()
-        self.differ = self._own != replace(active, decimals=None)
+        self.decimals = active.decimals
+        self.kept_defaults = fit.kept_defaults
+        self._active = active
+        self._own = fit.describe()
+        self.differ = self._own != replace(active, decimals=None) or fit.needs_trial
+        self._write_check: WriteCheck | None = None
+        if active.names or active.retyped or definition.list_marks():
+            self._follow_marks(fit)
+        has_removed = any(method.signature.is_removed for method in definition.methods.values())
+        self.checks_calls = self.differ or has_removed or bool(self.marked_calls)
+
+    def _follow_marks(self, fit: Fit) -> None:
+        """Prepare what the marks of this program, and of earlier releases, need for each call."""
+        removed = RemovedParts(fit)
+        retyped = RetypedParts(fit)
+        self.removed = removed or None
+        write_check = WriteCheck(fit, removed, vars(self.machine))
+        self._write_check = write_check or None
+        for name, method in fit.definition.commands().items():
+            if name in self.commands and (call := MarkedCall(method, fit, removed, retyped)):
+                self.marked_calls[name] = call
+
+    def description(self) -> Description:
+        """Return what this program knows, with the stored names (`Rules.description`)."""
+        return copy.copy(self._own)
 
     def _write(self, method: Method, values: dict[str, Any], is_exact: bool) -> bytes:
-        active = self._active.commands[method.name]
+        marked = self.marked_calls.get(method.name)
+        active = self._active.commands[method.name] if marked is None else marked.active
+        stored_names: Mapping[str, str] = {} if marked is None else marked.stored_names
+        if marked is not None:
+            marked.prepare(values)
         leave_out_new(method, values, active)
         try:
-            data = method.write(values, self.table)
+            data = method.write(values, self.table, stored_names=stored_names)
         except NotActiveError as error:
             raise new_error(f"{error} in {method.label}") from None
-        own = self._own.commands[method.name]
-        by_all = ShapeCheck(self.table, self._active.classes).admits
-        by_this = ShapeCheck(self.table, self._own.classes).admits
-        for name, value in values.items():
-            if not by_all(active[name].shape, value) and by_this(own[name].shape, value):
-                raise new_error(f"this value of {method.label}.{name}")
+        if self.differ:
+            own = self._own.commands.get(method.name, {})
+            by_all = ShapeCheck(self.table, self._active.classes).admits
+            by_this = ShapeCheck(self.table, self._own.classes).admits
+            for name, value in values.items():
+                field = own.get(stored_names.get(name, name))
+                if not by_all(active[name].shape, value) and field and by_this(field.shape, value):
+                    raise new_error(f"this value of {method.label}.{name}")
+        if marked is not None:
+            marked.check_types(values)
         return data
+
+    def read(self, method: Method, arguments: bytes) -> tuple[Callable[..., Any], Any]:
+        """Return the function and the arguments of a call (`Rules.read`)."""
+        marked = self.marked_calls.get(method.name)
+        if marked is None or not marked.changes_reading:
+            return super().read(method, arguments)
+        values = marked.read(arguments)
+        return method.with_values, None if values is None else astuple(method.bind(**values))
+
+    def checked(self, function: Callable[..., Any]) -> Callable[..., Any]:
+        """Return a command's function with its `WriteCheck` (`Rules.checked`)."""
+        return function if self._write_check is None else partial(self._write_check.run, function)
 
     def newest_items(self) -> bytes:
         """Encode the last items of each field (`Rules.newest_items`)."""
@@ -248,7 +298,8 @@ def leave_out_new(method: Method, values: dict[str, Any], active: Collection[str
         is_same_number = type(value) is int and type(argument.default) is float
         given = float(value) if is_same_number and value == argument.default else value
         if Checksums(method.table).of(given) != Checksums(method.table).of(argument.default):
-            raise new_error(f"{method.label}.{name}")
+            error_for = removed_error if argument.marks.is_removed else new_error
+            raise error_for(f"{method.label}.{name}")
 
 
 def new_error(what: str) -> VersionError:

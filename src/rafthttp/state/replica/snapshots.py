@@ -100,7 +100,7 @@ class Snapshot:
 def _write_pieces(sink: BinaryIO, number: int, prefix: str, captured: Captured) -> None:
     with captured.encoder() as encode:  # it reads each piece back, as the snapshot replaces the log
         for name, piece in captured.pieces:
-            field = (prefix + name).encode()
+            field = (prefix + captured.stored_names.get(name, name)).encode()
             data = encode(name, piece)
             sink.write(_PIECE.pack(number, len(field), len(data)) + field)
             for chunk in chunks_of(data):  # noqa: FURB122 - a sink may only have `write`
@@ -112,7 +112,11 @@ def _prefix_of(program: bytes) -> str:
 
 
 def _has_new_parts(rules: Rules) -> bool:
-    return bool(rules.table.new_parts or rules.machine._definition.fields.keys() - rules.fields)
+    fields = rules.machine._definition.fields
+    new_fields = [
+        name for name in fields.keys() - rules.fields if not fields[name].marks.is_removed
+    ]
+    return bool(new_fields) or rules.table.new_parts != rules.table.removed_parts
 
 
 def _capture_whole(rules: Rules) -> Captured:
@@ -120,12 +124,13 @@ def _capture_whole(rules: Rules) -> Captured:
     table = _without_new_parts(rules.compared)
     table.is_checked = True
     names = rules.machine._definition.fields
-    return capture(rules.machine, _without_new_parts(rules.table), names, FieldWriter(table))
+    reading = _without_new_parts(rules.table)
+    return capture(rules.machine, reading, names, FieldWriter(table), rules.stored_fields)
 
 
 def _without_new_parts(table: ClassTable) -> ClassTable:
     table = copy.copy(table)
-    table.new_parts = {}
+    table.new_parts = table.removed_parts
     return table
 
 
@@ -219,6 +224,7 @@ def _for_program(
         return rules, pieces
     whole = Rules(rules.machine)
     whole.table = _without_new_parts(rules.table)
+    whole.stored_fields = rules.stored_fields
     return whole, ((name[len(prefix) :], data) for name, data in pieces if name.startswith(prefix))
 
 
@@ -241,10 +247,14 @@ def _read_fields(
     definition, table = rules.machine._definition, copy.copy(rules.table)
     table.is_checked = is_checked
     reader, withdrawn = FieldReader(table), set[str]()
-    for name, data in pieces:
-        if name in values and name not in withdrawn:
+    read_names: dict[str, None] = {}
+    present_names = {rules.stored_fields.get(name, name): name for name in values}
+    for stored_name, data in pieces:
+        name = present_names.get(stored_name)
+        if name is not None and name not in withdrawn:
             try:
                 values[name] = reader.read(data, partial(definition.initial_value, name))
+                read_names[name] = None
             except MemoryError:
                 raise
             except Exception as error:
@@ -254,8 +264,11 @@ def _read_fields(
                     raise field_error(definition, name, error) from error
                 reader.give_up()
                 withdrawn.add(name)
+                read_names.pop(name, None)
                 values[name] = definition.initial_value(name)
     reader.close()
+    if table.keys is not None:
+        table.keys.restore((definition.fields[name].kind, values[name]) for name in read_names)
 
 
 def _declared_error(attribute: NotActiveError) -> ReplicaFailedError:

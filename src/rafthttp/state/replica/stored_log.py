@@ -20,7 +20,7 @@ from rafthttp.raft.types import Index, LogType
 from rafthttp.raft.wire.entries import decode_log
 from rafthttp.state.builtin.versions import may_follow
 from rafthttp.state.encoding.methods import MAGIC, NAME_AT
-from rafthttp.state.encoding.schema import Schemas, schemas_in
+from rafthttp.state.encoding.schema import Schemas, schemas_in, trial_of
 from rafthttp.state.encoding.varying import VaryingDefaults
 from rafthttp.state.replica.active_rules import ACTIVATION_HEAD, ActiveRules
 from rafthttp.state.replica.fsm import TypedFSM
@@ -111,8 +111,13 @@ def _schemas(record: bytes) -> Schemas | None:
 
 
 def check_marks(
-    fsm: TypedFSM[Any], marks: Sequence[LogLandmark], commit_index: Index, *, is_durable: bool
-) -> None:
+    fsm: TypedFSM[Any],
+    marks: Sequence[LogLandmark],
+    commit_index: Index,
+    *,
+    is_durable: bool,
+    repairable_after: Index | None = None,
+) -> ActiveRules:
     """Raise `ReplicaFailedError` if the state machine would stop in the log, or at its next start.
 
     Args:
@@ -120,6 +125,11 @@ def check_marks(
         marks: of the log.
         commit_index: as far as it is known. An activation behind it counts if a command follows.
         is_durable: whether the data outlive this process.
+        repairable_after: the member has never run the entries behind this index, and other voters
+            can repair its copy if it lacks their commands. None if it is the only voter.
+
+    Returns:
+        The rules at the end of the log.
     """
     rules = fsm.rules
     for log_index, schemas, name in marks:
@@ -128,19 +138,23 @@ def check_marks(
         if schemas is None:
             if (refusal := rules.refusal_of(name)) is not None:
                 raise ReplicaFailedError(_refusal(refusal))
-            if rules.is_active(name) and rules.find(name) is None:
+            is_repairable = repairable_after is not None and log_index > repairable_after
+            if rules.is_active(name) and rules.find(name) is None and not is_repairable:
                 raise ReplicaFailedError(
                     f"the log has the command {name} at index {log_index}, which this program"
                     " lacks. Start a release that has it, and take a snapshot"
                 )
-        elif may_follow(schemas, rules.active):
+        elif may_follow(schemas, rules.active, log_index):
             if log_index > commit_index and log_index == max(one.log_index for one in marks):
                 break
+            if trial_of(schemas) is not None and rules.refusal is not None:
+                break  # this program cannot run the migration, as it does not fit the state before
             rules = ActiveRules(fsm.machines, schemas)
     if rules.refusal is not None:
         raise ReplicaFailedError(_refusal(rules.refusal))
     if is_durable and not rules.is_format_1:  # which does not say whose defaults it has
         _check_new_defaults(rules.of[fsm.application._prefix])
+    return rules
 
 
 def _check_new_defaults(rules: Rules) -> None:

@@ -15,6 +15,7 @@ from enum import Enum
 from typing import Any, Final, NamedTuple, Protocol, TypeVar, cast
 
 from rafthttp.raft.errors import (
+    DeletedCommandError,
     EntryTooLargeError,
     Outcome,
     OverloadedError,
@@ -24,7 +25,13 @@ from rafthttp.raft.errors import (
 )
 from rafthttp.raft.support.backoff import backoff
 
-FINAL_ERRORS: Final = (EntryTooLargeError, OverloadedError, RequestReusedError, SessionExpiredError)
+FINAL_ERRORS: Final = (
+    DeletedCommandError,
+    EntryTooLargeError,
+    OverloadedError,
+    RequestReusedError,
+    SessionExpiredError,
+)
 """Errors that another attempt would not change, at whichever member."""
 
 IS_URGENT: Final = ContextVar("rafthttp_is_urgent", default=False)

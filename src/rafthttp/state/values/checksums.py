@@ -21,7 +21,7 @@ from zlib import crc32
 from rafthttp.state.values.library import Box, factory_of, keys_and_items
 from rafthttp.state.values.packing import SCALARS, pack
 from rafthttp.state.values.reader import load
-from rafthttp.state.values.records import ABSENT, EXTRA, GIVEN, Record
+from rafthttp.state.values.records import ABSENT, EXTRA, GIVEN, Record, renamed
 from rafthttp.state.values.stand_ins import stand_in
 from rafthttp.state.values.table import ClassTable, has_only_parameters
 from rafthttp.state.values.writer import leave_out_new, leave_out_new_items
@@ -78,6 +78,8 @@ def opened(table: ClassTable, value: Any) -> Opened:
     if kind is list:
         return [".list", ()], None, value
     if kind is dict:
+        if table.renamed_keys:
+            value = table.with_active_keys(value)
         return [".dict", ()], value.keys(), value.values()
     return _open_object(table, value)
 
@@ -137,17 +139,20 @@ def _opened_record(table: ClassTable, record: Record, value: Any) -> Opened:
     if issubclass(kind, PartlyCompared):
         for name in value.uncompared():
             del attributes[name]
+    if table.stored_names and kind in table.stored_names:
+        attributes = renamed(attributes, table.stored_names[kind])
     given = attributes.pop(GIVEN, None)
     names = sorted(attributes)
     return [table.names[kind], names, given], None, [attributes[name] for name in names]
 
 
-def grows_by_reads(table: ClassTable, value: Any) -> bool:
+def grows_by_reads(table: ClassTable, value: Any, *, is_checked: bool = False) -> bool:
     """Return whether copies are compared by the `filled_entries` of a value.
 
     It is a `defaultdict` to which a read of a missing key adds an empty entry, on one copy only.
+    With `is_checked`, the table counts as if it had that setting.
     """
-    if not table.is_checked or type(value) is not defaultdict:
+    if not (is_checked or table.is_checked) or type(value) is not defaultdict:
         return False
     factory = factory_of(value)
     return any(factory is one for one in _EMPTY_FACTORIES)

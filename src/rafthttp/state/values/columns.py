@@ -11,7 +11,7 @@ A list may have millions of values, so each pass over one is made in `steps`.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from functools import partial
 from itertools import chain, compress, islice, repeat
 from operator import call, is_, itemgetter
@@ -22,7 +22,7 @@ from rafthttp.state.values.library import Value, put_all
 from rafthttp.state.values.packing import SCALARS, Later
 from rafthttp.state.values.reader import ValueReader
 from rafthttp.state.values.records import EXTRA, GIVEN, Record
-from rafthttp.state.values.table import ClassTable
+from rafthttp.state.values.table import ClassTable, renamed_keys
 from rafthttp.state.values.writer import Writer
 from rafthttp.support.steps import clear, listed, paced, spend, steps
 
@@ -148,8 +148,9 @@ class ColumnWriter(Writer):
         in_tuples, self._in_tuples = self._in_tuples, 0  # these objects are written only once
         if columns is not None:
             tree[""] = self.table.names[kind]
+            stored = self.table.stored_names.get(kind, {})
             tree["c"] = {
-                name: Later(partial(_sorted_sets, column, new))
+                stored.get(name, name): Later(partial(_sorted_sets, column, new, stored))
                 if name == GIVEN
                 else self.many(column, left)
                 for name, column in columns.items()
@@ -157,7 +158,9 @@ class ColumnWriter(Writer):
             }
         else:
             tree[""], tree["n"] = f".{kind.__name__}", listed(map(len, items))
-            if kind is dict:
+            if kind is dict and self.stored_keys:
+                tree["k"] = self.many(_joined(items, lambda one: self.keys_of(one, one)), left)
+            elif kind is dict:
                 tree["k"] = self.many(_joined(items), left)
             flat = _joined(items, dict.values if kind is dict else iter)
             tree["i"] = self.many(flat, left)
@@ -235,10 +238,12 @@ def _add_columns(columns: dict[str, list[Any]], slot: Any, items: list[Any]) -> 
     return True
 
 
-def _sorted_sets(column: list[tuple[str, ...]], new: frozenset[str]) -> list[Any]:
+def _sorted_sets(
+    column: list[tuple[str, ...]], new: frozenset[str], stored: Mapping[str, str]
+) -> list[Any]:
     """Return the sets that differ, sorted and without `new`, and the number of each row's set."""
     numbers = {names: number for number, names in enumerate(dict.fromkeys(paced(column)))}
-    sets = [sorted(set(names) - new) for names in numbers]
+    sets = [sorted([stored.get(one, one) for one in set(names) - new]) for names in numbers]
     return [sets, listed(map(numbers.__getitem__, column))]
 
 
@@ -347,8 +352,9 @@ class ColumnReader(ValueReader):
         if any(len(column) != len(made) for column in columns.values()):
             raise ValueError("the columns differ in length")
         is_active = record.kind not in self.table.new_parts
-        if is_active and columns.keys() == record.fields and record.takes_setattr:
-            for name, column in columns.items():
+        present = renamed_keys(columns, self.table.present_names.get(record.kind, {}))
+        if is_active and present.keys() == record.fields and record.takes_setattr:
+            for name, column in present.items():
                 _run(map(object.__setattr__, paced(made), repeat(name), column))
         else:
             rows = zip(*columns.values(), strict=True) if columns else repeat(())

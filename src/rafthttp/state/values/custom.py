@@ -22,25 +22,30 @@ _SETTINGS: Final = ("dtype", "shape", "default_factory", "key", "maxlen")
 
 
 @cache
-def _adapter(model: Any, name: str) -> Any:
+def _adapter(model: Any, name: str, was: Any) -> Any:
     pydantic, field = sys.modules["pydantic"], model.model_fields[name]
     marks = [one for one in field.metadata if not limits_in([one])]  # they may not hold for ever
     annotation = Annotated[(field.annotation, *marks)] if marks else field.annotation
+    if was is not None:
+        annotation = was.earlier_type
     return pydantic.TypeAdapter(annotation, config={"arbitrary_types_allowed": True})
 
 
-def dump_field(model: Any, name: str, value: Any) -> bytes | None:
-    """Return the JSON of a field's value, or None unless `load_field` makes the same value."""
+def dump_field(model: Any, name: str, value: Any, was: Any = None) -> bytes | None:
+    """Return the JSON of a field's value, or None unless `load_field` makes the same value.
+
+    `was` is the field's mark `Was`, as long as the field has that type.
+    """
     try:
-        data: bytes = _adapter(model, name).dump_json(value, round_trip=True, warnings=False)
-        return data if _is_same(value, load_field(model, name, data)) else None
+        data: bytes = _adapter(model, name, was).dump_json(value, round_trip=True, warnings=False)
+        return data if _is_same(value, load_field(model, name, data, was)) else None
     except Exception:  # noqa: BLE001 - also of the type's own code
         return None
 
 
-def load_field(model: Any, name: str, data: bytes) -> Any:
+def load_field(model: Any, name: str, data: bytes, was: Any = None) -> Any:
     """Return the value that `dump_field` was called with."""
-    return _adapter(model, name).validate_json(data)
+    return _adapter(model, name, was).validate_json(data)
 
 
 def _is_same(one: Any, other: Any) -> bool:

@@ -7,7 +7,7 @@ Commands go on while a snapshot is written, so a piece has copies of all that th
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import islice
 from operator import length_hint
 from typing import Any, Final
@@ -56,11 +56,17 @@ class FieldWriter:
         self._writer.is_strict = is_strict
         self.referred = self._writer.referred
 
+    def find_keys(self, fields: Iterable[tuple[Any, Any]]) -> None:
+        """Prepare for the typed dictionaries in all fields, each given with its `Kind`."""
+        keys = self._writer.table.keys
+        if keys is not None:
+            self._writer.stored_keys = keys.find(fields)
+
     def capture(self, value: Any, initial: Any) -> Iterator[list[Any]]:
         """Yield the pieces of a field for `pack_in_steps`, or raise `RefusedError`."""
         writer, first = self._writer, self._writer.count
         box = library.row_of(type(value))
-        if id(value) in writer.numbers:
+        if id(value) in writer.numbers or id(value) in writer.stored_keys:
             box = None
         elif type(value) is type(initial) and all(map(self._is_filled_again, (value, initial))):
             check_like_default(value, initial)

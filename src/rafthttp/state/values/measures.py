@@ -88,9 +88,11 @@ class _Measurer(Checksums):
         is_container = kind is list or kind is dict
         record = None if is_container or kind in table.rows else table.record_of(kind)
         if record is not None and record.custom:
+            present = table.present_names.get(record.kind, {})
+            names = [present.get(name) or name for name in label[1]]
             items = [
                 self._as_written(record.kind, name, item) if name in record.custom else item
-                for name, item in zip(label[1], items, strict=True)
+                for name, item in zip(names, items, strict=True)
             ]
         return label, keys, items
 
@@ -113,5 +115,6 @@ class _Measurer(Checksums):
         try:
             writer.tree(value)
         except RefusedError:
-            return dump_field(model, name, value) or value
+            was = self._table.earlier_types.get((model, name))
+            return dump_field(model, name, value, was) or value
         return value

@@ -10,7 +10,7 @@ from rafthttp.state.values import exceptions
 from rafthttp.state.values.custom import CUSTOM, load_field
 from rafthttp.state.values.library import Box, put_all
 from rafthttp.state.values.packing import SCALARS, UnreadableError, unpack
-from rafthttp.state.values.records import ABSENT, EXTRA, GIVEN, Record
+from rafthttp.state.values.records import ABSENT, EXTRA, GIVEN, Record, renamed
 from rafthttp.state.values.table import ClassTable, NotActiveError
 from rafthttp.state.values.writer import EXCEPTION
 
@@ -34,6 +34,8 @@ class ValueReader:
         self.unknown: list[tuple[type, str, Any]] = []
         self._late: list[tuple[Any, list[Any], list[Any]]] = []
         self._constants: dict[bytes, Any] = {}
+        self._is_in_removed = False
+        """Whether the value that is being built will be dropped. Its classes may be gone."""
 
     def value(self, tree: Any) -> Any:
         """Return the value of a tree.
@@ -101,6 +103,8 @@ class ValueReader:
                 return self.other(name, tree)
             made = record.new()
         self.objects.append(made)
+        if record is not None and self.table.present_names:
+            return self._build_renamed(record, made, tree)
         for key, item in tree.items():
             if type(item) is dict or (type(item) is list and (record is None or key != GIVEN)):
                 tree[key] = self.build(item)
@@ -108,8 +112,38 @@ class ValueReader:
             self.fill(record, made, tree)
         return made
 
+    def _build_renamed(self, record: Record, made: Any, tree: dict[str, Any]) -> Any:
+        """Go on as `build` does, for a table with `present_names`."""
+        names = self.table.present_names.get(record.kind, {})
+        for key, item in tree.items():
+            if type(item) is dict or (type(item) is list and key != GIVEN):
+                is_kept = names.get(key, key) is not None
+                tree[key] = self.build(item) if is_kept else self.skip(item)
+        self.fill(record, made, tree)
+        return made
+
+    def skip(self, tree: Any) -> Any:
+        """Build the value of a removed part, as far as that counts objects that others refer to."""
+        was_in_removed = self._is_in_removed
+        self._is_in_removed = True
+        try:
+            return self.build(tree)
+        finally:
+            self._is_in_removed = was_in_removed
+
+    def _skip_unknown(self, tree: dict[str, Any]) -> object:
+        """Count the objects in a value whose class this program lacks, and return a stand-in."""
+        if tree.keys() == {"v"}:
+            self.many(tree["v"])
+        else:
+            self.objects.append(_UNFINISHED)
+            self.many([item for key, item in tree.items() if key != GIVEN])
+        return object()
+
     def fill(self, record: Record, made: Any, attributes: dict[str, Any]) -> None:
         """Give a new object its attributes, and the fields that its writer did not have."""
+        if self.table.present_names and record.kind in self.table.present_names:
+            attributes = self._with_present_names(record, attributes)
         if self.table.unknown_fields:
             for name in self.table.unknown_fields.get(record.kind, ()):
                 if name in attributes:
@@ -122,6 +156,16 @@ class ValueReader:
             record.own_dict.__set__(made, attributes)
         else:
             record.fill(made, attributes)
+
+    def _with_present_names(self, record: Record, attributes: dict[str, Any]) -> dict[str, Any]:
+        """Rename attributes, or raise `NotActiveError` if an undeclared one has a new name."""
+        names = self.table.present_names[record.kind]
+        present = renamed(attributes, names)
+        if len(present) < len(attributes):
+            kept = [new for old in attributes if (new := names.get(old, old))]
+            if len(present) < len(kept):
+                raise NotActiveError(f"{record.kind.__name__}.{max(kept, key=kept.count)}")
+        return present
 
     def _check_not_stored(self, record: Record, attributes: dict[str, Any]) -> None:
         """Raise `NotActiveError` if stored data has what an activation would reset."""
@@ -166,9 +210,12 @@ class ValueReader:
             return found
         if self.takes_exceptions and name in (EXCEPTION, exceptions.LOADED):
             return self._exception(tree) if name == EXCEPTION else exceptions.loaded(*tree["v"])
+        if self._is_in_removed:
+            is_known = name in self.table.classes or (name.startswith(".") and name != CUSTOM)
+            if not is_known:
+                return self._skip_unknown(tree)
         if name == CUSTOM:
-            model, field, data = tree["v"]
-            return load_field(self.table.class_named(model), field, data)
+            return self._custom(*tree["v"])
         row = self.table.row_named(name)
         if not isinstance(row, Box):
             return row.build(*self.many(tree["v"]))
@@ -176,6 +223,11 @@ class ValueReader:
         self.objects.append(made)
         self.extend(made, tree.get("k"), tree["i"])
         return made
+
+    def _custom(self, class_name: str, stored_name: str, data: bytes) -> Any:
+        model = self.table.class_named(class_name)
+        name = self.table.present_names.get(model, {}).get(stored_name) or stored_name
+        return load_field(model, name, data, self.table.earlier_types.get((model, name)))
 
     def empty(self, box: Box, settings: list[Any]) -> Any:
         """Return an empty container."""

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import gc
 import sys
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from types import BuiltinFunctionType, GetSetDescriptorType, MemberDescriptorType
 from typing import Any, Final
@@ -160,6 +160,26 @@ class Record:
                 found[EXTRA] = extra
         return found
 
+    def get(self, value: Any, name: str, missing: Any) -> Any:
+        """Return one field of an object, or `missing` if it lacks that."""
+        if name in self.private_names:
+            return (self.private.__get__(value) or {}).get(name, missing)
+        if name not in self.slots and not self.takes_setattr:
+            return self.own_dict.__get__(value).get(name, missing)
+        try:  # Python then makes no `__dict__` for the object
+            return object.__getattribute__(value, name)
+        except AttributeError:
+            return missing
+
+    def put(self, value: Any, name: str, item: Any) -> None:
+        """Replace one field that an object has, also if its class is frozen."""
+        if name in self.private_names:
+            self.private.__get__(value)[name] = item
+        elif name in self.slots:
+            self.slots[name].__set__(value, item)
+        else:
+            self.own_dict.__get__(value)[name] = item
+
     def fill(self, made: Any, attributes: dict[str, Any]) -> None:
         """Give a new object its attributes. It may keep the dictionary as its own."""
         if self.given is not None:
@@ -189,6 +209,20 @@ class Record:
                         private[name] = attributes.pop(name)
             self.private.__set__(made, private)
         self.given.__set__(made, set(attributes if given is None else given))
+
+
+def renamed(attributes: dict[str, Any], names: Mapping[str, str | None]) -> dict[str, Any]:
+    """Return the attributes of an object under other names, without those whose name is None."""
+    found = {new: item for old, item in attributes.items() if (new := names.get(old, old))}
+    if GIVEN in found:
+        found[GIVEN] = _renamed_all(found[GIVEN], names)
+    if ABSENT in found:
+        found[ABSENT] = " ".join(_renamed_all(found[ABSENT].split(), names))
+    return found
+
+
+def _renamed_all(listed: list[str], names: Mapping[str, str | None]) -> list[str]:
+    return sorted([new for old in listed if (new := names.get(old, old))])
 
 
 def _caches_hash(kind: Any) -> bool:

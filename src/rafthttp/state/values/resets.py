@@ -39,11 +39,16 @@ _HAVE_GC: Final = 1 << 14
 """CPython's flag of classes whose objects show their values to `gc.get_referents`."""
 
 
-def with_defaults(table: ClassTable, new: NewAttributes, values: list[Any]) -> list[Any]:
-    """Return values in which these attributes of objects and named tuples have their defaults."""
+def with_defaults(
+    table: ClassTable, new: NewAttributes, values: list[Any], *, keeps_extra: bool = True
+) -> list[Any]:
+    """Return values in which these attributes of objects and named tuples have their defaults.
+
+    With `keeps_extra`, a model that takes extra fields keeps those that it was given.
+    """
     with without_collections():
-        found = _ReplacementSearch(table, new).run(values)
-        return _Replacer(table, new, found).run(values) if found else values
+        found = _ReplacementSearch(table, new, keeps_extra).run(values)
+        return _Replacer(table, new, found, keeps_extra).run(values) if found else values
 
 
 def resettable(table: ClassTable, parts: NewAttributes) -> NewAttributes:
@@ -77,8 +82,9 @@ _UNSHARED: Final = _references_max(_PROBE.copy())
 class _ReplacementSearch:
     """Finds the objects that must be replaced."""
 
-    def __init__(self, table: ClassTable, new: NewAttributes) -> None:
+    def __init__(self, table: ClassTable, new: NewAttributes, keeps_extra: bool = True) -> None:
         self._table, self._new, self._defaults = table, new, ValueReader(table)
+        self._keeps_extra = keeps_extra
         self._has_values = cache(self._is_opened)
         self._found: set[int] = set()
         self._seen: set[int] = set()
@@ -152,7 +158,9 @@ class _ReplacementSearch:
         except (AttributeError, LookupError, TypeError):  # an object lacks it
             return objects
         filled = list(compress(objects, self._differ(kind, name, column)))
-        if record is not None and record.given is not None and not record.allows_extra:
+        if record is None or record.given is None:
+            return filled
+        if not (record.allows_extra and self._keeps_extra):
             given = map(record.given.__get__, objects)
             filled += compress(objects, map(set.__contains__, given, repeat(name)))
         return filled
@@ -236,8 +244,11 @@ def _column(kind: Any, record: Record | None, name: str, objects: list[Any]) -> 
 class _Replacer:
     """Copies the objects that a `_ReplacementSearch` has found. What was shared stays shared."""
 
-    def __init__(self, table: ClassTable, new: NewAttributes, found: set[int]) -> None:
+    def __init__(
+        self, table: ClassTable, new: NewAttributes, found: set[int], keeps_extra: bool
+    ) -> None:
         self._table, self._new, self._found = table, new, found
+        self._keeps_extra = keeps_extra
         self._defaults = ValueReader(table)
         self._made: dict[int, Any] = {}
         self._waiting: list[tuple[Callable[[Any, Any], None], Any, Any]] = []
@@ -294,7 +305,7 @@ class _Replacer:
         record = self._table.records[type(made)]
         attributes.pop(ABSENT, None)
         reset = self._new.get(record.kind, frozenset())
-        if record.allows_extra:  # the given ones were extra fields until now
+        if record.allows_extra and self._keeps_extra:  # the given ones were extra fields until now
             reset = reset.difference(attributes[GIVEN])
         elif GIVEN in attributes:
             attributes[GIVEN] = [name for name in attributes[GIVEN] if name not in reset]

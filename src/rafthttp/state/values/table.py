@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections import Counter, OrderedDict
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from enum import Enum, Flag
 from functools import partial
-from typing import Any, TypeAlias
+from typing import Any, NamedTuple, Protocol, TypeAlias
 
 from rafthttp.state.values import library
 from rafthttp.state.values.library import Row, Value
@@ -25,6 +25,33 @@ class UnkeptError(TypeError):
     """An argument has its annotated type, but format 2 cannot keep it. Nothing was sent."""
 
 
+class StoredKeys(Protocol):
+    """Translates the keys of typed dictionaries. A root is an annotation's `Kind`, and a value."""
+
+    def may_hold(self, kind: Any) -> bool:
+        """Return whether a value with an annotation may have keys to translate."""
+
+    def find(self, roots: Iterable[tuple[Any, Any]]) -> dict[int, Mapping[str, str]]:
+        """Return `Writer.stored_keys` for some values."""
+
+    def restore(self, roots: Iterable[tuple[Any, Any]]) -> None:
+        """Give the dictionaries in values that were just read their present keys."""
+
+
+class RenamedKeys(NamedTuple):
+    """A typed dictionary whose keys have other names in the active release.
+
+    Attributes:
+        required: the keys that it always has in this program.
+        allowed: all its keys in this program.
+        active: the names in the active release, as far as they differ.
+    """
+
+    required: frozenset[str]
+    allowed: frozenset[str]
+    active: Mapping[str, str]
+
+
 class ClassTable:
     """The classes of one state machine. Data can name no others, except those of `library`.
 
@@ -37,6 +64,13 @@ class ClassTable:
         defaults: the encoded defaults of the fields of each class, for objects that lack them.
         new_classes: classes that some readers do not know yet.
         new_parts: for each class, the fields or enum values that some readers do not know yet.
+        removed_parts: those of `new_parts` that have the mark `Removed`, and so never get active.
+        stored_names: for each class, the stored names of the attributes that have another one.
+        present_names: the way back. An attribute with None was removed, and readers skip it.
+        stored_items: for a named tuple with such names, the stored name at each stored position.
+        keys: translates the keys of typed dictionaries, if any have such names.
+        renamed_keys: checksums take a dictionary with these keys for one with the active keys.
+        earlier_types: the `Was` of each attribute that still has its earlier type, for `custom`.
         unknown_fields: for each class, the fields that the writer of the data has and this program
             lacks, with the checksums of their defaults.
         drops_new_fields: whether new fields are left out even if they do not have their default.
@@ -74,6 +108,13 @@ class ClassTable:
         self.defaults: dict[type, dict[str, bytes]] = {} if own is None else own.defaults
         self.new_classes: set[type] = set()
         self.new_parts: dict[type, frozenset[str]] = {}
+        self.removed_parts: dict[type, frozenset[str]] = {}
+        self.stored_names: dict[type, dict[str, str]] = {}
+        self.present_names: dict[type, dict[str, str | None]] = {}
+        self.stored_items: dict[type, list[str]] = {}
+        self.keys: StoredKeys | None = None
+        self.renamed_keys: list[RenamedKeys] = []
+        self.earlier_types: dict[tuple[type, str], Any] = {}
         self.unknown_fields: dict[type, dict[str, int | None]] = {}
         self.drops_new_fields = False
         self.is_tolerant = False
@@ -124,6 +165,27 @@ class ClassTable:
             self.rows[kind] = row
         return row
 
+    def item_names(self, kind: Any) -> Sequence[str | None]:
+        """Return the name of the item at each stored position of a named tuple."""
+        if kind not in self.stored_items:
+            names: Sequence[str] = kind._fields
+            return names
+        present = self.present_names.get(kind, {})
+        return [present.get(name, name) for name in self.stored_items[kind]]
+
+    def place_items(self, kind: type, stored_items: list[str]) -> None:
+        """Keep the items of a named tuple at these positions, once `present_names` is complete."""
+        self.stored_items[kind] = stored_items
+        layout = _moved_tuple_layout(kind, self.item_names(kind))
+        self.rows[kind] = Value(self.names[kind], layout.parts, layout.build, False)
+
+    def with_active_keys(self, value: dict[Any, Any]) -> dict[Any, Any]:
+        """Return a dictionary as the active release has it (`renamed_keys`)."""
+        for required, allowed, active in self.renamed_keys:
+            if required <= value.keys() <= allowed and not active.keys().isdisjoint(value):
+                return renamed_keys(value, active)
+        return value
+
     def row_named(self, name: str) -> Row:
         """Return how to read objects whose class is no record."""
         if name.startswith("."):
@@ -156,6 +218,12 @@ class FactoryError(RefusedError):
             f"a defaultdict with the factory {getattr(factory, '__name__', factory)} cannot be kept"
             " here: use a class such as int or list, or make the defaultdict a field's default"
         )
+
+
+def renamed_keys(value: Mapping[Any, Any], names: Mapping[str, str | None]) -> dict[Any, Any]:
+    """Return a dictionary with other names for some keys, without those whose name is None."""
+    kept = (key for key in value if key not in names or names[key] is not None)
+    return {names.get(key, key): value[key] for key in kept}
 
 
 def has_only_parameters(container: Any) -> bool:
@@ -219,6 +287,30 @@ def tuple_layout(kind: Any) -> Value:
             raise LookupError(f"{kind.__name__} of this program has only {len(fields)} items")
         added = [kind._field_defaults[name] for name in fields[len(items) :]]
         return tuple.__new__(kind, (*items, *added))
+
+    return Value("", parts, build, False)
+
+
+def _moved_tuple_layout(kind: Any, names: Sequence[str | None]) -> Value:
+    """Return the layout of a named tuple whose stored positions have these items.
+
+    The position of an item that was removed holds None.
+    """
+    fields: tuple[str, ...] = kind._fields
+
+    def parts(value: Any) -> Sequence[Any]:
+        library.no_attributes(value)
+        items: dict[str | None, Any] = dict(zip(fields, tuple.__iter__(value), strict=True))
+        return [items.get(name) for name in names]
+
+    def build(*stored: Any) -> Any:
+        items = dict(zip(names, stored, strict=False))
+        if len(stored) > len(names) or not items.keys() <= {*fields, None}:
+            raise LookupError(f"{kind.__name__} of this program lacks an item")
+        defaults = kind._field_defaults
+        return tuple.__new__(
+            kind, [items[one] if one in items else defaults[one] for one in fields]
+        )
 
     return Value("", parts, build, False)
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from enum import Enum, Flag
 from functools import cache
@@ -18,10 +18,16 @@ from rafthttp.state.values import exceptions
 from rafthttp.state.values.custom import CUSTOM, dump_field
 from rafthttp.state.values.library import Box, keys_and_items
 from rafthttp.state.values.packing import DEPTH_MAX, SCALARS, RefusedError, TooDeepError, pack
-from rafthttp.state.values.records import ABSENT, EXTRA, GIVEN, Record
+from rafthttp.state.values.records import ABSENT, EXTRA, GIVEN, Record, renamed
 from rafthttp.state.values.settings import check_no_attributes
 from rafthttp.state.values.stand_ins import stand_in
-from rafthttp.state.values.table import ClassTable, NotActiveError, enum_key, has_only_parameters
+from rafthttp.state.values.table import (
+    ClassTable,
+    NotActiveError,
+    enum_key,
+    has_only_parameters,
+    renamed_keys,
+)
 
 _log = logging.getLogger("rafthttp.node")
 
@@ -42,6 +48,7 @@ class Writer:
         takes_exceptions: whether exceptions can be written.
         ignores_parameters: whether an object that was made as `Page[int]()` may count as a `Page`.
             In the checksums of release 0.3 it does not, so a restored copy would seem to differ.
+        stored_keys: by the id of a typed dictionary, the stored names of its keys (`StoredKeys`).
         is_plain: whether msgpack alone reads everything that was written so far.
         count: how many objects were numbered.
         referred: the numbers of the objects that were met again.
@@ -54,6 +61,7 @@ class Writer:
         self.is_tolerant = table.is_tolerant
         self.takes_exceptions = False
         self.ignores_parameters = table.is_checked or not table.compares_copies
+        self.stored_keys: dict[int, Mapping[str, str]] = {}
         self.is_plain = True
         self.count = 0
         self.numbers: dict[int, int] = {}
@@ -96,7 +104,8 @@ class Writer:
         if kind is list:
             return self.many(self.copy(value), left)
         if self.has_plain_keys(value):
-            tree = value.copy()
+            names = self.stored_keys.get(id(value)) if self.stored_keys else None
+            tree = value.copy() if names is None else renamed_keys(value, names)
             for key, item in tree.items():
                 if type(item) not in SCALARS:
                     tree[key] = self.take(item, left)
@@ -160,6 +169,8 @@ class Writer:
                     raise
             else:
                 tree[name] = item
+        if table.stored_names and kind in table.stored_names:
+            return {"": tree[""], **renamed(tree, table.stored_names[kind])}
         return tree
 
     def _custom(self, model: type, name: str, value: Any, left: int) -> Any:
@@ -174,14 +185,15 @@ class Writer:
             self.count = count
             while len(self.numbers) > size:
                 self.numbers.popitem()
-            data = dump_field(model, name, value)
+            data = dump_field(model, name, value, self.table.earlier_types.get((model, name)))
             if data is None and not is_tolerant:
                 raise
         finally:
             self.is_tolerant = is_tolerant
         if data is None:
             return self.take(value, left)
-        return {"": CUSTOM, "v": [self.table.names[model], name, data]}
+        stored_name = self.table.stored_names.get(model, {}).get(name, name)
+        return {"": CUSTOM, "v": [self.table.names[model], stored_name, data]}
 
     def _other(self, value: Any, left: int) -> Any:
         self.is_plain = False
@@ -220,9 +232,14 @@ class Writer:
         keys, items = keys_and_items(value)
         tree = {"": name, "v": settings}
         if keys is not None:
-            tree["k"] = self.many(self.copy(keys), left)
+            tree["k"] = self.many(self.copy(self.keys_of(value, keys)), left)
         tree["i"] = self.many(self.copy(items), left)
         return tree
+
+    def keys_of(self, value: Any, keys: Collection[Any]) -> Collection[Any]:
+        """Return the keys of a dictionary under their stored names."""
+        names = self.stored_keys.get(id(value))
+        return keys if names is None else [names.get(key, key) for key in keys]
 
     def copy(self, items: Collection[Any]) -> list[Any]:
         """Return the keys or the items of a container as a new list."""
@@ -323,7 +340,8 @@ def leave_out_new_items(table: ClassTable, value: Any, parts: list[Any]) -> list
         return [str(value.name)] if bits else []
     if isinstance(value, Enum):
         return [value.name] if enum_key(value) in new else []
-    while parts and (name := kind._fields[len(parts) - 1]) in new:
+    names = table.item_names(kind)
+    while parts and (name := names[len(parts) - 1] or "") in new:
         is_dropped = table.drops_new_fields or table.is_checked
         if not is_dropped and not is_default(table, kind, name, parts[-1]):
             return [name]

@@ -8,13 +8,14 @@ from __future__ import annotations
 
 from collections import deque
 from enum import Enum
+from functools import lru_cache
 from typing import Any
 
 from rafthttp.state.values import library
 from rafthttp.state.values.annotations.descriptions import Classes
 from rafthttp.state.values.annotations.kinds import ANY, CLASS, ITEMS, LITERAL, Shape, literal_key
 from rafthttp.state.values.packing import SCALARS
-from rafthttp.state.values.table import ClassTable
+from rafthttp.state.values.table import ClassTable, renamed_keys
 
 
 class ShapeCheck:
@@ -56,29 +57,38 @@ class ShapeCheck:
         if parts:
             is_list = isinstance(value, list | tuple | deque)
             return is_list and all(self.admits(parts[0], item) for item in value)
-        return tag in _tags(type(value))
+        kind: Any = type(value)
+        return tag in _tags(kind)
 
     def _is_instance(self, name: str, value: Any) -> bool:
         description, table = self._classes[name], self._table
         if description.form == "dict":
-            if not isinstance(value, dict) or not value.keys() <= description.fields.keys():
+            if not isinstance(value, dict):
                 return False
-            fields = value
+            fields = self._with_stored_names(table.classes.get(name), value)
+            if not fields.keys() <= description.fields.keys():
+                return False
         elif not isinstance(value, table.classes.get(name, ())):
             return False
         elif type(value) in table.records:
             description = self._classes.get(table.names[type(value)], description)
-            fields = table.records[type(value)].attributes(value)
+            attributes = table.records[type(value)].attributes(value)
+            fields = self._with_stored_names(type(value), attributes)
         else:
-            fields = getattr(value, "_asdict", dict)()
+            fields = self._with_stored_names(type(value), getattr(value, "_asdict", dict)())
         return all(
             self.admits(field.shape, fields[one])
             for one, field in description.fields.items()
             if one in fields
         )
 
+    def _with_stored_names(self, kind: Any, parts: dict[str, Any]) -> dict[str, Any]:
+        names = self._table.stored_names.get(kind)
+        return renamed_keys(parts, names) if names else parts
 
-def _tags(kind: type) -> set[str | None]:
+
+@lru_cache(maxsize=1024)
+def _tags(kind: Any) -> set[str | None]:
     """Return the tags of all annotations that accept a value of this class."""
     tags = {library.name_of(base) for base in kind.__mro__}
     if ".int" in tags:

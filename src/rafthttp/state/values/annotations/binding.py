@@ -2,20 +2,22 @@
 
 A class is known by the places where it is used. So it may be renamed or moved, and two classes may
 have one name. A type may grow: a union or an enum may get more alternatives, and a class may get
-more fields if they have defaults. Anything else is another type.
+more fields if they have defaults. Any other change needs a mark (`marks`).
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any, Final, NamedTuple, TypeAlias
 
 from rafthttp.state.values.annotations.acceptance import advice, is_accepted
+from rafthttp.state.values.annotations.bound_table import bound_table
 from rafthttp.state.values.annotations.declared import NO_DEFAULT
 from rafthttp.state.values.annotations.descriptions import (
     OPTIONAL,
     Classes,
+    Field,
     Fields,
     Typed,
     default_checksum,
@@ -24,9 +26,36 @@ from rafthttp.state.values.annotations.descriptions import (
     optional_keys,
     typed_fields,
 )
-from rafthttp.state.values.annotations.kinds import ANY, CLASS, LITERAL, Shape
-from rafthttp.state.values.annotations.types import Types, unique_names
+from rafthttp.state.values.annotations.kinds import ANY, CLASS, LITERAL, RetypedKind, Shape
+from rafthttp.state.values.annotations.marks import earlier_default
+from rafthttp.state.values.annotations.names import FIELDS, FormerNames, LaterNames, PartNames
+from rafthttp.state.values.annotations.spelling import spell
+from rafthttp.state.values.annotations.types import Types
 from rafthttp.state.values.table import ClassTable
+
+_MISFIT: Final = 1 << 30
+"""More differences than any classes have."""
+
+FindFormerNames: TypeAlias = Callable[[type | str], FormerNames | None]
+"""Returns the former names of the parts of a class or of another owner, if the cluster has any."""
+
+
+class _Owner(NamedTuple):
+    """A state machine, a command or a class, whose parts wait to be compared.
+
+    Attributes:
+        own: its parts in this program.
+        stored: its parts in the other one.
+        where: the place, for people.
+        key: stands for it in a description (`names`).
+        kind: its class, if it is one.
+    """
+
+    own: Mapping[str, Typed]
+    stored: Fields
+    where: str
+    key: str
+    kind: type | None = None
 
 
 class Binding:
@@ -36,24 +65,41 @@ class Binding:
         types: of this program.
         own: those of its classes that may be bound, under their own names.
         stored: the other program's classes.
+        later: what that program has recorded about its stored names, by owner.
+        find_former: is given if the other program may be of any earlier release, as a client is.
 
     Attributes:
         differences: each says why this program could not use the other one's data.
         kept_defaults: the fields and arguments that have a stored default, each with its class, or
             with the `where` of `add`.
+        parts: for each owner that both programs have, the names of its parts.
+        retyped: by owner, the parts that have the type of their `Was` in the other program.
     """
 
-    def __init__(self, types: Types, own: ClassTable, stored: Classes) -> None:
+    def __init__(
+        self,
+        types: Types,
+        own: ClassTable,
+        stored: Classes,
+        later: Mapping[str, LaterNames] | None = None,
+        find_former: FindFormerNames = lambda _: None,
+    ) -> None:
         self.differences: list[str] = []
         self._types, self._own, self._stored = types, own, stored
+        self._later = later or {}
+        self._find_former = find_former
         self._classes: dict[str, type] = {}
-        self._waiting: deque[tuple[Mapping[str, Typed], Fields, str, type | None]] = deque()
+        self._waiting: deque[_Owner] = deque()
         self._defaults: list[tuple[Any, int, str, str]] = []
+        self._was_defaults: set[str] = set()
+        """The places among `_defaults` that have the default of a `Was`."""
         self.kept_defaults: set[tuple[type | str, str]] = set()
+        self.parts: dict[str, PartNames] = {}
+        self.retyped: dict[str, set[str]] = {}
 
-    def add(self, own: Mapping[str, Typed], stored: Fields, where: str) -> None:
-        """Compare the fields of a state machine, or the arguments of a command."""
-        self._waiting.append((own, stored, where, None))
+    def add(self, own: Mapping[str, Typed], stored: Fields, where: str, key: str = FIELDS) -> None:
+        """Compare the fields of a state machine, or the arguments of the command with this key."""
+        self._waiting.append(_Owner(own, stored, where, key))
 
     def end(self, *, adds_classes: bool) -> ClassTable:
         """Return the table with the stored names.
@@ -69,15 +115,21 @@ class Binding:
                     self._bind(name, found, description.name)
                     self._compare_waiting()
         table = self._table(adds_classes)
+        self._compare_defaults(table)
+        return table
+
+    def _compare_defaults(self, table: ClassTable) -> None:
         changed = {
             where: name
             for default, checksum, where, name in self._defaults
             if default_checksum(default, table) != checksum and not is_accepted(name, where)
         }
-        self.differences += [
-            f"{where} has another default{advice(changed.values())}" for where in changed
-        ]
-        return table
+        for where in changed:
+            if where in self._was_defaults:
+                remedy = ": give the earlier one to its mark, as in Was(int, default=0)"
+            else:
+                remedy = advice(changed.values())
+            self.differences.append(f"{where} has another default{remedy}")
 
     def require(self, stored: Fields, where: str) -> None:
         """After `end`: note a difference if these fields can have a class that this program lacks.
@@ -95,52 +147,102 @@ class Binding:
 
     def _table(self, adds_classes: bool) -> ClassTable:
         types = self._types
-        names = {kind: name for name, kind in self._classes.items()}
-        new = {kind: types.classes[kind] for kind in self._own.names if kind not in names}
-        added = unique_names(new, self._stored) if adds_classes else {}
-        table = ClassTable(types.layouts, names | added, self._own.own)
-        table.new_classes = set(added)
-        for kind, name in self._own.names.items() if adds_classes else ():
-            # A call with these names can be under way while a backup with others is restored.
-            if table.classes.setdefault(name, kind) is kind and kind in table.records:
-                table.records_by_name[name] = table.records[kind]
-        for kind, name in names.items():
-            known, stored = types.classes[kind], self._stored[name]
-            parts = known.kind.fields.keys() - stored.fields.keys()
-            if known.form == "enum":
-                parts = set(listed_values(kind, known.form)).difference(stored.values)
-            if parts:
-                table.new_parts[kind] = frozenset(parts)
-            if unknown := stored.fields.keys() - known.kind.fields.keys():
-                table.unknown_fields[kind] = {one: stored.fields[one].default for one in unknown}
+        bound = {name: kind for name, kind in self._classes.items() if name in self.parts}
+        table = bound_table(
+            types, self._own, self._stored, bound, self.parts, adds_classes=adds_classes
+        )
+        for stored_name, kind in bound.items():
+            for name in self.retyped.get(stored_name, ()):
+                table.earlier_types[kind, name] = types.classes[kind].marks[name].was
         return table
 
     def _compare_waiting(self) -> None:
         while self._waiting:
-            own, stored, where, kind = self._waiting.popleft()
-            optional = optional_keys(kind)
-            owner = where if kind is None else self._types.classes[kind].name
-            for name, field in stored.items():
-                place = f"{where}.{name}"
-                if name not in own:
-                    self.differences.append(f"{place} is missing")
-                    continue
-                if not self._fits(own[name].kind.shape(self._own.names), field.shape, place):
-                    self.differences.append(f"{place} has another type")
-                if field.default == OPTIONAL:
-                    if name not in optional:
-                        self.differences.append(f"{place} is required now")
-                elif field.default is not None:
-                    self._defaults.append(
-                        (own[name].default, field.default, place, f"{owner}.{name}")
-                    )
-                    self.kept_defaults.add((kind or where, name))
-            for name, one in own.items():
-                if name not in stored and one.default is NO_DEFAULT and name not in optional:
-                    self.differences.append(
-                        f"{where}.{name} is new and needs a default that is constant, such as None"
-                        " or an empty list"
-                    )
+            self._compare_owner(self._waiting.popleft())
+
+    def _compare_owner(self, owner: _Owner) -> None:
+        marks = {name: part.marks for name, part in owner.own.items()}
+        former = self._find_former(owner.kind or owner.key) or FormerNames.from_marks(marks)
+        names = PartNames(marks, owner.stored, self._later.get(owner.key, {}), former)
+        self.parts[owner.key] = names
+        own_names = {stored_name: name for name, stored_name in names.matched.items()}
+        optional = optional_keys(self._types, owner.kind)
+        for stored_name, field in owner.stored.items():
+            name = own_names.get(stored_name)
+            if name is None:
+                called = names.called[stored_name]
+                self.differences.append(
+                    f"{owner.where}.{called} is missing: mark its new name with"
+                    f' Renamed("{called}"), or keep it for one release with the mark Removed'
+                )
+                continue
+            self._compare_part(owner, name, field)
+            if field.default == OPTIONAL and name not in optional:
+                self.differences.append(f"{owner.where}.{name} is required now")
+        for name, part in owner.own.items():
+            if name not in names.matched and part.default is NO_DEFAULT and name not in optional:
+                self.differences.append(
+                    f"{owner.where}.{name} is new and needs a default that is constant, such as"
+                    " None or an empty list"
+                )
+        if owner.kind is not None and self._types.classes[owner.kind].form == "tuple":
+            self._compare_order(owner, own_names)
+
+    def _compare_part(self, owner: _Owner, name: str, field: Field) -> None:
+        """Compare the type and the default of a part that both programs have."""
+        part = owner.own[name]
+        place = f"{owner.where}.{name}"
+        kind = part.kind
+        default = part.default
+        has_default = field.default not in (None, OPTIONAL)
+        if isinstance(kind, RetypedKind) and self._has_earlier_type(owner, name, field):
+            self.retyped.setdefault(owner.key, set()).add(name)
+            self._was_defaults.add(place)
+            kind = kind.earlier
+            default = earlier_default(part.marks, default)
+            has_default = has_default and owner.kind is None  # each object has its own value
+        if not self._fits(kind.shape(self._own.names), field.shape, place):
+            self.differences.append(
+                f"{place} has another type: mark it with Was({spell(field.shape, self._stored)}),"
+                " and convert any stored values in a @migration"
+            )
+        elif has_default:
+            assert field.default is not None, "it has a default"
+            called = owner.where if owner.kind is None else self._types.classes[owner.kind].name
+            self._defaults.append((default, field.default, place, f"{called}.{name}"))
+        if field.default not in (None, OPTIONAL):
+            self.kept_defaults.add((owner.kind or owner.where, name))
+
+    def _has_earlier_type(self, owner: _Owner, name: str, field: Field) -> bool:
+        """Return whether the other program has a part as its `Was` says. The mark may be done."""
+        part = owner.own[name]
+        assert isinstance(part.kind, RetypedKind), "the part has the mark"
+        without_default = Field(field.shape, None)
+        present = Typed(part.kind.present, part.default)
+        earlier_count = self._count_differences(Typed(part.kind.earlier), without_default)
+        compared = field if owner.key == FIELDS else without_default
+        return self._count_differences(present, compared) > earlier_count
+
+    def _count_differences(self, part: Typed, field: Field) -> int:
+        """Compare one part and the classes in it, and bind nothing. A misfit counts most."""
+        trial = Binding(self._types, self._own, self._stored, self._later, self._find_former)
+        trial._classes = dict(self._classes)
+        if not trial._fits(part.kind.shape(self._own.names), field.shape, ""):
+            return _MISFIT
+        trial._compare_waiting()
+        count = len(trial.differences)
+        if field.default not in (None, OPTIONAL):
+            trial.parts = self.parts | trial.parts
+            count += default_checksum(part.default, trial._table(True)) != field.default
+        return count
+
+    def _compare_order(self, owner: _Owner, own_names: Mapping[str, str]) -> None:
+        """Check that the items of a named tuple that stay come first, in the stored order."""
+        staying = [name for name, part in owner.own.items() if not part.marks.is_removed]
+        stored = [own_names.get(name) for name in self._stored[owner.key].values]
+        expected = [name for name in stored if name in staying]
+        if staying[: len(expected)] != expected:
+            self.differences.append(f"{owner.where} has its items in another order")
 
     def _fits(self, own: Shape, stored: Shape, where: str) -> bool:
         """Return whether each stored alternative is one of this program's, and bind its classes."""
@@ -192,17 +294,23 @@ class Binding:
         found = [one for one in free if classes[one].name == stored.name]
         found = found or [one for one in free if classes[one].name not in wanted]
         if len(found) > 1:
-            found = [
-                one
-                for one in found
-                if stored.fields.keys() <= classes[one].kind.fields.keys()
-                and set(stored.values) <= set(listed_values(one, stored.form))
-            ]
+            found = [one for one in found if self._has_all_parts(one, name)]
         if len(found) > 1:
             found = [one for one in found if self._own.names[one] == name] or [
                 one for one in found if stored.fields.keys() == classes[one].kind.fields.keys()
             ]
         return found[0] if len(found) == 1 else None
+
+    def _has_all_parts(self, kind: type, name: str) -> bool:
+        """Return whether a class has each field and value of the class with a stored name."""
+        stored = self._stored[name]
+        marks = self._types.classes[kind].marks
+        later = self._later.get(name, {})
+        names = PartNames(marks, stored.fields, later, FormerNames.from_marks(marks))
+        lacks_values = stored.form == "enum" and set(stored.values) - set(
+            listed_values(kind, stored.form)
+        )
+        return len(names.matched) == len(stored.fields) and not lacks_values
 
     def _bind(self, name: str, kind: type, where: str) -> None:
         if name in self._classes:
@@ -210,17 +318,18 @@ class Binding:
         self._classes[name] = kind
         known, stored = self._types.classes[kind], self._stored[name]
         values = listed_values(kind, known.form)
-        if known.form == "tuple" and values[: len(stored.values)] != stored.values:
-            self.differences.append(f"{where} has its items in another order")
         if known.form == "enum":
             self.differences += [
-                f"{where} lacks the value {value}" for value in stored.values if value not in values
+                f"{where} lacks the value {value}: keep it, or keep the enum under another name for"
+                " the mark Was, and convert the values in a @migration"
+                for value in stored.values
+                if value not in values
             ]
         for member, value in enum_members(kind, known.form).items():
             if stored.members.get(member, value) != value:  # as after an insertion among `auto()`
                 self.differences.append(f"{where} has another value for {known.name}.{member}")
         fields = typed_fields(self._types, kind, self._own)
-        self._waiting.append((fields, stored.fields, where, kind))
+        self._waiting.append(_Owner(fields, stored.fields, where, name, kind))
 
 
 def _names_in(shapes: Sequence[Shape]) -> Iterator[str]:

@@ -23,6 +23,7 @@ from typing import (
 
 import msgspec
 
+from rafthttp.state.values.annotations.marks import with_marks
 from rafthttp.state.values.limits import type_of_rule
 from rafthttp.state.values.records import has_only_attributes, is_model
 
@@ -122,7 +123,7 @@ def _model_fields(kind: Any) -> dict[str, Declared]:
     if not kind.__pydantic_complete__:  # it was defined before a class that it names
         kind.model_rebuild(raise_errors=False)
     fields = {
-        name: Declared(one.annotation, _constant(one, kind.model_config))
+        name: Declared(with_marks(one.annotation, one.metadata), _constant(one, kind.model_config))
         for name, one in kind.model_fields.items()
     }
     hints: dict[str, Any] = {}

@@ -13,9 +13,10 @@ from msgspec import Struct
 
 from rafthttp.state.values.annotations.declared import NO_DEFAULT
 from rafthttp.state.values.annotations.kinds import Kind, Shape
+from rafthttp.state.values.annotations.marks import NO_MARKS, Marks
 from rafthttp.state.values.annotations.types import Types
 from rafthttp.state.values.checksums import Checksums
-from rafthttp.state.values.table import ClassTable, enum_key
+from rafthttp.state.values.table import ClassTable, enum_key, renamed_keys
 
 OPTIONAL: Final = -1
 """Takes the place of a default for a key that a typed dictionary may lack."""
@@ -26,6 +27,7 @@ class Typed(NamedTuple):
 
     kind: Kind
     default: Any = NO_DEFAULT
+    marks: Marks = NO_MARKS
 
 
 class Field(Struct, array_like=True):
@@ -49,8 +51,9 @@ class ClassDescription(Struct, array_like=True):
     Attributes:
         form: of its objects.
         name: what the program calls it.
-        fields: by name.
-        values: those of an enum, sorted; or the names of a named tuple's fields, in their order.
+        fields: by their stored names.
+        values: those of an enum, sorted; or the stored names of a named tuple's items, in their
+            order, with those that were removed.
         members: the value of each name of an enum.
     """
 
@@ -82,32 +85,40 @@ def typed_fields(types: Types, kind: type, table: ClassTable) -> dict[str, Typed
     """Return the fields of a class, with those defaults that can be kept."""
     known = types.classes[kind]
     return {
-        name: Typed(one, known.defaults[name] if name in table.defaults[kind] else NO_DEFAULT)
+        name: Typed(
+            one,
+            known.defaults[name] if name in table.defaults[kind] else NO_DEFAULT,
+            known.marks[name],
+        )
         for name, one in known.kind.fields.items()
     }
 
 
 def describe_classes(types: Types, kinds: Iterable[Any], table: ClassTable) -> Classes:
-    """Describe classes with the names of a table."""
+    """Describe classes with the names of a table, and without its `removed_parts`."""
     classes: Classes = {}
     for kind in kinds:
         known = types.classes[kind]
         fields = describe_fields(typed_fields(types, kind, table), table)
-        for name in optional_keys(kind):
+        for name in optional_keys(types, kind):
             fields[name].default = OPTIONAL
+        removed = dict.fromkeys(table.removed_parts.get(kind, ()))
         classes[table.names[kind]] = ClassDescription(
             known.form,
             known.name,
-            fields,
-            listed_values(kind, known.form),
+            renamed_keys(fields, table.stored_names.get(kind, {}) | removed),
+            table.stored_items.get(kind, listed_values(kind, known.form)),
             enum_members(kind, known.form),
         )
     return classes
 
 
-def optional_keys(kind: Any) -> frozenset[str]:
+def optional_keys(types: Types, kind: Any) -> frozenset[str]:
     """Return the keys that a typed dictionary may lack; none for any other class."""
-    return frozenset(getattr(kind, "__optional_keys__", ()))
+    known = types.classes.get(kind)
+    if known is None or known.form != "dict":
+        return frozenset()
+    return frozenset(kind.__optional_keys__ | kind.__required_keys__) - known.kind.required_keys
 
 
 def enum_members(kind: Any, form: str) -> dict[str, str]:

@@ -301,6 +301,29 @@ class UnionKind(Kind):
             check.converts = converts
 
 
+class RetypedKind(UnionKind):
+    """A type with the mark `Was`. It takes values of both types, and has the shape of the new one.
+
+    Attributes:
+        present: the type that is declared.
+        earlier: the type that the mark names.
+    """
+
+    def __init__(self, annotation: Any, present: Kind, earlier: Kind) -> None:
+        super().__init__(annotation, [present, earlier])
+        self.present = present
+        self.earlier = earlier
+
+    def shape(self, names: Names) -> Shape:
+        """Return the shape of the declared type."""
+        return self.present.shape(names)
+
+
+def present_kind(kind: Kind) -> Kind:
+    """Return a type without what its `Was` adds."""
+    return kind.present if isinstance(kind, RetypedKind) else kind
+
+
 class LimitedKind(Kind):
     """A type with limits, which are no part of its shape, and so may change freely.
 

@@ -233,6 +233,7 @@ class ClassKind(Kind):
     Attributes:
         fields: the type of each field, with the parameters in the place of type variables.
         is_validated: whether pydantic has checked the fields already.
+        required_keys: those that a typed dictionary must have.
         anything: the kind of attributes that have no annotation.
     """
 
@@ -243,6 +244,7 @@ class ClassKind(Kind):
         self.is_validated = False
         self.anything = anything
         self._is_dict = issubclass(kind, dict)
+        self.required_keys: frozenset[str] = frozenset(getattr(kind, "__required_keys__", ()))
 
     def shape(self, names: Names) -> Shape:
         """Return the shape (`Kind.shape`)."""
@@ -251,7 +253,7 @@ class ClassKind(Kind):
     def accepts(self, value: Any) -> bool:
         """Return whether the value is an instance, or a dictionary with the keys of a typed one."""
         if self._is_dict:
-            return isinstance(value, dict) and self.kind.__required_keys__ <= value.keys()
+            return isinstance(value, dict) and self.required_keys <= value.keys()
         return isinstance(value, self.kind)
 
     def made_of(self, value: Any, check: Check) -> Any | None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter, abc, deque
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from types import NoneType, UnionType
 from typing import Annotated, Any, Final, Literal, TypeVar, Union, get_args, get_origin
 
@@ -25,7 +25,15 @@ from rafthttp.state.values.annotations.kinds import (
     LeafKind,
     LimitedKind,
     LiteralKind,
+    RetypedKind,
     UnionKind,
+)
+from rafthttp.state.values.annotations.marks import (
+    WRAPPERS,
+    Marks,
+    Was,
+    check_renames,
+    marks_in,
 )
 from rafthttp.state.values.annotations.nested_kinds import (
     AnyKind,
@@ -46,7 +54,6 @@ from rafthttp.state.values.table import (
 )
 from rafthttp.state.values.writer import dump
 
-_WRAPPERS: Final = frozenset({"Required", "NotRequired", "ReadOnly", "Final"})
 _LISTS: Final = (abc.Sequence, abc.MutableSequence, abc.Collection, abc.Iterable)
 _MAPS: Final = (abc.Mapping, abc.MutableMapping)
 _GENERIC_DEPTH_MAX: Final = 8
@@ -62,12 +69,14 @@ class Class:
         name: its own name, without parameters.
         kind: checks its objects; type variables count as `Any`.
         defaults: for objects that are older than a field.
+        marks: of each field.
     """
 
     form: Form
     name: str
     kind: ClassKind
     defaults: dict[str, Any] = field(default_factory=dict[str, Any])
+    marks: dict[str, Marks] = field(default_factory=dict[str, Marks])
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,11 +87,13 @@ class _AnnotationPlace:
         in_model: whether pydantic makes the values here. It knows more types than this module.
         variables: what the type variables stand for.
         inside: the aliases and generic classes around it.
+        is_earlier: whether the type that a `Was` names counts, instead of the declared one.
     """
 
     in_model: bool = False
     variables: Mapping[Any, Kind] = field(default_factory=dict[Any, Kind])
     inside: tuple[Any, ...] = ()
+    is_earlier: bool = False
 
 
 class Types:
@@ -110,7 +121,7 @@ class Types:
             TypeError: values of this type cannot be kept. `where` begins the text.
         """
         try:
-            return self._kind(annotation, _AnnotationPlace())
+            return self._part_kind(annotation, _AnnotationPlace())
         except RefusedError as error:
             raise TypeError(f"{where}{error}") from None
         except RecursionError:
@@ -118,6 +129,13 @@ class Types:
                 f"{where} has too long a chain of classes that name each other. Let some of them"
                 " hold an id in place of an object"
             ) from None
+
+    def add_earlier(self, annotation: Any, where: str) -> Kind:
+        """Do the same as `add` for the type that an annotation had, as its `Was` says."""
+        try:
+            return self._kind(annotation, _AnnotationPlace(is_earlier=True))
+        except RefusedError as error:
+            raise TypeError(f"the earlier type of {where}{error}") from None
 
     def table(self, defaults: Iterable[Any] = ()) -> ClassTable:
         """Return the table of all classes so far, under their own names.
@@ -148,8 +166,20 @@ class Types:
             pass
         return None
 
+    def _part_kind(self, annotation: Any, place: _AnnotationPlace) -> Kind:
+        """Return the kind of a field, an attribute, an argument or a result."""
+        was = marks_in(annotation).was
+        present = self._kind(annotation, place)
+        if was is None:
+            return present
+        earlier = self._kind(annotation, replace(place, is_earlier=True))
+        return RetypedKind(annotation, present, earlier)
+
     def _kind(self, annotation: Any, place: _AnnotationPlace) -> Kind:
         origin, args = get_origin(annotation) or annotation, get_args(annotation)
+        if origin is Annotated and place.is_earlier:
+            was = next((mark for mark in args[1:] if isinstance(mark, Was)), None)
+            return self._kind(args[0] if was is None else was.earlier_type, place)
         if origin is Annotated:
             self._is_custom = self._is_custom or limits.has_serializer(args[1:])
             return self._limited(annotation, args[0], limits.limits_in(args[1:]), place)
@@ -163,7 +193,7 @@ class Types:
             return LiteralKind(annotation, args, [kinds[at] for at in range(len(args))])
         if isinstance(origin, type) or origin is None:
             return self._class_kind(annotation, origin or NoneType, args, place)
-        if args and getattr(origin, "_name", None) in _WRAPPERS:
+        if args and getattr(origin, "_name", None) in WRAPPERS:
             return self._kind(args[0], place)
         if hasattr(origin, "__supertype__"):  # a `NewType`
             return self._kind(origin.__supertype__, place)
@@ -191,9 +221,7 @@ class Types:
         value = value_of(alias)
         parts = [self._kind(one, place) for one in args]
         variables = dict(zip(alias.__type_params__, parts, strict=False))
-        return self._kind(
-            value, _AnnotationPlace(place.in_model, variables, (*place.inside, alias))
-        )
+        return self._kind(value, replace(place, variables=variables, inside=(*place.inside, alias)))
 
     def _class_kind(self, annotation: Any, origin: Any, args: Any, place: _AnnotationPlace) -> Kind:
         if origin is Any or origin is object:
@@ -248,11 +276,12 @@ class Types:
         parts = [self._kind(one, place) for one in args]
         kind = ClassKind(annotation, origin, parts, self.anything)
         kind.is_validated = is_validated(origin)
+        kind.required_keys = self.classes[origin].kind.required_keys
         if origin not in place.inside:
             variables = dict(zip(getattr(origin, "__parameters__", ()), parts, strict=False))
             inner = _AnnotationPlace(place.in_model, variables, (*place.inside, origin))
             for name, one in fields_of(origin).items():
-                kind.fields[name] = self._kind(one.annotation, inner)
+                kind.fields[name] = self._part_kind(one.annotation, inner)
         return kind
 
     def _learn(self, origin: Any, in_model: bool) -> None:
@@ -271,9 +300,11 @@ class Types:
         for name, one in fields.items():
             self._is_custom = name in infos and limits.has_serializer(infos[name].metadata)
             try:
-                known.kind.fields[name] = self._kind(one.annotation, place)
+                known.marks[name] = marks_in(one.annotation)
+                known.kind.fields[name] = self._part_kind(one.annotation, place)
             except RefusedError as error:
-                if name not in getattr(origin, "__private_attributes__", ()):
+                is_private = name in getattr(origin, "__private_attributes__", ())
+                if not is_private or name not in known.marks:
                     refusal = RefusedError(f"{error} (in {known.name}.{name})")
                     refusal.names_attribute = True
                     raise refusal from None
@@ -283,6 +314,8 @@ class Types:
             if self._is_custom and name in infos and isinstance(layout, Record):
                 layout.custom.add(name)
         self._is_custom = was_custom
+        _check_marks(known)
+        known.kind.required_keys -= {name for name in fields if known.marks[name].is_removed}
         self._kind(extra_annotation(origin), place)
         generic = getattr(origin, "__pydantic_generic_metadata__", {}).get("origin")
         if generic is not None:  # `Page(items=…)` is no instance of `Page[Item]`
@@ -301,6 +334,20 @@ class Types:
         if layout is not None:
             self.layouts[origin] = layout
         return known
+
+
+def _check_marks(known: Class) -> None:
+    """Raise `TypeError` for marks that a class cannot have."""
+    check_renames(known.marks, known.name)
+    for name, marks in known.marks.items():
+        if marks.is_removed and known.form != "dict" and name not in known.defaults:
+            last = ", so move it to the end" if known.form == "tuple" else ""
+            raise TypeError(
+                f"{known.name}.{name} has the mark Removed, and needs a constant default for the"
+                f" time after the activation{last}"
+            )
+        if marks.was is not None and marks.was.for_tasks is not None and known.form == "tuple":
+            raise TypeError(f"{known.name}.{name} cannot have for_tasks: a tuple never changes")
 
 
 def unique_names(classes: Mapping[type, Class], taken: Iterable[str]) -> dict[type, str]:

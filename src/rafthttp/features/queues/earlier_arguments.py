@@ -1,0 +1,168 @@
+"""`EarlierArguments`: lets a task read a message that an earlier release has written.
+
+A message may wait for months. Outside a command, its writer names attributes and arguments as they
+were called then. The task's own marks say what has become of these, and so does the active
+description for the classes of the state, also once their marks are deleted.
+"""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Collection, Iterator, Mapping
+from typing import Any, Final
+
+from rafthttp.features.queues.parts import Parts
+from rafthttp.state.encoding.methods import Method
+from rafthttp.state.marks.fit import Fit
+from rafthttp.state.values.annotations.kinds import Check, Kind, MisfitError, present_kind
+from rafthttp.state.values.annotations.marks import NO_MARKS, Marks
+from rafthttp.state.values.annotations.names import FormerNames
+from rafthttp.state.values.annotations.search import ObjectSearch, rename_keys
+from rafthttp.state.values.annotations.types import Class, Types
+from rafthttp.state.values.table import ClassTable, renamed_keys
+
+_LACKING: Final = object()
+
+
+class EarlierTypeError(TypeError):
+    """A message has a value of a type that a release has replaced. The text has no data."""
+
+
+class EarlierArguments:
+    """Adapts the messages of one task. It is false if no mark concerns them.
+
+    Args:
+        method: of the task.
+        types: that its annotations name.
+        fit: of the state machine, if format 2 is active.
+    """
+
+    def __init__(self, method: Method, types: Types, fit: Fit | None) -> None:
+        self._method = method
+        self._classes: dict[type, Class] = dict(types.classes)
+        all_types = [types]
+        retyped: dict[type, Collection[str]] = {}
+        self._not_yet_retyped: dict[type, Collection[str]] = {}
+        if fit is not None:
+            self._classes = fit.definition.types.classes | self._classes
+            all_types.insert(0, fit.definition.types)
+            retyped = fit.by_class(fit.retyped)
+            self._not_yet_retyped = fit.by_class(fit.earlier_types)
+        self._former: dict[type, FormerNames] = {}
+        self._retyped: dict[type, list[str]] = {}
+        for kind, known in self._classes.items():
+            former = (fit and fit.find_former(kind)) or FormerNames.from_marks(known.marks)
+            if former.gone or any(former.of.values()):
+                self._former[kind] = former
+            names = {name for name, marks in known.marks.items() if marks.was is not None}
+            if names := names.union(retyped.get(kind, ())):
+                self._retyped[kind] = sorted(names)
+        self._marks = {name: argument.marks for name, argument in method.arguments.items()}
+        dictionaries = [kind for kind in self._former if issubclass(kind, dict)]
+        self._key_search = ObjectSearch(all_types, dictionaries)
+        self._type_search = ObjectSearch(all_types, self._retyped)
+
+    def __bool__(self) -> bool:
+        has_own_marks = any(marks != NO_MARKS for marks in self._marks.values())
+        return has_own_marks or bool(self._former or self._retyped)
+
+    def adapt(self, table: ClassTable, trees: Any, parts: Parts) -> tuple[ClassTable, Parts]:
+        """Return the table that reads the trees of a message, and its `Parts` by present names."""
+        table = copy.copy(table)
+        table.present_names = {}
+        table.stored_items = {}
+        table.rows = dict(table.rows)
+        adapted = dict(parts)
+        for name, given in _find_attribute_names(table, trees, parts).items():
+            kind: Any = table.classes[name]
+            present = self._former[kind].present_names(given) if kind in self._former else {}
+            if issubclass(kind, tuple):
+                table.present_names[kind] = present
+                if self._moves_items(kind, given, present):
+                    table.place_items(kind, list(given))
+                    adapted.pop(name, None)
+            elif present:
+                table.present_names[kind] = present
+                adapted[name] = renamed_keys(parts.get(name, {}), present)
+        return table, adapted
+
+    def _moves_items(
+        self, kind: type, given: Collection[str], present: Mapping[str, str | None]
+    ) -> bool:
+        """Return whether the items of a named tuple must be found by their names."""
+        marks = self._classes[kind].marks.values()
+        return bool(given) and (bool(present) or any(one.is_removed for one in marks))
+
+    def rename_arguments(self, kwargs: dict[str, Any]) -> dict[str, Any]:
+        """Return keyword arguments under their present names."""
+        return renamed_keys(kwargs, FormerNames.from_marks(self._marks).present_names(kwargs))
+
+    def convert(self, arguments: dict[str, Any]) -> None:
+        """Give the arguments their present keys and types.
+
+        Raises:
+            EarlierTypeError: a value has an earlier type, and its mark has no `for_tasks`.
+        """
+        rename_keys(self._key_search, self._method.roots(arguments), self._find_key_names)
+        for name, value in arguments.items():
+            argument = self._method.arguments[name]
+            if argument.marks.was is not None and value is not argument.default:
+                arguments[name] = self._converted(name, argument.kind, argument.marks, value)
+        search = self._type_search
+        for kind, holder in search.find(self._method.roots(arguments)):
+            known = self._classes[kind]
+            for name, value in self._retyped_values(kind, holder):
+                place = f"{known.name}.{name}"
+                converted = self._converted(
+                    place, known.kind.fields[name], known.marks[name], value
+                )
+                if converted is not value:
+                    search.set_part(kind, holder, name, converted)
+
+    def _find_key_names(self, kind: type, keys: Collection[str]) -> Mapping[str, str | None]:
+        return self._former[kind].present_names(keys) if kind in self._former else {}
+
+    def _retyped_values(self, kind: type, holder: Any) -> Iterator[tuple[str, Any]]:
+        """Yield the attributes that must have their present type by now."""
+        known = self._classes[kind]
+        for name in self._retyped[kind]:
+            was = known.marks[name].was
+            can_convert = was is not None and was.for_tasks is not None
+            if can_convert or name not in self._not_yet_retyped.get(kind, ()):
+                value = self._type_search.part_of(kind, holder, name, _LACKING)
+                is_default = value is None and known.defaults.get(name, _LACKING) is None
+                if value is not _LACKING and not is_default:
+                    yield name, value
+
+    def _converted(self, place: str, kind: Kind, marks: Marks, value: Any) -> Any:
+        check = Check(self._method.table, is_argument=False)
+        check.converts = False
+        present = present_kind(kind)
+        try:
+            if not (present.accepts(value) and not present.parts):
+                present.conform(value, check)
+        except MisfitError:
+            if marks.was is None or marks.was.for_tasks is None:
+                raise EarlierTypeError(
+                    f"{place} has the earlier type {type(value).__name__}: say how to convert it,"
+                    " as in Was(int, for_tasks=Decimal)"
+                ) from None
+            return marks.was.for_tasks(value)
+        return value
+
+
+def _find_attribute_names(table: ClassTable, trees: Any, parts: Parts) -> dict[str, list[str]]:
+    """Return for each class in a message the names that its writer had for its parts."""
+    found: dict[str, list[str]] = {}
+    waiting = [trees]
+    while waiting:
+        tree = waiting.pop()
+        items = tree.values() if type(tree) is dict else tree
+        waiting += [child for child in items if type(child) in (dict, list)]
+        name = tree.get("") if type(tree) is dict else None
+        if name in table.records_by_name:
+            found[name] = list(dict.fromkeys([*found.get(name, ()), *tree]))
+        elif name in table.classes and issubclass(table.classes[name], tuple):
+            positions = parts.get(name, {})
+            found[name] = sorted(positions, key=lambda item: int(positions[item]))
+    return found

@@ -1,0 +1,154 @@
+"""`FreshProcess`: tries an activation in a new interpreter, which imports the application's class.
+
+It serves a member that cannot fork. It also has another hash seed than its member and runs the
+application's imports again, as a second member would.
+
+    member:   a line with a `_Task` in JSON, then the bytes of a snapshot
+    process:  the bytes with which a trial reports its progress, each in a line; then its outcome
+
+The process ends when the member closes its input.
+"""
+
+from __future__ import annotations
+
+import importlib
+import io
+import logging
+import os
+import queue
+import secrets
+import subprocess
+import sys
+import threading
+from contextlib import suppress
+from functools import reduce
+from typing import Any, BinaryIO, Final
+
+import msgspec
+
+from rafthttp.features.cluster_state import ClusterState
+from rafthttp.member.releases.trial_outcome import TrialOutcome, try_in_this_process
+from rafthttp.state.machine import StateMachine
+from rafthttp.state.replica.child_process import ChildError
+from rafthttp.state.replica.fsm import TypedFSM
+from rafthttp.state.replica.trial import TrialOrder
+
+_POLL_SECONDS: Final = 0.05
+_SEEDS: Final = 1 << 32
+
+
+class _Task(msgspec.Struct):
+    """What the process must try, and where it finds the class."""
+
+    module: str
+    name: str
+    paths: list[str]
+    digest: bytes
+    order: TrialOrder
+    size_bytes: int
+
+
+def check_importable(machine: type[StateMachine]) -> None:
+    """Raise `ChildError` unless another process can import a class without running a script."""
+    if machine.__module__ in ("__main__", "__mp_main__") or "<" in machine.__qualname__:
+        raise ChildError(
+            f"no other process can import {machine.__name__}, as it is not defined at the top of a"
+            " module"
+        )
+
+
+class FreshProcess:
+    """One such process. It has the methods of `ChildProcess`.
+
+    Raises:
+        ChildError: no process can be started.
+    """
+
+    def __init__(self, fsm: TypedFSM[Any], snapshot: bytes, order: TrialOrder) -> None:
+        machine = type(fsm.application)
+        task = _Task(
+            machine.__module__, machine.__qualname__, sys.path, fsm.digest, order, len(snapshot)
+        )
+        self._input = [msgspec.json.encode(task) + b"\n", snapshot]
+        self._lines: queue.SimpleQueue[bytes] = queue.SimpleQueue()
+        try:
+            self._process = subprocess.Popen(  # noqa: S603 - this Python, and this module
+                [sys.executable, "-P", "-c", f"from {__name__} import main; main()"],
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.DEVNULL,
+                env=os.environ
+                | {
+                    "PYTHONHASHSEED": str(secrets.randbelow(_SEEDS)),
+                    "PYTHONPATH": os.pathsep.join(filter(None, sys.path)),
+                },
+            )
+        except OSError as error:
+            raise ChildError(f"no process could be started ({error})") from error
+        self._talking = threading.Thread(target=self._talk, name="rafthttp-trial", daemon=True)
+
+    def _talk(self) -> None:
+        assert self._process.stdin is not None, "it is a pipe"
+        assert self._process.stdout is not None, "it is a pipe"
+        with suppress(OSError):  # the process has ended, and its output may say why
+            while self._input:
+                self._process.stdin.write(self._input.pop(0))
+            self._process.stdin.flush()
+        for line in self._process.stdout:
+            self._lines.put(line)
+        self._lines.put(b"")
+
+    def copy_to(self, sink: BinaryIO) -> str:
+        """Write the trial's progress to `sink`, and return its outcome (`ChildProcess.copy_to`)."""
+        self._talking.start()
+        while True:
+            try:
+                line = self._lines.get(timeout=_POLL_SECONDS)
+            except queue.Empty:
+                sink.flush()
+                continue
+            if not line:
+                raise ChildError(f"its process ended early, with status {self._process.wait()}")
+            if line.startswith(b"{"):
+                return line.decode()
+            sink.write(line)
+
+    def close(self) -> None:
+        """Kill the process if it still runs, and reap it."""
+        self._process.kill()
+        self._process.wait()
+        if self._talking.is_alive():
+            self._talking.join(1)  # a child of the application's imports may hold the pipe
+        with suppress(OSError):
+            self._process.__exit__(None, None, None)
+
+
+def main() -> None:
+    """Be the process."""
+    output = os.fdopen(os.dup(sys.stdout.fileno()), "wb")
+    os.dup2(sys.stderr.fileno(), sys.stdout.fileno())  # the application may print
+    logging.disable()
+    task = msgspec.json.decode(sys.stdin.buffer.readline(), type=_Task)
+    snapshot = io.BytesIO(sys.stdin.buffer.read(task.size_bytes))
+    threading.Thread(target=_end_with_member, daemon=True).start()
+    sys.path[:] = task.paths
+    try:
+        machine: Any = reduce(getattr, task.name.split("."), importlib.import_module(task.module))
+        fsm: TypedFSM[Any] = TypedFSM(machine, ClusterState)
+        if fsm.digest != task.digest:
+            raise ImportError("the files have other code than the member")
+        with snapshot:
+            fsm.restore(snapshot)
+    except BaseException as error:  # noqa: BLE001 - whatever the application's imports do
+        cause = f"a new process cannot load {task.name} and its state ({type(error).__name__})"
+        outcome = msgspec.json.encode(TrialOutcome(inability=cause)).decode()
+    else:
+        outcome = try_in_this_process(fsm, task.order, output)
+    output.write(outcome.encode() + b"\n")
+    output.flush()
+    os._exit(0)
+
+
+def _end_with_member() -> None:
+    os.read(sys.stdin.fileno(), 1)
+    os._exit(1)

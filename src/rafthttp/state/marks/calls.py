@@ -1,0 +1,114 @@
+"""`MarkedCall`: the arguments of a command that marks concern, now or earlier."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from rafthttp.raft.errors import VersionError
+from rafthttp.state.encoding.methods import PLAIN, WALKED, Method
+from rafthttp.state.marks.fit import Fit
+from rafthttp.state.marks.removed import RemovedParts
+from rafthttp.state.marks.retyped import RetypedParts, only
+from rafthttp.state.values.annotations.marks import earlier_default
+from rafthttp.state.values.annotations.names import owner_of_command
+from rafthttp.state.values.packing import UnreadableError, unpack
+from rafthttp.state.values.reader import ValueReader
+
+
+class MarkedCall:
+    """Translates and checks the calls of one active command. It is false if no mark concerns it.
+
+    Attributes:
+        stored_names: of the arguments that have another one.
+        active: the descriptions of the active arguments and the result, by their present names.
+        changes_reading: whether a copy must read its calls with `read`.
+    """
+
+    def __init__(
+        self, method: Method, fit: Fit, removed: RemovedParts, retyped: RetypedParts
+    ) -> None:
+        owner = owner_of_command(method.name)
+        self._method = method
+        self._table = fit.table
+        self._removed = removed
+        self._retyped = retyped
+        self._names = fit.parts[owner]
+        self.stored_names = self._names.stored
+        self.active = fit.active_parts(owner)
+        self._earlier_arguments = fit.earlier_types.get(owner, set()) & method.arguments.keys()
+        self._retyped_arguments = only(self.active, fit.retyped.get(owner, ()))
+        self._has_retyped = bool(self._retyped_arguments) or retyped.may_be_in(method.arguments)
+        kinds = [argument.kind for argument in method.arguments.values()]
+        has_keys = fit.table.keys is not None and any(map(fit.table.keys.may_hold, kinds))
+        self._has_removed = any(map(removed.search.may_hold, kinds))
+        self.changes_reading = bool(self._names.present) or self._has_retyped or has_keys
+
+    def __bool__(self) -> bool:
+        has_own_marks = bool(self._names.removed or self._earlier_arguments)
+        return self.changes_reading or self._has_removed or has_own_marks
+
+    def prepare(self, values: dict[str, Any]) -> None:
+        """Give left-out arguments their active defaults, and refuse what a release has removed.
+
+        Raises:
+            VersionError: a value has a removed attribute.
+        """
+        method = self._method
+        for name in self._earlier_arguments:
+            argument = method.arguments[name]
+            if values[name] is argument.default or values[name] == argument.default:
+                values[name] = earlier_default(argument.marks, values[name])
+        if self._has_removed:
+            for name in self._removed.find_in(method.roots(values)):
+                raise removed_error(f"{name} in {method.label}")
+
+    def check_types(self, values: dict[str, Any]) -> None:
+        """Raise `VersionError` if an argument has a type that a release has replaced."""
+        for name, kind in self._find_misfits(values):
+            raise VersionError(
+                f"{self._method.label} has a value of the type {kind.__name__} in {name}, where a"
+                " release has changed the type. Nothing was done. Pass the new type"
+            )
+
+    def _find_misfits(self, values: dict[str, Any]) -> list[tuple[str, type]]:
+        if not self._has_retyped:
+            return []
+        arguments = self._method.arguments
+        return list(self._retyped.find_misfits(arguments, self._retyped_arguments, values))
+
+    def read(self, data: bytes) -> dict[str, Any] | None:
+        """Return the arguments of a call by their present names, without the removed ones.
+
+        Returns:
+            None if a value has a type that a release has replaced. Its class may be gone.
+
+        Raises:
+            Exception: the arguments are damaged.
+        """
+        try:
+            values = self.decode(data)
+        except UnreadableError as error:
+            if self._has_retyped and isinstance(error.__cause__, LookupError):
+                return None
+            raise
+        return None if self._find_misfits(values) else values
+
+    def decode(self, data: bytes | memoryview) -> dict[str, Any]:
+        """Do the same as `read`, without the check of the types."""
+        reader = ValueReader(self._table) if data[: len(WALKED)] == WALKED else None
+        values: dict[str, Any] = {}
+        for stored_name, tree in unpack(data[len(PLAIN) :]).items():
+            name = self._names.present.get(stored_name, stored_name)
+            if name is not None:
+                values[name] = tree if reader is None else reader.value(tree)
+            elif reader is not None:
+                reader.skip(tree)
+                reader.finish()
+        if self._table.keys is not None:
+            self._table.keys.restore(self._method.roots(values))
+        return values
+
+
+def removed_error(what: str) -> VersionError:
+    """Return the error for a call that needs something that a release has removed."""
+    return VersionError(f"a release has removed {what}. Nothing was done")

@@ -1,0 +1,179 @@
+"""`Fit`: how the class of this program differs from the active one, and what its marks change."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from typing import Any
+
+from rafthttp.state.encoding.definition import Definition
+from rafthttp.state.encoding.methods import RETURN
+from rafthttp.state.encoding.schema import Description
+from rafthttp.state.values.annotations.binding import Binding
+from rafthttp.state.values.annotations.descriptions import Fields
+from rafthttp.state.values.annotations.marks import Marks
+from rafthttp.state.values.annotations.names import FIELDS, FormerNames, owner_of_command
+from rafthttp.state.values.annotations.search import ObjectSearch
+
+
+class Fit:
+    """Compares the class of one state machine with its active description.
+
+    An *owner* is the state machine, a command or a class (`names`). Parts have this program's
+    names here.
+
+    Args:
+        definition: of the class.
+        version: of the class.
+        active: the active description.
+
+    Attributes:
+        faults: each says why this program cannot go on with the state, and what would allow it.
+        table: has the stored names of classes and attributes.
+        parts: by owner, the names of its parts.
+        fields: the active fields that the program has, sorted by their stored names.
+        kept_defaults: see `Binding`.
+        migrations: those that the activation of this program would run.
+        lacking_commands: the active commands that the program has deleted.
+        earlier_types: by owner, the parts that still have the type of their `Was`.
+        retyped: by owner, the attributes and arguments that an earlier activation has retyped.
+        needs_trial: whether the activation of this program would convert or drop values.
+        has_marks_to_activate: whether it would do that, or rename or remove any part.
+    """
+
+    def __init__(self, definition: Definition, version: int, active: Description) -> None:
+        self.definition = definition
+        self.active = active
+        self._version = version
+        binding = Binding(definition.types, definition.table, active.classes, active.names)
+        binding.add(definition.fields, active.fields, definition.name)
+        commands = definition.commands()
+        kept_commands = [name for name in active.commands if name in commands]
+        for name in kept_commands:
+            owner = owner_of_command(name)
+            binding.add(commands[name].typed(), active.commands[name], self._place(owner), owner)
+        self.table = binding.end(adds_classes=True)
+        for name in kept_commands:
+            arguments = {one: part for one, part in active.commands[name].items() if one != RETURN}
+            binding.require(arguments, self._place(owner_of_command(name)))
+        self.parts = binding.parts
+        self.kept_defaults = binding.kept_defaults
+        matched = self.parts[FIELDS].matched
+        self.fields = sorted(matched, key=matched.__getitem__)
+        self.migrations = definition.migrations.between(active.version, version)
+        self.lacking_commands = sorted(active.commands.keys() - commands.keys())
+        self.earlier_types = binding.retyped
+        self.retyped = {
+            owner: {name for name, stored in self.parts[owner].matched.items() if stored in names}
+            for owner, names in active.retyped.items()
+            if owner in self.parts
+        }
+        self.faults = self._find_faults(binding.differences)
+        removing = [owner for owner in self.parts if self._removes_part_of(owner)]
+        drops_values = any(owner == FIELDS or owner in active.classes for owner in removing)
+        retypes = any(names - {RETURN} for names in self.earlier_types.values())
+        self.needs_trial = bool(self.migrations) or drops_values or retypes
+        renames = any(names.has_changes for names in self.parts.values())
+        self.has_marks_to_activate = self.needs_trial or renames or bool(removing)
+
+    def _place(self, owner: str) -> str:
+        return f"{self.definition.name}.{owner}"
+
+    def _removes_part_of(self, owner: str) -> bool:
+        marks = self.marks_of(owner)
+        return any(marks[name].is_removed for name in self.parts[owner].matched)
+
+    def marks_of(self, owner: str) -> Mapping[str, Marks]:
+        """Return the marks of each part of an owner that both programs have."""
+        definition = self.definition
+        if owner in self.active.classes:
+            return definition.types.classes[self.table.classes[owner]].marks
+        if owner == FIELDS:
+            return {name: field.marks for name, field in definition.fields.items()}
+        typed = definition.methods[owner.removesuffix("()")].typed()
+        return {name: part.marks for name, part in typed.items()}
+
+    def active_parts(self, owner: str) -> Fields:
+        """Return what the active description has of an owner's parts, by their present names."""
+        active = self.active
+        if owner in active.classes:
+            stored = active.classes[owner].fields
+        else:
+            stored = active.fields if owner == FIELDS else active.commands[owner.removesuffix("()")]
+        return {name: stored[one] for name, one in self.parts[owner].matched.items()}
+
+    def by_class(self, by_owner: Mapping[str, Collection[str]]) -> dict[type, Collection[str]]:
+        """Return the items of a mapping whose owners are classes, by those classes."""
+        return {
+            self.table.classes[owner]: names
+            for owner, names in by_owner.items()
+            if owner in self.active.classes and names
+        }
+
+    def search_for(self, kinds: Collection[type]) -> ObjectSearch:
+        """Return a search for the objects of some classes, in values of this state machine."""
+        return ObjectSearch([self.definition.types], kinds)
+
+    def find_former(self, owner: Any) -> FormerNames | None:
+        """Return the former names of the parts of a class or another owner (`FindFormerNames`)."""
+        names = self.parts.get(
+            owner if isinstance(owner, str) else self.table.names.get(owner, "?")
+        )
+        return None if names is None else names.former
+
+    def _find_faults(self, differences: list[str]) -> list[str]:
+        name = self.definition.name
+        active_version = self.active.version
+        if self._version < active_version:  # an earlier release, which needs no advice on marks
+            return [f"version {active_version} of {name} is active, and it has {self._version}"]
+        migration_fault = self._find_migration_fault()
+        faults = [migration_fault, *differences] if migration_fault else list(differences)
+        if self._version == active_version:
+            faults += [
+                f"{name}.{command}() is missing: keep it for one release with"
+                f' @command(removed=True), or give its new name @command(name="{command}"). If'
+                " nothing can call it any more, raise `version`"
+                for command in self.lacking_commands
+            ]
+        return faults
+
+    def _find_migration_fault(self) -> str | None:
+        """Say why this program would skip a migration, now or with an earlier backup."""
+        name = self.definition.name
+        active = self.active
+        deleted_version = self.definition.migrations.deleted_version
+        if active.version < deleted_version:
+            return (
+                f"the data have version {active.version} of {name}, and need a migration that this"
+                f" program has deleted: first open them with version {deleted_version}"
+            )
+        past = self.definition.migrations.between(0, active.version)
+        last_version = past[-1].version if past else deleted_version
+        if active.migrated < last_version:
+            return (
+                f"version {last_version} of {name} has become active without a migration: give the"
+                f" migration and the class the version {active.version + 1}"
+            )
+        if active.migrated > last_version:
+            return (
+                f"the migration to version {active.migrated} is missing: to delete it, write"
+                f" `class {name}(StateMachine, migrated={active.migrated})`"
+            )
+        return None
+
+    def describe(self) -> Description:
+        """Return what the activation of this program has."""
+        own = self.definition.describe(self._version, self.table, self.parts)
+        described = {
+            FIELDS: own.fields,
+            **{owner_of_command(name): parts for name, parts in own.commands.items()},
+            **{name: known.fields for name, known in own.classes.items()},
+        }
+        for owner in sorted(described.keys() & self.parts.keys()):
+            names = self.parts[owner]
+            if names.later:
+                own.names[owner] = names.later
+            retyped = {*self.retyped.get(owner, ()), *self.earlier_types.get(owner, ())} - {RETURN}
+            stored_names = described[owner].keys() & {names.matched[name] for name in retyped}
+            if stored_names and owner != FIELDS:
+                own.retyped[owner] = sorted(stored_names)
+        return own

@@ -1,0 +1,82 @@
+"""Convert the state when an activation has passed its trial: run migrations, drop what is removed.
+
+Every member has tried that on this very state (`trial`). So it fails here only if the program has
+changed since, or if an operator has left the trial out.
+"""
+
+from __future__ import annotations
+
+import copy
+from typing import Any, NoReturn
+
+from rafthttp.raft.errors import ReplicaFailedError, describe_error
+from rafthttp.raft.types import Log, LogType
+from rafthttp.state.encoding.migrations import Migration
+from rafthttp.state.encoding.places import lines_to
+from rafthttp.state.encoding.schema import PassedTrial
+from rafthttp.state.machine import StateMachine
+from rafthttp.state.replica.rules import Rules
+from rafthttp.state.values.annotations.marks import earlier_default
+from rafthttp.state.values.annotations.names import FIELDS
+
+
+class MigrationFailedError(ReplicaFailedError):
+    """A migration has raised, and the state is partly converted.
+
+    Attributes:
+        summary: names the migration, the exception's class and the lines, but has no data.
+    """
+
+    def __init__(self, migration: Migration, error: BaseException) -> None:
+        lines = ", ".join(lines_to(error, migration.function))
+        self.summary = f"the migration {migration.label} raised {type(error).__name__} {lines}"
+        super().__init__(f"{self.summary}: {describe_error(error)}")
+
+
+def give_earlier_defaults(before: Rules, after: Rules) -> None:
+    """Give the fields that an activation adds the defaults of that release, if they had others.
+
+    Only a replay meets such an activation: that of a release before the one with the `Was`.
+    """
+    if after.fit is None:
+        return
+    fields = after.machine._definition.fields
+    for name in after.fit.earlier_types.get(FIELDS, set()).difference(before.fields):
+        default = earlier_default(fields[name].marks, fields[name].default)
+        vars(after.machine)[name] = copy.deepcopy(default)
+
+
+def migrate(before: Rules, after: Rules, trial: PassedTrial) -> None:
+    """Run the migrations between two versions in their order, and drop the removed parts.
+
+    Raises:
+        MigrationFailedError: a migration has raised.
+    """
+    machine = after.machine
+    log = Log(trial.entry_index, 0, LogType.COMMAND, b"", appended_at_ns=trial.time_ns)
+    put = machine._put
+    last_run_index = machine._last_run_index
+    machine._put = _refuse_task
+    try:
+        for migration in machine._definition.migrations.between(before.version, after.version):
+            machine._active_version = migration.version
+            _run_migration(machine, migration, log)
+    finally:
+        machine._put = put
+        machine._last_run_index = last_run_index
+        machine._active_version = after.version
+    if after.removed is not None:
+        after.removed.drop(vars(machine))
+
+
+def _run_migration(machine: StateMachine, migration: Migration, log: Log) -> None:
+    try:
+        machine._run(log, migration.function, (machine,))
+    except (MemoryError, KeyboardInterrupt):  # they say nothing about the migration
+        raise
+    except BaseException as error:
+        raise MigrationFailedError(migration, error) from error
+
+
+def _refuse_task(*_: Any) -> NoReturn:
+    raise RuntimeError("a migration cannot enqueue a task: use a job with once=True")

@@ -1,0 +1,166 @@
+"""Try an activation on a copy of the state that is then thrown away.
+
+`member.releases.trials` runs this in another process, and `open_backup` on a backup.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import nullcontext
+from typing import Any, Final
+from zlib import crc32
+
+import msgspec
+
+from rafthttp.raft.errors import describe_error
+from rafthttp.raft.types import Log, LogType
+from rafthttp.state.encoding.schema import PassedTrial
+from rafthttp.state.marks.fit import Fit
+from rafthttp.state.marks.retyped import RetypedParts, only
+from rafthttp.state.replica.capture import FieldError
+from rafthttp.state.replica.fsm import TypedFSM
+from rafthttp.state.replica.migration import MigrationFailedError
+from rafthttp.state.replica.rules import Rules
+from rafthttp.state.replica.set_order import reversed_sets
+from rafthttp.state.values.annotations.names import FIELDS
+from rafthttp.state.values.checksums import Checksums, filled_entries, grows_by_reads
+from rafthttp.state.values.large_trees import chunks_of
+
+_SMALL_BYTES_MAX: Final = 64 << 10
+"""The exact checksums of a state with a snapshot of this size take a few hundredths of a second."""
+
+
+class TrialOrder(msgspec.Struct, frozen=True):
+    """What a trial does.
+
+    Attributes:
+        index: migrations see this as `Entry.index`. The copy must have applied the log so far.
+        time_ns: migrations see this time.
+        is_exact: whether `TrialResult.checksums` are needed, however long they take.
+        reverses_sets: whether migrations see sets in their reverse order.
+    """
+
+    index: int
+    time_ns: int
+    is_exact: bool = False
+    reverses_sets: bool = False
+
+
+class TrialResult(msgspec.Struct, frozen=True):
+    """What a trial has found.
+
+    Attributes:
+        faults: why the release must not become active. They name classes and lines, but no data.
+        details: the texts of exceptions, which may have data.
+        bytes_checksums: of each field's bytes in a snapshot. If two trials have the same, they have
+            equal states. Equal states may have other bytes, if they share other objects.
+        checksums: of each field's values. They are slow, so a large state has none unless ordered.
+        activation_seconds: the activation itself has taken this long.
+    """
+
+    faults: list[str] = []
+    details: list[str] = []
+    bytes_checksums: dict[str, int] = {}
+    checksums: dict[str, int] | None = None
+    activation_seconds: float = 0.0
+
+
+def try_activation(
+    fsm: TypedFSM[Any], order: TrialOrder, on_activated: Callable[[], object] = lambda: None
+) -> TrialResult:
+    """Activate the program of a copy in this copy alone, and check the state that it then has.
+
+    `on_activated` is called once the migrations have ended.
+    """
+    prefix = fsm.application._prefix
+    before = fsm.rules.of[prefix].fit
+    index = max(order.index, fsm.history.index) + 1
+    activation = fsm.rules.activation(PassedTrial(order.index, order.time_ns, index))
+    fsm.replay = None
+    fsm.can_be_repaired = None
+    began = time.monotonic()
+    try:
+        with reversed_sets() if order.reverses_sets else nullcontext():
+            fsm.apply(Log(index, 0, LogType.COMMAND, activation, appended_at_ns=order.time_ns))
+    except MigrationFailedError as error:
+        return TrialResult([error.summary], [describe_error(error.__cause__ or error)])
+    seconds = time.monotonic() - began
+    on_activated()
+    rules = fsm.rules.of[prefix]
+    assert rules.fit is not None, "the activation has format 2"
+    faults = list(_find_misfits(before, rules.fit, vars(rules.machine)))
+    faults += fsm.cluster.find_faults(rules.fit)
+    try:
+        bytes_checksums, size_bytes = _write_fields(rules)
+    except FieldError as error:
+        return TrialResult([*faults, error.summary], [str(error)])
+    is_exact = order.is_exact or size_bytes <= _SMALL_BYTES_MAX
+    checksums = _take_checksums(rules) if is_exact and not faults else None
+    return TrialResult(faults, [], bytes_checksums, checksums, seconds)
+
+
+def _find_misfits(before: Fit | None, after: Fit, values: dict[str, Any]) -> Iterator[str]:
+    """Yield a sentence for each retyped part in which the migrations have left another type."""
+    retyped_fields = () if before is None else before.earlier_types.get(FIELDS, ())
+    misfits = RetypedParts(after).find_misfits(
+        after.definition.fields,
+        only(after.active_parts(FIELDS), retyped_fields),
+        {name: values[name] for name in after.fields},
+    )
+    for (name, kind), count in Counter(misfits).items():
+        if name in values:
+            place = f"the {kind.__name__} in the field {name} does not have its new type"
+        else:
+            objects = "1 object" if count == 1 else f"{count:,} objects"
+            place = f"{name} still has the type {kind.__name__} in {objects}"
+        yield f"{place}: convert it in a @migration"
+
+
+def _write_fields(rules: Rules) -> tuple[dict[str, int], int]:
+    """Encode the fields as a snapshot does, and read them back. Return checksums and the size."""
+    captured = rules.capture(is_checked=True)
+    checksums = dict.fromkeys(rules.fields, 0)
+    size_bytes = 0
+    with captured.encoder() as encode:
+        for name, piece in captured.pieces:
+            data = encode(name, piece)
+            size_bytes += len(data)
+            for chunk in chunks_of(data):
+                checksums[name] = crc32(chunk, checksums[name])
+    return checksums, size_bytes
+
+
+def _take_checksums(rules: Rules) -> dict[str, int]:
+    table = rules.compared
+    checksums = Checksums(table)
+    found = {}
+    for name in rules.fields:
+        value = vars(rules.machine)[name]
+        if grows_by_reads(table, value):
+            value = filled_entries(table, value, len(value))
+        found[name] = checksums.of(value)
+    return found
+
+
+def find_differing_fields(results: Sequence[TrialResult]) -> list[str] | None:
+    """Return the fields in which trials have got different values, or None if that is not known."""
+    by_bytes = _differing([result.bytes_checksums for result in results])
+    exact = [result.checksums for result in results if result.checksums is not None]
+    if len(exact) == len(results):
+        return _differing(exact)
+    return None if by_bytes else []
+
+
+def _differing(checksums: Sequence[dict[str, int]]) -> list[str]:
+    names = checksums[0] if checksums else ()
+    return [name for name in names if len({one.get(name) for one in checksums}) > 1]
+
+
+def describe_difference(fields: Sequence[str]) -> str:
+    """Return the fault of a release whose trials have got different values in some fields."""
+    return (
+        f"two runs give different values in {', '.join(fields)}. A migration must use self.entry in"
+        " place of clocks and random numbers, and must sort what comes from a set"
+    )

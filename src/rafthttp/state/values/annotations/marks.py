@@ -1,0 +1,198 @@
+"""The marks with which `Annotated` says how a field, an attribute or an argument has changed.
+
+This module only finds them. `state.marks` has what they mean for a release.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from types import UnionType
+from typing import Annotated, Any, Final, NamedTuple, Union, get_args, get_origin
+
+import msgspec
+
+from rafthttp.state.values.annotations.aliases import value_of
+from rafthttp.state.values.packing import RefusedError
+
+WRAPPERS: Final = frozenset({"Required", "NotRequired", "ReadOnly", "Final"})
+"""The names of the forms that say nothing about a value."""
+
+
+class Removed:
+    """Remove a field, an attribute or an argument: `fax: Annotated[str, Removed] = ""`.
+
+    It works as before until the release is active, and migrations can read it. Then its values are
+    dropped, and a write to it raises. A later release can delete its line.
+
+    An attribute or argument needs a default, which it has from then on.
+    """
+
+
+@dataclass(frozen=True)
+class Renamed:
+    """Rename a field, an attribute or an argument: `title: Annotated[str, Renamed("name")]`.
+
+    The program uses the new name from its start. The cluster notes that name when the release
+    becomes active, so a later release can delete the mark.
+
+    Args:
+        earlier_name: the name in the active release.
+    """
+
+    earlier_name: str
+
+    def __post_init__(self) -> None:
+        if not isinstance(self.earlier_name, str):
+            raise TypeError('Renamed takes the earlier name as text, as in Renamed("name")')
+
+
+class Was:
+    """Change a type: `price: Annotated[Decimal, Was(int)]`.
+
+    Values have the earlier type until the release is active. A `@migration` must convert those in
+    the state, and later calls must have the new type. A later release can delete the mark.
+
+    Args:
+        earlier_type: the type in the active release.
+        default: the default in the active release, if it is not the present one in that type.
+        for_tasks: converts a value of the earlier type in the arguments of a waiting task.
+    """
+
+    def __init__(
+        self,
+        earlier_type: Any,
+        *,
+        default: Any = msgspec.NODEFAULT,
+        for_tasks: Callable[[Any], Any] | None = None,
+    ) -> None:
+        if isinstance(earlier_type, str):
+            raise TypeError("Was takes the earlier type itself, as in Was(int), and not its name")
+        self.earlier_type = earlier_type
+        self.default = default
+        self.for_tasks = for_tasks
+
+    def __repr__(self) -> str:
+        return f"Was({getattr(self.earlier_type, '__name__', self.earlier_type)})"
+
+
+class Marks(NamedTuple):
+    """The marks of one part: a field, an attribute, an argument or a result.
+
+    Attributes:
+        is_removed: whether it has `Removed`.
+        earlier_names: of each `Renamed`.
+        was: its `Was`, which may also stand on the items of a container.
+    """
+
+    is_removed: bool = False
+    earlier_names: tuple[str, ...] = ()
+    was: Was | None = None
+
+
+NO_MARKS: Final = Marks()
+
+
+def is_mark(value: object) -> bool:
+    """Return whether an item of `Annotated` is one of the marks, or the class of one."""
+    return isinstance(value, Removed | Renamed | Was) or any(
+        value is kind for kind in (Removed, Renamed, Was)
+    )
+
+
+def marks_in(annotation: Any) -> Marks:
+    """Return the marks of the part with an annotation, or raise `RefusedError` for a wrong one."""
+    is_removed = False
+    earlier_names: list[str] = []
+    was = None
+    for mark, is_on_items in _find_marks(annotation, is_on_items=False, aliases=()):
+        if mark is Renamed or mark is Was:
+            example = 'Renamed("name")' if mark is Renamed else "Was(int)"
+            raise RefusedError(f" has {mark.__name__} without an argument: write, say, {example}")
+        is_plain_was = (
+            isinstance(mark, Was) and mark.default is msgspec.NODEFAULT and mark.for_tasks is None
+        )
+        if is_on_items and not is_plain_was:
+            raise RefusedError(
+                " has a mark on its items. Put it on the whole type, as in Annotated[list[str],"
+                " Removed]"
+            )
+        if isinstance(mark, Was):
+            was = was or mark
+        elif isinstance(mark, Renamed):
+            earlier_names.append(mark.earlier_name)
+        else:
+            is_removed = True
+    return Marks(is_removed, tuple(earlier_names), was)
+
+
+def _find_marks(
+    annotation: Any, *, is_on_items: bool, aliases: tuple[Any, ...]
+) -> Iterator[tuple[Any, bool]]:
+    """Yield each mark, and whether it stands inside the parameters of a container."""
+    origin = get_origin(annotation) or annotation
+    inner: Iterable[Any] = get_args(annotation)
+    if is_mark(origin):
+        raise RefusedError(" has a mark in the place of a type: write Annotated[TYPE, MARK]")
+    if origin is Annotated:
+        yield from ((mark, is_on_items) for mark in annotation.__metadata__ if is_mark(mark))
+        inner = [annotation.__origin__]
+    elif not isinstance(origin, type) and hasattr(origin, "__value__"):  # the statement `type`
+        if origin not in aliases:
+            aliases = (*aliases, origin)
+            yield from _find_marks(value_of(origin), is_on_items=is_on_items, aliases=aliases)
+        is_on_items = True
+    elif origin not in (Union, UnionType) and getattr(origin, "_name", None) not in WRAPPERS:
+        is_on_items = True
+    for part in inner:
+        yield from _find_marks(part, is_on_items=is_on_items, aliases=aliases)
+
+
+def without_marks(annotation: Any) -> Any:
+    """Return an annotation without the marks of its outermost `Annotated`."""
+    if get_origin(annotation) is not Annotated:
+        return annotation
+    others = [item for item in annotation.__metadata__ if not is_mark(item)]
+    return Annotated[(annotation.__origin__, *others)] if others else annotation.__origin__
+
+
+def with_marks(annotation: Any, metadata: Iterable[Any]) -> Any:
+    """Return the annotation of a model's field with the marks that pydantic has taken from it."""
+    marks = [item for item in metadata if is_mark(item)]
+    return Annotated[(annotation, *marks)] if marks else annotation
+
+
+def in_earlier_type(marks: Marks, value: Any) -> Any:
+    """Return an equal value of the type that a part's `Was` names, or else the value itself."""
+    assert marks.was is not None, "the part has the mark"
+    try:
+        return msgspec.convert(msgspec.to_builtins(value), marks.was.earlier_type, strict=False)
+    except (TypeError, ValueError, NameError, msgspec.MsgspecError):
+        return value
+
+
+def earlier_default(marks: Marks, default: Any) -> Any:
+    """Return the default that a part with `Was` had: the mark's, or else the present one."""
+    assert marks.was is not None, "the part has the mark"
+    if marks.was.default is not msgspec.NODEFAULT:
+        return marks.was.default
+    return default if default is msgspec.NODEFAULT else in_earlier_type(marks, default)
+
+
+def check_renames(marks: Mapping[str, Marks], owner: str) -> None:
+    """Raise `TypeError` if no release could tell whether the renames of an owner are done."""
+    renamed_to: dict[str, str] = {}
+    for name, own in marks.items():
+        for earlier_name in own.earlier_names:
+            if renamed_to.setdefault(earlier_name, name) != name:
+                raise TypeError(f'{owner} has Renamed("{earlier_name}") twice: remove one')
+    for first, second in renamed_to.items():
+        name = second
+        for _ in renamed_to:
+            if name == first:
+                raise TypeError(
+                    f"the Renamed marks of {owner} lead from {first} back to {first}. Each must"
+                    " name the earlier name. To swap two names, give one a third name first, in a"
+                    " release of its own"
+                )
+            name = renamed_to.get(name, name)

@@ -1,0 +1,246 @@
+"""`ObjectSearch`: finds the objects of some classes in values, by following their annotations.
+
+Only an annotation tells a typed dictionary from any other dictionary. The search also enters no
+value whose annotation cannot lead to one of the classes.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections import deque
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from typing import Any, TypeAlias
+
+from rafthttp.state.values import library
+from rafthttp.state.values.annotations.kinds import Kind, LimitedKind, LiteralKind, UnionKind
+from rafthttp.state.values.annotations.nested_kinds import (
+    AnyKind,
+    ClassKind,
+    ListKind,
+    MapKind,
+    TupleKind,
+)
+from rafthttp.state.values.annotations.types import Types
+from rafthttp.state.values.packing import SCALARS
+from rafthttp.state.values.records import Record, is_model
+from rafthttp.state.values.table import renamed_keys
+
+Roots: TypeAlias = Iterable[tuple[Kind, Any]]
+"""Values, each with its annotation."""
+
+KeyNames: TypeAlias = Callable[[type, Collection[str]], Mapping[str, str | None]]
+"""Returns the present names for the keys of a typed dictionary, as far as they differ."""
+
+ChooseItems: TypeAlias = Callable[[Any], Iterable[Any]]
+"""Returns those items of a container, and those keys of a dictionary, that a search enters."""
+
+_Kinds: TypeAlias = tuple[Kind, ...]
+
+
+def all_items(container: Any) -> Iterable[Any]:
+    """Choose every item (`ChooseItems`)."""
+    keys, items = library.keys_and_items(container)
+    return items if keys is None else keys
+
+
+def _same_keys(kind: type, keys: Collection[str]) -> Mapping[str, str | None]:
+    return {}
+
+
+class ObjectSearch:
+    """Searches values for the objects of some classes.
+
+    Args:
+        all_types: have the classes that the values may hold.
+        wanted: the classes to find.
+    """
+
+    def __init__(self, all_types: Iterable[Types], wanted: Collection[type]) -> None:
+        self._classes: dict[type, ClassKind] = {}
+        self._records: dict[type, Record] = {}
+        for types in all_types:
+            self._classes.update({kind: known.kind for kind, known in types.classes.items()})
+            for kind, layout in types.layouts.items():
+                if isinstance(layout, Record):
+                    self._records[kind] = layout
+        self._wanted = wanted
+        self._leading = set(wanted)
+        """The classes whose objects may be, or may hold, a wanted one."""
+        self._has_objects = any(not issubclass(kind, dict) for kind in wanted)
+        self._add_leading_classes()
+        self._alternatives: dict[_Kinds, _Kinds] = {}
+        self._fields: dict[ClassKind, list[tuple[str, _Kinds]]] = {}
+
+    def _add_leading_classes(self) -> None:
+        while more := {
+            kind
+            for kind, known in self._classes.items()
+            if kind not in self._leading and any(map(self.may_hold, known.fields.values()))
+        }:
+            self._leading |= more
+            self._has_objects |= any(not issubclass(kind, dict) for kind in more)
+
+    def may_hold(self, kind: Kind) -> bool:
+        """Return whether a value with this annotation may be, or may hold, a wanted object."""
+        if isinstance(kind, AnyKind):
+            return self._has_objects
+        if isinstance(kind, ClassKind) and any(kind.kind in one.__mro__ for one in self._leading):
+            return True
+        return any(map(self.may_hold, kind.parts))
+
+    def find(
+        self,
+        roots: Roots,
+        *,
+        key_names: KeyNames = _same_keys,
+        choose: ChooseItems = all_items,
+        count_max: int = sys.maxsize,
+    ) -> Iterator[tuple[type, Any]]:
+        """Yield each wanted object once, with its class, before the values in it are read.
+
+        Args:
+            roots: where the search begins.
+            key_names: is needed if the keys are not the present ones yet. The caller renames them.
+            choose: limits the search in each container.
+            count_max: the search ends after so many objects and containers.
+        """
+        waiting = deque((self._choices((kind,)), value) for kind, value in roots)
+        seen: dict[int, Any] = {}
+        while waiting and len(seen) < count_max:
+            kinds, value = waiting.popleft()
+            if not kinds or type(value) in SCALARS or id(value) in seen:
+                continue
+            known = self._class_of(kinds, value, key_names)
+            if known is not None:
+                seen[id(value)] = value
+                if known.kind in self._wanted:
+                    yield known.kind, value
+                for name, inner in self._leading_fields(known):
+                    waiting.append((inner, self.part_of(known.kind, value, name)))
+            elif isinstance(value, dict | list | tuple | deque):
+                seen[id(value)] = value
+                waiting += self._items(kinds, value, choose)
+
+    def part_of(self, kind: Any, holder: Any, name: str, missing: Any = None) -> Any:
+        """Return an attribute, item or key of an object, without running code of its class."""
+        record = self._records.get(kind)
+        if record is not None:
+            return record.get(holder, name, missing)
+        if isinstance(holder, dict):
+            return dict.get(holder, name, missing)
+        return tuple.__getitem__(holder, kind._fields.index(name))
+
+    def set_part(self, kind: Any, holder: Any, name: str, value: Any) -> None:
+        """Replace an attribute or a key in the same way. A named tuple cannot change."""
+        if isinstance(holder, dict):
+            holder[name] = value
+        else:
+            self._records[kind].put(holder, name, value)
+
+    def _choices(self, kinds: _Kinds) -> _Kinds:
+        """Return the alternatives of annotations without unions, or none if all are in vain."""
+        if kinds not in self._alternatives:
+            flat = tuple(dict.fromkeys(_flattened(kinds)))
+            self._alternatives[kinds] = flat if any(map(self.may_hold, flat)) else ()
+        return self._alternatives[kinds]
+
+    def _leading_fields(self, known: ClassKind) -> list[tuple[str, _Kinds]]:
+        if known not in self._fields:
+            fields = known.fields or self._classes[known.kind].fields
+            choices = ((name, self._choices((kind,))) for name, kind in fields.items())
+            self._fields[known] = [(name, kinds) for name, kinds in choices if kinds]
+        return self._fields[known]
+
+    def _class_of(self, kinds: _Kinds, value: Any, key_names: KeyNames) -> ClassKind | None:
+        kind = type(value)
+        if isinstance(value, dict):
+            return _typed_dictionary(kinds, value, key_names)
+        for one in kinds:  # it may have type parameters
+            if isinstance(one, ClassKind) and one.kind is kind:
+                return one
+        if kind not in self._classes and is_model(kind):
+            kind = vars(kind)["__pydantic_generic_metadata__"]["origin"]
+        return self._classes.get(kind)
+
+    def _items(
+        self, kinds: _Kinds, container: Any, choose: ChooseItems
+    ) -> Iterator[tuple[_Kinds, Any]]:
+        anything = [kind for kind in kinds if isinstance(kind, AnyKind)]
+        if isinstance(container, dict):
+            maps = [kind for kind in kinds if isinstance(kind, MapKind)]
+            key_kinds = self._choices((*(kind.parts[0] for kind in maps), *anything))
+            item_kinds = self._choices((*(kind.parts[1] for kind in maps), *anything))
+            for key in choose(container) if key_kinds or item_kinds else ():
+                if key_kinds:
+                    yield key_kinds, key
+                yield item_kinds, dict.get(container, key)
+            return
+        lists = [kind.parts[0] for kind in kinds if isinstance(kind, ListKind)]
+        tuples = [kind for kind in kinds if isinstance(kind, TupleKind) and kind.accepts(container)]
+        if tuples:
+            for at, item in enumerate(container):
+                yield self._choices((*(kind.parts[at] for kind in tuples), *lists, *anything)), item
+        elif item_kinds := self._choices((*lists, *anything)):
+            for item in choose(container):
+                yield item_kinds, item
+
+
+def _flattened(kinds: Iterable[Kind]) -> Iterator[Kind]:
+    for kind in kinds:
+        if isinstance(kind, UnionKind | LimitedKind):
+            yield from _flattened(kind.parts)
+        else:
+            yield kind
+
+
+def _typed_dictionary(kinds: _Kinds, value: Any, key_names: KeyNames) -> ClassKind | None:
+    """Return which typed dictionary among some alternatives a dictionary is, if any."""
+    typed = [kind for kind in kinds if isinstance(kind, ClassKind) and issubclass(kind.kind, dict)]
+    if len(typed) == 1 and not any(isinstance(kind, MapKind | AnyKind) for kind in kinds):
+        return typed[0]
+    for kind in typed:
+        items = renamed_keys(value, key_names(kind.kind, value))
+        if kind.accepts(items) and items.keys() <= kind.fields.keys():
+            tags = (name for name in items if isinstance(kind.fields[name], LiteralKind))
+            if all(kind.fields[name].accepts(items[name]) for name in tags):
+                return kind
+    return None
+
+
+def rename_keys(search: ObjectSearch, roots: Roots, key_names: KeyNames) -> None:
+    """Rename or drop keys in the typed dictionaries that a search finds, and keep their order."""
+    for kind, value in search.find(roots, key_names=key_names):
+        names = key_names(kind, value)
+        if not names.keys().isdisjoint(value):
+            items = renamed_keys(value, names)
+            value.clear()
+            value.update(items)
+
+
+class TypedKeys:
+    """Translates the keys of typed dictionaries between a program and its data (`StoredKeys`).
+
+    Args:
+        types: of the program.
+        stored: for each typed dictionary, `PartNames.stored`.
+        present: for each, `PartNames.present`.
+    """
+
+    def __init__(
+        self,
+        types: Types,
+        stored: Mapping[type, Mapping[str, str]],
+        present: Mapping[type, Mapping[str, str | None]],
+    ) -> None:
+        self._stored = stored
+        self._present = present
+        self._search = ObjectSearch([types], present)
+        self.may_hold = self._search.may_hold
+
+    def find(self, roots: Roots) -> dict[int, Mapping[str, str]]:
+        """Return the stored names for the keys of each such dictionary in values, by its id."""
+        return {id(value): self._stored[kind] for kind, value in self._search.find(roots)}
+
+    def restore(self, roots: Roots) -> None:
+        """Give the dictionaries in values that were just read their present keys."""
+        rename_keys(self._search, roots, lambda kind, _: self._present.get(kind, {}))

@@ -1,0 +1,30 @@
+"""Spell a stored type as Python does, for the messages that say how to mark a change."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from rafthttp.state.values.annotations.descriptions import Classes
+from rafthttp.state.values.annotations.kinds import ANY, CLASS, ITEMS, LITERAL, Shape
+
+_SPELLINGS = {ANY: "Any", ITEMS: "tuple", ".NoneType": "None", ".path": "Path", ".url": "AnyUrl"}
+
+
+def spell(shape: Shape, classes: Classes) -> str:
+    """Return the annotation that has a shape."""
+    alternatives = [_spell_alternative(tag, parts, classes) for tag, *parts in shape]
+    return " | ".join(sorted(alternatives, key=lambda text: text == "None"))
+
+
+def _spell_alternative(tag: str, parts: list[Any], classes: Classes) -> str:
+    if tag == LITERAL:
+        return f"Literal[{parts[1]}]"
+    if tag == CLASS:
+        name = classes[parts[0]].name
+        parts = parts[1:]
+    else:
+        name = _SPELLINGS.get(tag, tag.removeprefix("."))
+    parameters = [spell(part, classes) for part in parts]
+    if tag == ".tuple":
+        parameters.append("...")
+    return f"{name}[{', '.join(parameters)}]" if parameters else name

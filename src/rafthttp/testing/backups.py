@@ -1,0 +1,75 @@
+"""`open_backup`: the state in a backup file, under the release that this process has imported."""
+
+from __future__ import annotations
+
+import os
+import time
+from pathlib import Path
+from typing import Any, TypeVar
+
+from rafthttp.features.cluster_state import ClusterState
+from rafthttp.raft.errors import ReplicaFailedError
+from rafthttp.state.backups import snapshot_in
+from rafthttp.state.machine import StateMachine
+from rafthttp.state.replica.fsm import TypedFSM
+from rafthttp.state.replica.refusals import list_faults
+from rafthttp.state.replica.trial import (
+    TrialOrder,
+    TrialResult,
+    describe_difference,
+    find_differing_fields,
+    try_activation,
+)
+
+_S = TypeVar("_S", bound=StateMachine)
+
+
+def open_backup(machine: type[_S], file: str | os.PathLike[str]) -> _S:
+    """Return the state in a backup as a cluster would have it after the release of this class.
+
+    It runs the migrations, and makes the checks of their trial. So it tests a release on real data
+    before its deployment. The file stays as it is.
+
+    The result is a plain object, as in a unit test: you can read its fields, and call its methods.
+
+    Args:
+        machine: the class of the state machine.
+        file: from `rafthttp backup`.
+
+    Raises:
+        ReplicaFailedError: the release does not fit the data, or its trial fails. The text lists
+            all causes.
+        CorruptSnapshotError: the file is damaged, or is no backup.
+        OSError: the file cannot be read.
+    """
+    if not (isinstance(machine, type) and issubclass(machine, StateMachine)):
+        raise TypeError("open_backup takes the class of a StateMachine first, and then the file")
+    fsm = _restore(machine, file)
+    if fsm.rules.needs_trial:
+        order = TrialOrder(fsm.history.index, time.time_ns(), is_exact=True, reverses_sets=True)
+        first = _try(fsm, order)
+        del fsm  # two copies of a large state may not fit into memory
+        fsm = _restore(machine, file)
+        second = _try(fsm, TrialOrder(order.index, order.time_ns, is_exact=True))
+        if differing := find_differing_fields([first, second]):
+            raise ReplicaFailedError(f"the trial has failed: {describe_difference(differing)}")
+    state = machine()
+    vars(state).update(vars(fsm.application))
+    return state
+
+
+def _try(fsm: TypedFSM[Any], order: TrialOrder) -> TrialResult:
+    result = try_activation(fsm, order)
+    if result.faults:
+        error = ReplicaFailedError(f"the trial has failed: {list_faults(result.faults)}")
+        for detail in result.details:
+            error.add_note(detail)
+        raise error
+    return result
+
+
+def _restore(machine: type[_S], file: str | os.PathLike[str]) -> TypedFSM[_S]:
+    fsm = TypedFSM(machine, ClusterState)
+    with Path(file).open("rb") as backup, snapshot_in(backup) as source:
+        fsm.restore(source)
+    return fsm

@@ -100,6 +100,7 @@ nav:
           - how-to/operating/monitor.md
           - how-to/operating/queues.md
           - how-to/operating/restart-one-by-one.md
+          - how-to/operating/deploy-a-migration.md
           - how-to/operating/upgrade.md
           - how-to/operating/back-up.md
           - how-to/operating/change-servers.md

@@ -36,6 +36,8 @@ async def test_the_state_is_shown_exported_and_corrected(tmp_path, monkeypatch):
                 block(PAGE, "monday.json"),
             ):
                 await asyncio.to_thread(terminal.run, code)
+        monkeypatch.chdir(tmp_path)
+        assert (await run_python(block(PAGE, "open_backup"))).shop.total == Decimal("19.50")
         script = block(PAGE, "with Client()")
         await asyncio.to_thread(asyncio.run, run_python(script))
         assert (await node.read()).orders[1].customer == "Ann"

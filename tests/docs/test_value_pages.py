@@ -15,9 +15,7 @@ from zoneinfo import ZoneInfo
 import pytest
 from pydantic import BaseModel, ByteSize, Field, HttpUrl, PositiveInt, SecretStr
 
-from harness.pages import block, run_python
 from harness.state.typed_members import Members
-from harness.waiting import until
 from rafthttp import (
     CommandError,
     Node,
@@ -26,8 +24,6 @@ from rafthttp import (
     StateMachine,
     command,
 )
-
-RELEASE = "docs/how-to/building/release-a-change.md"
 
 
 @dataclass
@@ -220,20 +216,3 @@ def test_a_release_may_make_this_change(old, value, new, expected):
 def test_a_release_may_not_make_this_change(new, message):
     with pytest.raises(ReplicaFailedError, match=message):
         Members(holder(Coupon)).first.restarted(holder(new))
-
-
-@pytest.mark.slow
-async def test_a_retired_field_no_longer_needs_its_class(tmp_path):
-    names = {"StateMachine": StateMachine, "command": command, "Any": Any}
-    before = (await run_python(block(RELEASE, "def drop_coupons"), **names, Coupon=Coupon)).Shop
-    after = (await run_python(block(RELEASE, "# retired"), **names)).Shop
-    async with Node(before, data_dir=tmp_path) as node:
-        await node.call(before.add_coupon, "a", Coupon(5))
-        await node.call(before.drop_coupons)
-        await node.raft.snapshot()
-    for _ in range(2):  # from the old release's snapshot, and from its own
-        async with Node(after, data_dir=tmp_path) as node:
-            await node.read()
-            await until(lambda node=node: node.state._active_version == 2, "the release is active")
-            assert (await node.read()).coupons == {}
-            await node.raft.snapshot()

@@ -1,0 +1,168 @@
+"""Each recipe of "Change your state" is applied to the page's first release, and deployed."""
+
+import ast
+import asyncio
+import sys
+from decimal import Decimal
+
+import pytest
+
+from harness.pages import Terminal, block, run_python
+from harness.servers.typed_nodes import TypedNodes
+from harness.state.typed_members import Members
+from harness.waiting import until
+from rafthttp import ReplicaFailedError, VersionError
+from rafthttp.testing import open_backup
+
+PAGE = "docs/how-to/building/release-a-change.md"
+FIRST = block(PAGE, "from dataclasses import")
+INDEX = block(PAGE, "def fill_index")
+NEW_TYPE = block(PAGE, "def to_decimal")
+
+
+def name_of(member):
+    match member:
+        case ast.AnnAssign(ast.Name(name)) | ast.Assign([ast.Name(name)]) | ast.FunctionDef(name):
+            return name
+
+
+async def release(*recipes, without=""):
+    """Return the first release, with the recipes' `Order` and their members of `Shop`."""
+    *imports, order, shop = ast.parse(FIRST).body
+    for changed in ast.parse("\n".join(recipes)).body:
+        if changed.name == "Order":
+            order = changed
+        else:
+            replaced = {without, *map(name_of, changed.body)}
+            shop.body = [one for one in shop.body if name_of(one) not in replaced] + changed.body
+            shop.keywords = changed.keywords
+    return await run_python("\n".join(map(ast.unparse, [*imports, order, shop])))
+
+
+async def half_deployed(new):
+    """Return two copies with an order and a coupon. The first copy has the new release."""
+    old = (await release()).Shop
+    members = Members(old, old)
+    members.members[0] = members.first.restarted(new)
+    members.call_on(members.members[1], old.add, "ann", 3, "555")
+    members.call_on(members.members[1], old.add_coupon, "may")
+    assert len({member.fsm.history.checksum for member in members.members}) == 1
+    return members
+
+
+def finish(members):
+    members.deploy(type(members.first.state))
+    members.activate()
+    return members.first.state
+
+
+async def test_an_addition_can_be_used_after_the_activation():
+    new = (await release(block(PAGE, "def pay"))).Shop
+    members = await half_deployed(new)
+    with pytest.raises(VersionError):
+        members.call(new.pay, 0)
+    shop = finish(members)
+    members.call(new.pay, 0)
+    assert shop.items[0].is_paid
+
+
+async def test_renamed_parts_keep_their_values():
+    new = (await release(block(PAGE, "in place of items"), without="items")).Shop
+    members = await half_deployed(new)
+    members.call(new.add, customer="bob", price=4)
+    assert [order.customer for order in finish(members).orders] == ["ann", "bob"]
+
+
+async def test_a_renamed_command_is_the_same_command():
+    new = (await release(block(PAGE, "in place of add"), without="add")).Shop
+    members = await half_deployed(new)
+    members.call(new.place, "bob", 4)
+    assert [order.name for order in finish(members).items] == ["ann", "bob"]
+
+
+async def test_removed_parts_work_until_the_activation():
+    new = (await release(block(PAGE, "fax: Annotated[str, Removed]"))).Shop
+    members = await half_deployed(new)
+    assert (members.first.state.items[0].fax, members.first.state.coupons) == ("555", ["may"])
+    shop = finish(members)
+    members.call(new.add_coupon, "june")
+    assert (shop.items[0].fax, shop.coupons) == ("", [])
+    with pytest.raises(VersionError):
+        members.call(new.add, "bob", 4, "556")
+
+
+async def test_a_removed_command_works_until_the_activation():
+    new = (await release(block(PAGE, "removed=True"))).Shop
+    members = await half_deployed(new)
+    assert finish(members).coupons == ["may"]
+    with pytest.raises(VersionError):
+        members.call(new.add_coupon, "june")
+
+
+async def test_the_query_answers_before_and_after_the_index_is_filled():
+    page = await release(INDEX, block(PAGE, "def orders_of"))
+    members = await half_deployed(page.Shop)
+    assert members.call(page.Shop.orders_of, "ann") == [page.Order("ann", 3, "555")]
+    shop = finish(members)
+    members.call(page.Shop.add, "ann", 4)
+    assert shop.by_name == {"ann": [0, 1]}
+    assert [order.price for order in members.call(page.Shop.orders_of, "ann")] == [3, 4]
+
+
+async def test_the_release_without_marks_opens_only_migrated_data():
+    clean = (await release(block(PAGE, "migrated=2"))).Shop
+    members = await half_deployed((await release(NEW_TYPE)).Shop)
+    with pytest.raises(ReplicaFailedError, match="version 2"):
+        members.first.restarted(clean)
+    finish(members)
+    members.deploy(clean)
+    members.call(clean.add, "bob", Decimal("4.5"))
+    assert [repr(order.price) for order in members.first.state.items] == [
+        "Decimal('3')",
+        "Decimal('4.5')",
+    ]
+
+
+@pytest.mark.slow
+async def test_a_view_and_a_waiting_task_outlast_the_change_of_a_type(tmp_path, monkeypatch):
+    page = await release()
+    tasks = []
+    prices = []
+
+    def declare(_, node):
+        async def receipt(order: page.Order) -> None:
+            prices.append(order.price)
+
+        tasks.append(node.task(receipt))
+
+    async def rafthttp(words):
+        monkeypatch.setenv("RAFTHTTP_SECRET_FILE", str(tmp_path / "secret"))
+        with Terminal(tmp_path) as terminal:
+            await asyncio.to_thread(terminal.run, f"$ rafthttp {words} --url {node.address}\n")
+
+    async with TypedNodes(tmp_path, page.Shop, 1, declare) as nodes:
+        node = nodes.running[0]
+        await node.call(page.Shop.add, "ann", 3)
+        await rafthttp("backup monday.tar.gz")
+        await rafthttp("release hold")
+        await node.enqueue(tasks[0], page.Order("ann", 3), delay=1)
+        await nodes.stop(0)
+        page = await release(NEW_TYPE, block(PAGE, "for_tasks"))
+        node = await nodes.start(0, page.Shop)
+        names = {"Decimal": Decimal, "VersionError": VersionError, "Shop": page.Shop}
+        view = await run_python(block(PAGE, "def add_order"), node=node, **names)
+        await view.add_order("bob", Decimal(4))
+        with pytest.raises(VersionError):
+            await view.add_order("eve", Decimal("4.5"))
+        await rafthttp("release activate")
+        await view.add_order("eve", Decimal("4.5"))
+        await until(lambda: prices, "the task")
+        prices += [order.price for order in (await node.read()).items]
+    assert prices == [3, 3, 4, 4.5]
+    assert {type(price) for price in prices} == {Decimal}
+    (backup,) = tmp_path.glob("*/migrations/*")
+    assert len(open_backup((await release()).Shop, backup).items) == 2
+
+    monkeypatch.setitem(sys.modules, "shop", await release(INDEX))
+    monkeypatch.chdir(tmp_path)
+    (await run_python(block(PAGE, "open_backup"))).test_the_index_has_every_order()

@@ -22,7 +22,10 @@ DOCS: Final = ROOT / "docs"
 PAGES: Final = ROOT / "build" / "pages"
 MERMAID_VERSION: Final = "12.4.1"
 # The page of `rafthttp` begins with what an application uses, and so does the section of `Node`.
-_FIRST_NAMES: Final = ("Node", "StateMachine", "command", "query", "Client", "AsyncClient", "Lock")
+_FIRST_NAMES: Final = (
+    *("Node", "StateMachine", "command", "query", "Client", "AsyncClient", "Lock"),
+    *("migration", "Renamed", "Removed", "Was"),
+)
 _FIRST_OF_NODE: Final = (
     *("mount", "wsgi", "call", "call_once", "read", "state", "changes", "lock", "job", "task"),
     *("enqueue", "publish", "subscribe", "cache", "start", "stop"),

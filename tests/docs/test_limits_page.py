@@ -1,9 +1,10 @@
 """The page of limits has the figures of the code."""
 
+import inspect
 import re
 
 from harness.releases.library import ROOT
-from rafthttp import Config
+from rafthttp import Config, migration
 from rafthttp.contrib.celery import settings
 from rafthttp.contrib.channels import layer
 from rafthttp.contrib.django import tasks_backend
@@ -16,6 +17,7 @@ from rafthttp.features.queues import last_runs, revocations, ring
 from rafthttp.features.queues import records as queues
 from rafthttp.kv import model
 from rafthttp.member.forwarding.format import ANSWER_SIZE_BYTES_MAX
+from rafthttp.member.releases.migration_backups import BACKUPS_MAX
 from rafthttp.raft.runtime.snapshots import undo
 from rafthttp.state.expiring import TTL_SECONDS_MAX
 from rafthttp.state.sessions import answers
@@ -30,6 +32,7 @@ def test_each_row_has_the_limit_of_the_code():
     rows = re.findall(r"(?m)^\| ([^|]+) \| ([\d,.]+)([^|]*) \|", TEXT.partition("## Memory")[0])
     shown = {name: float(number.replace(",", "")) * UNITS[unit] for name, number, unit in rows}
     config = Config("n1")
+    migration_timeout = inspect.signature(migration).parameters["timeout"]
     assert shown == {
         "one namespace": cache.SIZE_BYTES_DEFAULT,
         "Celery's results": cache.SIZE_BYTES_DEFAULT,
@@ -71,6 +74,8 @@ def test_each_row_has_the_limit_of_the_code():
         "a result that is kept for a retry": answers.ANSWER_SIZE_BYTES_MAX,
         "keys of `call_once`, with their results": sessions.KEYS_SIZE_BYTES_MAX,
         "clients' sessions, with their results": sessions.SESSIONS_SIZE_BYTES_MAX,
+        "time of a migration in its trial": migration_timeout.default,
+        "backups from before migrations, on each member": BACKUPS_MAX,
         "holders and waiters of locks": claims.CLAIMS_MAX,
         "characters of a lock's name": claims.NAME_LENGTH_MAX,
         "jobs of a node": jobs.JOBS_MAX,

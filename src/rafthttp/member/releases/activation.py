@@ -121,12 +121,13 @@ class Activator:
 
     def is_starting(self, poll: Poll) -> bool:
         """Return whether the members that keep this program inactive will probably join it soon."""
+        if not self._fsm.rules.needs_trial:
+            return False
         digest = self._fsm.digest
         unready_digests = set(self.collect_digests(poll).values()) - {digest}
         seconds = _START_SECONDS if None in unready_digests else _READY_SECONDS
         is_early = time.monotonic() < self.leads_since + seconds
-        may_start = self._fsm.rules.needs_trial and unready_digests <= {None, digest + MIXED}
-        return may_start and is_early
+        return is_early and unready_digests <= {None, digest + MIXED}
 
     async def are_all_ready(self) -> bool:
         """Poll the members, and return whether all run this program, and none has a hold."""

@@ -35,6 +35,7 @@ FIGURES = (
     "typed_calls",
     "exact_values",
     "releases",
+    "migration",
     "locks_and_jobs",
     "local_reads",
     "queues",

@@ -332,6 +332,7 @@ class Migrator:
         self, order: TrialOrder, options: MigrationOptions, tried: _TriedState
     ) -> None:
         """Raise `NotMigratedError` unless all trials pass, and get the same values."""
+        order = replace(order, checks_state=options.without_trial)  # the leader may then make none
         for is_exact in (False, True):
             outcomes = await self._collect_outcomes(replace(order, is_exact=is_exact), tried)
             self._check_unchanged(tried)
@@ -348,7 +349,7 @@ class Migrator:
     ) -> dict[str, TrialOutcome]:
         own_id = self._raft.id
         trials: dict[str, Awaitable[TrialOutcome]] = {
-            own_id: self._trials.run(replace(order, reverses_sets=True))
+            own_id: self._trials.run(replace(order, reverses_sets=True, checks_state=True))
         }
         for member in tried.members:
             if member.id != own_id:

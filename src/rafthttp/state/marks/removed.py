@@ -10,7 +10,7 @@ from rafthttp.state.values.annotations.names import FIELDS
 from rafthttp.state.values.annotations.search import ObjectSearch, Roots, rename_keys
 from rafthttp.state.values.checksums import filled_entries, grows_by_reads
 from rafthttp.state.values.packing import SCALARS, RefusedError
-from rafthttp.state.values.resets import resettable, with_defaults
+from rafthttp.state.values.resets import resettable, without_removed
 from rafthttp.state.values.writer import dump
 
 _LACKING: Final = object()
@@ -82,7 +82,7 @@ class RemovedParts:
             values[name] = fit.definition.initial_value(name)
         if attributes := resettable(fit.table, self.attributes):
             present = [values[name] for name in fit.fields]
-            replaced = with_defaults(fit.table, attributes, present, keeps_extra=False)
+            replaced = without_removed(fit.table, attributes, present)
             values.update(zip(fit.fields, replaced, strict=True))
         keys = {
             kind: dict.fromkeys(names)

@@ -26,7 +26,7 @@ from rafthttp.state.replica.rules import Rules
 from rafthttp.state.replica.set_order import reversed_sets
 from rafthttp.state.values.annotations.names import FIELDS
 from rafthttp.state.values.checksums import Checksums, filled_entries, grows_by_reads
-from rafthttp.state.values.large_trees import chunks_of
+from rafthttp.state.values.large_trees import chunks_of, pack_in_steps
 
 _SMALL_BYTES_MAX: Final = 64 << 10
 """The exact checksums of a state with a snapshot of this size take a few hundredths of a second."""
@@ -40,12 +40,15 @@ class TrialOrder(msgspec.Struct, frozen=True):
         time_ns: migrations see this time.
         is_exact: whether `TrialResult.checksums` are needed, however long they take.
         reverses_sets: whether migrations see sets in their reverse order.
+        checks_state: whether to look for faults in the migrated state. Among trials that get the
+            same values, one is enough for that.
     """
 
     index: int
     time_ns: int
     is_exact: bool = False
     reverses_sets: bool = False
+    checks_state: bool = True
 
 
 class TrialResult(msgspec.Struct, frozen=True):
@@ -90,10 +93,12 @@ def try_activation(
     on_activated()
     rules = fsm.rules.of[prefix]
     assert rules.fit is not None, "the activation has format 2"
-    faults = list(_find_misfits(before, rules.fit, vars(rules.machine)))
-    faults += fsm.cluster.find_faults(rules.fit)
+    faults: list[str] = []
+    if order.checks_state:
+        faults += _find_misfits(before, rules.fit, vars(rules.machine))
+        faults += fsm.cluster.find_faults(rules.fit)
     try:
-        bytes_checksums, size_bytes = _write_fields(rules)
+        bytes_checksums, size_bytes = _write_fields(rules, reads_back=order.checks_state)
     except FieldError as error:
         return TrialResult([*faults, error.summary], [str(error)])
     is_exact = order.is_exact or size_bytes <= _SMALL_BYTES_MAX
@@ -118,14 +123,14 @@ def _find_misfits(before: Fit | None, after: Fit, values: dict[str, Any]) -> Ite
         yield f"{place}: convert it in a @migration"
 
 
-def _write_fields(rules: Rules) -> tuple[dict[str, int], int]:
-    """Encode the fields as a snapshot does, and read them back. Return checksums and the size."""
+def _write_fields(rules: Rules, *, reads_back: bool) -> tuple[dict[str, int], int]:
+    """Encode the fields as a snapshot does. Return their checksums, and the size of all."""
     captured = rules.capture(is_checked=True)
     checksums = dict.fromkeys(rules.fields, 0)
     size_bytes = 0
     with captured.encoder() as encode:
         for name, piece in captured.pieces:
-            data = encode(name, piece)
+            data = encode(name, piece) if reads_back else pack_in_steps(piece)
             size_bytes += len(data)
             for chunk in chunks_of(data):
                 checksums[name] = crc32(chunk, checksums[name])

@@ -177,6 +177,8 @@ class Record:
             self.private.__get__(value)[name] = item
         elif name in self.slots:
             self.slots[name].__set__(value, item)
+        elif self.takes_setattr:  # Python then makes no `__dict__` for the object
+            object.__setattr__(value, name, item)
         else:
             self.own_dict.__get__(value)[name] = item
 

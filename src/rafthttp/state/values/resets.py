@@ -39,16 +39,21 @@ _HAVE_GC: Final = 1 << 14
 """CPython's flag of classes whose objects show their values to `gc.get_referents`."""
 
 
-def with_defaults(
-    table: ClassTable, new: NewAttributes, values: list[Any], *, keeps_extra: bool = True
-) -> list[Any]:
+def with_defaults(table: ClassTable, new: NewAttributes, values: list[Any]) -> list[Any]:
     """Return values in which these attributes of objects and named tuples have their defaults.
 
-    With `keeps_extra`, a model that takes extra fields keeps those that it was given.
+    A model that takes extra fields keeps those that it was given.
     """
     with without_collections():
-        found = _ReplacementSearch(table, new, keeps_extra).run(values)
-        return _Replacer(table, new, found, keeps_extra).run(values) if found else values
+        found = _ReplacementSearch(table, new).run(values)
+        return _Replacer(table, new, found, keeps_extra=True).run(values) if found else values
+
+
+def without_removed(table: ClassTable, removed: NewAttributes, values: list[Any]) -> list[Any]:
+    """Do the same as `with_defaults`, also for extra fields. Objects may change in place."""
+    with without_collections():
+        found = _RemovalSearch(table, removed).run(values)
+        return _Replacer(table, removed, found, keeps_extra=False).run(values) if found else values
 
 
 def resettable(table: ClassTable, parts: NewAttributes) -> NewAttributes:
@@ -82,9 +87,10 @@ _UNSHARED: Final = _references_max(_PROBE.copy())
 class _ReplacementSearch:
     """Finds the objects that must be replaced."""
 
-    def __init__(self, table: ClassTable, new: NewAttributes, keeps_extra: bool = True) -> None:
+    _keeps_extra = True
+
+    def __init__(self, table: ClassTable, new: NewAttributes) -> None:
         self._table, self._new, self._defaults = table, new, ValueReader(table)
-        self._keeps_extra = keeps_extra
         self._has_values = cache(self._is_opened)
         self._found: set[int] = set()
         self._seen: set[int] = set()
@@ -194,6 +200,26 @@ class _ReplacementSearch:
         return not found.issuperset(map(id, objects))
 
 
+class _RemovalSearch(_ReplacementSearch):
+    """Resets the objects that commands may change, too, and finds the others.
+
+    Nearly every object has a value in a removed attribute, and to copy them all is slow.
+    """
+
+    _keeps_extra = False
+
+    def _filled(self, kind: Any, record: Record | None, name: str, objects: list[Any]) -> list[Any]:
+        filled = super()._filled(kind, record, name, objects)
+        if record is None or kind.__hash__ is not None:
+            return filled
+        encoded = self._table.defaults[kind][name]
+        for holder in filled:
+            record.put(holder, name, self._defaults.default(encoded))
+            if record.given is not None:
+                record.given.__get__(holder).discard(name)
+        return []
+
+
 class _AttributeSearch(_ReplacementSearch):
     """Finds the attributes that lose a value.
 
@@ -245,7 +271,7 @@ class _Replacer:
     """Copies the objects that a `_ReplacementSearch` has found. What was shared stays shared."""
 
     def __init__(
-        self, table: ClassTable, new: NewAttributes, found: set[int], keeps_extra: bool
+        self, table: ClassTable, new: NewAttributes, found: set[int], *, keeps_extra: bool
     ) -> None:
         self._table, self._new, self._found = table, new, found
         self._keeps_extra = keeps_extra

@@ -4,9 +4,10 @@ import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
+from decimal import Decimal
 from enum import Enum
 from functools import partial
-from typing import Any, Generic, Literal, Protocol, TypedDict, TypeVar, assert_type
+from typing import Annotated, Any, Generic, Literal, Protocol, TypedDict, TypeVar, assert_type
 
 from rafthttp import (
     AsyncClient,
@@ -15,11 +16,16 @@ from rafthttp import (
     Config,
     Lock,
     Node,
+    Removed,
+    Renamed,
     StateMachine,
+    Was,
     command,
+    migration,
     query,
 )
 from rafthttp.raft import ReloadableConfig
+from rafthttp.testing import open_backup
 
 T = TypeVar("T")
 
@@ -44,6 +50,37 @@ class Counter(StateMachine):
     @command
     def add(self) -> None:
         self.value += 1
+
+
+@dataclass
+class Sale:
+    customer: Annotated[str, Renamed("name")]
+    price: Annotated[Decimal, Was(int, for_tasks=Decimal)]
+    fax: Annotated[str, Removed] = ""
+
+
+class Sales(StateMachine, migrated=2):
+    version = 3
+    sales: Annotated[list[Sale], Renamed("items")]
+
+    @command(name="add")
+    def sell(self, price: Annotated[Decimal, Was(int, default=0)]) -> int:
+        return len(self.sales)
+
+    @command(removed=True)
+    def clear(self) -> None:
+        self.sales.clear()
+
+    @migration(version=3, timeout=timedelta(minutes=1))
+    def to_decimal(self) -> None:
+        for sale in self.sales:
+            sale.price = Decimal(sale.price)
+
+
+async def with_marks(node: Node[Sales]) -> None:
+    assert_type(await node.call(Sales.sell, Decimal(1)), int)
+    assert_type(open_backup(Sales, "monday.tar.gz").sales[0].price, Decimal)
+    await node.call(Sales.sell, "1")  # mistake: the type of an argument
 
 
 def as_a_plain_class() -> None:

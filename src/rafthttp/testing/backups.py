@@ -71,5 +71,9 @@ def _try(fsm: TypedFSM[Any], order: TrialOrder) -> TrialResult:
 def _restore(machine: type[_S], file: str | os.PathLike[str]) -> TypedFSM[_S]:
     fsm = TypedFSM(machine, ClusterState)
     with Path(file).open("rb") as backup, snapshot_in(backup) as source:
-        fsm.restore(source)
+        try:
+            fsm.restore(source)
+        except ReplicaFailedError as error:
+            error.add_note("If you have deleted marks since, open the backup with their release.")
+            raise
     return fsm

@@ -1,27 +1,32 @@
 """A cluster tries a migration before it logs it, and calls go on if the trial fails."""
 
 import asyncio
+import dataclasses
 import logging
 import re
 import threading
 import time
 import uuid
+from contextlib import suppress
 from decimal import Decimal
 
 import pytest
 
+from harness.servers.deployments import deploy, until_detail
 from harness.servers.typed_nodes import TypedNodes
 from harness.state.marked_shops import CleanOrder, CleanShop, FirstShop, MarkedShop
 from harness.waiting import until
-from rafthttp import migration
+from rafthttp import Node, RaftError, StateMachine, migration
+from rafthttp.member.releases import trials
 from rafthttp.raft.errors import ReplicaFailedError, VersionError
+from rafthttp.state.replica import child_process
 from rafthttp.testing import open_backup
 
 
 class Raising(MarkedShop):
     @migration(version=2)
     def to_decimal(self) -> None:
-        self.total = Decimal("secret " + self.orders[0].customer)
+        self.total = Decimal(int("secret " + self.orders[0].customer))
 
 
 class Hanging(MarkedShop):
@@ -71,7 +76,7 @@ class Unkept(MarkedShop):
 
 
 FAULTS = {
-    Raising: r"to_decimal\(\) raised InvalidOperation .*test_migration\.py, line \d+",
+    Raising: r"to_decimal\(\) raised ValueError .*test_migration\.py, line \d+",
     Hanging: "has not ended within 0.3 s",
     Spinning: "has not ended within 0.3 s",
     Exiting: "raised SystemExit",
@@ -82,33 +87,15 @@ FAULTS = {
 }
 
 
-async def deploy(nodes, machine):
-    for number in list(nodes.running):
-        await nodes.stop(number)
-        await nodes.start(number, machine)
-
-
-async def detail(node):
-    return (await node.overview()).detail
-
-
-async def until_detail(node, words):
-    async with asyncio.timeout(30):
-        while words not in (text := await detail(node)):  # noqa: ASYNC110
-            await asyncio.sleep(0.05)
-    return text
-
-
 def is_migrated(nodes):
     return all(type(node.state.total) is Decimal for node in nodes.running.values())
 
 
+@pytest.mark.slow
 async def test_a_rolling_deployment_migrates_without_a_failed_call(tmp_path):
     async with TypedNodes(tmp_path, FirstShop) as nodes:
         await nodes.running[0].call(FirstShop.add, "ann", 3, "555")
-        for number in (0, 1):
-            await nodes.stop(number)
-            await nodes.start(number, MarkedShop)
+        await deploy(nodes, MarkedShop, 0, 1)
         new = nodes.running[0]
         assert (await new.read()).total == 3
         assert "n3" in await until_detail(new, "new release")
@@ -119,8 +106,7 @@ async def test_a_rolling_deployment_migrates_without_a_failed_call(tmp_path):
                 numbers.append(await new.call(MarkedShop.place, "bob", 1))
 
         ordering = asyncio.create_task(order())
-        await nodes.stop(2)
-        await nodes.start(2, MarkedShop)
+        await deploy(nodes, MarkedShop, 2)
         await until(lambda: is_migrated(nodes), "the migration")
         count = len(numbers)
         await until(lambda: len(numbers) > count or ordering.done(), "a further call")
@@ -143,7 +129,7 @@ async def test_a_rolling_deployment_migrates_without_a_failed_call(tmp_path):
         open_backup(CleanShop, backup)
 
 
-@pytest.mark.parametrize("size", [1, 3])
+@pytest.mark.parametrize("size", [1, pytest.param(3, marks=pytest.mark.slow)])
 async def test_the_first_read_after_a_start_of_all_members_has_the_new_shape(tmp_path, size):
     async with TypedNodes(tmp_path, FirstShop, size) as nodes:
         await nodes.running[0].call(FirstShop.add, "ann", 3)
@@ -157,8 +143,9 @@ async def test_the_first_read_after_a_start_of_all_members_has_the_new_shape(tmp
         assert await asyncio.gather(*map(start_and_read, range(size))) == [{"ann": [0]}] * size
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("machine", FAULTS, ids=lambda machine: machine.__name__)
-@pytest.mark.parametrize("size", [1, pytest.param(3, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("size", [1, 3])
 async def test_a_failed_trial_leaves_calls_going_on_and_the_way_back(
     tmp_path, caplog, machine, size
 ):
@@ -177,5 +164,115 @@ async def test_a_failed_trial_leaves_calls_going_on_and_the_way_back(
     assert re.search(FAULTS[machine], text), text
     assert re.search(FAULTS[machine], caplog.text)
     assert "secret" not in text
+    assert ("secret ann" in caplog.text) == (machine is Raising)
     assert not list(tmp_path.glob("*/migrations/*"))
     caplog.clear()
+
+
+class Slow(MarkedShop):
+    @migration(version=2)
+    def to_decimal(self) -> None:
+        time.sleep(0.6)
+        MarkedShop.to_decimal(self)
+
+
+@pytest.mark.slow
+async def test_a_long_pause_waits_for_the_operator(tmp_path, run):
+    def shorten_timeout(_, node):
+        node._runner.arguments = dataclasses.replace(node._runner.arguments, call_timeout=1.0)
+
+    async with TypedNodes(tmp_path, FirstShop, declare=shorten_timeout) as nodes:
+        await patiently(nodes.running[0].call, FirstShop.add, "ann", 3)
+        await deploy(nodes, Slow, 0, 1)
+        await patiently(nodes.running[0].read)
+        await deploy(nodes, Slow, 2)
+        node = nodes.running[0]
+        await until_detail(node, "Run `rafthttp release activate` at a quiet time")
+        assert (await node.read()).total == 3
+
+        code, text = await run(node, "release", "activate")
+        assert (code, "The state from before is the backup" in text) == (0, True), text
+        await until(lambda: is_migrated(nodes), "the migration")
+
+
+async def patiently(function, *arguments):
+    for _ in range(20):
+        with suppress(RaftError):
+            return await function(*arguments)
+    raise AssertionError("the cluster has no leader")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("size", [1, 3])
+async def test_under_a_hold_requests_get_the_old_state_and_activate_names_a_failure(
+    tmp_path, run, size
+):
+    async with TypedNodes(tmp_path, FirstShop, size) as nodes:
+        await nodes.running[0].call(FirstShop.add, "ann", 3)
+        await run(nodes.running[0], "release", "hold")
+        await deploy(nodes, Raising)
+        assert type((await nodes.running[0].read()).total) is int
+
+        code, text = await run(nodes.running[0], "release", "activate")
+        assert (code, "secret ann" in text, "any hold stays" in text) == (1, True, True), text
+        _, text = await run(nodes.running[0], "status")
+        assert re.search(r"ValueError .*line \d+", text), text
+        assert re.search(r" 2 \([0-9a-f]{6}\) ", text), text
+        assert "secret" not in text
+
+        await deploy(nodes, MarkedShop)
+        code, text = await run(nodes.running[0], "release", "activate")
+        assert (code, "Nothing is held" in text) == (0, True), text
+        assert (await nodes.running[0].read()).by_customer == {"ann": [0]}
+
+
+@pytest.mark.slow
+async def test_a_member_that_cannot_fork_tries_in_a_new_process(tmp_path, monkeypatch):
+    monkeypatch.setattr(child_process, "_PLATFORM", "darwin")
+    async with Node(FirstShop, data_dir=tmp_path) as node:
+        await node.call(FirstShop.add, "ann", 3)
+    async with Node(MarkedShop, data_dir=tmp_path, timeout=60) as node:
+        assert (await node.read()).by_customer == {"ann": [0]}
+
+
+@pytest.mark.slow
+async def test_without_memory_or_disk_the_operator_can_go_on(tmp_path, run, monkeypatch):
+    def lack_memory():
+        raise MemoryError("only 1 MiB are free")
+
+    async with TypedNodes(tmp_path, FirstShop, 1) as nodes:
+        await nodes.running[0].call(FirstShop.add, "ann", 3)
+        monkeypatch.setattr(trials, "check_room_for_copy", lack_memory)
+        (tmp_path / "n1" / "migrations").touch()
+        await deploy(nodes, MarkedShop)
+        node = nodes.running[0]
+        await until_detail(node, "--without-trial")
+
+        code, text = await run(node, "release", "activate", "--without-trial")
+        assert (code, "--without-backup" in text) == (1, True), text
+        code, text = await run(node, "release", "activate", "--without-trial", "--without-backup")
+        assert code == 0, text
+        assert (await node.read()).by_customer == {"ann": [0]}
+
+
+@pytest.mark.slow
+async def test_only_the_newest_three_backups_stay(tmp_path):
+    class Counter(StateMachine):
+        count: int = 0
+
+    async with Node(Counter, data_dir=tmp_path) as node:
+        await until(lambda: node._typed.fsm.rules.active, "the first activation")
+    for number in range(2, 7):
+
+        class Next(Counter, migrated=number - 1 if number > 2 else 0):
+            version = number
+
+            @migration(version=number)
+            def add(self) -> None:
+                self.count += 1
+
+        async with Node(Next, data_dir=tmp_path) as node:
+            assert (await node.read()).count == number - 1
+
+    names = sorted(file.name[:9] for file in (tmp_path / "migrations").iterdir())
+    assert names == ["version-3", "version-4", "version-5"]

@@ -38,12 +38,13 @@ def find_unfit_tasks(
             counts[message.queue, str(error)] += 1
         except Exception as error:  # noqa: BLE001 - also of `for_tasks`; the text may have data
             if signature is not None:
-                cause = f"their arguments do not fit it ({type(error).__name__}): mark the change"
+                cause = f"the arguments do not fit it ({type(error).__name__}): mark the change"
                 counts[message.queue, cause] += 1
     for (queue, cause), count in counts.items():
+        waiting = "a message waits" if count == 1 else f"{count:,} messages wait"
         yield (
-            f"{count:,} messages wait for the task {queue.removeprefix(QUEUE_PREFIX)}, and {cause}."
-            f" Or let them run first, or remove them with `rafthttp queue purge {queue}`"
+            f"{waiting} for the task {queue.removeprefix(QUEUE_PREFIX)}, and {cause}. Or wait until"
+            " the active release has run such messages"
         )
 
 

@@ -29,7 +29,7 @@ from rafthttp.member.releases.held_reads import HeldReads
 from rafthttp.member.releases.migration_backups import MigrationBackups
 from rafthttp.member.releases.trial_outcome import TrialOutcome
 from rafthttp.member.releases.trials import Trials
-from rafthttp.raft.errors import Outcome, RaftError
+from rafthttp.raft.errors import Outcome, RaftError, describe_error
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.types import Configuration, State
@@ -72,7 +72,7 @@ class NotMigratedError(Exception):
 
     def in_full(self) -> str:
         """Return the text with the details, for the log and for those with the secret."""
-        return f"{self} ({self.details})" if self.details else str(self)
+        return f"{self}. The error was {self.details}" if self.details else str(self)
 
 
 class _TooSlowError(NotMigratedError):
@@ -325,7 +325,7 @@ class Migrator:
             raise NotMigratedError(
                 f"{self._raft.id} cannot keep a backup. Give it room on its disk. Or take one with"
                 " `rafthttp backup`, and run `rafthttp release activate --without-backup`",
-                str(error),
+                describe_error(error),
             ) from error
 
     async def _try_everywhere(
@@ -357,7 +357,11 @@ class Migrator:
         # Members with a fixed seed would agree on the order of a set, until the seed changes.
         if len(trials) == 1 or os.environ.get("PYTHONHASHSEED", "").isdigit():
             trials[f"{own_id} (second run)"] = self._try_again(order)
-        return dict(zip(trials, await asyncio.gather(*trials.values()), strict=True))
+        outcomes = dict(zip(trials, await asyncio.gather(*trials.values()), strict=True))
+        own = outcomes[own_id].result
+        if own is not None and own.has_reversed_sets:  # another seed may give that very order
+            outcomes[f"{own_id} (sets in their own order)"] = await self._trials.run(order)
+        return outcomes
 
     async def _try_again(self, order: TrialOrder) -> TrialOutcome:
         """Stand in for another member: in a new process if the class allows it, or else a fork."""
@@ -385,8 +389,7 @@ def _check_outcomes(outcomes: Mapping[str, TrialOutcome], options: MigrationOpti
 
 def _failure(faults: list[str], details: list[str], where: str = "") -> NotMigratedError:
     return NotMigratedError(
-        f"its trial has failed{where}: {list_faults(faults)}. Correct the release or the data, or"
-        " go back",
+        f"its trial has failed{where}: {list_faults(faults)}. You can still roll back",
         "; ".join(details),
     )
 

@@ -125,6 +125,14 @@ class Fit:
         active_version = self.active.version
         if self._version < active_version:  # an earlier release, which needs no advice on marks
             return [f"version {active_version} of {name} is active, and it has {self._version}"]
+        deleted_version = self.definition.migrations.deleted_version
+        if active_version < deleted_version:  # the release with that migration has the marks
+            return [
+                (
+                    f"the data have version {active_version} of {name}, and need a migration that this"
+                    f" program has deleted: first open them with version {deleted_version}"
+                )
+            ]
         migration_fault = self._find_migration_fault()
         faults = [migration_fault, *differences] if migration_fault else list(differences)
         if self._version == active_version:
@@ -137,15 +145,10 @@ class Fit:
         return faults
 
     def _find_migration_fault(self) -> str | None:
-        """Say why this program would skip a migration, now or with an earlier backup."""
+        """Say why this program would skip a migration with an earlier backup."""
         name = self.definition.name
         active = self.active
         deleted_version = self.definition.migrations.deleted_version
-        if active.version < deleted_version:
-            return (
-                f"the data have version {active.version} of {name}, and need a migration that this"
-                f" program has deleted: first open them with version {deleted_version}"
-            )
         past = self.definition.migrations.between(0, active.version)
         last_version = past[-1].version if past else deleted_version
         if active.migrated < last_version:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
-from contextlib import suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from functools import partial
 from typing import Any, BinaryIO, Final, Generic, TypeVar
 
@@ -79,6 +79,7 @@ class TypedFSM(FSM, Generic[_S]):
         can_be_repaired: is called with the log index and the cause if this program cannot apply an
             entry that other members can. It withholds the copy and returns True, or else the
             member stops.
+        around_migration: returns the block in which a migration runs. A trial replaces it.
         inspector: checks each command and query, in tests.
 
     Raises:
@@ -122,6 +123,7 @@ class TypedFSM(FSM, Generic[_S]):
         self.is_migrating = False
         self.refused_commands: Collection[str] = ()
         self.can_be_repaired: Callable[[int, str], bool] | None = None
+        self.around_migration: Callable[[], AbstractContextManager[None]] = nullcontext
         self._encoder = answers.Encoder()
         self.inspector: Inspector | None = None
         if inspection.reporter is not None:
@@ -420,7 +422,7 @@ class TypedFSM(FSM, Generic[_S]):
                 raise ReplicaFailedError(f"{before.refusal} (at log index {log.index})")
             self.history.migrated_index = log.index
             try:
-                migrate(before.of[prefix], self.rules.of[prefix], trial)
+                migrate(before.of[prefix], self.rules.of[prefix], trial, self.around_migration)
             except MigrationFailedError as error:
                 self._go_on_withheld(log, error)
         if before.earlier_version:

@@ -7,6 +7,8 @@ changed since, or if an operator has left the trial out.
 from __future__ import annotations
 
 import copy
+from collections.abc import Callable
+from contextlib import AbstractContextManager
 from typing import Any, NoReturn
 
 from rafthttp.raft.errors import ReplicaFailedError, describe_error
@@ -46,8 +48,15 @@ def give_earlier_defaults(before: Rules, after: Rules) -> None:
         vars(after.machine)[name] = copy.deepcopy(default)
 
 
-def migrate(before: Rules, after: Rules, trial: PassedTrial) -> None:
+def migrate(
+    before: Rules,
+    after: Rules,
+    trial: PassedTrial,
+    around: Callable[[], AbstractContextManager[None]],
+) -> None:
     """Run the migrations between two versions in their order, and drop the removed parts.
+
+    Each migration runs in a block of `around`.
 
     Raises:
         MigrationFailedError: a migration has raised.
@@ -60,7 +69,8 @@ def migrate(before: Rules, after: Rules, trial: PassedTrial) -> None:
     try:
         for migration in machine._definition.migrations.between(before.version, after.version):
             machine._active_version = migration.version
-            _run_migration(machine, migration, log)
+            with around():
+                _run_migration(machine, migration, log)
     finally:
         machine._put = put
         machine._last_run_index = last_run_index

@@ -21,30 +21,40 @@ _IterFunction: Final = ctypes.PYFUNCTYPE(ctypes.py_object, ctypes.py_object)
 _PLAIN_ITERATORS: Final[dict[type, Any]] = {set: set.__iter__, frozenset: frozenset.__iter__}
 
 
-def _iterate_backwards(values: Any) -> Iterator[Any]:
-    items = list(_PLAIN_ITERATORS[set if isinstance(values, set) else frozenset](values))
-    has_fixed_order = all(type(item) is int for item in items)  # their hashes have no seed
-    return iter(items) if has_fixed_order else reversed(items)
-
-
-_BACKWARDS: Final = _IterFunction(_iterate_backwards)
-
-
-@contextmanager
-def reversed_sets() -> Generator[None]:
-    """Reverse the order of all sets in this process for a block. Only CPython can do that.
+class SetReversal:
+    """Reverses the order of all sets in this process, for some blocks. Only CPython can do that.
 
     Python's own shortcuts, as in `dict.fromkeys`, keep the order. Another process shows those.
+
+    Attributes:
+        has_reversed: whether a block has seen a set in another order than it would have.
     """
-    slots = [_find_iter_slot(kind) for kind in _PLAIN_ITERATORS] if _is_cpython() else []
-    plain = [slot.value for slot in slots]
-    for slot in slots:
-        slot.value = ctypes.cast(_BACKWARDS, ctypes.c_void_p).value
-    try:
-        yield
-    finally:
-        for slot, function in zip(slots, plain, strict=True):
-            slot.value = function
+
+    def __init__(self) -> None:
+        self.has_reversed = False
+        self._function = _IterFunction(self._iterate)
+
+    def _iterate(self, values: Any) -> Iterator[Any]:
+        items: list[object] = list(
+            _PLAIN_ITERATORS[set if isinstance(values, set) else frozenset](values)
+        )
+        if len(items) < 2 or all(type(item) is int for item in items):  # their hashes have no seed
+            return iter(items)
+        self.has_reversed = True
+        return reversed(items)
+
+    @contextmanager
+    def block(self) -> Generator[None]:
+        """Let sets iterate backwards."""
+        slots = [_find_iter_slot(kind) for kind in _PLAIN_ITERATORS] if _is_cpython() else []
+        plain = [slot.value for slot in slots]
+        for slot in slots:
+            slot.value = ctypes.cast(self._function, ctypes.c_void_p).value
+        try:
+            yield
+        finally:
+            for slot, function in zip(slots, plain, strict=True):
+                slot.value = function
 
 
 def _is_cpython() -> bool:

@@ -8,7 +8,6 @@ from __future__ import annotations
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import nullcontext
 from typing import Any, Final
 from zlib import crc32
 
@@ -23,7 +22,7 @@ from rafthttp.state.replica.capture import FieldError
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.replica.migration import MigrationFailedError
 from rafthttp.state.replica.rules import Rules
-from rafthttp.state.replica.set_order import reversed_sets
+from rafthttp.state.replica.set_order import SetReversal
 from rafthttp.state.values.annotations.names import FIELDS
 from rafthttp.state.values.checksums import Checksums, filled_entries, grows_by_reads
 from rafthttp.state.values.large_trees import chunks_of, pack_in_steps
@@ -61,6 +60,7 @@ class TrialResult(msgspec.Struct, frozen=True):
             equal states. Equal states may have other bytes, if they share other objects.
         checksums: of each field's values. They are slow, so a large state has none unless ordered.
         activation_seconds: the activation itself has taken this long.
+        has_reversed_sets: whether a migration has seen a set in its reverse order.
     """
 
     faults: list[str] = []
@@ -68,6 +68,7 @@ class TrialResult(msgspec.Struct, frozen=True):
     bytes_checksums: dict[str, int] = {}
     checksums: dict[str, int] | None = None
     activation_seconds: float = 0.0
+    has_reversed_sets: bool = False
 
 
 def try_activation(
@@ -83,10 +84,12 @@ def try_activation(
     activation = fsm.rules.activation(PassedTrial(order.index, order.time_ns, index))
     fsm.replay = None
     fsm.can_be_repaired = None
+    reversal = SetReversal()
+    if order.reverses_sets:
+        fsm.around_migration = reversal.block
     began = time.monotonic()
     try:
-        with reversed_sets() if order.reverses_sets else nullcontext():
-            fsm.apply(Log(index, 0, LogType.COMMAND, activation, appended_at_ns=order.time_ns))
+        fsm.apply(Log(index, 0, LogType.COMMAND, activation, appended_at_ns=order.time_ns))
     except MigrationFailedError as error:
         return TrialResult([error.summary], [describe_error(error.__cause__ or error)])
     seconds = time.monotonic() - began
@@ -103,7 +106,7 @@ def try_activation(
         return TrialResult([*faults, error.summary], [str(error)])
     is_exact = order.is_exact or size_bytes <= _SMALL_BYTES_MAX
     checksums = _take_checksums(rules) if is_exact and not faults else None
-    return TrialResult(faults, [], bytes_checksums, checksums, seconds)
+    return TrialResult(faults, [], bytes_checksums, checksums, seconds, reversal.has_reversed)
 
 
 def _find_misfits(before: Fit | None, after: Fit, values: dict[str, Any]) -> Iterator[str]:

@@ -179,11 +179,12 @@ class Binding:
             self._compare_part(owner, name, field)
             if field.default == OPTIONAL and name not in optional:
                 self.differences.append(f"{owner.where}.{name} is required now")
+        has_missing = len(own_names) < len(owner.stored)
         for name, part in owner.own.items():
             if name not in names.matched and part.default is NO_DEFAULT and name not in optional:
                 self.differences.append(
                     f"{owner.where}.{name} is new and needs a default that is constant, such as"
-                    " None or an empty list"
+                    f" None or an empty list{', unless it is a new name' if has_missing else ''}"
                 )
         if owner.kind is not None and self._types.classes[owner.kind].form == "tuple":
             self._compare_order(owner, own_names)

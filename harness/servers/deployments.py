@@ -1,0 +1,28 @@
+"""Deploy a release on `TypedNodes`, and follow it as an operator does."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+from harness.servers.typed_nodes import TypedNodes
+from harness.waiting import TIMEOUT_SECONDS
+from rafthttp import Node, StateMachine
+
+_POLL_SECONDS = 0.05
+
+
+async def deploy(nodes: TypedNodes[Any], machine: type[StateMachine], *numbers: int) -> None:
+    """Restart some nodes, by default all, one by one with another class."""
+    for number in numbers or list(nodes.running):
+        await nodes.stop(number)
+        await nodes.start(number, machine)
+
+
+async def until_detail(node: Node[Any], words: str) -> str:
+    """Return the sentences below the headline of the dashboard, once they have some words."""
+    deadline = asyncio.get_running_loop().time() + TIMEOUT_SECONDS
+    while words not in (detail := (await node.overview()).detail):
+        assert asyncio.get_running_loop().time() < deadline, f"{words!r} is not in {detail!r}"
+        await asyncio.sleep(_POLL_SECONDS)
+    return detail

@@ -1,0 +1,78 @@
+"""Releases with marks, and one that deletes a command, under real web servers with workers."""
+
+import pytest
+
+from harness.hosts import Hosts, gunicorn, supervised, uvicorn
+from harness.waiting import wait_until
+
+MIGRATING = {
+    "import rafthttp\n": "from typing import Annotated\nimport rafthttp\n",
+    "    job_pids: list[int]\n": "    job_pids: Annotated[list[int], rafthttp.Removed]\n",
+    "    # more methods\n": (
+        "    version = 2\n\n"
+        "    @rafthttp.migration(version=2)\n"
+        "    def shout(self) -> None:\n"
+        "        self.writes = [text.upper() for text in self.writes]\n"
+    ),
+}
+WITHOUT_PUT = {
+    "    @command\n    def put(": "    def put(",
+    "    # more methods\n": "    version = 2\n",
+}
+SERVERS = [
+    pytest.param(gunicorn(workers=2), id="gunicorn"),
+    pytest.param(uvicorn(workers=2), id="uvicorn"),
+]
+
+
+def edit(host, changes):
+    for old, new in changes.items():
+        host.edit("shared.py", old, new)
+
+
+@pytest.mark.parametrize(
+    "server", [*SERVERS, pytest.param(supervised(uvicorn(workers=2)), id="member")]
+)
+def test_the_first_request_to_a_single_host_gets_the_migrated_state(tmp_path, server):
+    with Hosts(tmp_path, server, size=1) as (host,):
+        host.write("ann")
+        host.stop()
+        edit(host, MIGRATING)
+        host.start()
+
+        def first_answer():
+            reply = host.try_call("written")
+            return reply.status == 200 and reply
+
+        assert wait_until(first_answer).value() == ["ANN"]
+
+
+def test_a_reload_warns_of_a_deleted_command(tmp_path):
+    with Hosts(tmp_path, supervised(gunicorn(workers=1)), size=1, starts=False) as (host,):
+        (host.code / "manage.py").unlink()
+        host.start()
+        host.wait_ready()
+        host.call("put", "key", "ann")
+        edit(host, WITHOUT_PUT)
+
+        done = host.run("-m", "rafthttp", "reload", str(host.master))
+
+        assert (done.returncode, done.stdout) == (0, "reloaded\n"), done.stderr
+        assert "lacks Ledger.put()" in done.stderr
+        assert "@command(removed=True)" in done.stderr
+
+
+def test_workers_that_meet_a_deleted_command_get_the_state_with_its_effect(tmp_path):
+    with Hosts(tmp_path, uvicorn(workers=2)) as hosts:
+        leader = hosts.leader()
+        host = hosts.others(leader)[0]
+        leader.write("ann")
+        host.stop()
+        leader.call("put", "key", "bob")
+        edit(host, WITHOUT_PUT)
+        host.start()
+        host.wait_for_output("has taken the state of")
+        host.wait_ready()
+        host.wait_for_workers()
+
+        assert [host.read() for _ in range(6)] == [["ann", "bob"]] * 6

@@ -1,0 +1,47 @@
+"""A release with marks waits until every member has a raft-http that knows them, and says why."""
+
+import pytest
+
+from harness.releases.clusters import DIFFERS, TypedCluster
+from harness.releases.library import FIRST_WITH_QUEUES, FIRST_WITH_REVOCATIONS, build, name_of
+from harness.waiting import wait_until
+
+pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.timeout(600)]
+
+MARKED = {
+    "class PostOffice(": "import typing, rafthttp\nclass PostOffice(",
+    "list[Letter]\n": (
+        "list[Letter]\n"
+        "    stamps: int\n"
+        "    version = 2\n"
+        "    @rafthttp.migration(version=2)\n"
+        "    def count_stamps(self):\n"
+        "        self.stamps = 7\n"
+    ),
+}
+
+
+@pytest.mark.parametrize("commit", [FIRST_WITH_QUEUES, FIRST_WITH_REVOCATIONS], ids=name_of)
+def test_one_deployment_brings_the_library_and_a_migration(commit, today, tmp_path):
+    with TypedCluster(tmp_path, module="post_office") as office:
+        first, second, last = office.members
+        office.start(build(commit))
+        with office.writing() as more_writes:
+            more_writes()
+            office.edit(MARKED)
+            for member in (first, second):
+                office.start(today, member)
+                more_writes()
+            office.lead(first)
+
+            def detail():
+                return office.request("GET", "/servers", first).json()["detail"]
+
+            wait_until(lambda: "n3 runs a raft-http before 0.9" in detail(), "the cause is shown")
+            assert office.read(first)["stamps"] == 0
+            office.start(today, last)
+            wait_until(lambda: office.read(last)["stamps"] == 7, "the migration")
+            more_writes()
+            office.wait_for_comparison()
+        assert office.check_copies()["stamps"] == 7
+        assert office.log_lines(DIFFERS) == []

@@ -1,0 +1,39 @@
+"""A trial finds a migration that depends on the order of a set, whatever the hash seed."""
+
+import pytest
+
+from harness.state.typed_members import Members
+from rafthttp import StateMachine, migration
+from rafthttp.state.replica.trial import TrialOrder, find_differing_fields, try_activation
+
+USES = {
+    "list": (list, ["names"]),
+    "loop": (lambda names: [name for name in names], ["names"]),  # noqa: C416
+    "difference": (lambda names: list(frozenset(names) - {"eve"}), ["names"]),
+    "first": (lambda names: [next(iter(names))], ["names"]),
+    "sorted": (sorted, []),
+    "count": (lambda names: [str(sum(map(len, names)))], []),
+}
+
+
+@pytest.mark.parametrize(("use", "differing"), USES.values(), ids=USES)
+def test_two_trials_in_one_process_differ_if_the_order_of_a_set_matters(use, differing):
+    class First(StateMachine):
+        names: list[str] = ["ann", "bob"]  # noqa: RUF012
+
+    class Second(First):
+        version = 2
+
+        @migration(version=2)
+        def remove_repeats(self) -> None:
+            self.names = use(set(self.names))
+
+    members = Members(First)
+    results = [
+        try_activation(members.first.restarted(Second).fsm, TrialOrder(1, 1, reverses_sets=one))
+        for one in (True, False)
+    ]
+
+    assert find_differing_fields(results) == differing
+    assert [result.has_reversed_sets for result in results] == [True, False]
+    assert list({"ann", "bob"}) == [*set.__iter__({"ann", "bob"})]

@@ -127,12 +127,11 @@ class Fit:
             return [f"version {active_version} of {name} is active, and it has {self._version}"]
         deleted_version = self.definition.migrations.deleted_version
         if active_version < deleted_version:  # the release with that migration has the marks
-            return [
-                (
-                    f"the data have version {active_version} of {name}, and need a migration that this"
-                    f" program has deleted: first open them with version {deleted_version}"
-                )
-            ]
+            fault = (
+                f"the data have version {active_version} of {name}, and need a migration that this"
+                f" program has deleted: first open them with version {deleted_version}"
+            )
+            return [fault]
         migration_fault = self._find_migration_fault()
         faults = [migration_fault, *differences] if migration_fault else list(differences)
         if self._version == active_version:

@@ -35,7 +35,8 @@ from rafthttp.state.replica.snapshots import Snapshot
 from rafthttp.state.replica.trial import TrialOrder, TrialResult
 
 TRIAL: Final = "trial"
-"""The leader sends this operation with a `_TrialRequest`, and gets a `TrialOutcome`."""
+"""The leader sends this operation with a `_TrialRequest`, and gets a `TrialOutcome`. Without a
+body, it asks whether the member is still making a trial."""
 
 _CATCH_UP_SECONDS: Final = 3.0
 """A member has this long to reach the leader's log index. Commands may be waiting."""
@@ -43,6 +44,10 @@ _STEP_SECONDS: Final = 600.0
 """The library's own steps before and after the migrations may each take as long as a backup."""
 _DROP_SECONDS: Final = 600.0
 """An activation without a migration only runs the library's code, too."""
+_PROBE_PAUSE_SECONDS: Final = 1.0
+"""At this interval, the leader checks that a member is still making its trial."""
+_PROBE_SECONDS: Final = 5.0
+"""The member has this long to confirm that. Calls with the default timeout outlast the wait."""
 _SETTLE_POLL_SECONDS: Final = 0.01
 _PAUSE_MARGIN_SECONDS: Final = 30.0
 """After its trial, a member allows this long for the others' migrations, plus the trial's time."""
@@ -109,16 +114,43 @@ class Trials:
         body = msgspec.json.encode(_TrialRequest(self._fsm.digest, order))
         address = self._address_of(Leader(member.id, member.address))
         seconds = self._migration_seconds() + 2 * _STEP_SECONDS
+        request = asyncio.ensure_future(self._layer.forward(address, TRIAL, body, seconds))
         try:
-            response = await self._layer.forward(address, TRIAL, body, seconds)
-        except ForwardError:
+            await self._wait_while_trying(address, request)
+            response = request.result()
+        except (ForwardError, TimeoutError):
             return TrialOutcome(interruption="it does not answer")
+        finally:
+            request.cancel()
+            await asyncio.gather(request, return_exceptions=True)
         if response.status != 200:
             return TrialOutcome(interruption="it is starting, or runs another program")
         return msgspec.json.decode(response.body, type=TrialOutcome)
 
+    async def _wait_while_trying(
+        self, address: ServerAddress, request: asyncio.Future[Any]
+    ) -> None:
+        """Wait for the end of a request, or raise `TimeoutError` if the member has lost it.
+
+        A machine that loses power closes no connection, and commands wait meanwhile.
+        """
+        is_trying = True
+        while True:
+            await asyncio.wait([request], timeout=_PROBE_PAUSE_SECONDS)
+            if request.done():
+                return
+            if not is_trying:  # an outcome that was under way has had its time to arrive
+                raise TimeoutError
+            try:
+                probe = await self._layer.forward(address, TRIAL, b"", _PROBE_SECONDS)
+                is_trying = probe.status == 200
+            except ForwardError:
+                is_trying = False
+
     async def answer(self, body: bytes) -> ForwardResponse:
-        """Make the trial that the leader has requested."""
+        """Make the trial that the leader has requested, or say whether one is under way."""
+        if not body:
+            return ForwardResponse(200 if self._one_request.locked() else 404, b"")
         try:
             request = msgspec.json.decode(body, type=_TrialRequest)
         except msgspec.MsgspecError:

@@ -2,13 +2,16 @@
 
 import shutil
 from contextlib import suppress
+from types import SimpleNamespace
 
 import pytest
 
 from harness.servers.typed_nodes import TypedNodes
+from harness.state.typed_members import Members
 from harness.waiting import until
 from rafthttp import Node, RaftError, RaftHttpError, ShutdownError, StateMachine, command
 from rafthttp.raft.errors import NothingNewToSnapshotError
+from rafthttp.state.replica.stored_log import check_marks, find_marks
 
 
 def release(kind, **attributes):
@@ -115,3 +118,26 @@ async def test_a_release_without_a_command_of_the_log_is_refused(tmp_path):
     await double(release(int), tmp_path, takes_snapshot=True)
     async with Node(Last, data_dir=tmp_path) as node:
         assert (await node.read()).price == 4
+
+
+def test_a_call_that_the_member_has_never_run_does_not_hide_one_that_it_has_run():
+    class Last(StateMachine):
+        version = 2
+        price: int = 1
+
+    shop = release(int)
+    members = Members(shop)
+    fsm = members.first.restarted(Last).fsm
+    members.call(shop.double)
+    members.call(shop.double)
+    store = SimpleNamespace(
+        first_index=lambda: 1,
+        last_index=lambda: 3,
+        get_records=lambda first, last, _: [log.data for log in members.log[first - 1 : last]],
+    )
+    marks = find_marks(store, after=1)
+
+    rules = check_marks(fsm, marks, 3, is_durable=True, repairable_after=1)
+    assert rules.lacking_commands == ["double"]
+    with pytest.raises(RaftHttpError, match="the log has the command double at index 2"):
+        check_marks(fsm, marks, 3, is_durable=True, repairable_after=2)

@@ -32,7 +32,7 @@ _READ_BYTES: Final = 4 << 20
 
 
 class LogLandmark(NamedTuple):
-    """An activation with its schemas; or the last call of a command before the next activation."""
+    """An activation with its schemas; or the first or last call of a command between two."""
 
     log_index: Index
     schemas: Schemas | None
@@ -76,14 +76,15 @@ def find_marks(store: LogStore, after: Index) -> list[LogLandmark]:
     """Read the log behind an index. Call it on a thread, before the server uses the store."""
     marks: list[LogLandmark] = []
     index, last = max(store.first_index(), after + 1), store.last_index()
-    calls: dict[bytes, Index] = {}
+    calls: dict[bytes, tuple[Index, Index]] = {}
     while index <= last:
         for record in store.get_records(index, last, _READ_BYTES):
             if ACTIVATION_HEAD in record and (schemas := _schemas(record)) is not None:
                 marks += [*_calls(calls), LogLandmark(index, schemas)]
                 calls = {}
             elif (at := record.find(MAGIC) + NAME_AT) >= NAME_AT:
-                calls[record[at : at + _name_size(record[at : at + 2])]] = index
+                name = record[at : at + _name_size(record[at : at + 2])]
+                calls[name] = (calls[name][0] if name in calls else index, index)
             index += 1
     return [*marks, *_calls(calls)]
 
@@ -93,10 +94,11 @@ def _name_size(head: bytes) -> int:
     return 2 + head[-1] if head.startswith(b"\xd9") else 1 + (sum(head[:1]) & 0x1F)
 
 
-def _calls(calls: Mapping[bytes, Index]) -> list[LogLandmark]:
+def _calls(calls: Mapping[bytes, tuple[Index, Index]]) -> list[LogLandmark]:
     return [
         LogLandmark(index, None, name[1 + name.startswith(b"\xd9") :].decode(errors="replace"))
-        for name, index in calls.items()
+        for name, indexes in calls.items()
+        for index in indexes
     ]
 
 

@@ -173,6 +173,7 @@ soak: $(STAMP)  ## run the long tests, then 30 minutes of each simulator (MINUTE
 	$(BIN)/python -m harness.simulate --minutes $(or $(MINUTES),30) --first $$(($$(date +%s) / 86400 * 1000000))
 	$(BIN)/python -m harness.simulate --servers --minutes $(or $(MINUTES),30) --first $$(($$(date +%s) / 86400 * 1000000))
 	$(BIN)/python -m harness.simulate --releases --minutes $(or $(MINUTES),30) --first $$(($$(date +%s) / 86400 * 1000000))
+	$(BIN)/python -m harness.simulate --marks --minutes $(or $(MINUTES),30) --first $$(($$(date +%s) / 86400 * 1000000))
 	$(BIN)/python -m harness.simulate --site --minutes $(or $(MINUTES),30) --first $$(($$(date +%s) / 86400 * 1000000))
 	$(BIN)/python -m harness.explorer --minutes $(or $(EXPLORE),60) --first $$(($$(date +%s) / 86400 * 1000))
 

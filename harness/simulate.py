@@ -3,6 +3,7 @@
 By default, the simulator of the consensus core runs; with `--servers`, the simulator of whole
 servers. Each failing seed is printed with the smallest schedule that still fails, as a test.
 `--releases` deploys random releases on whole servers, and prints how often each limit applied.
+`--marks` does so with releases that rename, remove, retype and migrate.
 `--site` combines releases with other operations, all kinds of work and all faults.
 Each failure names a file in `build/failed-runs` that explains it.
 """
@@ -28,6 +29,7 @@ from harness.runs.seeds import Failure, Report, run_many
 from harness.server_simulator import shrink_server_seed, simulate_server_seeds
 from harness.server_simulator.cache_ledger import WRONG_CLOCK
 from harness.server_simulator.releases import LIMITS, UNDER_A_LIMIT, simulate_release_seeds
+from harness.server_simulator.releases.marks import simulate_mark_seeds
 from harness.server_simulator.site import simulate_site_seeds
 from harness.simulator import shrink_seed, simulate_seeds
 
@@ -60,6 +62,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     kinds = parser.add_mutually_exclusive_group()
     kinds.add_argument("--servers", action="store_true", help="simulate whole servers")
     kinds.add_argument("--releases", action="store_true", help="simulate releases on whole servers")
+    kinds.add_argument("--marks", action="store_true", help="simulate releases with migrations")
     kinds.add_argument("--site", action="store_true", help="simulate a whole site")
     given = parser.parse_args(arguments)
     if given.seeds is None and given.minutes is None:
@@ -101,6 +104,8 @@ def _simulate(given: argparse.Namespace, folder: Path) -> int:
         _print_releases(report, folder, "simulate_site", (*LIMITS, WRONG_CLOCK))
     elif given.releases:
         _print_releases(report, folder, "simulate_releases", LIMITS)
+    elif given.marks:
+        _print_seeds(report, folder, "simulate_marks")
     else:
         for number, failure in enumerate(sorted(report.failures)):
             shrink = number < _SHRUNK_MAX and not failure.text.startswith(_ABORTED)
@@ -118,6 +123,9 @@ def _run_batch(given: argparse.Namespace, folder: Path, seeds: range) -> Report:
     elif given.releases:
         run = simulate_release_seeds
         command.append("--releases")
+    elif given.marks:
+        run = simulate_mark_seeds
+        command.append("--marks")
     elif given.site:
         run = simulate_site_seeds
         command.append("--site")
@@ -169,6 +177,10 @@ def _summary(report: Report, began: float) -> str:
 def _print_releases(report: Report, folder: Path, call: str, limits: Sequence[str]) -> None:
     for name in (UNDER_A_LIMIT, *limits):
         print(f"{report.seen[name]:6} {name}")
+    _print_seeds(report, folder, call)
+
+
+def _print_seeds(report: Report, folder: Path, call: str) -> None:
     for failure in sorted(report.failures):
         print(f"\nseed {failure.seed}: {failure.text}")
         print(f"  to repeat it: {call}({failure.seed})")

@@ -10,6 +10,7 @@ from harness.mutants import (
     found_by_explorer,
     found_by_tests,
     host_leases,
+    marks,
     membership,
     mirror,
     on_disk,
@@ -46,9 +47,17 @@ MUTANTS: Final = (
     ),
     *(
         Mutant(plant.__name__, plant, failing_test=test)
-        for plant, test in (*found_by_tests.BUGS, *mirror.BUGS, *refreshes.BUGS)
+        for plant, test in (
+            *found_by_tests.BUGS,
+            *mirror.BUGS,
+            *refreshes.BUGS,
+            *marks.FOUND_BY_TESTS,
+        )
     ),
-    *(Mutant(plant.__name__, plant, expected_release=found) for plant, found in releases.BUGS),
+    *(
+        Mutant(plant.__name__, plant, expected_release=found)
+        for plant, found in (*releases.BUGS, *marks.BUGS)
+    ),
     *(Mutant(plant.__name__, plant, expected_on_disk=found) for plant, found in on_disk.BUGS),
     *(
         Mutant(plant.__name__, plant, expected_site=found)

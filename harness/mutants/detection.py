@@ -21,6 +21,7 @@ from harness.runs.seeds import Failure
 from harness.server_simulator import simulate_servers
 from harness.server_simulator.on_disk import simulate_on_disk
 from harness.server_simulator.releases import simulate_releases
+from harness.server_simulator.releases.marks import MarkedStep, simulate_marks
 from harness.server_simulator.site import simulate_site
 from harness.simulator.cluster import Cluster
 from harness.simulator.lease_cluster import LeaseCluster
@@ -126,8 +127,14 @@ def caught_by_servers(mutant: Mutant) -> Failure | None:
 def caught_by_releases(mutant: Mutant) -> Failure | None:
     """Return the first seed of simulated releases that breaks the expected invariant, or None."""
     assert mutant.expected_release is not None
-    invariant, step = mutant.expected_release
-    return _first_failure(mutant, invariant, lambda seed: simulate_releases(seed, [step]))
+    invariant, step, first_seed = mutant.expected_release
+
+    def run(seed: int) -> object:
+        if isinstance(step, MarkedStep):
+            return simulate_marks(seed, [step])
+        return simulate_releases(seed, [step])
+
+    return _first_failure(mutant, invariant, run, first_seed)
 
 
 def caught_by_site(mutant: Mutant) -> Failure | None:
@@ -147,9 +154,11 @@ def caught_on_disk(mutant: Mutant) -> Failure | None:
     )
 
 
-def _first_failure(mutant: Mutant, invariant: str, run: Callable[[int], object]) -> Failure | None:
+def _first_failure(
+    mutant: Mutant, invariant: str, run: Callable[[int], object], first_seed: int = 0
+) -> Failure | None:
     with planted(mutant):
-        for seed in range(_SERVER_SEEDS_MAX):
+        for seed in range(first_seed, first_seed + _SERVER_SEEDS_MAX):
             try:
                 run(seed)
             except AssertionError as error:

@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from typing import Any, NamedTuple
 
 from harness.server_simulator.releases import Step
+from harness.server_simulator.releases.marks import MarkedStep
 from harness.server_simulator.site import Plan
 from harness.simulator.faults import Faults
 
@@ -39,10 +40,14 @@ class ExpectedFailure(NamedTuple):
 
 
 class ExpectedRelease(NamedTuple):
-    """The invariant that the simulated releases must see broken, and the step that this takes."""
+    """The invariant that the simulated releases must see broken, and the step that this takes.
+
+    The search begins with `first_seed`.
+    """
 
     invariant: str
-    step: Step
+    step: Step | MarkedStep
+    first_seed: int = 0
 
 
 class ExpectedSite(NamedTuple):

@@ -1,0 +1,128 @@
+"""Bugs in the trial of a migration, and in removal. The simulated releases find all but one."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from harness.mutants.mutant import ExpectedRelease, Patch
+from harness.server_simulator.releases.marks import MarkedStep
+from rafthttp.member.copies.guard import CopyGuard
+from rafthttp.member.forwarding import proposer
+from rafthttp.member.releases import migration
+from rafthttp.member.releases.migration import Migrator
+from rafthttp.member.releases.trial_outcome import TrialOutcome
+from rafthttp.member.releases.trials import Trials
+from rafthttp.state.builtin import versions
+from rafthttp.state.marks.calls import MarkedCall
+from rafthttp.state.marks.removed import RemovedParts
+from rafthttp.state.replica.rules import Rules
+
+
+def _nothing(*_: object) -> None:
+    """Do nothing."""
+
+
+async def _nothing_to_await(*_: object) -> None:
+    """Do nothing."""
+
+
+def commands_go_on_in_a_trial(patch: Patch) -> None:
+    """Commands are not paused for the trial, and the leader does not look for them afterwards."""
+    patch.set(proposer, "is_of_application", lambda _: False)
+    patch.set(Migrator, "_check_unchanged", _nothing)
+
+
+def activations_count_anywhere(patch: Patch) -> None:
+    """An activation counts at any log index, also if an entry has come between it and its trial."""
+    patch.set(versions, "trial_of", _nothing)
+
+
+def trials_are_not_compared(patch: Patch) -> None:
+    """A migration becomes active although its trials have got different values."""
+    patch.set(migration, "find_differing_fields", lambda _: [])
+
+
+def failed_trials_are_ignored(patch: Patch) -> None:
+    """A member whose trial has failed counts as one that agrees."""
+    original = Trials.run
+
+    async def run(trials: Trials, *arguments: Any, **options: bool) -> TrialOutcome:
+        outcome = await original(trials, *arguments, **options)
+        has_failed = outcome.result is not None and outcome.result.faults
+        return replace(outcome, result=None) if has_failed else outcome
+
+    patch.set(Trials, "run", run)
+
+
+def only_the_leader_tries(patch: Patch) -> None:
+    """The leader takes a trial of its own for that of each member."""
+    patch.set(Trials, "ask", lambda trials, _, order: trials.run(order))
+
+
+def lost_trials_are_awaited(patch: Patch) -> None:
+    """Commands wait for the trial of a member that has lost power, until the request times out."""
+
+    async def wait_while_trying(_trials: Trials, _address: str, request: Any) -> None:
+        await request
+
+    patch.set(Trials, "_wait_while_trying", wait_while_trying)
+
+
+def no_backup_before_a_migration(patch: Patch) -> None:
+    """The state from before a migration is not kept."""
+    patch.set(Migrator, "_back_up", _nothing_to_await)
+
+
+def removed_parts_stay(patch: Patch) -> None:
+    """Removed fields and attributes keep their values after the activation."""
+    patch.set(RemovedParts, "drop", _nothing)
+
+
+def removed_commands_stay_callable(patch: Patch) -> None:
+    """A copy applies a late call of a command whose removal is active."""
+    patch.set(Rules, "may_apply", lambda *_: True)
+
+
+def late_calls_keep_their_types(patch: Patch) -> None:
+    """A copy applies a late call with a type that a release has replaced."""
+    patch.set(MarkedCall, "read", MarkedCall.decode)
+
+
+def skipping_copies_answer(patch: Patch) -> None:
+    """A copy that skips a deleted command is not withheld."""
+    patch.set(CopyGuard, "_note_skipped", lambda *_: True)
+
+
+def deleted_commands_stop_members(patch: Patch) -> None:
+    """A member stops when it meets a command that its release has deleted."""
+    patch.set(CopyGuard, "_note_skipped", lambda *_: False)
+
+
+def _found(invariant: str, change: str, first_seed: int = 0, **how: Any) -> ExpectedRelease:
+    scope = "rolling" if change == "delete" else "together"
+    return ExpectedRelease(invariant, MarkedStep((change,), scope, "stop", **how), first_seed)
+
+
+BUGS: Final = (
+    (commands_go_on_in_a_trial, _found("pause", "retype")),
+    (trials_are_not_compared, _found("differing trials", "index", flaw="set order")),
+    (failed_trials_are_ignored, _found("failed trial", "index", flaw="raises on one")),
+    (only_the_leader_tries, _found("untried", "index")),
+    (lost_trials_are_awaited, _found("healed", "index", strike="power off follower")),
+    (no_backup_before_a_migration, _found("backup", "index")),
+    (removed_parts_stay, _found("values", "remove")),
+    (removed_commands_stay_callable, _found("late calls", "remove", 1)),
+    (late_calls_keep_their_types, _found("late calls", "retype")),
+    (skipping_copies_answer, _found("values", "delete", 1)),
+    (deleted_commands_stop_members, _found("stopped", "delete", 1)),
+)
+
+FOUND_BY_TESTS: Final = (
+    (
+        activations_count_anywhere,
+        "tests/state/builtin/test_versions_tried_index.py",
+    ),
+)
+"""The leader's own checks keep commands out, so no simulated run needs this second guard."""

@@ -1,0 +1,239 @@
+"""One run with marks: the operator takes each release to its activation, and checks the cluster."""
+
+from __future__ import annotations
+
+import io
+import random
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+from typing import Any, Final
+
+from harness.invariants import InvariantError
+from harness.runs.seeds import Report
+from harness.server_simulator.releases.healing import administer
+from harness.server_simulator.releases.marks.programs import MIGRATED, Program
+from harness.server_simulator.releases.marks.shops import MarkedShops
+from harness.server_simulator.releases.marks.steps import MarkedStep, draw_count, draw_steps
+from harness.server_simulator.releases.marks.strikes import Strike
+from harness.server_simulator.releases.marks.trials import simulated_trials
+from harness.server_simulator.releases.run import Operator, report_of, run_seeds
+from harness.server_simulator.releases.steps import Step
+from harness.server_simulator.runs import simulated
+from rafthttp.http.administrator import Administrator
+
+_SETTLE_SECONDS: Final = 30.0
+"""Without faults, the cluster does what is due within this time, even if a trial is repeated."""
+_REQUEST_SECONDS: Final = 6.0
+"""For `release hold` and `release activate`, which includes three slow trials."""
+_REFUSALS_MAX: Final = 4
+_FAILED: Final = "its trial has failed"
+_TOO_SLOW: Final = "release activate` at a quiet time"
+
+
+class MarksOperator(Operator):
+    """Deploys releases with marks."""
+
+    shops: MarkedShops
+
+    async def _take(self, step: MarkedStep) -> None:  # type: ignore[override] # other steps
+        shops = self.shops
+        shops.seen.update(f"change: {change}" for change in step.changes)
+        shops.seen[f"scope: {step.scope}"] += 1
+        await shops.wait(self._rng.uniform(0.5, 1.0))
+        await self._check_healed()
+        file, index = await self._back_up()
+        shops.backups[index] = file.getvalue()
+        old = shops.all[0].release
+        new = old.changed(step.changes)
+        shops.ledger.program = new
+        if step.flaw:
+            await self._fail_trial(step, old, replace(new, flaw=step.flaw))
+        await self._release(step, old, new)
+        if step.cleans:
+            shops.seen["marks deleted"] += 1
+            await self._deploy_under_faults(step, "rolling", new, new.cleaned())
+            await self._check_healed()
+        if step.restores:
+            await self._restore_older()
+
+    async def _deploy_under_faults(self, step: MarkedStep, scope: str, old: Any, new: Any) -> None:
+        plain_step = Step((), scope, step.way)
+        self.shops.may_lack_voters = step.way in ("empty", "mixed")
+        async with self._under(self._faults_for(plain_step)):
+            await self._deploy(plain_step, old, new, new, is_calm=False)
+        await self._follow_refusals(old, new)
+
+    async def _follow_refusals(self, old: Any, new: Any) -> None:
+        """If a member needs a deleted command or mark to start, go back and stop it cleanly."""
+        shops = self.shops
+        for _ in range(_REFUSALS_MAX):
+            await shops.until(
+                lambda: all(host.raft or host.refusal for host in shops.all), "all have started"
+            )
+            refusing = [host for host in shops.all if host.needs_snapshot]
+            if not refusing:
+                return
+            shops.seen["start refused until a snapshot"] += 1
+            for host in refusing:
+                host.crash()
+                host.release = old
+                host.start()
+            await shops.answering(refusing, _SETTLE_SECONDS)
+            await self._roll(refusing, new, Step((), "rolling", "stop"))
+        raise InvariantError("healed: a clean stop does not let a member start")
+
+    async def _fail_trial(self, step: MarkedStep, old: Program, flawed: Program) -> None:
+        """Deploy a release whose trial must fail. Go back, or leave it for the corrected one."""
+        shops = self.shops
+        shops.seen[f"flaw: {step.flaw}"] += 1
+        scope = "together" if step.scope == "together" else "rolling"
+        await self._deploy_under_faults(step, scope, old, flawed)
+        await self._until_leader_says(_FAILED)
+        await self._check_healed()
+        if step.scope != "rolling":
+            await self._go_back(step, flawed, old)
+
+    async def _go_back(self, step: MarkedStep, present: Program, old: Program) -> None:
+        self.shops.seen["went back"] += 1
+        await self._deploy_under_faults(step, "rolling", present, old)
+        await self._check_healed()
+
+    async def _release(self, step: MarkedStep, old: Program, new: Program) -> None:
+        """Deploy a release, and see to it that it becomes active."""
+        shops = self.shops
+        is_held = step.scope == "held"
+        if is_held:
+            await self._administer(Administrator.hold_release)
+            shops.ledger.is_held = True
+        if is_held and self._rng.random() < 0.4:
+            await self._deploy_under_faults(step, "rolling", old, new)
+            await self._check_healed()
+            await self._go_back(step, new, old)
+        if step.scope == "withdrawn" and len(shops.all) > 1:
+            await self._deploy_under_faults(step, "withdrawn", old, new)
+            await self._check_healed()
+        strike = Strike(shops, step.strike, step.moment, old)
+        shops.on_moment = strike.on_moment
+        shops.is_slow = step.is_slow
+        scope = "together" if step.scope == "together" else "rolling"
+        await self._deploy_under_faults(step, scope, old, new)
+        if is_held:
+            await self._check_healed()
+            await shops.wait(self._rng.uniform(0.5, 1.5))
+            shops.ledger.is_held = False
+            await self._administer(Administrator.activate_release)
+        await self._until_active(new)
+        shops.on_moment = lambda _: None
+        shops.is_slow = False
+        await shops.until(lambda: not strike.is_under_way, "the strike has ended")
+        await self._check_healed()
+
+    async def _administer(self, request: Any) -> None:
+        shops = self.shops
+        await administer(
+            shops, lambda one: request(one, self._rng.choice(shops.all).address, _REQUEST_SECONDS)
+        )
+        shops.seen[request.__name__] += 1
+
+    def _leader_waits_for(self) -> str:
+        """Return why the leader's release is not active, as `rafthttp status` shows it."""
+        leader = self.shops.leading()
+        running = leader and leader.node and leader.node._runner.running
+        return running.agreement.hold.report().waits_for if running else ""
+
+    async def _until_leader_says(self, words: str) -> None:
+        if not await self.shops.wait(_SETTLE_SECONDS, lambda: words in self._leader_waits_for()):
+            raise InvariantError(f"status: {self._leader_waits_for()!r} lacks {words!r}")
+
+    async def _until_active(self, program: Program) -> None:
+        """Wait for the activation, and request it if the leader says that it would take long."""
+        shops = self.shops
+
+        def is_active() -> bool:
+            return shops.ledger.version == program.version
+
+        await shops.wait(
+            _SETTLE_SECONDS, lambda: is_active() or _TOO_SLOW in self._leader_waits_for()
+        )
+        if shops.is_slow and _TOO_SLOW in self._leader_waits_for():
+            shops.seen["too slow"] += 1
+            await self._administer(Administrator.activate_release)
+        if not is_active():
+            raise InvariantError(f"healed: the release is not active: {self._leader_waits_for()}")
+
+    async def _check_healed(self) -> None:
+        """Check that calls go on, and that all servers vote, answer and are ready.
+
+        Each answer is compared with the model, so the copies are equal, too.
+        """
+        shops = self.shops
+        acknowledged = len(shops.ledger.acknowledged)
+        await shops.wait(_SETTLE_SECONDS, lambda: len(shops.ledger.acknowledged) > acknowledged)
+        if not await shops.answering(shops.all, _SETTLE_SECONDS):
+            reasons = [await shops.why_not_ready(host) for host in shops.all]
+            raise InvariantError(f"healed: not all copies answer: {reasons}")
+        if len(shops.ledger.acknowledged) == acknowledged:
+            raise InvariantError("healed: no call succeeds")
+        await shops.until(shops.all_vote, "all servers vote")
+        shops.may_lack_voters = False
+
+    async def _restore_older(self) -> None:
+        """Restore any backup, with a release that has the marks which it needs."""
+        shops = self.shops
+        newest = shops.all[0].release
+        index, data = self._rng.choice(sorted(shops.backups.items()))
+        version = shops.ledger.version_at(index)
+        shops.seen["restore"] += 1
+        if MIGRATED & newest.between(version, newest.clean_version):
+            await self._check_refused(data, index, newest)
+        marked: Any = replace(newest, clean_version=min(version, newest.clean_version))
+        self._begin_from(io.BytesIO(data), index, marked)
+        await self._until_active(marked)
+        await self._check_healed()
+
+    async def _check_refused(self, data: bytes, index: int, cleaned: Any) -> None:
+        """Check that a release refuses a backup that needs one of its deleted migrations."""
+        shops = self.shops
+        first = shops.all[0]
+        first.may_be_too_old = True
+        self._begin_from(io.BytesIO(data), index, cleaned)
+        advice = f"first open them with version {cleaned.migrations(cleaned.clean_version)[-1]}"
+        if not await shops.wait(_REQUEST_SECONDS, lambda: advice in first.refusal):
+            raise InvariantError(f"old backup: {first.id} says {first.refusal!r}, not {advice!r}")
+        first.may_be_too_old = False
+        shops.seen["backup refused"] += 1
+
+
+def _run(
+    report: Report, seed: int, steps: Sequence[MarkedStep] | None = None, count: int = 3
+) -> None:
+    """Run one seed, and add it to the report even if it fails."""
+    rng = random.Random(seed)  # noqa: S311 - histories must repeat
+    arguments = f"{seed}" if steps is None else f"{seed}, {list(steps)}, {count}"
+    if steps is None:
+        steps = draw_steps(rng)
+        count = draw_count(rng)
+    with simulated(rng, f"releases.marks.simulate_marks({arguments})") as loop:
+        shops = MarkedShops(loop, rng, count)
+        shops.seen[f"servers: {count}"] += 1
+        try:
+            with simulated_trials(shops):
+                loop.run(MarksOperator(shops).run(steps))  # type: ignore[arg-type] # see `_take`
+        finally:
+            report.add(report_of(shops))
+
+
+def simulate_marks(seed: int, steps: Sequence[MarkedStep] | None = None, count: int = 3) -> Report:
+    """Run one seed. Without steps, it chooses them and the `count` of servers.
+
+    Raises:
+        InvariantError: a check has failed, or a release has not become active.
+    """
+    report = Report()
+    _run(report, seed, steps, count)
+    return report
+
+
+def simulate_mark_seeds(seeds: Iterable[int]) -> Report:
+    """Run many seeds, also after a failure, and return one report."""
+    return run_seeds(_run, seeds)

@@ -1,0 +1,92 @@
+"""What the operator does in a run with marks, and how a seed chooses it."""
+
+from __future__ import annotations
+
+import random
+from typing import Final, NamedTuple
+
+from harness.server_simulator.releases.marks.programs import CHANGES, FLAWS, MIGRATED
+from harness.server_simulator.releases.steps import WAYS
+
+SCOPES: Final = {"rolling": 4, "together": 2, "withdrawn": 2, "held": 3}
+"""How the servers get a release:
+
+- `rolling` and `together`: as in `releases.steps`.
+- `withdrawn`: canaries get it and go back. Then it is rolled out.
+- `held`: during a hold, all get it and may go back once. Then the operator activates it.
+"""
+
+STRIKES: Final = (
+    "kill leader",
+    "kill follower",
+    "kill all",
+    "power off leader",
+    "power off follower",
+    "cut off leader",
+    "cut off follower",
+    "transfer",
+    "go back",
+)
+"""Faults that are aimed at a moment. With `go back`, a follower starts the earlier release."""
+
+MOMENTS: Final = ("first trial", "trial", "write", "activation")
+"""The leader's trial begins, a follower's does, the leader writes the activation, or applies it."""
+
+_ALONE_CHANCE: Final = 0.15
+
+
+class MarkedStep(NamedTuple):
+    """The deployment of one release with marks, and what follows it.
+
+    Attributes:
+        changes: of `programs.CHANGES`. A run makes each at most once.
+        scope: of `SCOPES`.
+        way: of `releases.steps.WAYS`.
+        flaw: of `programs.FLAWS`. A release with it is deployed first, and must stay inactive.
+        is_slow: whether a trial takes longer than a call may.
+        strike: of `STRIKES`.
+        moment: of `MOMENTS`, for the strike.
+        cleans: whether a further release then deletes the marks.
+        restores: whether the operator then restores one of the backups so far.
+    """
+
+    changes: tuple[str, ...]
+    scope: str
+    way: str
+    flaw: str = ""
+    is_slow: bool = False
+    strike: str = ""
+    moment: str = "trial"
+    cleans: bool = False
+    restores: bool = False
+
+
+def draw_count(rng: random.Random) -> int:
+    """Return the number of servers."""
+    return 1 if rng.random() < _ALONE_CHANCE else 3
+
+
+def draw_steps(rng: random.Random) -> list[MarkedStep]:
+    """Return the steps of a run."""
+    changes = rng.sample(CHANGES, rng.randint(2, len(CHANGES)))
+    cut = rng.randint(1, len(changes))
+    return [_draw_step(rng, group) for group in (changes[:cut], changes[cut:]) if group]
+
+
+def _draw_step(rng: random.Random, changes: list[str]) -> MarkedStep:
+    def draw(weights: dict[str, int]) -> str:
+        return rng.choices(list(weights), list(weights.values()))[0]
+
+    has_migration = not MIGRATED.isdisjoint(changes)
+    flaws = [flaw for flaw in FLAWS if flaw != "forgets" or "retype" in changes]
+    return MarkedStep(
+        tuple(sorted(changes)),
+        draw(SCOPES),
+        draw(WAYS),
+        flaw=rng.choice(flaws) if has_migration and rng.random() < 0.4 else "",
+        is_slow=has_migration and rng.random() < 0.15,
+        strike=rng.choice(STRIKES) if rng.random() < 0.8 else "",
+        moment=rng.choice(MOMENTS),
+        cleans=rng.random() < 0.5,
+        restores=rng.random() < 0.4,
+    )

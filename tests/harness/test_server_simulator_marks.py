@@ -1,0 +1,103 @@
+"""Simulated releases rename, remove, retype and migrate through faults, and lose no write.
+
+`test_server_simulator_releases.py` runs the planted bugs of both kinds of releases.
+"""
+
+import pytest
+
+from harness.mutants import MUTANTS, planted
+from harness.server_simulator.releases.marks import MarkedStep, simulate_mark_seeds, simulate_marks
+from harness.server_simulator.releases.marks.programs import CHANGES, FLAWS
+from harness.server_simulator.releases.marks.steps import MOMENTS, SCOPES, STRIKES
+from harness.simulate import main
+
+MARKED = ("index", "remove", "rename", "retype")
+
+
+def missing(report, *cases: str) -> list[str]:
+    return [case for case in cases if not report.seen[case]]
+
+
+def test_a_migration_outlasts_the_kill_of_the_leader_in_its_trial() -> None:
+    report = simulate_marks(1, [MarkedStep(MARKED, "together", "stop", strike="kill leader")])
+    assert missing(report, "strike: kill leader", "late order refused") == []
+
+
+def test_a_sole_member_goes_back_after_a_failed_trial_and_then_migrates() -> None:
+    report = simulate_marks(1, [MarkedStep(MARKED, "together", "crash", flaw="set order")], 1)
+    assert missing(report, "went back", "late coupon refused") == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("seed", "step", "cases"),
+    [
+        pytest.param(
+            0,
+            MarkedStep(MARKED, "held", "stop", strike="cut off leader", moment="write"),
+            ["activate_release", "strike: cut off leader"],
+            id="hold",
+        ),
+        pytest.param(
+            0,
+            MarkedStep(("index",), "together", "stop", strike="power off follower"),
+            ["strike: power off follower"],
+            id="power cut",
+        ),
+        pytest.param(
+            0, MarkedStep(("index",), "rolling", "stop", is_slow=True), ["too slow"], id="slow"
+        ),
+        pytest.param(
+            1,
+            MarkedStep(("delete",), "rolling", "stop"),
+            ["skipped a deleted command"],
+            id="deleted command",
+        ),
+        pytest.param(
+            0,
+            MarkedStep(MARKED, "together", "stop", cleans=True, restores=True),
+            ["marks deleted", "backup refused", "restore"],
+            id="older backup",
+        ),
+    ],
+)
+def test_a_release_becomes_active_and_keeps_every_value(seed, step, cases) -> None:
+    assert missing(simulate_marks(seed, [step]), *cases) == []
+
+
+@pytest.mark.slow
+def test_random_releases_with_marks_keep_every_value() -> None:
+    report = simulate_mark_seeds(range(3))
+    assert not report.failures
+    assert missing(report, "trial", "late call applied", "marks deleted", "restore") == []
+
+
+@pytest.mark.soak
+def test_many_seeds_meet_every_change_flaw_and_strike() -> None:
+    report = simulate_mark_seeds(range(3, 150))
+    assert not report.failures
+    names = {
+        "change": CHANGES,
+        "flaw": FLAWS,
+        "scope": SCOPES,
+        "strike": STRIKES,
+        "moment": MOMENTS,
+    }
+    cases = [f"{kind}: {name}" for kind in names for name in names[kind]]
+    assert missing(report, *cases, "servers: 1", "activation of several migrations") == []
+
+
+@pytest.mark.slow
+def test_a_seed_with_marks_always_gives_the_same_run() -> None:
+    steps = [MarkedStep(MARKED, "together", "crash", strike="kill all", moment="write")]
+    assert simulate_marks(1, steps) == simulate_marks(1, steps)
+
+
+@pytest.mark.slow
+@pytest.mark.interpreted
+def test_the_command_prints_how_to_repeat_a_failure(capsys: pytest.CaptureFixture[str]) -> None:
+    with planted(next(mutant for mutant in MUTANTS if mutant.name == "removed_parts_stay")):
+        assert main(["--marks", "--seeds", "1", "--jobs", "1"]) == 1
+    printed = capsys.readouterr().out
+    assert "seed 0: InvariantError: values: " in printed
+    assert "to repeat it: simulate_marks(0)\n" in printed

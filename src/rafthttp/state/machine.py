@@ -263,10 +263,13 @@ class StateMachine:
         Raises:
             TypeError: the class has an `__init__`; every copy must begin alike.
         """
-        later_base = super().__init_subclass__
-        if "migrated" in kwargs and "migrated" not in _keywords_of(later_base):
+        try:
+            super().__init_subclass__(**kwargs)
+        except TypeError:  # the keyword is not that of a mixin of the application
+            if "migrated" not in kwargs:
+                raise
             setattr(cls, MIGRATED, kwargs.pop("migrated"))
-        later_base(**kwargs)
+            super().__init_subclass__(**kwargs)
         if "__init__" in vars(cls):
             raise TypeError(
                 f"{cls.__name__} has an __init__: give its fields defaults in the class instead"
@@ -450,11 +453,6 @@ class StateMachine:
             f"{', '.join(unknown)} is no field of {type(self).__name__}, and was removed: annotate"
             " it in the class, so that all copies keep it"
         )
-
-
-def _keywords_of(function: Callable[..., Any]) -> Collection[str]:
-    """Return the parameters that the `__init_subclass__` of an application's mixin declares."""
-    return inspect.signature(function).parameters if inspect.ismethod(function) else ()
 
 
 def _is_cache(machine: type, name: str) -> bool:

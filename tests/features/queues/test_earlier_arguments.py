@@ -12,6 +12,7 @@ from harness.servers.deployments import until_detail
 from harness.suite.sizes import some_quick
 from harness.waiting import until
 from rafthttp import Node, Removed, Renamed, StateMachine, Was, command, migration
+from rafthttp.features.queues.arguments import TaskSignature
 
 
 def as_dataclass(for_tasks):
@@ -165,3 +166,15 @@ async def test_the_trial_refuses_messages_with_an_earlier_type(tmp_path, kind, c
     assert "2 messages wait for the task remind, and Order.price has the earlier type" in detail
     assert "for_tasks" in detail
     caplog.clear()
+
+
+def test_an_int_is_converted_although_it_could_stand_for_a_float():
+    def first(cents: int) -> None: ...
+
+    def marked(cents: Annotated[float, Was(int, for_tasks=lambda cents: cents / 100)]) -> None: ...
+
+    signature = TaskSignature("charge", marked)
+    table = signature.method.table
+
+    assert signature.read(TaskSignature("charge", first).write([250], {}), table) == (2.5,)
+    assert signature.read(signature.write([3.0], {}), table) == (3.0,)

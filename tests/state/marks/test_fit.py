@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 from decimal import Decimal
-from typing import Annotated
+from typing import Annotated, TypedDict
 
 import pytest
 
@@ -254,3 +254,82 @@ def test_a_write_to_a_removed_field_raises_and_is_dropped():
     with pytest.raises(AttributeError, match=r"removed Two\.notes"):
         members.call(Two.note, "after")
     assert vars(members.first.state) == {"notes": [], "count": 2}
+
+
+def test_only_an_argument_that_is_left_out_gets_the_earlier_default():
+    class One(StateMachine):
+        amounts: list[str]
+
+        @command
+        def pay(self, amount: int = 500) -> None:
+            self.amounts.append(repr(amount))
+
+    class Two(One):
+        @command
+        def pay(self, amount: Annotated[Decimal, Was(int, default=500)] = Decimal(5)) -> None:
+            self.amounts.append(repr(amount))
+
+    members = Members(One)
+    members.deploy(Two)
+    members.call(Two.pay, 5)
+    members.call(Two.pay)
+
+    assert members.first.state.amounts == ["5", "500"]
+
+
+def test_an_int_does_not_pass_for_the_float_that_has_replaced_it():
+    class One(StateMachine):
+        prices: list[int]
+
+        @command
+        def add(self, price: int) -> None:
+            self.prices.append(price)
+
+    class Two(StateMachine):
+        version = 2
+        prices: Annotated[list[float], Was(list[int])]
+
+        @command
+        def add(self, price: Annotated[float, Was(int)]) -> None:
+            self.prices.append(price)
+
+    class InEuros(Two):
+        @migration(version=2)
+        def to_euros(self) -> None:
+            self.prices = [cents / 100 for cents in self.prices]
+
+    members = Members(One)
+    members.call(One.add, 250)
+    _, late = members.first.fsm.encode(One.add, (300,), {})
+    members.deploy(Two)
+    assert "does not have its new type" in members.try_activation().faults[0]
+
+    members.deploy(InEuros)
+    members.activate()
+    members.apply(late)
+    assert members.first.state.prices == [2.5]
+
+
+def test_the_keyword_migrated_stays_that_of_a_mixin_which_takes_it():
+    seen = {}
+
+    class Registered:
+        def __init_subclass__(cls, **options):
+            seen.update(options)
+
+    class Shop(StateMachine, Registered, migrated="yes"):
+        count: int = 0
+
+    assert seen == {"migrated": "yes"}
+    assert Members(Shop).first.state.count == 0
+
+
+def test_a_typed_dictionary_may_have_an_empty_key():
+    class Shop(StateMachine):
+        labels: list[TypedDict("Label", {"": int})]
+
+    members = Members(Shop)
+    members.first.state.labels.append({"": 1})
+
+    assert not members.first.fsm.rules.differ
+    assert members.first.restarted().state.labels == [{"": 1}]

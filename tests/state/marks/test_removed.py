@@ -14,7 +14,7 @@ from typing_extensions import TypedDict
 
 from harness.state.typed_members import Members
 from rafthttp import Removed, Renamed, StateMachine, Was, command, migration
-from rafthttp.raft.errors import VersionError
+from rafthttp.raft.errors import ReplicaFailedError, VersionError
 
 FIRST = {"name": str, "price": int, "fax": str}
 MARKED = {
@@ -227,3 +227,43 @@ def test_the_marks_change_neither_validation_nor_the_api_description():
     assert marked(**given).model_dump() == plain(**given).model_dump()
     with pytest.raises(pydantic.ValidationError, match="customer"):
         marked(name="ann", price=1)
+
+
+def test_the_trial_refuses_a_removal_that_makes_keys_equal():
+    def shop(annotations):
+        key = KINDS["slots"](annotations)
+        return type("Shop", (StateMachine,), {"__annotations__": {"stock": dict[key, int]}}), key
+
+    first, key = shop({"name": str, "fax": str})
+    marked, _ = shop({"name": str, "fax": Annotated[str, Removed]})
+    members = Members(first)
+    members.first.state.stock.update({key("ann", "1"): 5, key("ann", "2"): 7})
+    members.deploy(marked)
+
+    (fault,) = members.try_activation().faults
+    assert "1 of its items would be lost" in fault
+
+
+@pytest.mark.parametrize(
+    ("other", "is_refused"),
+    [
+        (TypedDict("Product", {"name": str}), True),
+        (dict[str, str], True),
+        (TypedDict("Product", {"name": str, "price": int}), False),
+    ],
+    ids=["the same keys", "any keys", "a further key"],
+)
+def test_a_key_is_renamed_only_if_its_dictionary_can_be_told_from_others(other, is_refused):
+    def shop(annotations):
+        items = list[TypedDict("User", annotations) | other]
+        return type("Shop", (StateMachine,), {"__annotations__": {"items": items}})
+
+    member = Members(shop({"name": str})).first
+    marked = shop({"login": Annotated[str, Renamed("name")]})
+    member.state.items.append({"name": "pen", "price": 1} if not is_refused else {"name": "pen"})
+
+    if is_refused:
+        with pytest.raises(ReplicaFailedError, match="User is in a union"):
+            member.restarted(marked)
+    else:
+        assert member.restarted(marked).state.items == [{"name": "pen", "price": 1}]

@@ -14,6 +14,7 @@ from typing import Any, Final
 from rafthttp.features.queues.parts import Parts
 from rafthttp.state.encoding.methods import Method
 from rafthttp.state.marks.fit import Fit
+from rafthttp.state.values.annotations.admission import ShapeCheck
 from rafthttp.state.values.annotations.kinds import Check, Kind, MisfitError, present_kind
 from rafthttp.state.values.annotations.marks import NO_MARKS, Marks
 from rafthttp.state.values.annotations.names import FormerNames
@@ -141,14 +142,22 @@ class EarlierArguments:
         try:
             if not (present.accepts(value) and not present.parts):
                 present.conform(value, check)
+            is_present = marks.was is None or self._is_exactly(present, value)
         except MisfitError:
-            if marks.was is None or marks.was.for_tasks is None:
-                raise EarlierTypeError(
-                    f"{place} has the earlier type {type(value).__name__}: say how to convert it,"
-                    " as in Was(int, for_tasks=Decimal)"
-                ) from None
-            return marks.was.for_tasks(value)
-        return value
+            is_present = False
+        if is_present:
+            return value
+        if marks.was is None or marks.was.for_tasks is None:
+            raise EarlierTypeError(
+                f"{place} has the earlier type {type(value).__name__}: say how to convert it,"
+                " as in Was(int, for_tasks=Decimal)"
+            )
+        return marks.was.for_tasks(value)
+
+    def _is_exactly(self, kind: Kind, value: Any) -> bool:
+        table = self._method.table
+        names = {one: known.name for one, known in self._classes.items()}
+        return ShapeCheck(table, {}).admits_exactly(kind.shape(names), value)
 
 
 def _find_attribute_names(table: ClassTable, trees: Any, parts: Parts) -> dict[str, list[str]]:

@@ -3,8 +3,8 @@
 1. Stored names never change. The active description records the present name of each.
 2. A part with the mark `Removed` is in the program, but not in its description. It works until the
    activation, which drops its values. Afterwards readers skip it, and a write to it raises.
-3. A part with the mark `Was` has the earlier type until the activation. Afterwards, every copy
-   refuses a late call with that type.
+3. A part with the mark `Was` has the earlier type until the activation, also in the objects that
+   commands build. Afterwards, every copy refuses a late call with that type.
 4. An activation that migrates, drops or retypes is first tried on copies of the state. It counts
    only at the log index for which it was tried. Every copy then migrates in place.
 5. No migration is skipped: a program that has deleted one refuses data from before it.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import Any
 
 from rafthttp.raft.errors import VersionError
@@ -47,17 +48,15 @@ class MarkedCall:
         has_own_marks = bool(self._names.removed or self._earlier_arguments)
         return self.changes_reading or self._has_removed or has_own_marks
 
-    def prepare(self, values: dict[str, Any]) -> None:
+    def prepare(self, values: dict[str, Any], given: Collection[str]) -> None:
         """Give left-out arguments their active defaults, and refuse what a release has removed.
 
         Raises:
             VersionError: a value has a removed attribute.
         """
         method = self._method
-        for name in self._earlier_arguments:
-            argument = method.arguments[name]
-            if values[name] is argument.default or values[name] == argument.default:
-                values[name] = earlier_default(argument.marks, values[name])
+        for name in self._earlier_arguments.difference(given):
+            values[name] = earlier_default(method.arguments[name].marks, values[name])
         if self._has_removed:
             for name in self._removed.find_in(method.roots(values)):
                 raise removed_error(f"{name} in {method.label}")

@@ -8,6 +8,7 @@ from typing import Any
 from rafthttp.state.encoding.definition import Definition
 from rafthttp.state.encoding.methods import RETURN
 from rafthttp.state.encoding.schema import Description
+from rafthttp.state.marks.unions import find_ambiguous
 from rafthttp.state.values.annotations.binding import Binding
 from rafthttp.state.values.annotations.descriptions import Fields
 from rafthttp.state.values.annotations.marks import Marks
@@ -134,6 +135,7 @@ class Fit:
             return [fault]
         migration_fault = self._find_migration_fault()
         faults = [migration_fault, *differences] if migration_fault else list(differences)
+        faults += find_ambiguous(self.definition, self._list_changed_dictionaries())
         if self._version == active_version:
             faults += [
                 f"{name}.{command}() is missing: keep it for one release with"
@@ -142,6 +144,14 @@ class Fit:
                 for command in self.lacking_commands
             ]
         return faults
+
+    def _list_changed_dictionaries(self) -> list[type]:
+        return [
+            self.table.classes[owner]
+            for owner, names in self.parts.items()
+            if owner in self.active.classes and self.active.classes[owner].form == "dict"
+            if names.has_changes or self._removes_part_of(owner)
+        ]
 
     def _find_migration_fault(self) -> str | None:
         """Say why this program would skip a migration with an earlier backup."""

@@ -75,14 +75,19 @@ class RemovedParts:
         except RefusedError:  # such as a dictionary that only the program itself can make
             return bool(value == default)
 
-    def drop(self, values: dict[str, Any]) -> None:
-        """Give all removed parts in a state their defaults. A typed dictionary loses such keys."""
+    def drop(self, values: dict[str, Any]) -> int:
+        """Give all removed parts in a state their defaults. A typed dictionary loses such keys.
+
+        Returns:
+            How many items dictionaries have lost, because their keys differed only in such parts.
+        """
         fit = self._fit
+        lost_count = 0
         for name in self.fields:
             values[name] = fit.definition.initial_value(name)
         if attributes := resettable(fit.table, self.attributes):
             present = [values[name] for name in fit.fields]
-            replaced = without_removed(fit.table, attributes, present)
+            replaced, lost_count = without_removed(fit.table, attributes, present)
             values.update(zip(fit.fields, replaced, strict=True))
         keys = {
             kind: dict.fromkeys(names)
@@ -92,3 +97,4 @@ class RemovedParts:
         if keys:
             roots = [(fit.definition.fields[name].kind, values[name]) for name in fit.fields]
             rename_keys(fit.search_for(keys), roots, lambda kind, _: keys.get(kind, {}))
+        return lost_count

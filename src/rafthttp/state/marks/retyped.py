@@ -44,7 +44,7 @@ class RetypedParts:
             values: of all of them.
         """
         fit = self._fit
-        admits = ShapeCheck(fit.table, fit.active.classes).admits
+        admits = ShapeCheck(fit.table, fit.active.classes).admits_exactly
         for name, field in retyped.items():
             value = values.get(name, _LACKING)
             if not _is_exempt(value, own[name].default) and not admits(field.shape, value):
@@ -60,8 +60,8 @@ class RetypedParts:
 
 
 def _is_exempt(value: Any, default: Any) -> bool:
-    """Return whether a part lacks a value, or has a default None that its type lacks."""
-    return value is _LACKING or (value is None and default is None)
+    """Return whether a part lacks a value, or has a default that its type lacks, such as None."""
+    return value is _LACKING or (value is default and (value is None or type(value) is int))
 
 
 def only(parts: Mapping[str, Field], names: Collection[str]) -> dict[str, Field]:

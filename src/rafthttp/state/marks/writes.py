@@ -1,8 +1,4 @@
-"""`WriteCheck`: looks after each command for values that the active release does not have.
-
-A value in a removed part would be lost at the next restart, so the command raises. A value of the
-new type in a part that still has its earlier one would make copies differ, so it gets the earlier
-type. That happens where pydantic converts what the old rule gives a model.
+"""`WriteCheck`: lets a command raise if it has written to a removed part, which no snapshot keeps.
 
 To read a large state after each command would take too long. In a large container, the check reads
 the newest items and those that the command's arguments name. `member.releases.filled` searches all.
@@ -17,10 +13,6 @@ from typing import Any, Final
 
 from rafthttp.state.marks.fit import Fit
 from rafthttp.state.marks.removed import RemovedParts
-from rafthttp.state.values.annotations.admission import ShapeCheck
-from rafthttp.state.values.annotations.kinds import RetypedKind
-from rafthttp.state.values.annotations.marks import in_earlier_type
-from rafthttp.state.values.annotations.names import FIELDS
 from rafthttp.state.values.library import keys_and_items
 
 _ALL_ITEMS_MAX: Final = 64
@@ -30,8 +22,6 @@ _OBJECTS_MAX: Final = 500
 """The check reads at most so many objects and containers, which takes about a millisecond."""
 _KEYS_MAX: Final = 32
 """So many values in the arguments are tried as keys and positions."""
-
-_LACKING: Final = object()
 
 
 class WriteCheck:
@@ -47,13 +37,7 @@ class WriteCheck:
         self._fit = fit
         self._removed = removed
         self._values = values
-        self._earlier_fields = sorted(fit.earlier_types.get(FIELDS, ()))
-        self._earlier_attributes = {
-            kind: {name: fit.active_parts(fit.table.names[kind])[name] for name in sorted(names)}
-            for kind, names in fit.by_class(fit.earlier_types).items()
-            if not issubclass(kind, tuple)
-        }
-        self._search = fit.search_for({*removed.attributes, *self._earlier_attributes})
+        self._search = removed.search
         fields = fit.definition.fields
         self._roots = {
             name: fields[name].kind
@@ -62,7 +46,7 @@ class WriteCheck:
         }
 
     def __bool__(self) -> bool:
-        return bool(self._roots or self._earlier_fields or self._removed.fields)
+        return bool(self._roots or self._removed.fields)
 
     def run(self, function: Callable[..., Any], *arguments: Any) -> Any:
         """Run a command, and return its result.
@@ -84,33 +68,17 @@ class WriteCheck:
         return result
 
     def _check(self, arguments: Iterable[Any]) -> list[str]:
-        """Mend what a command has written, and return the removed parts that it has filled."""
+        """Drop what a command has written to removed parts, and return their names."""
         values = self._values
         filled = set(self._removed.find_filled_fields(values))
-        for name in self._earlier_fields:
-            field = self._fit.definition.fields[name]
-            assert isinstance(field.kind, RetypedKind), "it has the mark"
-            if name in values and not field.kind.earlier.accepts(values[name]):
-                values[name] = in_earlier_type(field.marks, values[name])
         if self._roots:
             roots = [(kind, values.get(name)) for name, kind in self._roots.items()]
             choose = partial(_choose_items, self._find_keys(arguments))
             for kind, holder in self._search.find(roots, choose=choose, count_max=_OBJECTS_MAX):
                 filled.update(self._removed.find_filled(self._search, kind, holder))
-                if kind in self._earlier_attributes:
-                    self._give_earlier_types(kind, holder)
         if filled:
             self._removed.drop(values)
         return sorted(filled)
-
-    def _give_earlier_types(self, kind: type, holder: Any) -> None:
-        fit = self._fit
-        admits = ShapeCheck(fit.table, fit.active.classes).admits
-        for name, field in self._earlier_attributes[kind].items():
-            value = self._search.part_of(kind, holder, name, _LACKING)
-            if value is not _LACKING and not admits(field.shape, value):
-                marks = fit.definition.types.classes[kind].marks[name]
-                self._search.set_part(kind, holder, name, in_earlier_type(marks, value))
 
     def _find_keys(self, arguments: Iterable[Any]) -> list[Any]:
         """Return the values in some arguments with which a command may have looked up an item."""

@@ -23,16 +23,15 @@ from rafthttp.state.values.annotations.names import FIELDS
 
 
 class MigrationFailedError(ReplicaFailedError):
-    """A migration has raised, and the state is partly converted.
+    """A migration has raised, or a removal has lost items. The state is partly converted.
 
     Attributes:
-        summary: names the migration, the exception's class and the lines, but has no data.
+        summary: names the cause, such as an exception's class and lines, but has no data.
     """
 
-    def __init__(self, migration: Migration, error: BaseException) -> None:
-        lines = ", ".join(lines_to(error, migration.function))
-        self.summary = f"the migration {migration.label} raised {type(error).__name__} {lines}"
-        super().__init__(f"{self.summary}: {describe_error(error)}")
+    def __init__(self, summary: str, error: BaseException | None = None) -> None:
+        self.summary = summary
+        super().__init__(summary if error is None else f"{summary}: {describe_error(error)}")
 
 
 def give_earlier_defaults(before: Rules, after: Rules) -> None:
@@ -59,7 +58,7 @@ def migrate(
     Each migration runs in a block of `around`.
 
     Raises:
-        MigrationFailedError: a migration has raised.
+        MigrationFailedError: a migration has raised, or the removal would lose items.
     """
     machine = after.machine
     log = Log(trial.entry_index, 0, LogType.COMMAND, b"", appended_at_ns=trial.time_ns)
@@ -75,8 +74,11 @@ def migrate(
         machine._put = put
         machine._last_run_index = last_run_index
         machine._active_version = after.version
-    if after.removed is not None:
-        after.removed.drop(vars(machine))
+    if after.removed is not None and (lost_count := after.removed.drop(vars(machine))):
+        raise MigrationFailedError(
+            f"keys of a dictionary differ only in a removed attribute, so {lost_count:,} of its"
+            " items would be lost: merge them in a @migration"
+        )
 
 
 def _run_migration(machine: StateMachine, migration: Migration, log: Log) -> None:
@@ -85,7 +87,9 @@ def _run_migration(machine: StateMachine, migration: Migration, log: Log) -> Non
     except (MemoryError, KeyboardInterrupt):  # they say nothing about the migration
         raise
     except BaseException as error:
-        raise MigrationFailedError(migration, error) from error
+        lines = ", ".join(lines_to(error, migration.function))
+        summary = f"the migration {migration.label} raised {type(error).__name__} {lines}"
+        raise MigrationFailedError(summary, error) from error
 
 
 def _refuse_task(*_: Any) -> NoReturn:

@@ -22,6 +22,7 @@ from rafthttp.state.encoding.methods import PLAIN, WALKED, Method
 from rafthttp.state.encoding.schema import Description, schemas_in
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.marks.calls import MarkedCall, removed_error
+from rafthttp.state.marks.constructors import EarlierConstructors
 from rafthttp.state.marks.fit import Fit
 from rafthttp.state.marks.removed import RemovedParts
 from rafthttp.state.marks.retyped import RetypedParts
@@ -110,6 +111,8 @@ class Rules:
         values = method.bound(args, kwargs)
         if method.name not in self.commands:
             raise (removed_error if method.signature.is_removed else new_error)(method.label)
+        if method.name in self.marked_calls:
+            self.marked_calls[method.name].prepare(values, method.given(args, kwargs))
         return method.head + self._write(method, values, is_exact)
 
     def _write(self, method: Method, values: dict[str, Any], is_exact: bool) -> bytes:
@@ -135,7 +138,7 @@ class Rules:
         return method.with_values, (schemas_in(arguments),)
 
     def checked(self, function: Callable[..., Any]) -> Callable[..., Any]:
-        """Return a command's function with the check that the marks need after it, if any."""
+        """Return a command's function with what the marks need around it, if anything."""
         return function
 
     def answer(self, method: Method, result: Any) -> tuple[bytes, bytes]:
@@ -215,7 +218,9 @@ class ExactRules(Rules):
         self.table = fit.table
         self.compared = for_comparing(self.table, was_format_1)
         self.answers = copy.copy(self.table)
-        self.why_unfit = list_faults(fit.faults) if fit.faults else None
+        self._constructors = EarlierConstructors(fit)
+        faults = fit.faults + self._constructors.faults
+        self.why_unfit = list_faults(faults) if faults else None
         self.why_too_old = self._why_too_old()
         self.decimals = active.decimals
         self.kept_defaults = fit.kept_defaults
@@ -247,8 +252,6 @@ class ExactRules(Rules):
         marked = self.marked_calls.get(method.name)
         active = self._active.commands[method.name] if marked is None else marked.active
         stored_names: Mapping[str, str] = {} if marked is None else marked.stored_names
-        if marked is not None:
-            marked.prepare(values)
         leave_out_new(method, values, active)
         try:
             data = method.write(values, self.table, stored_names=stored_names)
@@ -275,7 +278,9 @@ class ExactRules(Rules):
         return method.with_values, None if values is None else astuple(method.bind(**values))
 
     def checked(self, function: Callable[..., Any]) -> Callable[..., Any]:
-        """Return a command's function with its `WriteCheck` (`Rules.checked`)."""
+        """Return a command's function with what its marks need (`Rules.checked`)."""
+        if self._constructors:
+            function = partial(self._constructors.run, function)
         return function if self._write_check is None else partial(self._write_check.run, function)
 
     def newest_items(self) -> bytes:

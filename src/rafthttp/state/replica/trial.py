@@ -91,7 +91,8 @@ def try_activation(
     try:
         fsm.apply(Log(index, 0, LogType.COMMAND, activation, appended_at_ns=order.time_ns))
     except MigrationFailedError as error:
-        return TrialResult([error.summary], [describe_error(error.__cause__ or error)])
+        cause = error.__cause__
+        return TrialResult([error.summary], [] if cause is None else [describe_error(cause)])
     seconds = time.monotonic() - began
     on_activated()
     rules = fsm.rules.of[prefix]

@@ -49,11 +49,18 @@ def with_defaults(table: ClassTable, new: NewAttributes, values: list[Any]) -> l
         return _Replacer(table, new, found, keeps_extra=True).run(values) if found else values
 
 
-def without_removed(table: ClassTable, removed: NewAttributes, values: list[Any]) -> list[Any]:
-    """Do the same as `with_defaults`, also for extra fields. Objects may change in place."""
+def without_removed(
+    table: ClassTable, removed: NewAttributes, values: list[Any]
+) -> tuple[list[Any], int]:
+    """Do the same as `with_defaults`, also for extra fields. Objects may change in place.
+
+    Returns:
+        The values, and how many items are lost because keys of a dictionary have become equal.
+    """
     with without_collections():
         found = _RemovalSearch(table, removed).run(values)
-        return _Replacer(table, removed, found, keeps_extra=False).run(values) if found else values
+        replacer = _Replacer(table, removed, found, keeps_extra=False)
+        return replacer.run(values), replacer.lost_count
 
 
 def resettable(table: ClassTable, parts: NewAttributes) -> NewAttributes:
@@ -276,6 +283,7 @@ class _Replacer:
         self._table, self._new, self._found = table, new, found
         self._keeps_extra = keeps_extra
         self._defaults = ValueReader(table)
+        self.lost_count = 0
         self._made: dict[int, Any] = {}
         self._waiting: list[tuple[Callable[[Any, Any], None], Any, Any]] = []
         self._late: list[tuple[Any, list[Any]]] = []
@@ -292,6 +300,7 @@ class _Replacer:
         for container, items in reversed(self._late):
             container.clear()
             library.put_all(container, items)
+            self.lost_count += len(items) - len(container)
         return replaced
 
     def _of(self, value: Any) -> Any:

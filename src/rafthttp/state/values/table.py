@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, OrderedDict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from enum import Enum, Flag
 from functools import partial
 from typing import Any, NamedTuple, Protocol, TypeAlias
@@ -43,12 +43,12 @@ class RenamedKeys(NamedTuple):
 
     Attributes:
         required: the keys that it always has in this program.
-        allowed: all its keys in this program.
+        allowed: all its keys in this program, each with a check of its value's class.
         active: the names in the active release, as far as they differ.
     """
 
     required: frozenset[str]
-    allowed: frozenset[str]
+    allowed: Mapping[str, Callable[[Any], bool]]
     active: Mapping[str, str]
 
 
@@ -182,7 +182,8 @@ class ClassTable:
     def with_active_keys(self, value: dict[Any, Any]) -> dict[Any, Any]:
         """Return a dictionary as the active release has it (`renamed_keys`)."""
         for required, allowed, active in self.renamed_keys:
-            if required <= value.keys() <= allowed and not active.keys().isdisjoint(value):
+            has_keys = required <= value.keys() <= allowed.keys()
+            if has_keys and all(allowed[key](item) for key, item in value.items()):
                 return renamed_keys(value, active)
         return value
 

@@ -7,9 +7,10 @@ others could read the new alternatives, but their commands do not expect them.
 from __future__ import annotations
 
 from collections import deque
+from datetime import datetime
 from enum import Enum
 from functools import lru_cache
-from typing import Any
+from typing import Any, Final
 
 from rafthttp.state.values import library
 from rafthttp.state.values.annotations.descriptions import Classes
@@ -17,22 +18,36 @@ from rafthttp.state.values.annotations.kinds import ANY, CLASS, ITEMS, LITERAL, 
 from rafthttp.state.values.packing import SCALARS
 from rafthttp.state.values.table import ClassTable, renamed_keys
 
+_STAND_INS: Final = frozenset({(".float", int), (".date", datetime)})
+
 
 class ShapeCheck:
     """Compares the values of one call with the shapes of one description.
 
     Args:
         table: has the stored names.
-        classes: of the description.
+        classes: of the description. A class that it lacks admits any value.
     """
 
     def __init__(self, table: ClassTable, classes: Classes) -> None:
         self._table, self._classes = table, classes
         self._seen: dict[tuple[int, str], bool] = {}
+        self._is_exact = False
 
     def admits(self, shape: Shape, value: Any) -> bool:
         """Return whether a value, which the writer has accepted, has one of the alternatives."""
         return any(self._is(tag, parts, value) for tag, *parts in shape)
+
+    def admits_exactly(self, shape: Shape, value: Any) -> bool:
+        """Do the same as `admits`, but take no `int` for a `float`, and no `datetime` for a `date`.
+
+        The attributes of the objects in the value may still have those.
+        """
+        self._is_exact = True
+        try:
+            return self.admits(shape, value)
+        finally:
+            self._is_exact = False
 
     def _is(self, tag: str, parts: list[Any], value: Any) -> bool:
         if tag == ANY:
@@ -43,8 +58,13 @@ class ShapeCheck:
         if tag == CLASS:
             key = (id(value), parts[0])
             if key not in self._seen:
+                was_exact = self._is_exact
+                self._is_exact = False
                 self._seen[key] = True  # for a cycle
-                self._seen[key] = self._is_instance(parts[0], value)
+                self._seen[key] = parts[0] not in self._classes or self._is_instance(
+                    parts[0], value
+                )
+                self._is_exact = was_exact
             return self._seen[key]
         if tag == ITEMS:
             is_tuple = isinstance(value, tuple) and len(value) == len(parts)
@@ -58,7 +78,7 @@ class ShapeCheck:
             is_list = isinstance(value, list | tuple | deque)
             return is_list and all(self.admits(parts[0], item) for item in value)
         kind: Any = type(value)
-        return tag in _tags(kind)
+        return tag in _tags(kind) and not (self._is_exact and (tag, kind) in _STAND_INS)
 
     def _is_instance(self, name: str, value: Any) -> bool:
         description, table = self._classes[name], self._table

@@ -76,5 +76,5 @@ def _add_parts(
     if known.form == "dict" and names.has_changes:
         active = {name: names.called[stored_name] for name, stored_name in names.matched.items()}
         changed = {name: called for name, called in active.items() if name != called}
-        allowed = frozenset(known.kind.fields)
+        allowed = {name: kind.accepts for name, kind in known.kind.fields.items()}
         table.renamed_keys.append(RenamedKeys(known.kind.required_keys, allowed, changed))

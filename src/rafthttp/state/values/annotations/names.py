@@ -125,7 +125,7 @@ class PartNames:
 
     def _record(self, name: str, marks: Marks, taken: set[str]) -> None:
         """Give a part its stored name, and note what has happened to it."""
-        stored_name = self.matched.get(name) or _find_free_name(name, taken)
+        stored_name = self.matched[name] if name in self.matched else _find_free_name(name, taken)
         taken.add(stored_name)
         if stored_name != name:
             self.stored[name] = stored_name

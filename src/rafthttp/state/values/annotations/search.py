@@ -140,7 +140,7 @@ class ObjectSearch:
     def _choices(self, kinds: _Kinds) -> _Kinds:
         """Return the alternatives of annotations without unions, or none if all are in vain."""
         if kinds not in self._alternatives:
-            flat = tuple(dict.fromkeys(_flattened(kinds)))
+            flat = tuple(dict.fromkeys(flattened(kinds)))
             self._alternatives[kinds] = flat if any(map(self.may_hold, flat)) else ()
         return self._alternatives[kinds]
 
@@ -185,10 +185,11 @@ class ObjectSearch:
                 yield item_kinds, item
 
 
-def _flattened(kinds: Iterable[Kind]) -> Iterator[Kind]:
+def flattened(kinds: Iterable[Kind]) -> Iterator[Kind]:
+    """Yield the alternatives of some annotations, without unions and limits."""
     for kind in kinds:
         if isinstance(kind, UnionKind | LimitedKind):
-            yield from _flattened(kind.parts)
+            yield from flattened(kind.parts)
         else:
             yield kind
 

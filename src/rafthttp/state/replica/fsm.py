@@ -418,8 +418,9 @@ class TypedFSM(FSM, Generic[_S]):
             if not before.is_checked:
                 self.history.begin_afresh()
         if (trial := trial_of(self.rules.active)) is not None:
-            if before.refusal is not None:  # it would skip a migration that it has deleted
-                raise ReplicaFailedError(f"{before.refusal} (at log index {log.index})")
+            refusal = before.refusal or self.rules.refusal
+            if refusal is not None:  # it would skip a migration that it has deleted, or never had
+                raise ReplicaFailedError(f"{refusal} (at log index {log.index})")
             self.history.migrated_index = log.index
             try:
                 migrate(before.of[prefix], self.rules.of[prefix], trial, self.around_migration)

@@ -8,6 +8,7 @@ import pytest
 from harness.mutants import MUTANTS, planted
 from harness.server_simulator.releases.marks import MarkedStep, simulate_mark_seeds, simulate_marks
 from harness.server_simulator.releases.marks.programs import CHANGES, FLAWS
+from harness.server_simulator.releases.marks.run import ALL_SKIPPED
 from harness.server_simulator.releases.marks.steps import MOMENTS, SCOPES, STRIKES
 from harness.simulate import main
 
@@ -54,6 +55,9 @@ def test_a_sole_member_goes_back_after_a_failed_trial_and_then_migrates() -> Non
             id="deleted command",
         ),
         pytest.param(
+            2019, MarkedStep(("delete",), "rolling", "stop"), [ALL_SKIPPED], id="all have skipped"
+        ),
+        pytest.param(
             0,
             MarkedStep(MARKED, "together", "stop", cleans=True, restores=True),
             ["marks deleted", "backup refused", "restore"],
@@ -67,14 +71,14 @@ def test_a_release_becomes_active_and_keeps_every_value(seed, step, cases) -> No
 
 @pytest.mark.slow
 def test_random_releases_with_marks_keep_every_value() -> None:
-    report = simulate_mark_seeds(range(3))
+    report = simulate_mark_seeds(range(2))
     assert not report.failures
     assert missing(report, "trial", "late call applied", "marks deleted", "restore") == []
 
 
 @pytest.mark.soak
 def test_many_seeds_meet_every_change_flaw_and_strike() -> None:
-    report = simulate_mark_seeds(range(3, 150))
+    report = simulate_mark_seeds(range(2, 150))
     assert not report.failures
     names = {
         "change": CHANGES,

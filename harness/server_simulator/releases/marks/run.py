@@ -10,9 +10,9 @@ from typing import Any, Final
 
 from harness.invariants import InvariantError
 from harness.runs.seeds import Report
-from harness.server_simulator.releases.healing import administer
+from harness.server_simulator.releases.healing import KNOWN_SECONDS, administer
 from harness.server_simulator.releases.marks.programs import MIGRATED, Program
-from harness.server_simulator.releases.marks.shops import MarkedShops
+from harness.server_simulator.releases.marks.shops import SKIPPED, MarkedShops
 from harness.server_simulator.releases.marks.steps import MarkedStep, draw_count, draw_steps
 from harness.server_simulator.releases.marks.strikes import Strike
 from harness.server_simulator.releases.marks.trials import simulated_trials
@@ -20,6 +20,11 @@ from harness.server_simulator.releases.run import Operator, report_of, run_seeds
 from harness.server_simulator.releases.steps import Step
 from harness.server_simulator.runs import simulated
 from rafthttp.http.administrator import Administrator
+from rafthttp.raft.raft import copy_control
+
+ALL_SKIPPED: Final = "limit: every copy has skipped a deleted command"
+"""The last member with the command has ended before it stored the call's effect. The operator must
+start the earlier release on one member."""
 
 _SETTLE_SECONDS: Final = 30.0
 """Without faults, the cluster does what is due within this time, even if a trial is repeated."""
@@ -71,16 +76,28 @@ class MarksOperator(Operator):
                 lambda: all(host.raft or host.refusal for host in shops.all), "all have started"
             )
             refusing = [host for host in shops.all if host.needs_snapshot]
+            shops.seen["start refused until a snapshot"] += bool(refusing)
+            if not refusing and await self._have_all_skipped(new):
+                shops.seen[ALL_SKIPPED] += 1
+                refusing = [self._rng.choice(shops.all)]
             if not refusing:
                 return
-            shops.seen["start refused until a snapshot"] += 1
             for host in refusing:
                 host.crash()
                 host.release = old
                 host.start()
-            await shops.answering(refusing, _SETTLE_SECONDS)
+            await shops.answering(shops.all, _SETTLE_SECONDS)
             await self._roll(refusing, new, Step((), "rolling", "stop"))
         raise InvariantError("healed: a clean stop does not let a member start")
+
+    async def _have_all_skipped(self, program: Program) -> bool:
+        """Return whether every copy has skipped a deleted command, so that none can repair."""
+        shops = self.shops
+        if "delete" not in program.between(shops.ledger.version, program.version):
+            return False
+        await shops.answering(shops.all, KNOWN_SECONDS)
+        texts = [host.raft and copy_control(host.raft).withheld for host in shops.all]
+        return all(text and SKIPPED in text for text in texts)
 
     async def _fail_trial(self, step: MarkedStep, old: Program, flawed: Program) -> None:
         """Deploy a release whose trial must fail. Go back, or leave it for the corrected one."""

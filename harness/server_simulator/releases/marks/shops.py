@@ -24,6 +24,9 @@ from rafthttp.raft.errors import DeletedCommandError, VersionError
 from rafthttp.raft.offline.backup_file import read_backup
 from rafthttp.state.encoding.schema import PassedTrial
 
+SKIPPED: Final = "a member that can apply its log"
+"""A copy that has skipped a deleted command is withheld with these words."""
+
 _KINDS: Final = ("order", "order", "coupon", "tip")
 _CUSTOMERS: Final = ("ann", "bob", "eve")
 _DELAY_CHANCE: Final = 0.25
@@ -281,7 +284,7 @@ class MarkedShops(Shops):
         self.seen["refused read"] += 1
         if error.outcome is not Outcome.DEFINITE:
             raise InvariantError(f"errors: a read has raised {error!r}") from error
-        has_skipped = "can apply its log" in str(error)
+        has_skipped = SKIPPED in str(error)
         if "answers no reads" in str(error) and not has_skipped:
             raise InvariantError(f"false alarm: {error}") from error
 

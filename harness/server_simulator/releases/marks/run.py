@@ -175,6 +175,11 @@ class MarksOperator(Operator):
         if shops.is_slow and _TOO_SLOW in self._leader_waits_for():
             shops.seen["too slow"] += 1
             await self._administer(Administrator.activate_release)
+        elif _FAILED in self._leader_waits_for():
+            # A corrected migration has the same digest, and a quick restart can fall between two
+            # rounds. The leader would then repeat the trial only after a minute or more.
+            shops.seen["failed trial repeated by the operator"] += 1
+            await self._administer(Administrator.activate_release)
         if not is_active():
             raise InvariantError(f"healed: the release is not active: {self._leader_waits_for()}")
 

@@ -28,7 +28,7 @@ from rafthttp.raft.wire.entries import decode_records
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.replica.replay import read_accepted_index
 from rafthttp.state.replica.snapshots import initial_contents
-from rafthttp.state.replica.stored_log import check_marks
+from rafthttp.state.replica.stored_log import check_marks, find_stranded
 from rafthttp.support.frames import framed, receive_frame
 
 _TRIAL_SECONDS_MAX: Final = 600.0
@@ -136,7 +136,9 @@ class _TrialCopy:
                 index = await self._load_snapshot()
                 if old_member is None or index < old_member.applied_index:
                     await self._replay_log(compares_checksums=is_usable and not accepts_replay)
-                return check_marks(self._typed, (), 0, is_durable=True).warn_of_lacking()
+                rules = check_marks(self._typed, (), 0, is_durable=True)
+                warnings = [rules.warn_of_lacking(), *find_stranded(self._typed, is_brief=True)]
+                return ". Also, ".join(filter(None, warnings)) or None
         finally:
             self._typed.adopt(initial_contents(self._typed.machines))
         return None

@@ -55,7 +55,13 @@ from rafthttp.raft.transport.network import NetworkTransport
 from rafthttp.raft.types import Index, ServerAddress, ServerID
 from rafthttp.state.machine import NoState
 from rafthttp.state.replica.replay import CHECKPOINTS, Stored
-from rafthttp.state.replica.stored_log import LogLandmark, check_marks, find_marks, refuse_format_0
+from rafthttp.state.replica.stored_log import (
+    LogLandmark,
+    check_marks,
+    find_marks,
+    find_stranded,
+    refuse_format_0,
+)
 from rafthttp.state.sessions.first_log import convert_first_log
 from rafthttp.state.sessions.fsm import SessionFSM
 from rafthttp.support.supervisor import BackgroundTasks
@@ -457,6 +463,8 @@ def _check_program(raft: Raft, typed: TypedState, stored: _StoredAtStart) -> Non
     has_others = len(raft.get_configuration().configuration.servers) > 1
     if has_others and (warning := rules.warn_of_lacking()) is not None:
         _log.warning("%s: %s", raft.id, warning)
+    for fault in find_stranded(typed.fsm, is_brief=True):
+        _log.warning("%s: %s", raft.id, fault)
 
 
 def _read_stored(stores: Stores) -> _StoredAtStart:

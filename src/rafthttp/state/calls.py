@@ -13,6 +13,7 @@ from typing import Any, Final, Protocol, TypeAlias
 
 from rafthttp.raft.errors import RaftError, VersionError
 from rafthttp.state.encoding.methods import Method
+from rafthttp.state.replica.active_rules import ActiveRules
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.sessions.attempts import Effect
 from rafthttp.state.sessions.envelope import Payload, SessionRequest
@@ -69,6 +70,8 @@ class StateCalls:
         self.read_index = read_index
         self._timeout = timeout
         self._may_wait = True
+        self._serving_rules: ActiveRules | None = None
+        """Under these rules, calls have gone on although a migration is due."""
         self.ask_for_release: Callable[[float], Awaitable[None]] | None = None
         self.hold_read: Callable[[float], Awaitable[None]] | None = None
 
@@ -103,6 +106,8 @@ class StateCalls:
         fsm = self._fsm
         if not fsm.cluster.schemas:
             await self.wait_active(seconds)
+        if fsm.rules.needs_trial:
+            await self._wait_before_encoding(seconds)
         sent = kwargs if varying is None else {**kwargs, **varying}
         try:  # as `encode`, which would cost every command a coroutine
             method, entry = fsm.encode(function, args, sent, self._may_wait)
@@ -177,6 +182,13 @@ class StateCalls:
             await self.hold_read(self._timeout if timeout is None else timeout)
             await self.read_index(timeout=timeout)
 
+    async def _wait_before_encoding(self, seconds: float) -> None:
+        """Wait for a migration at a start, which would refuse a call with the earlier defaults."""
+        rules = self._fsm.rules
+        if self._serving_rules is not rules:
+            await self.read_application(timeout=seconds)
+            self._serving_rules = rules
+
     async def encode(
         self,
         function: Callable[..., Any],
@@ -193,6 +205,8 @@ class StateCalls:
         fsm = self._fsm
         if not fsm.cluster.schemas:
             await self.wait_active(seconds)
+        if fsm.rules.needs_trial:
+            await self._wait_before_encoding(seconds)
         with suppress(VersionError):
             return fsm.encode(function, args, kwargs, self._may_wait)
         deadline = asyncio.get_running_loop().time() + seconds / 2

@@ -13,6 +13,7 @@ from rafthttp.state.backups import snapshot_in
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.replica.refusals import list_faults
+from rafthttp.state.replica.stored_log import find_stranded
 from rafthttp.state.replica.trial import (
     TrialOrder,
     TrialResult,
@@ -45,6 +46,8 @@ def open_backup(machine: type[_S], file: str | os.PathLike[str]) -> _S:
     if not (isinstance(machine, type) and issubclass(machine, StateMachine)):
         raise TypeError("open_backup takes the class of a StateMachine first, and then the file")
     fsm = _restore(machine, file)
+    if stranded := find_stranded(fsm, is_brief=False):
+        raise ReplicaFailedError(list_faults(stranded))
     if fsm.rules.needs_trial:
         order = TrialOrder(fsm.history.index, time.time_ns(), is_exact=True, reverses_sets=True)
         first = _try(fsm, order)

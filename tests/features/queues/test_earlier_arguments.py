@@ -178,3 +178,20 @@ def test_an_int_is_converted_although_it_could_stand_for_a_float():
 
     assert signature.read(TaskSignature("charge", first).write([250], {}), table) == (2.5,)
     assert signature.read(signature.write([3.0], {}), table) == (3.0,)
+
+
+@pytest.mark.slow
+async def test_a_start_warns_if_the_mark_is_deleted_while_messages_need_it(tmp_path, caplog):
+    @dataclass
+    class Clean:
+        customer: str
+        price: Decimal
+
+    first, marked = as_dataclass(Decimal)
+    await leave_messages(tmp_path, first)
+    for order_class in (marked, Clean):
+        assert "messages wait" not in caplog.text
+        async with Node(shop_with(order_class, 2), data_dir=tmp_path) as node:
+            await node.read()
+
+    assert "2 messages wait for the task remind, and Order.price has the earlier" in caplog.text

@@ -3,12 +3,15 @@
 import asyncio
 import dataclasses
 import logging
+import os
 import re
+import shutil
 import threading
 import time
 import uuid
 from contextlib import suppress
 from decimal import Decimal
+from typing import Annotated
 
 import pytest
 
@@ -16,7 +19,7 @@ from harness.servers.deployments import deploy, until_detail
 from harness.servers.typed_nodes import TypedNodes
 from harness.state.marked_shops import CleanOrder, CleanShop, FirstShop, MarkedShop
 from harness.waiting import until
-from rafthttp import Node, RaftError, StateMachine, migration
+from rafthttp import Node, RaftError, StateMachine, Was, command, migration
 from rafthttp.member.releases import trials
 from rafthttp.raft.errors import ReplicaFailedError, VersionError
 from rafthttp.state.replica import child_process
@@ -75,7 +78,14 @@ class Unkept(MarkedShop):
         self.by_customer["lock"] = threading.Lock()
 
 
+class Crashing(MarkedShop):
+    @migration(version=2)
+    def to_decimal(self) -> None:
+        os._exit(3)
+
+
 FAULTS = {
+    Crashing: "the migration has crashed",
     Raising: r"to_decimal\(\) raised ValueError .*test_migration\.py, line \d+",
     Hanging: "has not ended within 0.3 s",
     Spinning: "has not ended within 0.3 s",
@@ -172,7 +182,7 @@ async def test_a_failed_trial_leaves_calls_going_on_and_the_way_back(
 class Slow(MarkedShop):
     @migration(version=2)
     def to_decimal(self) -> None:
-        time.sleep(0.6)
+        time.sleep(0.4)
         MarkedShop.to_decimal(self)
 
 
@@ -276,3 +286,45 @@ async def test_only_the_newest_three_backups_stay(tmp_path):
 
     names = sorted(file.name[:9] for file in (tmp_path / "migrations").iterdir())
     assert names == ["version-3", "version-4", "version-5"]
+
+
+@pytest.mark.slow
+async def test_the_first_command_on_a_single_member_is_written_by_the_new_rules(tmp_path):
+    class First(StateMachine):
+        @command
+        def pay(self, amount: int = 500) -> str:
+            return repr(amount)
+
+    class Second(First):
+        @command
+        def pay(self, amount: Annotated[Decimal, Was(int, default=500)] = Decimal(5)) -> str:
+            return repr(amount)
+
+    async with Node(First, data_dir=tmp_path) as node:
+        await node.call(First.pay)
+    async with Node(Second, data_dir=tmp_path) as node:
+        assert await node.call(Second.pay) == "Decimal('5')"
+
+
+@pytest.mark.slow
+async def test_a_rollback_after_a_crash_in_the_migration_is_refused(tmp_path):
+    data_dir = tmp_path / "data"
+    crashed = tmp_path / "crashed"
+    member_pid = os.getpid()
+
+    class Interrupted(MarkedShop):
+        @migration(version=2)
+        def to_decimal(self) -> None:
+            if os.getpid() == member_pid:
+                shutil.copytree(data_dir, crashed)
+            MarkedShop.to_decimal(self)
+
+    async with Node(FirstShop, data_dir=data_dir) as node:
+        await node.call(FirstShop.add, "ann", 3)
+    async with Node(Interrupted, data_dir=data_dir) as node:
+        await node.read()
+
+    with pytest.raises(ReplicaFailedError, match="version 2 of FirstShop is active"):
+        await Node(FirstShop, data_dir=crashed).start()
+    async with Node(MarkedShop, data_dir=crashed) as node:
+        assert (await node.read()).by_customer == {"ann": [0]}

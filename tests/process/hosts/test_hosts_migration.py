@@ -76,3 +76,17 @@ def test_workers_that_meet_a_deleted_command_get_the_state_with_its_effect(tmp_p
         host.wait_for_workers()
 
         assert [host.read() for _ in range(6)] == [["ann", "bob"]] * 6
+
+
+def test_the_watchdog_lets_a_long_migration_end(tmp_path):
+    server = supervised(gunicorn(workers=1), "--watchdog", "2")
+    slow = {"def shout(self) -> None:\n": "def shout(self) -> None:\n        time.sleep(3.5)\n"}
+    with Hosts(tmp_path, server, size=1) as (host,):
+        host.write("ann")
+        host.stop()
+        edit(host, MIGRATING | slow)
+        host.start()
+        wait_until(lambda: host.try_call("written").status == 200)
+
+        assert host.read() == ["ANN"]
+        assert "was killed" not in host.output()

@@ -3,6 +3,7 @@
 import dataclasses
 from datetime import datetime
 from decimal import Decimal
+from enum import Enum
 from typing import Annotated, NamedTuple
 
 import attrs
@@ -127,3 +128,25 @@ def test_a_struct_must_do_without_its_default():
     with pytest.raises(ReplicaFailedError, match="give it no default in this release"):
         member.restarted(shop_with(declare(annotation, msgspec.Struct, price=Decimal(5))))
     assert member.restarted(shop_with(declare(annotation, msgspec.Struct))).fsm.rules.needs_trial
+
+
+def test_a_model_may_store_the_values_of_its_new_enum():
+    state = Enum("State", {"NEW": "new"})
+    config = pydantic.ConfigDict(use_enum_values=True)
+
+    def shop(annotation):
+        order_class = declare(annotation, pydantic.BaseModel, model_config=config)
+
+        class Shop(StateMachine):
+            @command
+            def add(self, order: order_class) -> str:
+                return order.price
+
+        return Shop, order_class
+
+    members = Members(shop(str)[0])
+    marked, order_class = shop(Annotated[state, Was(str)])
+    members.deploy(marked)
+    members.activate()
+
+    assert members.call(marked.add, order_class(price="new")) == "new"

@@ -333,3 +333,27 @@ def test_a_typed_dictionary_may_have_an_empty_key():
 
     assert not members.first.fsm.rules.differ
     assert members.first.restarted().state.labels == [{"": 1}]
+
+
+def test_the_earlier_release_is_refused_after_a_removal_without_a_new_version():
+    class One(StateMachine):
+        notes: list[str]
+
+    class Two(One):
+        notes: Annotated[list[str], Removed]
+
+    class Again(One):
+        version = 2
+
+    members = Members(One)
+    members.deploy(Two)
+    members.activate()
+
+    with pytest.raises(ReplicaFailedError, match=r"has removed One\.notes"):
+        members.first.restarted(One)
+    assert members.first.restarted(Again).fsm.rules.differ
+
+
+def test_a_program_without_the_migration_stops_before_its_activation():
+    with pytest.raises(ReplicaFailedError, match="version 2 of FirstShop is active"):
+        second_release().replayed(FirstShop)

@@ -149,8 +149,8 @@ class EarlierArguments:
             return value
         if marks.was is None or marks.was.for_tasks is None:
             raise EarlierTypeError(
-                f"{place} has the earlier type {type(value).__name__}: say how to convert it,"
-                " as in Was(int, for_tasks=Decimal)"
+                f"{place} has the earlier type {type(value).__name__}: give it the mark"
+                f" Was({type(value).__name__}, for_tasks=...), with a function that converts it"
             )
         return marks.was.for_tasks(value)
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
+from itertools import islice
 from typing import Any, ClassVar, Final
 
 from rafthttp.features.cache.records import LEAP_NS
@@ -51,6 +52,9 @@ from rafthttp.state.values.table import ClassTable
 
 ANY_TOPIC = ("topic",)
 """With a topic added, the key in `Turns` for the broadcasts of that topic."""
+
+_BRIEF_MESSAGES_MAX: Final = 500
+"""A brief search for faults reads so many waiting and delayed messages of each queue."""
 
 _BODY_DEPENDENT_FIELDS: Final = frozenset(
     {"message_queues", "consumers", "timers", "dead_letters", "dead_bytes", "queued_bytes"}
@@ -131,14 +135,16 @@ class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
         signatures: dict[str, TaskSignature] = getattr(self, "_signatures", {})
         self._signatures = signatures | {QUEUE_PREFIX + signature.name: signature}
 
-    def find_faults(self, fit: Fit) -> list[str]:
+    def find_faults(self, fit: Fit, *, is_brief: bool = False) -> list[str]:
         """Name the tasks whose messages a release cannot read (`FeatureState.find_faults`)."""
         message_maps = [consumer.held for consumer in self.consumers.values()]
         for queue in self.message_queues.values():
             message_maps += (queue.waiting, queue.delayed)
-        messages = (message for messages in message_maps for message in messages.values())
+        count_max = _BRIEF_MESSAGES_MAX if is_brief else None
+        messages = (message for one in message_maps for message in islice(one.values(), count_max))
         signatures = getattr(self, "_signatures", {})
-        return [*super().find_faults(fit), *find_unfit_tasks(messages, signatures, fit)]
+        faults = super().find_faults(fit, is_brief=is_brief)
+        return [*faults, *find_unfit_tasks(messages, signatures, fit)]
 
     def upgrade(self, earlier_version: int) -> None:
         """Give earlier messages the form of the active version (`FeatureState.upgrade`)."""

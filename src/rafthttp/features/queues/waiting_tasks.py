@@ -43,8 +43,8 @@ def find_unfit_tasks(
     for (queue, cause), count in counts.items():
         waiting = "a message waits" if count == 1 else f"{count:,} messages wait"
         yield (
-            f"{waiting} for the task {queue.removeprefix(QUEUE_PREFIX)}, and {cause}. Or wait until"
-            " the active release has run such messages"
+            f"{waiting} for the task {queue.removeprefix(QUEUE_PREFIX)}, and {cause}. Or first let"
+            " the earlier release run such messages"
         )
 
 

@@ -29,11 +29,13 @@ import msgspec
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.member.releases.trial_outcome import TrialOutcome, try_in_this_process
 from rafthttp.state.machine import StateMachine
-from rafthttp.state.replica.child_process import ChildError
+from rafthttp.state.replica.child_process import ChildError, CrashedChildError
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.replica.trial import TrialOrder
 
 _POLL_SECONDS: Final = 0.05
+_KILLED: Final = -9
+"""The status of a process that the kernel has killed for lack of memory."""
 _SEEDS: Final = 1 << 32
 
 
@@ -108,7 +110,9 @@ class FreshProcess:
                 sink.flush()
                 continue
             if not line:
-                raise ChildError(f"its process ended early, with status {self._process.wait()}")
+                status = self._process.wait()
+                kind = ChildError if status == _KILLED else CrashedChildError
+                raise kind(f"its process ended early, with status {status}")
             if line.startswith(b"{"):
                 return line.decode()
             sink.write(line)

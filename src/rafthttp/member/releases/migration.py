@@ -244,7 +244,8 @@ class Migrator:
         outcome = await self._trials.run(self._make_order())
         _check_outcomes({self._raft.id: outcome}, options)
         if outcome.result is not None and not options.may_take_long:
-            seconds = time.monotonic() - began + outcome.result.activation_seconds
+            # The followers begin to migrate once the leader has ended.
+            seconds = time.monotonic() - began + 2 * outcome.result.activation_seconds
             if seconds > self._call_seconds:
                 raise _TooSlowError(
                     f"its migration would pause commands for about {seconds:.0f} s, and their"

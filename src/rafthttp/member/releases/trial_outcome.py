@@ -32,8 +32,10 @@ class TrialOutcome(msgspec.Struct, frozen=True):
 
 def try_in_this_process(fsm: TypedFSM[Any], order: TrialOrder, sink: BinaryIO) -> str:
     """Make a trial in a process that then ends, and return its outcome as JSON."""
+    reported: list[bytes] = []
 
     def report(progress: bytes) -> None:
+        reported.append(progress)
         sink.write(progress)
         sink.flush()
 
@@ -42,6 +44,8 @@ def try_in_this_process(fsm: TypedFSM[Any], order: TrialOrder, sink: BinaryIO) -
         outcome = TrialOutcome(try_activation(fsm, order, lambda: report(ACTIVATED)))
     except MemoryError:
         outcome = TrialOutcome(inability="its trial has run out of memory")
+        if ACTIVATED not in reported:  # the member has the same limits
+            outcome = TrialOutcome(TrialResult(["the migration has run out of memory"]))
     except Exception as error:  # noqa: BLE001 - it would stop the members, too
         fault = f"the activation raised {type(error).__name__}"
         outcome = TrialOutcome(TrialResult([fault], [describe_error(error)]))

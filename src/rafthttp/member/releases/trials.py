@@ -28,7 +28,7 @@ from rafthttp.member.releases.trial_outcome import (
 from rafthttp.raft.errors import ForwardError, RaftError
 from rafthttp.raft.raft import Raft, applied_reader, copy_control
 from rafthttp.raft.types import Leader, Server, ServerAddress
-from rafthttp.state.replica.child_process import ChildError, ChildProcess
+from rafthttp.state.replica.child_process import ChildError, ChildProcess, CrashedChildError
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.replica.memory import check_room_for_copy
 from rafthttp.state.replica.snapshots import Snapshot
@@ -191,6 +191,8 @@ class Trials:
         except MemoryError as error:
             return TrialOutcome(inability=f"it lacks the memory for a copy of its state: {error}")
         except ChildError as error:
+            if isinstance(error, CrashedChildError) and progress.is_migrating:
+                return TrialOutcome(TrialResult([f"the migration has crashed ({error})"]))
             return TrialOutcome(inability=str(error))
         except TimeoutError:
             if progress.is_migrating:

@@ -12,12 +12,16 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from contextlib import suppress
+import threading
+from collections.abc import Generator
+from contextlib import contextmanager, suppress
+from typing import Any
 
 from msgspec.structs import replace
 
 from rafthttp.host.protocol.messages import BEGIN, REPORT_SECONDS, STOP, ProcessReport
 from rafthttp.raft.support.tasks import start_task
+from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.support.frames import framed
 
 
@@ -38,6 +42,28 @@ class Control:
         self.report = replace(self.report, **changes)
         with suppress(OSError):  # the supervisor has ended, or is stopped
             self._sock.send(framed(self.report))
+
+    @contextmanager
+    def _reporting_meanwhile(self) -> Generator[None]:
+        """Report from a thread while a migration, which has ended in its trial, blocks the loop."""
+        has_ended = threading.Event()
+
+        def report() -> None:
+            while not has_ended.wait(REPORT_SECONDS):
+                self.send_report()
+
+        thread = threading.Thread(target=report, name="rafthttp-report", daemon=True)
+        thread.start()
+        try:
+            yield
+        finally:
+            has_ended.set()
+            thread.join()
+
+    def allow_migrations(self, typed: TypedFSM[Any] | None) -> None:
+        """Keep the supervisor from taking a long migration of this process's copy for a hang."""
+        if typed is not None:
+            typed.around_migration = self._reporting_meanwhile
 
     async def may_begin(self) -> bool:
         """Wait for the first order, and return whether this process is needed."""

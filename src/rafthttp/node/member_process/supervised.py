@@ -73,6 +73,7 @@ class SupervisedMember(HostMember):
         self._first_use = FirstUse(node, hello, self._supervision)
         report = ProcessReport(has_new_workers=False, extra_stop_seconds=self._extra_stop_seconds)
         self._control = Control(control, report)
+        self._control.allow_migrations(node._given.typed)
         self._port = None if self._supervision.listen is None else OwnPort(node, self._supervision)
         self._notices: list[Hello] = []
         self._noticed_at = -math.inf

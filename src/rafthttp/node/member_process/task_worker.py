@@ -61,6 +61,7 @@ class TaskWorker:
         self._settings = TaskSettings(stop_seconds=seconds, ttl=self._supervision.task_ttl)
         report = ProcessReport(extra_stop_seconds=self._settings.extra_stop_seconds)
         self._control = Control(control, report)
+        self._control.allow_migrations(node._given.typed)
         self._code = LoadedCode(order.hello, self._supervision.began, ())
         self._guard: GuardProcess | None = None
         self._is_terminated = asyncio.Event()

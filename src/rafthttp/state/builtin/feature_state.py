@@ -47,10 +47,11 @@ class FeatureState(StateMachine):
             earlier_version: of `ClusterState`, which was active until this entry.
         """
 
-    def find_faults(self, fit: Fit) -> list[str]:
+    def find_faults(self, fit: Fit, *, is_brief: bool = False) -> list[str]:
         """Say what a release could no longer use, once its trial has activated it.
 
-        The sentences have no values of the state. An override calls `super()`.
+        The sentences have no values of the state. An override calls `super()`. With `is_brief`,
+        it reads only the oldest of many items.
         """
         return []
 

@@ -79,6 +79,13 @@ class Fit:
     def _place(self, owner: str) -> str:
         return f"{self.definition.name}.{owner}"
 
+    def _name_part(self, owner: str, part: str) -> str:
+        if owner in self.active.classes:
+            return f"{self.active.classes[owner].name}.{part}"
+        return (
+            f"{self.definition.name}.{part}" if owner == FIELDS else f"{self._place(owner)}.{part}"
+        )
+
     def _removes_part_of(self, owner: str) -> bool:
         marks = self.marks_of(owner)
         return any(marks[name].is_removed for name in self.parts[owner].matched)
@@ -137,6 +144,13 @@ class Fit:
         faults = [migration_fault, *differences] if migration_fault else list(differences)
         faults += find_ambiguous(self.definition, self._list_changed_dictionaries())
         if self._version == active_version:
+            faults += [
+                f"the active release has removed {self._name_part(owner, part)}. To use that name"
+                " again, raise `version`"
+                for owner, names in self.parts.items()
+                for part in self.marks_of(owner)
+                if part in names.former.gone and part not in {*names.matched, *names.removed}
+            ]
             faults += [
                 f"{name}.{command}() is missing: keep it for one release with"
                 f' @command(removed=True), or give its new name @command(name="{command}"). If'

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from rafthttp.state.marks.fit import Fit
 from rafthttp.state.values.annotations.admission import ShapeCheck
+from rafthttp.state.values.annotations.declared import is_validated
 from rafthttp.state.values.annotations.descriptions import Field, Typed
 
 _LACKING: Final = object()
@@ -24,6 +25,7 @@ class RetypedParts:
         for kind, names in fit.by_class(fit.retyped).items():
             active = fit.active_parts(fit.table.names[kind])
             self._attributes[kind] = {name: active[name] for name in sorted(names)}
+        self._with_enum_values = set(filter(_stores_enum_values, self._attributes))
         self._search = fit.search_for(self._attributes)
 
     def may_be_in(self, parts: Mapping[str, Typed]) -> bool:
@@ -44,7 +46,8 @@ class RetypedParts:
             values: of all of them.
         """
         fit = self._fit
-        admits = ShapeCheck(fit.table, fit.active.classes).admits_exactly
+        check = ShapeCheck(fit.table, fit.active.classes)
+        admits = check.admits_exactly
         for name, field in retyped.items():
             value = values.get(name, _LACKING)
             if not _is_exempt(value, own[name].default) and not admits(field.shape, value):
@@ -52,11 +55,17 @@ class RetypedParts:
         roots = [(own[name].kind, value) for name, value in values.items() if name in own]
         for kind, holder in self._search.find(roots):
             known = fit.definition.types.classes[kind]
+            check.takes_enum_values = kind in self._with_enum_values
             for name, field in self._attributes[kind].items():
                 value = self._search.part_of(kind, holder, name, _LACKING)
                 default = known.defaults.get(name, _LACKING)
                 if not _is_exempt(value, default) and not admits(field.shape, value):
                     yield f"{known.name}.{name}", type(value)
+
+
+def _stores_enum_values(kind: type) -> bool:
+    config = getattr(kind, "model_config", None) or getattr(kind, "__pydantic_config__", {})
+    return is_validated(kind) and bool(config.get("use_enum_values"))
 
 
 def _is_exempt(value: Any, default: Any) -> bool:

@@ -54,6 +54,10 @@ class ChildError(Exception):
     """The child could not be started, or did not finish. The text says why."""
 
 
+class CrashedChildError(ChildError):
+    """The child has ended by itself, or by a signal that lack of memory does not cause."""
+
+
 class StalledChildError(ChildError):
     """The child did nothing for seconds."""
 
@@ -111,7 +115,7 @@ class ChildProcess:
             self._wait(sink)
             parts.append(os.read(self._pipe, size))
             if not parts[-1]:
-                raise ChildError(f"the forked process {self._pid} {_how_ended(self._pid)}")
+                raise _explain_end(self._pid)
             size -= len(parts[-1])
         return b"".join(parts)
 
@@ -147,21 +151,23 @@ class ChildProcess:
                 )
 
 
-def _how_ended(pid: int) -> str:
+def _explain_end(pid: int) -> ChildError:
     """Describe the end of a child that has closed its pipe, and leave it to `_end` to reap it."""
+    child = f"the forked process {pid}"
     with suppress(ChildProcessError):  # the application may reap all children itself
         for _ in range(_IDLE_POLLS_MAX):
             status = os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT)
             if status is None:
                 time.sleep(_EXIT_POLL_SECONDS)
             elif status.si_code == os.CLD_EXITED:
-                return f"exited early with status {status.si_status}"
+                return CrashedChildError(f"{child} exited early with status {status.si_status}")
             elif status.si_status == signal.SIGKILL:
-                return "was killed by SIGKILL, perhaps for lack of memory"
+                return ChildError(f"{child} was killed by SIGKILL, perhaps for lack of memory")
             else:
                 names = {one.value: one.name for one in signal.Signals}
-                return f"was killed by {names.get(status.si_status, f'signal {status.si_status}')}"
-    return "was killed, perhaps for lack of memory"
+                name = names.get(status.si_status, f"signal {status.si_status}")
+                return CrashedChildError(f"{child} was killed by {name}")
+    return ChildError(f"{child} was killed, perhaps for lack of memory")
 
 
 def _activity(pid: int) -> tuple[bool, int]:

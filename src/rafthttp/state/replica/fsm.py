@@ -79,7 +79,7 @@ class TypedFSM(FSM, Generic[_S]):
         can_be_repaired: is called with the log index and the cause if this program cannot apply an
             entry that other members can. It withholds the copy and returns True, or else the
             member stops.
-        around_migration: returns the block in which a migration runs. A trial replaces it.
+        around_migration: returns the block in which a migration runs.
         inspector: checks each command and query, in tests.
 
     Raises:

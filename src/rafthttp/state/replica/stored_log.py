@@ -125,7 +125,8 @@ def check_marks(
     Args:
         fsm: it has the state of the newest snapshot.
         marks: of the log.
-        commit_index: as far as it is known. An activation behind it counts if a command follows.
+        commit_index: as far as it is known. An activation behind it counts if a command follows,
+            or if it migrates the state of the only voter.
         is_durable: whether the data outlive this process.
         repairable_after: the member has never run the entries behind this index, and other voters
             can repair its copy if it lacks their commands. None if it is the only voter.
@@ -147,7 +148,9 @@ def check_marks(
                     " lacks. Start a release that has it, and take a snapshot"
                 )
         elif may_follow(schemas, rules.active, log_index):
-            if log_index > commit_index and log_index == max(one.log_index for one in marks):
+            is_last = log_index == max(one.log_index for one in marks)
+            is_certain = trial_of(schemas) is not None and repairable_after is None
+            if log_index > commit_index and is_last and not is_certain:
                 break
             if trial_of(schemas) is not None and rules.refusal is not None:
                 break  # this program cannot run the migration, as it does not fit the state before
@@ -157,6 +160,14 @@ def check_marks(
     if is_durable and not rules.is_format_1:  # which does not say whose defaults it has
         _check_new_defaults(rules.of[fsm.application._prefix])
     return rules
+
+
+def find_stranded(fsm: TypedFSM[Any], *, is_brief: bool) -> list[str]:
+    """Say what waits with an earlier type, if this program has deleted its mark too early."""
+    fit = fsm.rules.of[fsm.application._prefix].fit
+    if fit is None or fit.needs_trial or not fit.by_class(fit.retyped):
+        return []
+    return fsm.cluster.find_faults(fit, is_brief=is_brief)
 
 
 def _check_new_defaults(rules: Rules) -> None:

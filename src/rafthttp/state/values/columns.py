@@ -52,6 +52,8 @@ class ColumnWriter(Writer):
     def __init__(self, table: ClassTable) -> None:
         super().__init__(table)
         self._taken = 0
+        self.numbers_all = False
+        """Whether the bytes must not depend on what else in this process refers to an object."""
         self._in_tuples = 0
         """A tuple is written once for each place that has it, so its items may be met again."""
 
@@ -135,7 +137,7 @@ class ColumnWriter(Writer):
             return tuples
         if record is None and kind is not list and kind is not dict:
             return None
-        is_numbered = self._in_tuples > 0 or _references_max(items) > _UNSHARED
+        is_numbered = self.numbers_all or self._in_tuples > 0 or _references_max(items) > _UNSHARED
         first = self.count
         if is_numbered and not self._number_all(items):
             return None

@@ -46,13 +46,17 @@ class FieldWriter:
     Args:
         table: has the stored names.
         is_strict: see `Writer`.
+        numbers_all: see `ColumnWriter`.
 
     Attributes:
         referred: the numbers of the objects that stand in several places.
     """
 
-    def __init__(self, table: ClassTable, is_strict: bool = False) -> None:
+    def __init__(
+        self, table: ClassTable, is_strict: bool = False, *, numbers_all: bool = False
+    ) -> None:
         self._writer = ColumnWriter(table)
+        self._writer.numbers_all = numbers_all
         self._writer.is_strict = is_strict
         self.referred = self._writer.referred
 

@@ -27,12 +27,16 @@ class ShapeCheck:
     Args:
         table: has the stored names.
         classes: of the description. A class that it lacks admits any value.
+
+    Attributes:
+        takes_enum_values: whether the value of an enum's member may stand for the member.
     """
 
     def __init__(self, table: ClassTable, classes: Classes) -> None:
         self._table, self._classes = table, classes
         self._seen: dict[tuple[int, str], bool] = {}
         self._is_exact = False
+        self.takes_enum_values = False
 
     def admits(self, shape: Shape, value: Any) -> bool:
         """Return whether a value, which the writer has accepted, has one of the alternatives."""
@@ -56,6 +60,8 @@ class ShapeCheck:
             is_simple = type(value) in SCALARS or isinstance(value, Enum)
             return is_simple and literal_key(value) == parts[1] and self.admits(parts[0], value)
         if tag == CLASS:
+            if self.takes_enum_values and self._is_enum_value(parts[0], value):
+                return True
             key = (id(value), parts[0])
             if key not in self._seen:
                 was_exact = self._is_exact
@@ -79,6 +85,10 @@ class ShapeCheck:
             return is_list and all(self.admits(parts[0], item) for item in value)
         kind: Any = type(value)
         return tag in _tags(kind) and not (self._is_exact and (tag, kind) in _STAND_INS)
+
+    def _is_enum_value(self, name: str, value: Any) -> bool:
+        kind = self._table.classes.get(name, object)
+        return issubclass(kind, Enum) and any(member.value == value for member in kind)
 
     def _is_instance(self, name: str, value: Any) -> bool:
         description, table = self._classes[name], self._table

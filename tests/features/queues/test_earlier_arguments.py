@@ -15,6 +15,11 @@ from rafthttp import Node, Removed, Renamed, StateMachine, Was, command, migrati
 from rafthttp.features.queues.arguments import TaskSignature
 
 
+@dataclass
+class Address:
+    street: str
+
+
 def as_dataclass(for_tasks):
     @dataclass
     class First:
@@ -109,6 +114,7 @@ async def leave_messages(directory, order_class):
         await node.job.stop()
         await node.enqueue(remind, order, "typed", 2)
         await node.enqueue("other", order)
+        await node.enqueue("unknown", order, Address("Main Street"))
         await node.call(shop.remind, order)
 
 
@@ -165,13 +171,16 @@ async def test_the_trial_refuses_messages_with_an_earlier_type(tmp_path, kind, c
 
     assert "2 messages wait for the task remind, and Order.price has the earlier type" in detail
     assert "for_tasks" in detail
+    assert "a message waits for the task unknown" in detail or kind is as_typed_dictionary
     caplog.clear()
 
 
 def test_an_int_is_converted_although_it_could_stand_for_a_float():
     def first(cents: int) -> None: ...
 
-    def marked(cents: Annotated[float, Was(int, for_tasks=lambda cents: cents / 100)]) -> None: ...
+    def marked(
+        cents: Annotated[float, Was(int, for_tasks=lambda cents: cents / 100)] = 250,
+    ) -> None: ...
 
     signature = TaskSignature("charge", marked)
     table = signature.method.table

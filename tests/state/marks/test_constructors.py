@@ -150,3 +150,13 @@ def test_a_model_may_store_the_values_of_its_new_enum():
     members.activate()
 
     assert members.call(marked.add, order_class(price="new")) == "new"
+
+
+def test_limits_of_a_retyped_attribute_must_be_named_for_the_earlier_type():
+    earlier = Annotated[int, pydantic.AfterValidator(abs)]
+    unclear = stripping_model(Annotated[Decimal, pydantic.AfterValidator(abs), Was(int)])
+    marked = stripping_model(Annotated[Decimal, pydantic.Field(max_digits=9), Was(earlier)])
+
+    with pytest.raises(ReplicaFailedError, match="has limits or validators"):
+        Members(shop_with(stripping_model(earlier))).first.restarted(shop_with(unclear))
+    check_both_store_the_same(stripping_model(earlier), marked, {"price": -5})

@@ -267,3 +267,21 @@ def test_a_key_is_renamed_only_if_its_dictionary_can_be_told_from_others(other, 
             member.restarted(marked)
     else:
         assert member.restarted(marked).state.items == [{"name": "pen", "price": 1}]
+
+
+def test_a_write_to_a_removed_attribute_of_a_key_keeps_the_item_that_was_there():
+    key = KINDS["slots"]({"name": str, "fax": Annotated[str, Removed]})
+
+    class Shop(StateMachine):
+        stock: dict[key, int]
+
+        @command
+        def put(self, fax: str, count: int) -> None:
+            self.stock[key("ann", fax)] = count
+
+    members = Members(Shop)
+    members.call(Shop.put, "", 1)
+    with pytest.raises(AttributeError, match="removed"):
+        members.call(Shop.put, "555", 2)
+
+    assert members.first.state.stock == {key("ann"): 1}

@@ -10,6 +10,7 @@ decision and no checksum may depend on such a body, but only on its `Measure`.
 
 from __future__ import annotations
 
+import copy
 import logging
 from collections.abc import Callable, Mapping, Sequence
 from functools import cache, cached_property, lru_cache
@@ -147,12 +148,21 @@ class TaskSignature:
         table = fit.table
         if source != _SOURCE_COMMAND:
             table, _ = earlier.adapt(fit.definition.table, [trees, kwargs], parts)
-        earlier.convert({"values": ValueReader(table).value([trees, list(kwargs.values())])})
+        earlier.convert({"values": _read_known(table, [trees, list(kwargs.values())])})
 
     def _find_earlier(self, fit: Fit | None) -> EarlierArguments:
         if self._earlier is None or self._earlier[0] is not fit:
             self._earlier = fit, EarlierArguments(self.method, self._types, fit)
         return self._earlier[1]
+
+
+def _read_known(table: ClassTable, tree: Any) -> Any:
+    """Return the value of a tree, or else those of its parts whose classes a table has."""
+    try:
+        return ValueReader(table).value(copy.deepcopy(tree))
+    except (UnreadableError, ValueError, TypeError, LookupError):
+        parts = tree.values() if type(tree) is dict else tree
+        return [_read_known(table, part) for part in parts if type(part) in (dict, list)]
 
 
 def build_enqueue_call(

@@ -107,7 +107,8 @@ class EarlierArguments:
         rename_keys(self._key_search, self._method.roots(arguments), self._find_key_names)
         for name, value in arguments.items():
             argument = self._method.arguments[name]
-            if argument.marks.was is not None and value is not argument.default:
+            is_default = value is None and argument.default is None
+            if argument.marks.was is not None and not is_default:
                 arguments[name] = self._converted(name, argument.kind, argument.marks, value)
         search = self._type_search
         for kind, holder in search.find(self._method.roots(arguments)):
@@ -149,8 +150,8 @@ class EarlierArguments:
             return value
         if marks.was is None or marks.was.for_tasks is None:
             raise EarlierTypeError(
-                f"{place} has the earlier type {type(value).__name__}: give it the mark"
-                f" Was({type(value).__name__}, for_tasks=...), with a function that converts it"
+                f"{place} has the earlier type {type(value).__name__}: give it the mark Was, with"
+                " a function that converts it in for_tasks"
             )
         return marks.was.for_tasks(value)
 

@@ -165,6 +165,7 @@ class Migrator:
         """Forget the last failure, because a member or the leader may have another program now."""
         self._failures = 0
         self._retry_at = 0.0
+        self._slow_rules = None
         if not self._one_attempt.locked():
             self.waits_for = ""
             self._fsm.is_migrating = False

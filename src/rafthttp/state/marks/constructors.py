@@ -12,14 +12,15 @@ import functools
 import inspect
 from collections.abc import Callable, Iterator, Mapping
 from contextvars import ContextVar
-from typing import Any, Final
+from typing import Annotated, Any, Final, get_origin
 
 import msgspec
 
 from rafthttp.state.marks.earlier_schemas import EarlierPart, with_earlier_parts
 from rafthttp.state.marks.fit import Fit
 from rafthttp.state.values.annotations.declared import NO_DEFAULT, is_validated
-from rafthttp.state.values.annotations.marks import earlier_default
+from rafthttp.state.values.annotations.marks import earlier_default, is_mark
+from rafthttp.state.values.records import is_model
 
 _RUNNING: Final = ContextVar["EarlierConstructors | None"]("rafthttp_constructors", default=None)
 
@@ -33,7 +34,7 @@ class EarlierConstructors:
     Attributes:
         defaults: by class, the earlier defaults of the parameters whose default has changed.
         validators: by class, what pydantic uses in place of its own validator.
-        faults: each names an attribute whose earlier default no constructor can have.
+        faults: each names an attribute that no constructor can build as the active release does.
     """
 
     def __init__(self, fit: Fit) -> None:
@@ -51,6 +52,11 @@ class EarlierConstructors:
                 present = known.defaults.get(name, NO_DEFAULT)
                 earlier = earlier_default(marks, present)
                 parts[kind][name] = EarlierPart(marks.was.earlier_type, earlier)
+                if is_validated(kind) and _lacks_earlier_limits(kind, name, marks.was.earlier_type):
+                    self.faults.append(
+                        f"{known.name}.{name} has limits or validators: give its mark those of the"
+                        " earlier type, as in Was(Annotated[int, Field(gt=0)]), or an empty Field()"
+                    )
                 is_same = type(earlier) is type(present) and earlier == present
                 if not is_same and not is_validated(kind) and not issubclass(kind, dict):
                     self._add_default(kind, known.name, name, earlier)
@@ -106,6 +112,13 @@ class _ValidatorSwitch:
         running = _RUNNING.get()
         earlier = None if running is None else running.validators.get(self._kind)
         return getattr(self._own if earlier is None else earlier(), name)
+
+
+def _lacks_earlier_limits(kind: Any, name: str, earlier_type: Any) -> bool:
+    """Return whether it is unclear which limits of a validated field the active release has."""
+    field = (kind.model_fields if is_model(kind) else kind.__pydantic_fields__).get(name)
+    has_limits = field is not None and not all(map(is_mark, field.metadata))
+    return has_limits and get_origin(earlier_type) is not Annotated
 
 
 def _with_switch(kind: type, constructor: Callable[..., Any]) -> Callable[..., Any]:

@@ -69,8 +69,8 @@ def _stores_enum_values(kind: type) -> bool:
 
 
 def _is_exempt(value: Any, default: Any) -> bool:
-    """Return whether a part lacks a value, or has a default that its type lacks, such as None."""
-    return value is _LACKING or (value is default and (value is None or type(value) is int))
+    """Return whether a part lacks a value, or has a default that its type lacks, if that is None or 0."""
+    return value is _LACKING or (value is default and value in (None, 0))
 
 
 def only(parts: Mapping[str, Field], names: Collection[str]) -> dict[str, Field]:

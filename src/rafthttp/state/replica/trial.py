@@ -40,8 +40,8 @@ class TrialOrder(msgspec.Struct, frozen=True):
         time_ns: migrations see this time.
         is_exact: whether `TrialResult.checksums` are needed, however long they take.
         reverses_sets: whether migrations see sets in their reverse order.
-        checks_state: whether to look for faults in the migrated state. Among trials that get the
-            same values, one is enough for that.
+        checks_state: whether to look for faults in the migrated state. The other members get
+            the same values, so the leader does that for all.
     """
 
     index: int

@@ -301,6 +301,8 @@ class _Replacer:
             container.clear()
             library.put_all(container, items)
             self.lost_count += len(items) - len(container)
+            if len(container) < len(items) and not self._keeps_extra:  # the earlier item stays
+                library.put_all(container, items[::-1])
         return replaced
 
     def _of(self, value: Any) -> Any:

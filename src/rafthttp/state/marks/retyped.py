@@ -69,7 +69,7 @@ def _stores_enum_values(kind: type) -> bool:
 
 
 def _is_exempt(value: Any, default: Any) -> bool:
-    """Return whether a part lacks a value, or has a default that its type lacks, if that is None or 0."""
+    """Return whether a part lacks a value, or has a default None or 0 that its type lacks."""
     return value is _LACKING or (value is default and value in (None, 0))
 
 

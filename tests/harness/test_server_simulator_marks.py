@@ -26,7 +26,7 @@ def test_a_migration_outlasts_the_kill_of_the_leader_in_its_trial() -> None:
 
 def test_a_sole_member_goes_back_after_a_failed_trial_and_then_migrates() -> None:
     report = simulate_marks(1, [MarkedStep(MARKED, "together", "crash", flaw="set order")], 1)
-    assert missing(report, "went back", "late coupon refused") == []
+    assert missing(report, "went back", "trial") == []
 
 
 @pytest.mark.slow

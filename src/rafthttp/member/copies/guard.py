@@ -382,7 +382,7 @@ class CopyGuard:
         if self.condition is CopyCondition.USABLE:
             text = (
                 f"{self._raft.id} answers no reads until it has the state of a member that can"
-                f" apply its log: {cause}"
+                f" apply its log: {cause}. If no member can, start the earlier release on one"
             )
             _log.error("%s", text)
             self._set_condition(CopyCondition.REPLAY_DIFFERS, text, index)

@@ -210,6 +210,45 @@ def test_the_page_works_below_a_prefix_and_shows_markup_as_text(page: Page, tmp_
         assert "raft_is_leader 1.0" in page.evaluate("u => fetch(u).then(r => r.text())", metrics)
 
 
+FAILING_RELEASE = """
+import asyncio
+from fastapi import FastAPI
+from harness.state.marked_shops import FirstShop, MarkedShop
+from rafthttp import Node, migration
+
+class Raising(MarkedShop):
+    @migration(version=2)
+    def to_decimal(self):
+        raise ValueError("a customer's name")
+
+async def use_first_release():
+    async with Node(FirstShop, data_dir="data") as first:
+        await first.call(FirstShop.add, "ann", 3)
+
+if __name__ == "__main__":
+    asyncio.run(use_first_release())
+node = Node(Raising, data_dir="data")
+app = node.mount(FastAPI())
+"""
+
+
+def test_the_page_shows_the_release_and_where_its_trial_has_failed(
+    page: Page, tmp_path: Path
+) -> None:
+    (tmp_path / "app.py").write_text(
+        FAILING_RELEASE + block("docs/how-to/operating/monitor.md", "admin_app(")
+    )
+    with Terminal(tmp_path) as terminal:
+        (port,) = free_ports(1)
+        assert terminal.start(f"DASHBOARD_TOKEN={TOKEN} python app.py").wait() == 0
+        server = terminal.start(f"DASHBOARD_TOKEN={TOKEN} uvicorn app:app --port {port}")
+        server.wait_for("Uvicorn running")
+        page.goto(f"http://127.0.0.1:{port}/cluster")
+        expect(page.locator("#members")).to_contain_text(re.compile(r"release 2 \([0-9a-f]{6}\)"))
+        expect(page.locator("body")).to_contain_text("ValueError in to_decimal (app.py, line 10)")
+        expect(page.locator("body")).not_to_contain_text("customer's name")
+
+
 JOBS_AND_LOCKS = """
 import asyncio
 from fastapi import FastAPI

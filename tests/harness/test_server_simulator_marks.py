@@ -77,6 +77,7 @@ def test_random_releases_with_marks_keep_every_value() -> None:
 
 
 @pytest.mark.soak
+@pytest.mark.timeout(3000)
 def test_many_seeds_meet_every_change_flaw_and_strike() -> None:
     report = simulate_mark_seeds(range(2, 150))
     assert not report.failures

@@ -151,7 +151,8 @@ async def test_a_field_that_cannot_be_kept_is_named_as_without_a_fork(
             monkeypatch.setenv("RAFTHTTP_SNAPSHOT_FORK", switch)
             with pytest.raises(SnapshotError, match="the field other of Seats") as raised:
                 await node.raft.snapshot()
-            errors.append(repr(raised.value.__cause__))
+            assert isinstance(raised.value.__cause__, TypeError)
+            errors.append(str(raised.value.__cause__))
         assert errors[0] == errors[1]
         assert len(children) == 1
         assert "Commands wait" not in caplog.text

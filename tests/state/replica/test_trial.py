@@ -9,7 +9,7 @@ from rafthttp.state.replica.trial import TrialOrder, find_differing_fields, try_
 USES = {
     "list": (list, ["names"]),
     "loop": (lambda names: [name for name in names], ["names"]),  # noqa: C416
-    "difference": (lambda names: list(frozenset(names) - {"eve"}), ["names"]),
+    "difference": (lambda names: list(names - {"eve"}), ["names"]),
     "first": (lambda names: [next(iter(names))], ["names"]),
     "sorted": (sorted, []),
     "count": (lambda names: [str(sum(map(len, names)))], []),

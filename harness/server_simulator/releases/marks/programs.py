@@ -210,7 +210,7 @@ def _migration(program: Program, version: int, server: str) -> Any:
         if flaw == "random":
             self.stamps.append((0, random.getrandbits(48)))
         if flaw == "set order":  # the hashes of these tuples are the same in every run
-            self.stamps.extend({(0, 1), (0, 2)})
+            self.stamps.extend(iter({(0, 1), (0, 2)}))
 
     migrate.__name__ = f"to_version_{version}"
     return migration(version=version)(migrate)

@@ -17,6 +17,12 @@ _PY_TP_ITER: Final = 62
 _TYPE_WORDS: Final = 40
 """A type object has that slot within so many pointers from its beginning."""
 
+_LIST_HAS_SHORTCUT: Final[bool] = sys.version_info >= (3, 13)
+_TOOL_ID: Final = 4
+"""Python reserves this id of `sys.monitoring` for no kind of tool."""
+_FILLERS_MIN: Final = 8
+_FILLERS_MAX: Final = 1 << 16
+
 _IterFunction: Final = ctypes.PYFUNCTYPE(ctypes.py_object, ctypes.py_object)
 _PLAIN_ITERATORS: Final[dict[type, Any]] = {set: set.__iter__, frozenset: frozenset.__iter__}
 
@@ -24,7 +30,8 @@ _PLAIN_ITERATORS: Final[dict[type, Any]] = {set: set.__iter__, frozenset: frozen
 class SetReversal:
     """Reverses the order of all sets in this process, for some blocks. Only CPython can do that.
 
-    Python's own shortcuts, as in `dict.fromkeys`, keep the order. Another process shows those.
+    Python's own shortcuts keep the order, and only another process shows those. From Python 3.13
+    on, `list` has one, too. So a set that is passed to it gets another order for good.
 
     Attributes:
         has_reversed: whether a block has seen a set in another order than it would have.
@@ -38,7 +45,7 @@ class SetReversal:
         items: list[object] = list(
             _PLAIN_ITERATORS[set if isinstance(values, set) else frozenset](values)
         )
-        if len(items) < 2 or all(type(item) is int for item in items):  # their hashes have no seed
+        if _has_fixed_order(items):
             return iter(items)
         self.has_reversed = True
         return reversed(items)
@@ -51,10 +58,52 @@ class SetReversal:
         for slot in slots:
             slot.value = ctypes.cast(self._function, ctypes.c_void_p).value
         try:
-            yield
+            with self._watching_calls():
+                yield
         finally:
             for slot, function in zip(slots, plain, strict=True):
                 slot.value = function
+
+    @contextmanager
+    def _watching_calls(self) -> Generator[None]:
+        monitoring: Any = getattr(sys, "monitoring", None)
+        if not _LIST_HAS_SHORTCUT or monitoring.get_tool(_TOOL_ID) is not None:
+            yield
+            return
+
+        def on_call(_: object, __: int, function: object, first: object) -> object:
+            if not any(function is one for one in (list, sorted)):
+                return monitoring.DISABLE
+            if type(first) is set and not _has_fixed_order(list(first)):
+                self.has_reversed = True
+                _reorder(first)
+            return None
+
+        monitoring.use_tool_id(_TOOL_ID, __name__)
+        monitoring.register_callback(_TOOL_ID, monitoring.events.CALL, on_call)
+        monitoring.set_events(_TOOL_ID, monitoring.events.CALL)
+        try:
+            yield
+        finally:
+            monitoring.set_events(_TOOL_ID, 0)
+            monitoring.register_callback(_TOOL_ID, monitoring.events.CALL, None)
+            monitoring.free_tool_id(_TOOL_ID)
+
+
+def _has_fixed_order(items: list[object]) -> bool:
+    return len(items) < 2 or all(type(item) is int for item in items)  # their hashes have no seed
+
+
+def _reorder(values: set[object]) -> None:
+    """Let the table of a set grow until its items have another order."""
+    order = list(values)
+    count = max(len(order), _FILLERS_MIN)
+    while list(values) == order and count <= _FILLERS_MAX + len(order):
+        fillers = [object() for _ in range(count)]
+        values.update(fillers)
+        for filler in fillers:  # unlike `difference_update`, this keeps the size of the table
+            values.discard(filler)
+        count *= 2
 
 
 def _is_cpython() -> bool:

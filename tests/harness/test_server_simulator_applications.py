@@ -75,5 +75,5 @@ def test_a_call_that_old_servers_do_not_understand_is_found(
         return method.encode(args, kwargs, rules.table)
 
     monkeypatch.setattr(ExactRules, "encode", unchanged)
-    with pytest.raises(InvariantError):
-        simulate_upgrade(0)
+    with pytest.raises(InvariantError, match="was acknowledged, but is changed"):
+        simulate_upgrade(1)

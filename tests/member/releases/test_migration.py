@@ -18,8 +18,9 @@ import pytest
 from harness.servers.deployments import deploy, until_detail
 from harness.servers.typed_nodes import TypedNodes
 from harness.state.marked_shops import CleanOrder, CleanShop, FirstShop, MarkedShop
-from harness.waiting import until
+from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import Node, RaftError, StateMachine, Was, command, migration
+from rafthttp.member.copies import repair
 from rafthttp.member.releases import trials
 from rafthttp.raft.errors import ReplicaFailedError, VersionError
 from rafthttp.state.replica import child_process
@@ -328,3 +329,31 @@ async def test_a_rollback_after_a_crash_in_the_migration_is_refused(tmp_path):
         await Node(FirstShop, data_dir=crashed).start()
     async with Node(MarkedShop, data_dir=crashed) as node:
         assert (await node.read()).by_customer == {"ann": [0]}
+
+
+@pytest.mark.slow
+async def test_a_backup_that_is_nearly_done_when_its_trial_fails_is_removed(
+    tmp_path, monkeypatch, caplog
+):
+    has_failed = threading.Event()
+    has_name = tmp_path / "has-name"
+
+    def sync_slowly(_):
+        has_name.touch()
+        has_failed.wait(TIMEOUT_SECONDS)
+
+    class Late(MarkedShop):
+        @migration(version=2)
+        def to_decimal(self) -> None:
+            while not has_name.exists():
+                time.sleep(0.01)
+            raise ValueError
+
+    async with Node(FirstShop, data_dir=tmp_path / "data") as node:
+        await node.call(FirstShop.add, "ann", 3)
+    monkeypatch.setattr(repair, "sync_directory", sync_slowly)
+    async with Node(Late, data_dir=tmp_path / "data") as node:
+        await node.read()
+        has_failed.set()
+        assert list((tmp_path / "data" / "migrations").iterdir()) == []
+    caplog.clear()

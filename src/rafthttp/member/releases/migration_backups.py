@@ -43,6 +43,10 @@ class MigrationBackups:
                 return await write_backup_file(
                     copy, self._cluster_id(), self._directory, f"version-{version}"
                 )
+            except asyncio.CancelledError:  # the file may have its name already
+                for file in self._directory.glob(f"version-{version}-{copy.meta.index}-*"):
+                    file.unlink(missing_ok=True)
+                raise
             except OSError as error:
                 raise SnapshotError(f"{self._directory}: {error.strerror}") from error
 

@@ -226,6 +226,7 @@ async def test_under_a_hold_requests_get_the_old_state_and_activate_names_a_fail
 
         code, text = await run(nodes.running[0], "release", "activate")
         assert (code, "secret ann" in text, "any hold stays" in text) == (1, True, True), text
+        await asyncio.sleep(1.5)  # the next round of the leader must not forget the failure
         _, text = await run(nodes.running[0], "status")
         assert re.search(r"ValueError .*line \d+", text), text
         assert re.search(r" 2 \([0-9a-f]{6}\) ", text), text

@@ -114,10 +114,10 @@ class Activator:
         if unready_digests == {fsm.digest + OUTDATED}:  # nothing else delays format 2
             await self._repeat_checks(poll)
 
-    def awaits_trial(self, poll: Poll) -> bool:
+    def awaits_trial(self, poll: Poll, *, despite_hold: bool = False) -> bool:
         """Return whether only its trial keeps this program from becoming active."""
         needs_trial = self._fsm.rules.needs_trial
-        return needs_trial and self._build_activation(poll, despite_hold=False) is not None
+        return needs_trial and self._build_activation(poll, despite_hold=despite_hold) is not None
 
     def is_starting(self, poll: Poll) -> bool:
         """Return whether the members that keep this program inactive will probably join it soon."""

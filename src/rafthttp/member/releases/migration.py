@@ -153,7 +153,8 @@ class Migrator:
         reports = [report for report in poll.values() if report is not None]
         has_served = self._reads.has_served or any(report.has_served for report in reports)
         if not self._activator.awaits_trial(poll):
-            self.forget()
+            if not self._activator.awaits_trial(poll, despite_hold=True):
+                self.forget()
             self._hold_requests(not has_served and self._activator.is_starting(poll))
         elif time.monotonic() < self._retry_at or self._slow_rules is self._fsm.rules:
             self._hold_requests(False)

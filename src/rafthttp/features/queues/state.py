@@ -137,14 +137,19 @@ class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
 
     def find_faults(self, fit: Fit, *, is_brief: bool = False) -> list[str]:
         """Name the tasks whose messages a release cannot read (`FeatureState.find_faults`)."""
-        message_maps = [consumer.held for consumer in self.consumers.values()]
-        for queue in self.message_queues.values():
-            message_maps += (queue.waiting, queue.delayed)
+        message_maps = self._list_message_maps()
         count_max = _BRIEF_MESSAGES_MAX if is_brief else None
         messages = (message for one in message_maps for message in islice(one.values(), count_max))
         signatures = getattr(self, "_signatures", {})
         faults = super().find_faults(fit, is_brief=is_brief)
         return [*faults, *find_unfit_tasks(messages, signatures, fit)]
+
+    def _list_message_maps(self) -> list[dict[int, Message]]:
+        """Return the dictionaries of all messages that are held, wait or are delayed."""
+        message_maps = [consumer.held for consumer in self.consumers.values()]
+        for queue in self.message_queues.values():
+            message_maps += (queue.waiting, queue.delayed)
+        return message_maps
 
     def upgrade(self, earlier_version: int) -> None:
         """Give earlier messages the form of the active version (`FeatureState.upgrade`)."""
@@ -158,9 +163,8 @@ class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
 
     def _upgrade_measures(self) -> None:
         """Stop counting the bodies that commands wrote, whose bytes may differ between copies."""
-        message_maps = [consumer.held for consumer in self.consumers.values()]
+        message_maps = self._list_message_maps()
         for queue in self.message_queues.values():
-            message_maps += (queue.waiting, queue.delayed)
             self._upgrade_keys(queue)
         for messages in message_maps:
             for message in messages.values():

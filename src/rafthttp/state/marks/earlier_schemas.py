@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from types import GenericAlias
 from typing import Any, Final, NamedTuple
 
-from rafthttp.state.values.annotations.declared import NO_DEFAULT
+from rafthttp.state.values.annotations.declared import NO_DEFAULT, pydantic_config
 
 _WITH_FIELDS: Final = ("model-fields", "dataclass-args", "typed-dict")
 _NO_SCHEMAS: Final = frozenset({"default", "expected", "members", "metadata", "serialization"})
@@ -29,8 +29,7 @@ def with_earlier_parts(schema: Any, parts: Mapping[type, Mapping[str, EarlierPar
         if (kind := _declared_class(node.get("cls"))) in parts
     ]
     for node, own_parts in found:
-        kind = node["cls"]
-        config = getattr(kind, "model_config", None) or getattr(kind, "__pydantic_config__", None)
+        config = pydantic_config(node["cls"])
         for name, field in _fields_of(node):
             if name in own_parts:
                 field["schema"] = _replace(field["schema"], own_parts[name], config)

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from rafthttp.state.marks.fit import Fit
 from rafthttp.state.values.annotations.admission import ShapeCheck
-from rafthttp.state.values.annotations.declared import is_validated
+from rafthttp.state.values.annotations.declared import is_validated, pydantic_config
 from rafthttp.state.values.annotations.descriptions import Field, Typed
 
 _LACKING: Final = object()
@@ -64,8 +64,7 @@ class RetypedParts:
 
 
 def _stores_enum_values(kind: type) -> bool:
-    config = getattr(kind, "model_config", None) or getattr(kind, "__pydantic_config__", {})
-    return is_validated(kind) and bool(config.get("use_enum_values"))
+    return is_validated(kind) and bool(pydantic_config(kind).get("use_enum_values"))
 
 
 def _is_exempt(value: Any, default: Any) -> bool:

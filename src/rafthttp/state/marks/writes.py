@@ -19,7 +19,7 @@ _ALL_ITEMS_MAX: Final = 64
 """A container with at most so many items is read whole."""
 _NEWEST_ITEMS: Final = 8
 _OBJECTS_MAX: Final = 500
-"""The check reads at most so many objects and containers, which takes about a millisecond."""
+"""The check reads at most so many objects and containers after a command."""
 _KEYS_MAX: Final = 32
 """So many values in the arguments are tried as keys and positions."""
 

@@ -169,8 +169,11 @@ class Rules:
         """
         if not is_checked:
             check_unused(self.machine, self.table, self.fields)
+        return self.capture_with(FieldWriter(self.compared, is_strict=True))
+
+    def capture_with(self, writer: FieldWriter) -> Captured:
+        """Capture the active fields with a writer of format 2."""
         names = [name for name in self.machine._definition.fields if name in self.fields]
-        writer = FieldWriter(self.compared, is_strict=True)
         return capture(self.machine, self.table, names, writer, self.stored_fields)
 
     def take_over(self, before: Rules | None) -> None:

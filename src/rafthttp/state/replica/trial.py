@@ -18,7 +18,7 @@ from rafthttp.raft.types import Log, LogType
 from rafthttp.state.encoding.schema import PassedTrial
 from rafthttp.state.marks.fit import Fit
 from rafthttp.state.marks.retyped import RetypedParts, only
-from rafthttp.state.replica.capture import FieldError, capture
+from rafthttp.state.replica.capture import FieldError
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.replica.migration import MigrationFailedError
 from rafthttp.state.replica.rules import Rules
@@ -29,7 +29,7 @@ from rafthttp.state.values.fields import FieldWriter
 from rafthttp.state.values.large_trees import chunks_of, pack_in_steps
 
 _SMALL_BYTES_MAX: Final = 64 << 10
-"""The exact checksums of a state with a snapshot of this size take a few hundredths of a second."""
+"""A state with a snapshot up to this size gets its exact checksums in the first round."""
 
 
 class TrialOrder(msgspec.Struct, frozen=True):
@@ -130,10 +130,7 @@ def _find_misfits(before: Fit | None, after: Fit, values: dict[str, Any]) -> Ite
 
 def _write_fields(rules: Rules, *, reads_back: bool) -> tuple[dict[str, int], int]:
     """Encode the fields as a snapshot does. Return their checksums, and the size of all."""
-    machine = rules.machine
-    names = [name for name in machine._definition.fields if name in rules.fields]
-    writer = FieldWriter(rules.compared, is_strict=True, numbers_all=True)
-    captured = capture(machine, rules.table, names, writer, rules.stored_fields)
+    captured = rules.capture_with(FieldWriter(rules.compared, is_strict=True, numbers_all=True))
     checksums = dict.fromkeys(rules.fields, 0)
     size_bytes = 0
     with captured.encoder() as encode:

@@ -71,6 +71,11 @@ def is_validated(kind: Any) -> bool:
     return is_model(kind) or hasattr(kind, "__pydantic_fields__")
 
 
+def pydantic_config(kind: Any) -> Any:
+    """Return the settings with which pydantic validates a class. Most other classes have none."""
+    return getattr(kind, "model_config", None) or getattr(kind, "__pydantic_config__", {})
+
+
 def fields_of(kind: Any) -> dict[str, Declared]:
     """Return the fields of a class, in their order.
 

@@ -17,8 +17,10 @@ from rafthttp.cli.parser import Parser
 
 
 def add_member_settings(parser: Parser, *, needs_id: bool) -> None:
-    """Add the options whose variables every node reads."""
+    """Add `--dual-stack`, and the options whose variables every node reads."""
     option = parser.option
+    text = "let --listen 0.0.0.0:PORT or [::]:PORT accept both IPv4 and IPv6"
+    parser.switch("--dual-stack", text, variable="RAFTHTTP_DUAL_STACK")
     default = "" if needs_id else ", by default its first address"
     text = f"the name of this node{default}. Never give it to another one"
     option("--id", "ID", text, word, variable="RAFTHTTP_ID", required=needs_id)

@@ -86,6 +86,7 @@ def _supervise_member(options: Namespace, **standalone_arguments: Any) -> int:
         directory=None if options.chdir is None else os.fspath(options.chdir),
         watchdog=options.watchdog,
         listen=options.listen,
+        is_dual_stack=options.dual_stack,
         # Another process loads the pages, so it gets their name.
         pages="rafthttp.admin.pages:open_pages",
         token_file=None if options.token_file is None else os.path.abspath(options.token_file),

@@ -13,7 +13,7 @@ import signal
 import socket
 import ssl
 from collections.abc import Callable, Generator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
@@ -35,6 +35,7 @@ from rafthttp.http import (
     raft_protocol,
     require_all,
 )
+from rafthttp.http.servers.dual_stack import listen_in_other_family
 from rafthttp.kv.app import create_app
 from rafthttp.kv.state import KeyValues
 from rafthttp.node.options import NodeOptions
@@ -79,6 +80,7 @@ class ServeOptions:
     hand_over: float
     lease_reads: bool
     stop_with_stdin: bool
+    dual_stack: bool = False
     member_rules: tuple[Authorize, ...] = ()
     """What members must satisfy besides `allow` and `tls`."""
     before_start: Callable[[Node[KeyValues]], None] | None = None
@@ -108,7 +110,7 @@ def run(options: ServeOptions) -> None:
 
 
 async def _serve(options: ServeOptions) -> None:
-    listener = _bind(options.listen)
+    listeners = _bind(options.listen, is_dual_stack=options.dual_stack)
     try:
         memory = MemoryStore() if options.data_dir is None else None
         node = Node(
@@ -142,11 +144,12 @@ async def _serve(options: ServeOptions) -> None:
             if options.after_start is not None:
                 options.after_start()
             collect_rarely()
-            await _serve_node(node, listener, options)
+            await _serve_node(node, listeners, options)
         finally:
             await node.stop(hand_over=0)  # `_stop_in_order` has done that
     finally:
-        listener.close()
+        for listener in listeners:
+            listener.close()
 
 
 def _config(options: ServeOptions) -> Config:
@@ -157,7 +160,7 @@ def _config(options: ServeOptions) -> Config:
 
 async def _serve_node(
     node: Node,
-    listener: socket.socket,
+    listeners: list[socket.socket],
     options: ServeOptions,
 ) -> None:
     app = create_app(
@@ -198,7 +201,7 @@ async def _serve_node(
             node.id,
         )
     try:
-        await server.serve(sockets=[listener])
+        await server.serve(sockets=listeners)
         failure, has_left = node.raft.failure, node.has_left
         refusal = node.process.cluster_refusal
     finally:
@@ -290,18 +293,22 @@ def _authorize(options: ServeOptions) -> Authorize | None:
     return require_all(*rules) if rules else None
 
 
-def _bind(address: tuple[str, int]) -> socket.socket:
+def _bind(address: tuple[str, int], *, is_dual_stack: bool) -> list[socket.socket]:
     host, port = address
     try:
         family, _, _, _, resolved = socket.getaddrinfo(
             host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
         )[0]
-        listener = socket.create_server((resolved[0], port), family=family, backlog=_BACKLOG)
+        with ExitStack() as on_failure:
+            listener = socket.create_server((resolved[0], port), family=family, backlog=_BACKLOG)
+            on_failure.enter_context(listener)
+            others = listen_in_other_family(listener, _BACKLOG) if is_dual_stack else []
+            on_failure.pop_all()
     except OSError as error:
         reason = (os.strerror(error.errno) if error.errno else str(error)).lower()
         raise CommandFailedError(f"cannot listen on {_joined(host, port)}: {reason}") from None
     listener.setblocking(False)
-    return listener
+    return [listener, *others]
 
 
 def _joined(host: str, port: int) -> str:

@@ -112,6 +112,7 @@ class Supervision(msgspec.Struct, frozen=True):
     Attributes:
         target: `MODULE:NODE`.
         listen: `HOST:PORT` of the member's own port, if it has one.
+        is_dual_stack: whether `0.0.0.0` and `[::]` each stand for both.
         pages: the `MODULE:FUNCTION` that makes the pages for operators on that port.
         token_file: has the tokens for these pages.
         allow: the networks that may read them.
@@ -152,6 +153,7 @@ class Supervision(msgspec.Struct, frozen=True):
     has_gunicorn: bool = False
     awaits_worker: bool = False
     watches_predecessor: bool = False
+    is_dual_stack: bool = False
     is_task_worker: bool = False
     imports: tuple[str, ...] = ()
     lifespan: str | None = None

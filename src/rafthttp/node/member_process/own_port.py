@@ -39,6 +39,7 @@ class OwnPort:
         assert supervision.listen is not None, "there is no port without it"
         self._node = node
         self._address = supervision.listen
+        self._is_dual_stack = supervision.is_dual_stack
         self._root_path: str = supervision.node_options.get("root_path", "")
         self._probe_paths = (*probe_paths(node.path), *probe_paths(""))
         self._tasks = BackgroundTasks("the member's port")
@@ -55,7 +56,11 @@ class OwnPort:
         host, port = split_address(self._address)
         try:
             self._acceptors = await listen(
-                host, port, self._serve_connection, self._get_tls_context
+                host,
+                port,
+                self._serve_connection,
+                self._get_tls_context,
+                is_dual_stack=self._is_dual_stack,
             )
         except OSError as error:
             reason = os.strerror(error.errno) if error.errno and error.errno > 0 else str(error)

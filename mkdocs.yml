@@ -93,6 +93,7 @@ nav:
           - how-to/operating/systemd.md
           - how-to/operating/compose.md
           - how-to/operating/kubernetes.md
+          - how-to/operating/kubernetes-manifests.md
           - how-to/operating/gunicorn.md
           - how-to/operating/tls.md
           - how-to/operating/proxies.md
@@ -111,6 +112,7 @@ nav:
           - how-to/operating/repair-a-copy.md
           - how-to/operating/fatal-command.md
           - how-to/operating/recover.md
+          - how-to/operating/kubernetes-repair.md
       - The key-value service:
           - how-to/key-value/run.md
           - how-to/key-value/deploy.md
@@ -144,6 +146,7 @@ nav:
       - reference/environment.md
       - Command line: reference/command-line.md
       - reference/member-command.md
+      - reference/chart.md
       - HTTP API: reference/key-value-api.md
       - reference/metrics-and-logs.md
       - reference/servers.md

@@ -57,7 +57,7 @@ jobs:
           fetch-depth: 0
       # In the container, the checkout belongs to another user, and git would refuse to read it.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - uses: mamba-org/setup-micromamba@v2  # the script installs CPython 3.14 with it
+      - uses: mamba-org/setup-micromamba@v2  # the script installs CPython 3.14 and Helm with it
       - run: bash .ci/run ${{ matrix.stage }}
 
   source:

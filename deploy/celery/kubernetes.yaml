@@ -1,6 +1,7 @@
 # Three members without an application, for the cache, locks, queues and broadcasts.
 # For your own application, change `image` and `command`.
-# See docs/how-to/operating/kubernetes.md.
+# See docs/how-to/operating/kubernetes-manifests.md.
+# A test checks that this is what ../helm renders.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -55,6 +56,8 @@ spec:
             - {name: HOME, value: /tmp}  # the image is read-only
             - {name: RAFTHTTP_SECRET_FILE, value: /secrets/secret}
             - {name: RAFTHTTP_TOKEN_FILE, value: /secrets/tokens}
+            - {name: RAFTHTTP_DUAL_STACK, value: "1"}
+            - {name: RAFTHTTP_URL, value: "http://localhost:8101"}  # for `kubectl exec`, over IPv4 or IPv6
           # A member reads its whole state before it answers. This allows ten minutes.
           startupProbe:
             httpGet: {path: /raft/healthz, port: http}

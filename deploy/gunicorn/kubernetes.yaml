@@ -70,6 +70,7 @@ spec:
             - {name: RAFTHTTP_DATA_DIR, value: /data/raft}
             - {name: HOME, value: /tmp}  # the image is read-only
             - {name: RAFTHTTP_SECRET_FILE, value: /secrets/secret}
+            - {name: RAFTHTTP_URL, value: $(RAFTHTTP_ADDRESS)}  # for `kubectl exec`
             - {name: RAFTHTTP_TLS_CA, value: /authority/ca.crt}
             - {name: RAFTHTTP_RUN_TASKS, value: "0"}  # `rafthttp worker` ignores it
             - {name: RAFTHTTP_TASK_STOP_TIMEOUT, value: "30"}

@@ -1,5 +1,6 @@
 # Three members of the key-value service. See docs/how-to/key-value/deploy.md.
 # For Celery, the cache or your own application, use ../celery/kubernetes.yaml.
+# A test checks that this is what ../helm renders.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -54,6 +55,8 @@ spec:
             - {name: HOME, value: /tmp}  # the image is read-only
             - {name: RAFTHTTP_SECRET_FILE, value: /secrets/secret}
             - {name: RAFTHTTP_TOKEN_FILE, value: /secrets/tokens}
+            - {name: RAFTHTTP_DUAL_STACK, value: "1"}
+            - {name: RAFTHTTP_URL, value: "http://localhost:8101"}  # for `kubectl exec`, over IPv4 or IPv6
           # A member reads its whole state before it answers. This allows ten minutes.
           startupProbe:
             httpGet: {path: /raft/healthz, port: http}

@@ -42,7 +42,7 @@ def test_exactly_the_commands_that_can_reload_have_a_reload(unit):
     assert bool(values(unit, "RuntimeDirectory")) == can_reload
 
 
-@pytest.mark.parametrize("file", list_files("*/*", containing="LoadCredential="))
+@pytest.mark.parametrize("file", list_files("*/*.*", containing="LoadCredential="))
 def test_each_credential_is_loaded_and_named_in_a_variable(file):
     loaded = {value.partition(":")[0] for value in values(file, "LoadCredential")}
     assert loaded == set(re.findall(r"RAFTHTTP_\w+=%d/([\w.]+)", (DEPLOY / file).read_text()))

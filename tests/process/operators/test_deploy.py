@@ -27,6 +27,8 @@ from rafthttp.node.supervision.task_supervisor import _END_SECONDS
 
 SYSTEMD = "docs/how-to/operating/systemd.md"
 KUBERNETES = "docs/how-to/operating/kubernetes.md"
+MANIFESTS = "docs/how-to/operating/kubernetes-manifests.md"
+REPAIR = "docs/how-to/operating/kubernetes-repair.md"
 COMPOSE = "docs/how-to/operating/compose.md"
 KEY_VALUE = "docs/how-to/key-value/deploy.md"
 MEMBER_MANIFEST = "deploy/celery/kubernetes.yaml"
@@ -117,10 +119,11 @@ def test_the_manifests_are_valid_and_fit_together(tmp_path: Path) -> None:
     labels = members["template"]["metadata"]["labels"]
     assert names["selector"] == objects["service/rafthttp"]["spec"]["selector"] == labels
     assert objects["poddisruptionbudget/rafthttp"]["spec"]["selector"]["matchLabels"] == labels
-    commands = "".join(blocks(KUBERNETES, "console"))
-    assert members["template"]["spec"]["containers"][0]["image"] in commands
+    commands = "".join(blocks(MANIFESTS, "console"))
+    image = members["template"]["spec"]["containers"][0]["image"]
+    assert image in block(KUBERNETES, "docker build")
     assert set(re.findall(r"\b(?:pod|statefulset)/\S+", commands)) <= set(objects)
-    assert all((ROOT / file).is_file() for file in re.findall(r"-f (\S+)", commands))
+    assert all((ROOT / file).is_file() for file in re.findall(r"-f (deploy/\S+)", commands))
 
 
 KUBECTL = """#!/bin/sh
@@ -151,12 +154,14 @@ def test_an_upgrade_deletes_no_pod_while_another_is_down(
     with Terminal(tmp_path) as terminal:
         terminal.environment["PATH"] = f"{tmp_path}:{terminal.environment['PATH']}"
         terminal.run(
-            block(KUBERNETES, "restart.sh"), exit_code=int(not deleted or broken is not None)
+            block(MANIFESTS, "restart.sh"), exit_code=int(not deleted or broken is not None)
         )
     calls = (tmp_path / "calls").read_text().splitlines()
     pods = [f"pod/rafthttp-{number}" for number in range(3)]
     assert [call.split()[1] for call in calls if call.startswith("delete")] == pods[:deleted]
-    assert {call.partition("=5s ")[2] for call in calls if "wait" in call} == {" ".join(pods)}
+    assert {call.partition("--timeout=0 ")[2] for call in calls if "wait" in call} == {
+        " ".join(pods)
+    }
     assert not (tmp_path / "unsafe").exists()
 
 
@@ -189,7 +194,7 @@ class Pods:
         for number, host in enumerate(HOSTS):
             line = line.replace(f"rafthttp-{number}.{self.members['serviceName']}", host)
             if pod == f"rafthttp-{number}":
-                line = f"RAFTHTTP_URL={host}:8101 {line.replace('0.0.0.0', host)}"
+                line = line.replace("0.0.0.0", host).replace("localhost", host)
         return line
 
     def start(self) -> None:
@@ -212,18 +217,18 @@ class Pods:
                 self.terminal.run(f"$ {step}")
 
     def back_up_and_restore(self) -> None:
-        self.follow(block(KUBERNETES, "rafthttp backup"))
+        self.follow(block(REPAIR, "rafthttp backup"))
         for server in self.terminal.servers:
             server.stop()
         self.namespace = "second"
-        self.follow(block(KUBERNETES, "rafthttp restore"))
+        self.follow(block(MANIFESTS, "rafthttp restore"))
 
 
 def test_the_manifests_start_and_restore_members_without_an_application(tmp_path):
     (tmp_path / "tasks.py").write_text(CELERY_APPLICATION)
     with Terminal(tmp_path) as terminal:
         pods = Pods(terminal, MEMBER_MANIFEST)
-        pods.follow(block(KUBERNETES, "create secret"))
+        pods.follow(block(MANIFESTS, "create secret"))
         terminal.run("$ export RAFTHTTP_SECRET_FILE=secret")
         terminal.run("$ celery --app tasks --broker rafthttp://10.0.0.1:8101 call tasks.tick")
         pods.back_up_and_restore()
@@ -237,7 +242,7 @@ def test_the_manifests_start_and_restore_a_cluster(tmp_path: Path, application: 
     with Terminal(tmp_path) as terminal:
         manifest = MEMBER_MANIFEST if application else SERVICE_MANIFEST
         pods = Pods(terminal, manifest, application=application)
-        pods.follow(block(KUBERNETES, "create secret"))
+        pods.follow(block(MANIFESTS, "create secret"))
         assert write(terminal, tmp_path / "tokens", application=application) < 300
         pods.back_up_and_restore()
         assert write(terminal, tmp_path / "tokens", application=application) in {409, 412}

@@ -1,0 +1,69 @@
+{{/* The name of the StatefulSet, with which all other names begin. It is safe in YAML without quotes. */}}
+{{- define "rafthttp.name" -}}
+{{- $default := contains "rafthttp" .Release.Name | ternary .Release.Name (printf "%s-rafthttp" .Release.Name) -}}
+{{- $name := .Values.fullnameOverride | default $default -}}
+{{- /* A CronJob's name may have 52 characters, and ends in `-backup`. */ -}}
+{{- if not (regexMatch "^[a-z]([-a-z0-9]{0,43}[a-z0-9])?$" $name) -}}
+{{- fail (printf "%q cannot name the members: it must begin with a letter, and have at most 45 letters, digits and hyphens. Choose another release name, or set fullnameOverride" $name) -}}
+{{- end -}}
+{{- if regexMatch "^(y|n|yes|no|on|off|true|false|null)$" $name -}}
+{{- fail (printf "%q cannot name the members, because YAML does not read it as a text. Set another fullnameOverride" $name) -}}
+{{- end -}}
+{{- $name -}}
+{{- end }}
+
+{{/* The value of RAFTHTTP_MEMBERS. */}}
+{{- define "rafthttp.members" -}}
+{{- $name := include "rafthttp.name" . -}}
+{{- range $number := until (int .Values.members) -}}
+{{- if $number }},{{ end }}{{ $name }}-{{ $number }}.{{ $name }}-members:8101
+{{- end -}}
+{{- end }}
+
+{{- define "rafthttp.image" -}}
+{{- required "Name the members' image: --set image=REGISTRY/NAME:TAG. deploy/kubernetes/Dockerfile builds one" .Values.image | quote -}}
+{{- end }}
+
+{{- define "rafthttp.secret" -}}
+{{- .Values.existingSecret | default (include "rafthttp.name" .) | quote -}}
+{{- end }}
+
+{{/* Not for pods: a new version of the chart alone must not restart them. */}}
+{{- define "rafthttp.labels" -}}
+app.kubernetes.io/name: rafthttp
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service | quote }}
+{{- end }}
+
+{{/* What every pod has. With the next template, it satisfies Pod Security's level "restricted". */}}
+{{- define "rafthttp.podSettings" -}}
+enableServiceLinks: false
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+{{- range $key := list "imagePullSecrets" "nodeSelector" "tolerations" }}
+{{- with get $.Values $key }}
+{{ $key }}: {{ toJson . }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- define "rafthttp.containerSettings" -}}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+{{- end }}
+
+{{/* Append the user's variables to the chart's. It takes `own`, a list of names, and `given`. */}}
+{{- define "rafthttp.furtherVariables" -}}
+{{- range .given }}
+{{- if has .name $.own }}
+{{- fail (printf "The chart sets %s itself. Remove it from `env`" .name) }}
+{{- end }}
+- {{ toJson . }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,144 @@
+{{- $name := include "rafthttp.name" . -}}
+{{- $command := .Values.command -}}
+{{- $graceSeconds := int .Values.terminationGracePeriodSeconds -}}
+{{- /* A member reads its whole state before it answers. This allows ten minutes. */ -}}
+{{- $startupFailures := 300 -}}
+{{- if .Values.maintenance -}}
+{{- /* The hooks know such a pod by its command. It never passes the startup probe, and ignores TERM. */ -}}
+{{- $command = list "sleep" "infinity" -}}
+{{- $graceSeconds = 4 -}}
+{{- $startupFailures = 1000000000 -}}
+{{- end -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  labels: {{- include "rafthttp.labels" . | nindent 4 }}
+spec:
+  replicas: {{ int .Values.members }}
+  serviceName: {{ $name }}-members
+  # No member is ready without the others, so they must not be started one after the other.
+  podManagementPolicy: Parallel
+  # With Parallel, a rolling update deletes a pod even while another is down. A hook replaces the pods.
+  updateStrategy: {type: OnDelete}
+  selector:
+    matchLabels: {app: {{ $name }}}
+  template:
+    metadata:
+      labels: {app: {{ $name }}}
+      {{- with .Values.podAnnotations }}
+      annotations: {{ toJson . }}
+      {{- end }}
+    spec:
+      automountServiceAccountToken: false
+      terminationGracePeriodSeconds: {{ $graceSeconds }}
+      {{- include "rafthttp.podSettings" . | nindent 6 }}
+      topologySpreadConstraints:
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          # While a machine is drained, its member waits, and does not move in with another.
+          minDomains: {{ int .Values.machines }}
+          whenUnsatisfiable: DoNotSchedule
+          nodeTaintsPolicy: Honor
+          labelSelector:
+            matchLabels: {app: {{ $name }}}
+      containers:
+        - name: member
+          image: {{ include "rafthttp.image" . }}
+          command: {{ toJson $command }}
+          ports:
+            - {name: http, containerPort: 8101}
+          env:
+            - name: RAFTHTTP_ID
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+            - name: RAFTHTTP_ADDRESS
+              value: $(RAFTHTTP_ID).{{ $name }}-members:8101
+            - name: RAFTHTTP_MEMBERS
+              value: {{ include "rafthttp.members" . }}
+            - {name: RAFTHTTP_DATA_DIR, value: /data/raft}
+            - {name: HOME, value: /tmp}  # the image is read-only
+            - {name: RAFTHTTP_SECRET_FILE, value: /secrets/secret}
+            - {name: RAFTHTTP_TOKEN_FILE, value: /secrets/tokens}
+            - {name: RAFTHTTP_DUAL_STACK, value: "1"}
+            - {name: RAFTHTTP_URL, value: "http://localhost:8101"}  # for `kubectl exec`, over IPv4 or IPv6
+            {{- $own := list "RAFTHTTP_ID" "RAFTHTTP_ADDRESS" "RAFTHTTP_MEMBERS" "RAFTHTTP_DATA_DIR" "HOME"
+              "RAFTHTTP_SECRET_FILE" "RAFTHTTP_TOKEN_FILE" "RAFTHTTP_DUAL_STACK" "RAFTHTTP_URL" }}
+            {{- include "rafthttp.furtherVariables" (dict "own" $own "given" .Values.env) | nindent 12 }}
+          {{- with .Values.envFrom }}
+          envFrom: {{ toJson . }}
+          {{- end }}
+          startupProbe:
+            httpGet: {path: /raft/healthz, port: http}
+            periodSeconds: 2
+            failureThreshold: {{ $startupFailures }}
+          livenessProbe:
+            httpGet: {path: /raft/healthz, port: http}
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /raft/readyz, port: http}
+            periodSeconds: 2
+            timeoutSeconds: 2
+          lifecycle:
+            preStop:
+              sleep: {seconds: 3}  # until the Service sends no more requests
+          # No limit for the processor: a throttled leader misses its heartbeats.
+          resources:
+            requests: {cpu: {{ quote .Values.cpu }}, memory: {{ .Values.memory }}}
+            limits: {memory: {{ .Values.memory }}}
+          {{- include "rafthttp.containerSettings" . | nindent 10 }}
+          volumeMounts:
+            - {name: data, mountPath: /data}
+            - {name: secrets, mountPath: /secrets, readOnly: true}
+            - {name: tmp, mountPath: /tmp}
+      volumes:
+        - name: secrets
+          secret: {secretName: {{ include "rafthttp.secret" . }}, defaultMode: 0440}
+        - name: tmp
+          emptyDir: {}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests: {storage: {{ .Values.storage.size }}}
+---
+# Gives each member a DNS name. Members need these names to become ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-members
+  labels: {{- include "rafthttp.labels" . | nindent 4 }}
+    app.kubernetes.io/component: members
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {app: {{ $name }}}
+  ports:
+    - {name: http, port: 8101, targetPort: http}
+---
+# For clients: any member that is ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}
+  labels: {{- include "rafthttp.labels" . | nindent 4 }}
+spec:
+  selector: {app: {{ $name }}}
+  ports:
+    - {name: http, port: 8101, targetPort: http}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ $name }}
+  labels: {{- include "rafthttp.labels" . | nindent 4 }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app: {{ $name }}}

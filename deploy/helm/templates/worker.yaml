@@ -1,0 +1,56 @@
+{{- if .Values.worker.enabled -}}
+{{- $name := include "rafthttp.name" . -}}
+{{- $worker := .Values.worker -}}
+{{- $url := printf "rafthttp://%s" (include "rafthttp.members" .) -}}
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: {{ $name }}-worker
+  labels: {{- include "rafthttp.labels" . | nindent 4 }}
+spec:
+  replicas: {{ .Values.maintenance | default false | ternary 0 (int $worker.replicas) }}
+  selector:
+    matchLabels: {app: {{ $name }}-worker}
+  template:
+    metadata:
+      labels: {app: {{ $name }}-worker, {{ $name }}-client: "true"}
+    spec:
+      automountServiceAccountToken: false
+      terminationGracePeriodSeconds: {{ int $worker.terminationGracePeriodSeconds }}
+      {{- include "rafthttp.podSettings" . | nindent 6 }}
+      containers:
+        - name: worker
+          image: {{ if $worker.image }}{{ quote $worker.image }}{{ else }}{{ include "rafthttp.image" . }}{{ end }}
+          command: {{ toJson $worker.command }}
+          env:
+            - {name: RAFTHTTP_CLIENT_KEY_FILE, value: /secrets/client.key}
+            - {name: HOME, value: /tmp}  # the image is read-only
+            {{- /* The user's URLs come first: they may have options, or name another backend. */}}
+            {{- $given := list }}
+            {{- range $worker.env }}{{ $given = append $given .name }}{{ end }}
+            {{- range list "CELERY_BROKER_URL" "CELERY_RESULT_BACKEND" }}
+            {{- if not (has . $given) }}
+            - {name: {{ . }}, value: {{ quote $url }}}
+            {{- end }}
+            {{- end }}
+            {{- $own := list "RAFTHTTP_CLIENT_KEY_FILE" "HOME" }}
+            {{- include "rafthttp.furtherVariables" (dict "own" $own "given" $worker.env) | nindent 12 }}
+          {{- with $worker.envFrom }}
+          envFrom: {{ toJson . }}
+          {{- end }}
+          resources:
+            requests: {cpu: {{ quote $worker.cpu }}, memory: {{ $worker.memory }}}
+            limits: {memory: {{ $worker.memory }}}
+          {{- include "rafthttp.containerSettings" . | nindent 10 }}
+          volumeMounts:
+            - {name: key, mountPath: /secrets, readOnly: true}
+            - {name: tmp, mountPath: /tmp}
+      volumes:
+        - name: key
+          secret:
+            secretName: {{ $worker.keySecret | default (printf "%s-client" $name) | quote }}
+            defaultMode: 0440
+            items: [{key: client.key, path: client.key}]
+        - name: tmp
+          emptyDir: {}
+{{- end }}

@@ -53,9 +53,9 @@ spec:
             - name: RAFTHTTP_MEMBERS
               value: rafthttp-0.rafthttp-members:8101,rafthttp-1.rafthttp-members:8101,rafthttp-2.rafthttp-members:8101
             - {name: RAFTHTTP_DATA_DIR, value: /data/raft}
-            - {name: HOME, value: /tmp}  # the image is read-only
             - {name: RAFTHTTP_SECRET_FILE, value: /secrets/secret}
             - {name: RAFTHTTP_TOKEN_FILE, value: /secrets/tokens}
+            - {name: HOME, value: /tmp}  # the image is read-only
             - {name: RAFTHTTP_DUAL_STACK, value: "1"}
             - {name: RAFTHTTP_URL, value: "http://localhost:8101"}  # for `kubectl exec`, over IPv4 or IPv6
           # A member reads its whole state before it answers. This allows ten minutes.

@@ -255,6 +255,7 @@ def test_the_users_text_stays_text():
     ]
     variables = [{"name": f"V{number}", "value": text} for number, text in enumerate(texts)]
     variables.append({"name": "CELERY_RESULT_BACKEND", "value": "django-db"})
+    variables.append({"name": "HOME", "value": "/data/home"})
     annotations = {variable["name"]: variable["value"] for variable in variables}
     program = {"command": texts, "env": variables}
     objects = render(

@@ -214,6 +214,9 @@ def test_the_manifest_starts_a_cluster(site: Site, worker: str) -> None:
             one["name"]: one.get("value", pod).replace("$(RAFTHTTP_ID)", pod)
             for one in container["env"]
         }
+        variables["RAFTHTTP_URL"] = variables["RAFTHTTP_URL"].replace(
+            "$(RAFTHTTP_ADDRESS)", variables["RAFTHTTP_ADDRESS"]
+        )
         site.start(host, variables, command)
     for probe in ("startupProbe", "livenessProbe", "readinessProbe"):
         assert (
@@ -222,4 +225,7 @@ def test_the_manifest_starts_a_cluster(site: Site, worker: str) -> None:
         )
         site.wait_for(container[probe]["httpGet"]["path"])
     site.sell("A")
+    in_last_pod = shlex.join(f"{name}={value}" for name, value in variables.items())
+    site.terminal.run(f"$ until env {in_last_pod} rafthttp status; do :; done\n3 of 3 voters\n")
+    site.terminal.run(f"$ env {in_last_pod} rafthttp backup backup.tar.gz\nWrote backup.tar.gz\n")
     check_strangers_are_refused(site)

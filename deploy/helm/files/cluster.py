@@ -187,7 +187,8 @@ class Cluster:
         selector = ",".join([f"app%3D{self._values.name}", *labels])
         answer = self._request("GET", f"/api/v1/{self._namespace}/{kind}?labelSelector={selector}")
         assert answer is not None, "a list has no refusals"
-        return answer["items"]
+        items: list[dict[str, Any]] = answer["items"]
+        return items
 
     def _request(
         self,
@@ -210,7 +211,7 @@ class Cluster:
                 failure = repr(error)
             else:
                 if status < HTTPStatus.MULTIPLE_CHOICES:
-                    return json.loads(answer)
+                    return dict(json.loads(answer))
                 if status in refusals:
                     return None
                 failure = f"{status} {answer.decode(errors='replace'):.500}"

@@ -58,12 +58,26 @@ securityContext:
   capabilities: {drop: [ALL]}
 {{- end }}
 
-{{/* Append the user's variables to the chart's. It takes `own`, a list of names, and `given`. */}}
+{{/*
+The rest of a container's variables. It takes:
+  fixed: the names of those that the container has already
+  defaults: variables that the user may replace
+  given: the user's variables
+*/}}
 {{- define "rafthttp.furtherVariables" -}}
+{{- $givenNames := list }}
 {{- range .given }}
-{{- if has .name $.own }}
+{{- if has .name $.fixed }}
 {{- fail (printf "The chart sets %s itself. Remove it from `env`" .name) }}
 {{- end }}
+{{- $givenNames = append $givenNames .name }}
+{{- end }}
+{{- range $name, $value := .defaults }}
+{{- if not (has $name $givenNames) }}
+- {name: {{ $name }}, value: {{ quote $value }}}
+{{- end }}
+{{- end }}
+{{- range .given }}
 - {{ toJson . }}
 {{- end }}
 {{- end }}

@@ -57,14 +57,12 @@ spec:
             - name: RAFTHTTP_MEMBERS
               value: {{ include "rafthttp.members" . }}
             - {name: RAFTHTTP_DATA_DIR, value: /data/raft}
-            - {name: HOME, value: /tmp}  # the image is read-only
             - {name: RAFTHTTP_SECRET_FILE, value: /secrets/secret}
             - {name: RAFTHTTP_TOKEN_FILE, value: /secrets/tokens}
-            - {name: RAFTHTTP_DUAL_STACK, value: "1"}
-            - {name: RAFTHTTP_URL, value: "http://localhost:8101"}  # for `kubectl exec`, over IPv4 or IPv6
-            {{- $own := list "RAFTHTTP_ID" "RAFTHTTP_ADDRESS" "RAFTHTTP_MEMBERS" "RAFTHTTP_DATA_DIR" "HOME"
-              "RAFTHTTP_SECRET_FILE" "RAFTHTTP_TOKEN_FILE" "RAFTHTTP_DUAL_STACK" "RAFTHTTP_URL" }}
-            {{- include "rafthttp.furtherVariables" (dict "own" $own "given" .Values.env) | nindent 12 }}
+            {{- $fixed := list "RAFTHTTP_ID" "RAFTHTTP_ADDRESS" "RAFTHTTP_MEMBERS" "RAFTHTTP_DATA_DIR" "RAFTHTTP_SECRET_FILE" "RAFTHTTP_TOKEN_FILE" }}
+            {{- /* The image is read-only. The URL is for `kubectl exec`, over IPv4 or IPv6. */}}
+            {{- $defaults := dict "HOME" "/tmp" "RAFTHTTP_DUAL_STACK" "1" "RAFTHTTP_URL" "http://localhost:8101" }}
+            {{- include "rafthttp.furtherVariables" (dict "fixed" $fixed "defaults" $defaults "given" .Values.env) | trim | nindent 12 }}
           {{- with .Values.envFrom }}
           envFrom: {{ toJson . }}
           {{- end }}

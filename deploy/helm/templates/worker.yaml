@@ -24,17 +24,9 @@ spec:
           command: {{ toJson $worker.command }}
           env:
             - {name: RAFTHTTP_CLIENT_KEY_FILE, value: /secrets/client.key}
-            - {name: HOME, value: /tmp}  # the image is read-only
-            {{- /* The user's URLs come first: they may have options, or name another backend. */}}
-            {{- $given := list }}
-            {{- range $worker.env }}{{ $given = append $given .name }}{{ end }}
-            {{- range list "CELERY_BROKER_URL" "CELERY_RESULT_BACKEND" }}
-            {{- if not (has . $given) }}
-            - {name: {{ . }}, value: {{ quote $url }}}
-            {{- end }}
-            {{- end }}
-            {{- $own := list "RAFTHTTP_CLIENT_KEY_FILE" "HOME" }}
-            {{- include "rafthttp.furtherVariables" (dict "own" $own "given" $worker.env) | nindent 12 }}
+            {{- $fixed := list "RAFTHTTP_CLIENT_KEY_FILE" }}
+            {{- $defaults := dict "HOME" "/tmp" "CELERY_BROKER_URL" $url "CELERY_RESULT_BACKEND" $url }}
+            {{- include "rafthttp.furtherVariables" (dict "fixed" $fixed "defaults" $defaults "given" $worker.env) | trim | nindent 12 }}
           {{- with $worker.envFrom }}
           envFrom: {{ toJson . }}
           {{- end }}

@@ -4,7 +4,7 @@ The log, the votes and the snapshots are in a data directory, in memory, or in s
 application brings. This module does not know what they hold.
 
 A second process, such as a second worker of uvicorn, would have another state, and requests would
-reach either. A data directory prevents that with its lock. A node without one locks the addresses
+reach either. A data directory prevents that with its lock. A node without one locks the sockets
 of its web server instead: a worker has the server's socket before its application starts.
 """
 
@@ -25,7 +25,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from rafthttp.http.descriptors.listening_socket import served_addresses
+from rafthttp.http.descriptors.listening_socket import ServedSocket, served_sockets
 from rafthttp.raft.errors import ConfigError, DataDirectoryError, DirectoryInUseError
 from rafthttp.raft.storage.lock import DirectoryLock
 from rafthttp.raft.storage.memory import MemorySnapshotStore, MemoryStore
@@ -50,12 +50,12 @@ REMEDY: Final = (
 _HAS_ABSTRACT_SOCKETS: Final[bool] = sys.platform == "linux"
 
 _DIGEST_LENGTH: Final = 16
-"""The name of a lock has this many hex digits of the address's hash."""
+"""The name of a lock has this many hex digits of its socket's hash."""
 
-# One process may run several nodes. They share the lock of an address.
+# One process may run several nodes. They share the lock of a socket.
 _mutex: Final = threading.Lock()
-_node_counts: Final = Counter[str]()
-_unlock_functions: Final[dict[str, Callable[[], None]]] = {}
+_node_counts: Final = Counter[ServedSocket]()
+_unlock_functions: Final[dict[ServedSocket, Callable[[], None]]] = {}
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,39 +146,40 @@ def _open_directory(
 
 @contextmanager
 def as_only_process() -> Generator[None]:
-    """Keep nodes of other processes from the addresses that this process serves.
+    """Keep nodes of other processes from the sockets that this process serves.
 
     Raises:
         ConfigError: another process has a node at one of them.
     """
     try:
-        addresses = sorted(served_addresses())
+        sockets = sorted(served_sockets())
     except OSError as error:
         _log.warning("cannot check for other workers: %s. %s", error, REMEDY)
-        addresses = []
+        sockets = []
     with ExitStack() as stack:
-        for address in addresses:
+        for served in sockets:
             with _mutex:
-                if address not in _unlock_functions:
-                    _unlock_functions[address] = _lock_address(address)
-                _node_counts[address] += 1
-            stack.callback(_release_address, address)
+                if served not in _unlock_functions:
+                    _unlock_functions[served] = _lock_socket(served)
+                _node_counts[served] += 1
+            stack.callback(_release_socket, served)
         yield
 
 
-def _release_address(address: str) -> None:
+def _release_socket(served: ServedSocket) -> None:
     with _mutex:
-        _node_counts[address] -= 1
-        if _node_counts[address] <= 0:
-            del _node_counts[address]
-            unlock = _unlock_functions.pop(address, None)
+        _node_counts[served] -= 1
+        if _node_counts[served] <= 0:
+            del _node_counts[served]
+            unlock = _unlock_functions.pop(served, None)
             if unlock is not None:  # a forked child holds no lock
                 unlock()
 
 
-def _lock_address(address: str) -> Callable[[], None]:
-    """Lock an address until the returned function is called, or the process ends."""
-    name = f"raft-http-{hashlib.sha256(repr(address).encode()).hexdigest()[:_DIGEST_LENGTH]}"
+def _lock_socket(served: ServedSocket) -> Callable[[], None]:
+    """Lock a socket until the returned function is called, or the process ends."""
+    address = served.address
+    name = f"raft-http-{hashlib.sha256(repr(served).encode()).hexdigest()[:_DIGEST_LENGTH]}"
     try:
         if not _HAS_ABSTRACT_SOCKETS:
             return DirectoryLock.acquire(Path(tempfile.gettempdir(), name)).release

@@ -49,6 +49,13 @@ class CopyControl:
         return self._applier.is_held
 
     @property
+    def reached_index(self) -> Index:
+        """The last entry that was applied, even within a batch that runs on a thread."""
+        thread = self._applier.thread
+        index = None if thread is None else thread.index
+        return self._applier.applied if index is None else index - 1
+
+    @property
     def has_failed(self) -> bool:
         """Whether the state machine has failed, perhaps in the middle of an entry."""
         return self._applier.has_failed

@@ -473,6 +473,8 @@ class Raft:
     async def leadership_transfer(self, *, timeout: Duration | None = None) -> Leader:
         """Transfer leadership to the voter with the most complete log, and return the new leader.
 
+        The server of a `Node` passes over a voter that hangs or lags, if there is a better one.
+
         The leader first sends that voter all entries. Meanwhile new commands are refused with
         LeadershipTransferError. If no other server has taken over after the election timeout, this
         server leads on. Commands that were pending before are committed, or end with an unknown
@@ -771,6 +773,23 @@ def call_when_removed(raft: Raft, function: Callable[[], None]) -> None:
 def stop_campaigns(raft: Raft) -> None:
     """Tell a server that its removal is committed. It is for this package only."""
     raft._driver.core.on_removal_committed()
+
+
+def successor_ranks(raft: Raft) -> Mapping[ServerID, int]:
+    """Return the ranks of `set_successor_ranks`. It is for this package only."""
+    return raft._driver.core.successor_ranks
+
+
+def set_successor_ranks(raft: Raft, ranks: Mapping[ServerID, int]) -> None:
+    """Let a leader prefer the voters with a low rank as successors. It is for this package only."""
+    current = raft._driver.core.successor_ranks
+    current.clear()
+    current.update(ranks)
+
+
+def was_told_to_lead(raft: Raft) -> bool:
+    """Return whether the previous leader has chosen this one. It is for this package only."""
+    return raft._driver.core.was_told_to_campaign
 
 
 def is_only_voter(raft: Raft) -> bool:

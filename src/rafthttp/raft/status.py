@@ -84,6 +84,7 @@ def stats(
         "fsm_pending": core.commit_index - driver.applier.applied,
         "applying_index": None if thread is None else thread.index,
         "applying_seconds": _applying_seconds(driver),
+        "flushing_seconds": _flushing_seconds(driver),
         "pending_applies": len(driver.pending),
         "last_contact": last_contact(driver),
         "num_peers": _num_peers(driver),
@@ -120,6 +121,11 @@ def metrics(driver: Driver) -> Metrics:
 def _applying_seconds(driver: Driver) -> float:
     thread = driver.applier.thread
     return 0.0 if thread is None else thread.seconds
+
+
+def _flushing_seconds(driver: Driver) -> float:
+    began_ns = driver.core.oldest_write_ns
+    return 0.0 if began_ns is None else max(0, driver.now_ns() - began_ns) / 1e9
 
 
 def _num_peers(driver: Driver) -> int:

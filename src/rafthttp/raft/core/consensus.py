@@ -369,6 +369,22 @@ class Consensus:
         return self._role.leadership is not None and self._role.leadership.is_dispensable
 
     @property
+    def successor_ranks(self) -> dict[ServerID, int]:
+        """See `Leadership.successor_ranks`. A change lasts until this leadership ends."""
+        return {} if self._role.leadership is None else self._role.leadership.successor_ranks
+
+    @property
+    def was_told_to_campaign(self) -> bool:
+        """Whether this server has its role because a leader has handed over to it."""
+        reason = self._role.reason
+        return reason is not None and reason.cause is RoleCause.TOLD_TO_CAMPAIGN
+
+    @property
+    def oldest_write_ns(self) -> int | None:
+        """When the oldest write that is in progress began; None if there is none."""
+        return self._server.disk.oldest_ns
+
+    @property
     def accepts_proposals(self) -> bool:
         """Whether `clients.propose` may be called."""
         return self._role.leadership is not None and self._role.leadership.accepts_proposals

@@ -52,6 +52,7 @@ class Leadership:
         "reads",
         "restoring",
         "round_late_ns",
+        "successor_ranks",
         "timeout_now_sent",
         "transfer_ns",
         "transfer_target",
@@ -78,6 +79,8 @@ class Leadership:
         self.notify_ns: int | None = None
         self.notify_due = False
         self.commit_due = False
+        self.successor_ranks: dict[ServerID, int] = {}
+        """The server's owner prefers voters with a low rank as successors. The default is 0."""
         self.transfer_target: ServerID | None = None
         self.transfer_ns = 0
         self.timeout_now_sent = False
@@ -409,10 +412,15 @@ class Leadership:
     # -- hand over
 
     def best_voter(self) -> ServerID | None:
-        """Return the other voter with the most complete log, if possible one heard lately."""
+        """Return the best successor: by being heard lately, by its rank, and by its log."""
         server, heard = self._server, self._heard()
+        ranks = self.successor_ranks
         others = [v for v in server.members.voters if v != server.local_id]
-        return max(others, key=lambda v: (v in heard, self.peers[v].match, v), default=None)
+        return max(
+            others,
+            key=lambda v: (v in heard, -ranks.get(v, 0), self.peers[v].match, v),
+            default=None,
+        )
 
     @property
     def is_dispensable(self) -> bool:

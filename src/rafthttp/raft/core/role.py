@@ -126,7 +126,7 @@ class RoleChanges:
             self.restart_timer(server.config.heartbeat_timeout_ns)
 
     def resign(self, leadership: Leadership, cause: RoleCause, time_ns: int = 0) -> None:
-        """Step down, and ask the voter with the most complete log to campaign.
+        """Step down, and ask the best successor to campaign.
 
         Without that request no voter would campaign before its heartbeat timeout.
         """

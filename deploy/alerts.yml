@@ -26,6 +26,14 @@ groups:
           summary: "One more failure stops {{ $labels.job }}"
           description: Repair the server that the dashboard names. Restart no other one.
 
+      - alert: RaftMemberCannotServe
+        expr: raft_can_serve == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} runs, but is not ready"
+          description: The dashboard and its readiness probe have the reason.
+
       - alert: RaftDiskFillsUp
         expr: predict_linear(raft_disk_free_bytes[1h], 4 * 3600) <= 0
         for: 15m

@@ -159,6 +159,16 @@ tests:
         eval_time: 1h
         exp_samples: [{labels: '{job="bad"}', value: 1}]
 
+  - name: RaftMemberCannotServe
+    interval: 1m
+    input_series:
+      - {series: 'raft_can_serve{job="bad"}', values: '1x45 0x45'}
+      - {series: 'raft_can_serve{job="good"}', values: '1x58 0x2 1x30'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftMemberCannotServe",alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{labels: '{job="bad"}', value: 1}]
+
   - name: RaftApplyHangs
     interval: 1m
     input_series:

@@ -31,21 +31,20 @@ from rafthttp.member.membership.discovery import ServerCheck
 from rafthttp.member.membership.formation import Introduction
 from rafthttp.member.membership.health import ClusterHealth
 from rafthttp.member.membership.member import Membership
-from rafthttp.member.monitoring.apply_lag import ApplyLag
 from rafthttp.member.monitoring.own_report import Reporter
 from rafthttp.member.monitoring.poll import Monitor
 from rafthttp.member.monitoring.readiness import why_failed
 from rafthttp.member.monitoring.replay_progress import log_replay, replay_progress
-from rafthttp.member.obstacles import ReplayProgress
+from rafthttp.member.obstacles import Obstacle, ReplayProgress
 from rafthttp.member.operations.backups import Backups
 from rafthttp.member.operations.table import operation_table
 from rafthttp.member.parts import NodeOfParts, NodeParts
 from rafthttp.member.releases.hold import ReleaseHold
 from rafthttp.member.settings import NO_ADDRESS, NodeSettings, open_identity
 from rafthttp.member.stores import SNAPSHOTS, Stores, as_only_process, open_stores
+from rafthttp.member.succession import Succession
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import StorageError
-from rafthttp.raft.fsm import is_blocking
 from rafthttp.raft.raft import Raft, is_only_voter, leases_of, reads_of
 from rafthttp.raft.runtime.loading import check_storage
 from rafthttp.raft.runtime.on_disk.fsm import is_on_disk
@@ -356,9 +355,13 @@ class Assembly:
         running = self._owner.running
         return None if running is None else running.agreement
 
-    def _get_health(self) -> ClusterHealth | None:
+    def _get_contacts(self) -> ClusterHealth | None:
         running = self._owner.running
-        return None if running is None else running.health()
+        return None if running is None else running.contacts()
+
+    def _get_obstacle(self) -> Obstacle | None:
+        running = self._owner.running
+        return None if running is None else running.own_obstacle()
 
     def _create_parts(
         self,
@@ -392,6 +395,16 @@ class Assembly:
                 self._owner.arguments.call_timeout,
             )
             typed.calls.hold_read = agreement.reads.wait
+        reporter = Reporter(
+            raft,
+            self._get_contacts,
+            self._get_obstacle,
+            handler.conflict,
+            self._owner.settings.data_dir,
+            lambda: typed is not None and typed.fsm.rules.is_format_1,
+            None if agreement is None else agreement.hold,
+        )
+        monitor = Monitor(raft, layer, transport.address_of, reporter, tasks, self._features)
         return NodeParts(
             loop=asyncio.get_running_loop(),
             raft=raft,
@@ -410,22 +423,8 @@ class Assembly:
                 timeout=self._owner.arguments.call_timeout,
                 ends_reads=lambda: typed is not None and typed.is_withheld_for_long(),
             ),
-            apply_lag=ApplyLag() if is_blocking(self._state.fsm) else None,
-            monitor=Monitor(
-                raft,
-                layer,
-                transport.address_of,
-                Reporter(
-                    raft,
-                    self._get_health,
-                    handler.conflict,
-                    self._owner.settings.data_dir,
-                    lambda: typed is not None and typed.fsm.rules.is_format_1,
-                    None if agreement is None else agreement.hold,
-                ),
-                tasks,
-                self._features,
-            ),
+            monitor=monitor,
+            succession=Succession(raft, monitor, self._get_contacts),
             end_streams=self._end_responses,
             tasks=tasks,
             features=self._features,

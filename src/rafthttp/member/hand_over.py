@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 
 from rafthttp.http.descriptors.guard import DescriptorGuard
@@ -33,7 +33,7 @@ def closes_silent_connections() -> bool:
 async def hand_over_when_web_server_stops(
     raft: Raft,
     leader_client: LeaderClient,
-    call_streams: CallServer,
+    hand_over: Callable[[float], Awaitable[bool]],
     port: Callable[[], int | None],
     seconds: float,
     end_streams: Callable[[], None],
@@ -53,7 +53,7 @@ async def hand_over_when_web_server_stops(
     Args:
         raft: This server gives up its leadership.
         leader_client: This client finds the next leader.
-        call_streams: The followers' calls finish first, as the web server may cut their streams.
+        hand_over: This function makes one attempt, and returns whether another server leads.
         port: This function returns the port at which the web server listens, as far as is known
             now. If it returns None, any listening socket of this process counts.
         seconds: One attempt may take this long. The server retries as long as it leads.
@@ -66,7 +66,7 @@ async def hand_over_when_web_server_stops(
         await watcher.until_closed()
         end_streams()
         if hands_over and raft.state is State.LEADER:
-            if not await settle_and_hand_over(raft, call_streams, seconds):
+            if not await hand_over(seconds):
                 await asyncio.sleep(seconds)  # there is no other voter, or none answers
                 continue
             _log.info(
@@ -79,7 +79,10 @@ async def hand_over_when_web_server_stops(
 
 
 async def settle_and_hand_over(raft: Raft, call_streams: CallServer, seconds: float) -> bool:
-    """Finish the calls of the members that still answer heartbeats, then `Raft.hand_over`."""
+    """Finish the calls of the members that still answer heartbeats, then `Raft.hand_over`.
+
+    The web server may cut the streams of those calls.
+    """
     loop = asyncio.get_running_loop()
 
     def is_silent(member: ServerID) -> bool:

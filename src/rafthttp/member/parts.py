@@ -24,7 +24,7 @@ from rafthttp.member.hand_over import hand_over_when_web_server_stops, settle_an
 from rafthttp.member.membership.autopilot import Autopilot
 from rafthttp.member.membership.health import ClusterHealth
 from rafthttp.member.membership.member import Membership
-from rafthttp.member.monitoring.apply_lag import ApplyLag
+from rafthttp.member.monitoring.lag_watch import watch_lag
 from rafthttp.member.monitoring.overview import Overview
 from rafthttp.member.monitoring.poll import Monitor
 from rafthttp.member.monitoring.readiness import why_not_healthy, why_not_ready
@@ -32,6 +32,7 @@ from rafthttp.member.monitoring.status_page import status_page
 from rafthttp.member.obstacles import Obstacle
 from rafthttp.member.serving import Standing
 from rafthttp.member.settings import NO_ADDRESS
+from rafthttp.member.succession import Succession
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import ShutdownError
 from rafthttp.raft.raft import Raft, is_only_voter, leases_of, reads_of
@@ -113,8 +114,7 @@ class NodeParts:
     leader_client: LeaderClient
     requests: MemberRequests
     monitor: Monitor
-    apply_lag: ApplyLag | None
-    """None without `FSM.blocking`."""
+    succession: Succession
     end_streams: Callable[[], None]
     """This function ends the responses that a stopping web server would wait for."""
     tasks: BackgroundTasks
@@ -166,6 +166,10 @@ class NodeParts:
 
     def health(self) -> ClusterHealth | None:
         """Return the health of every member, or None if this member does not lead."""
+        return self.succession.health()
+
+    def contacts(self) -> ClusterHealth | None:
+        """Return what the leader knows of the members' logs and copies, without their reports."""
         health = self.autopilot.health()
         agreement = self.agreement
         if health is None or agreement is None or not agreement.differing:
@@ -176,7 +180,8 @@ class NodeParts:
         """Ask all members for their reports, and add what keeps this node from joining."""
         has_joined = self.is_member and not self.membership.is_joining
         obstacle = None if has_joined else self.membership.obstacle
-        return await self.monitor.overview(None if obstacle is None else obstacle.text)
+        text = None if obstacle is None else obstacle.text
+        return await self.monitor.overview(text, self.membership.recovery_advice)
 
     async def status_page(self) -> dict[str, Any]:
         """Return the fields of the admin page `/status`."""
@@ -192,17 +197,33 @@ class NodeParts:
 
     async def obstacle(self, *, must_be_ready: bool) -> Obstacle | None:
         """Return why a probe fails, or None."""
-        if (obstacle := why_not_healthy(self.raft)) is not None:
-            return obstacle
-        if failure := self.tasks.failure:
-            return Obstacle(failure, "must be started again")
         if not must_be_ready:
-            return None
+            return self._why_not_alive()
+        return (
+            self.own_obstacle()
+            or self.membership.why_alone
+            or await why_not_ready(self.raft, self.membership, self.requests, self.monitor)
+        )
+
+    def own_obstacle(self) -> Obstacle | None:
+        """Return what keeps this member from serving, whatever the others do."""
+        if (obstacle := self._why_not_alive()) is not None:
+            return obstacle
         if self.copy is not None and (text := self.copy.guard.why_not_ready()):
             return Obstacle(text)
-        return await why_not_ready(
-            self.raft, self.membership, self.requests, self.monitor, self.apply_lag
-        )
+        if (obstacle := self.membership.obstacle) is not None:
+            return obstacle
+        if self.membership.is_restoring and is_only_voter(self.raft):
+            return Obstacle(
+                f"{self.raft.id} has the only copy of a restored backup: wait until the others have"
+                " joined"
+            )
+        return None
+
+    def _why_not_alive(self) -> Obstacle | None:
+        failure = self.tasks.failure
+        of_tasks = Obstacle(failure, "must be started again") if failure else None
+        return why_not_healthy(self.raft) or of_tasks
 
     async def leave(self, seconds: float, *, force: bool = False) -> None:
         """Ask the cluster to remove this member."""
@@ -212,6 +233,7 @@ class NodeParts:
         """Let another member lead; see `Node.leadership_transfer`."""
         raft = self.raft
         if to is None:
+            await self.succession.prepare()
             return await raft.leadership_transfer(timeout=seconds)
         target = ServerID(to)
         server = raft.get_configuration().configuration.get(target)
@@ -223,8 +245,13 @@ class NodeParts:
         if self.features is not None:
             await self.features.close(seconds)
         if seconds > 0:
-            await settle_and_hand_over(self.raft, self.handler.call_streams, seconds)
+            await self.hand_over(seconds)
             await leases_of(self.raft).outlast()
+
+    async def hand_over(self, seconds: float) -> bool:
+        """Let the best other voter lead before a stop; see `Raft.hand_over`."""
+        await self.succession.prepare()
+        return await settle_and_hand_over(self.raft, self.handler.call_streams, seconds)
 
     def start_tasks(self, stack: AsyncExitStack) -> None:
         """Start the background tasks. `stack` ends them, and shuts the server down between them."""
@@ -240,6 +267,8 @@ class NodeParts:
         stack.push_async_callback(partial(tasks.close, but=_MEMBERSHIP_TASK))
         tasks.keep("follows the leader", self.requests.watch_leader)
         tasks.keep("measures the load", self.monitor.run, is_needed=False)
+        tasks.keep("measures its lag", partial(watch_lag, self.raft, self.monitor), is_needed=False)
+        tasks.keep("chooses its successor", self.succession.run, is_needed=False)
         tasks.keep("watches the web server", self._watch_web_server, is_needed=False)
         self.autopilot.start(tasks)
         if self.features is not None:
@@ -265,7 +294,7 @@ class NodeParts:
         await hand_over_when_web_server_stops(
             self.raft,
             self.leader_client,
-            self.handler.call_streams,
+            self.hand_over,
             lambda: self.handler.port or advertised_port,
             HAND_OVER_SECONDS,
             self._end_open_responses,

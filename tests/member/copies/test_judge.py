@@ -57,6 +57,7 @@ async def test_the_judge_gives_the_verdicts_of_its_example(case, monkeypatch):
     raft = Mock(id="n1", leadership_transfer_to_server=AsyncMock())
     raft.get_configuration.return_value.configuration = Configuration(voters)
     monkeypatch.setattr(judge, "applied_reader", lambda _: Mock(replacements=0))
+    monkeypatch.setattr(judge, "successor_ranks", lambda _: {"n2": 1})
     history = Mock(floor=0, after=lambda _: [COMMON_INDEX, ASKED_INDEX])
     fsm = Mock(activated_index=1, history=history, rules=Mock(is_checked=True))
     reports = {member_id: row.report_at(ASKED_INDEX) for member_id, row in rows.items()}
@@ -66,4 +67,6 @@ async def test_the_judge_gives_the_verdicts_of_its_example(case, monkeypatch):
 
     assert verdicts == {member_id: row.verdict for member_id, row in rows.items()}
     assert raft.leadership_transfer_to_server.called == (case == "C")
+    if case == "C":
+        raft.leadership_transfer_to_server.assert_called_with("n3", "n3")
     assert leader.differing

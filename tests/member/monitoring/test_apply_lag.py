@@ -1,78 +1,77 @@
-"""A command that is slow on all members leaves them ready."""
+"""For how long a member is behind its log, and behind the other voters."""
 
-import asyncio
-import threading
-from contextlib import asynccontextmanager
+import random
+from types import SimpleNamespace
 
 import pytest
 
-from harness.servers.typed_nodes import EmptyFSM, TypedNodes
-from harness.state.shop_releases import why_not_ready
-from harness.waiting import until
 from rafthttp.member.monitoring import apply_lag
-
-pytestmark = pytest.mark.slow
-
-
-class Gated(EmptyFSM):
-    blocking = True
-
-    def __init__(self):
-        self.gate = threading.Event()
-        self.has_begun = False
-
-    def apply(self, log):
-        self.has_begun = True
-        self.gate.wait(60)
+from rafthttp.member.monitoring.apply_lag import ApplyLag
 
 
-@asynccontextmanager
-async def in_command(tmp_path):
-    fsms = [Gated() for _ in range(3)]
-    nodes = TypedNodes(tmp_path, Gated)
-    try:
-        for number, fsm in enumerate(fsms):
-            await nodes.start(number, fsm)
-        for node in nodes.running.values():
-            await node.read_index(timeout=30)
-        call = asyncio.ensure_future(nodes.running[0].apply(b"slow"))
-        await until(lambda: all(fsm.has_begun for fsm in fsms))
-        call.cancel()
-        yield nodes, fsms
-    finally:
-        for fsm in fsms:
-            fsm.gate.set()
-        await nodes.close()
+@pytest.fixture
+def member():
+    member = SimpleNamespace(index=0, now=0.0)
+    member.lag = ApplyLag(lambda: member.index, lambda: member.now)
+    return member
 
 
-async def finish(nodes, fsms, number):
-    fsms[number].gate.set()
-    await nodes.running[number].read_index()
+def test_a_member_is_behind_since_it_learned_of_the_first_entry_that_it_lacks(member):
+    for member.now, index in ((1, 10), (2, 20), (3, 20), (4, 30)):
+        member.lag.note_voter("b", index)
+    member.now = 10
+    seconds = []
+    for member.index in (9, 10, 20, 30):
+        seconds.append(member.lag.seconds())
+    assert seconds == [9, 8, 6, 0]
+    assert member.lag.seconds_behind() == {}
 
 
-async def test_only_a_member_that_stays_behind_alone_is_not_ready(tmp_path, monkeypatch):
-    async with in_command(tmp_path) as (nodes, fsms):
-        members = nodes.running.values()
-        monkeypatch.setattr(apply_lag, "STALLED_SECONDS", 0)
-        assert await asyncio.gather(*map(why_not_ready, members)) == [None] * 3
-        await finish(nodes, fsms, 0)
-        assert await asyncio.gather(*map(why_not_ready, members)) == [None] * 3
-        await finish(nodes, fsms, 1)
-        with monkeypatch.context() as patch:
-            patch.setattr(apply_lag, "STALLED_SECONDS", 600)
-            assert await why_not_ready(nodes.running[2]) is None
-        assert "is not up to date yet" in await why_not_ready(nodes.running[2])
-        await finish(nodes, fsms, 2)
-        assert await why_not_ready(nodes.running[2]) is None
+def test_a_backlog_is_no_lag_while_the_others_have_it_too(member):
+    member.lag.note_commit(5)
+    member.lag.note_voter("b", 0)
+    member.now = 60
+    assert (member.lag.backlog_seconds(), member.lag.seconds()) == (60, 0)
+    member.index = 5
+    assert member.lag.backlog_seconds() is None
 
 
-async def test_a_member_that_was_never_ready_must_catch_up_and_needs_a_quorum(tmp_path):
-    async with in_command(tmp_path) as (nodes, fsms):
-        assert await why_not_ready(nodes.running[2]) is None
-        await finish(nodes, fsms, 0)
-        assert "is not up to date yet" in await why_not_ready(nodes.running[1])
-        await finish(nodes, fsms, 1)
-        await nodes.stop(0)
-        await nodes.stop(1)
-        await until(lambda: nodes.running[2].leader is None)
-        assert "knows no leader" in await why_not_ready(nodes.running[2])
+def test_a_voter_that_is_in_the_same_long_command_is_not_ahead(member):
+    member.now = 1
+    member.lag.note_voter("b", 3, batch_seconds=1)  # it has put the command into a later batch
+    member.now = 30
+    member.lag.note_voter("b", 3, batch_seconds=30)
+    member.now = 31
+    member.lag.note_voter("b", 5)
+    assert member.lag.seconds_behind() == {"b": 0}
+
+
+def test_a_later_long_command_does_not_excuse_a_member_that_hangs(member):
+    member.lag.note_voter("b", 3)
+    member.now = 100
+    member.lag.note_voter("b", 8, batch_seconds=30)
+    assert member.lag.seconds() == 100
+
+
+def test_a_member_that_hangs_for_days_needs_no_more_memory(member):
+    for member.now in range(5000):
+        member.lag.note_voter("b", member.now + 1)
+    assert len(member.lag._of_voters["b"]._targets) == apply_lag._TARGETS_MAX
+    assert member.lag.seconds() == 4999
+    member.index = 4999
+    assert member.lag.seconds() > 0
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_the_lag_is_the_age_of_the_oldest_report_that_is_still_ahead(member, seed):
+    rng = random.Random(seed)
+    indexes = dict.fromkeys("bcd", 0)
+    reports = []
+    for member.now in range(60):
+        voter = rng.choice(list(indexes))
+        indexes[voter] += rng.randrange(6)
+        member.index += rng.randrange(2)
+        member.lag.note_voter(voter, indexes[voter])
+        reports.append((member.now, indexes[voter]))
+        ages = [member.now - time for time, index in reports if index > member.index]
+        assert member.lag.seconds() == max(ages, default=0)

@@ -119,7 +119,7 @@ function memberRow(server, leader) {
   const { id, report, answers } = server;
   const tone = toneOf(server);
   const role = id === leader ? "leader" : answers ? report.state : "unknown";
-  const health = { good: "Healthy", bad: "Not healthy", unknown: "Not known" }[tone];
+  const health = { good: "Healthy", bad: server.can_serve ? "Ready, but not healthy" : "Not healthy", unknown: "Not known" }[tone];
   const advice = server.may_stop ? "safe to restart" : "needed for the quorum";
   const snapshot = report?.snapshot_index ? `snapshot ${count(report.snapshot_index)}` : "no snapshot";
   return html(

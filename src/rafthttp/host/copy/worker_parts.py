@@ -161,11 +161,25 @@ class WorkerParts:
             )
             obstacle = reply.obstacle()
             if obstacle is None and must_be_ready:
-                await self.requests.read_index(READ_SECONDS)
+                await self._check_copy()
         except RaftError as error:
             text = f"{self.name} cannot serve, and tries again: {error}"
             return Obstacle(text, self._link.describe_start_in_public())
         return obstacle
+
+    async def _check_copy(self) -> None:
+        """Raise `RaftError` unless this copy follows that of the member, which is ready."""
+        index = self.status.stale_read_index
+
+        def has_members_state() -> bool:
+            return index is not None and index > 0 and self._link.has_applied(index)
+
+        try:
+            if not has_members_state():
+                await self.requests.read_index(READ_SECONDS)
+        except RaftError:
+            if not has_members_state():  # otherwise the read waits for the member, or an election
+                raise
 
     async def leave(self, seconds: float, *, force: bool = False) -> None:
         """Ask the cluster to remove the member."""

@@ -62,7 +62,7 @@ from rafthttp.member.copies.reports import (
     Verdict,
 )
 from rafthttp.member.copies.sweeps import Sweep
-from rafthttp.raft.raft import Raft, applied_reader
+from rafthttp.raft.raft import Raft, applied_reader, successor_ranks
 from rafthttp.raft.support.log_limit import LogLimit
 from rafthttp.raft.types import Index, ServerID
 from rafthttp.state.replica.dispute import Dispute
@@ -407,7 +407,10 @@ class Judge:
         if not is_withheld and time.monotonic() < self._transfer_at:
             return
         self._transfer_at = time.monotonic() + _RETRY_SECONDS
-        target = random.choice(candidates)  # noqa: S311 - no secret
+        ranks = successor_ranks(raft)
+        best_rank = min(ranks.get(voter.id, 0) for voter in candidates)
+        best = [voter for voter in candidates if ranks.get(voter.id, 0) == best_rank]
+        target = random.choice(best)  # noqa: S311 - no secret
         _log.warning(
             "%s: transferring leadership to %s, which has %s",
             raft.id,

@@ -14,6 +14,7 @@ from typing import Final
 from rafthttp.http.layer import Layer
 from rafthttp.member.membership.discovery import WARN_SECONDS, ask
 from rafthttp.member.membership.formation import CommittedMembers, Introduction, Stage
+from rafthttp.member.membership.lost_voters import advise_recovery, find_lost_voters
 from rafthttp.member.membership.moves import Moves, find_moves
 from rafthttp.raft.errors import RaftError
 from rafthttp.raft.raft import Raft
@@ -45,6 +46,8 @@ class MemberFinder:
 
     Attributes:
         old_addresses: While no leader is known, which members have moved, and what to do; or empty.
+        lost_voters: The voters that run without their data, if no leader can come without them.
+        waits_to_join: Returns whether the node has no state, and its cluster has not added it.
         suspects_move: Set it to ask once although a leader is known.
         on_committed: Gets the members that a leader names, while this node knows no leader.
     """
@@ -63,6 +66,8 @@ class MemberFinder:
         self._introduction = introduction
         self._takes_part = takes_part
         self.old_addresses = ""
+        self.lost_voters: tuple[ServerID, ...] = ()
+        self.waits_to_join: Callable[[], bool] = lambda: False
         self.suspects_move = False
         self.on_committed: Callable[[CommittedMembers], None] = lambda _: None
 
@@ -73,6 +78,7 @@ class MemberFinder:
             if not self._waits_for_leader():
                 log_limit = None
                 self.old_addresses = ""
+                self.lost_voters = await self._ask_for_lost_voters() if self.waits_to_join() else ()
                 if self.suspects_move or self._transport.moved:
                     await self._ask_all()
             elif log_limit is None:
@@ -88,6 +94,14 @@ class MemberFinder:
         """Return whether a leader is all that is missing. A server that has failed follows none."""
         raft = self._raft
         return raft.leader_with_id() is None and raft.failure is None and self._takes_part()
+
+    async def _ask_for_lost_voters(self) -> tuple[ServerID, ...]:
+        """Ask the listed servers. Only a member with state knows who the voters are."""
+        own = self._introduction()
+        others = [address for address in own.members if address != own.address]
+        answers = await asyncio.gather(*(ask(self._layer, address) for address in others))
+        found = (answer.lost_voters for answer in answers if isinstance(answer, Introduction))
+        return max(found, key=len, default=())
 
     async def _ask_all(self) -> str:
         """Dial the members where they are from now on; return why there may be no leader."""
@@ -110,6 +124,10 @@ class MemberFinder:
         self.old_addresses = _describe_moves(configuration, moves) if own.members else ""
         if self._raft.state is State.LEADER and not moves.obstacle:
             await self._free_an_address(configuration, moves.found)
+        waits = self._waits_for_leader()
+        self.lost_voters = find_lost_voters(configuration, own, answers) if waits else ()
+        if self.lost_voters:
+            return advise_recovery(self.lost_voters)
         reasons = [
             f"{address} ({answer if isinstance(answer, str) else 'it has no data'})"
             for address, answer in answers.items()

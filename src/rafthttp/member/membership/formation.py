@@ -99,6 +99,7 @@ class Introduction:
         first: The first configuration of its cluster, if it knows one.
         has_application: Whether its node was given a state machine. Up to release 0.6, it is None.
         committed: The members, if it leads and none is being changed. Release 0.7 sends none.
+        lost_voters: The voters without data, if no leader can come. Release 0.8 sends none.
     """
 
     id: ServerID
@@ -109,6 +110,7 @@ class Introduction:
     first: FirstConfiguration | None = None
     has_application: bool | None = None
     committed: CommittedMembers | None = None
+    lost_voters: tuple[ServerID, ...] = ()
 
     def pack(self) -> bytes:
         """Return it as JSON."""
@@ -133,6 +135,7 @@ class Introduction:
                 None if first is None else _parse_first_configuration(first),
                 fields.get("has_application"),
                 _parse_committed_members(fields.get("committed")),
+                tuple(map(parse_id, fields.get("lost_voters", ()))),
             )
         except (KeyError, TypeError, AttributeError, RecursionError) as error:
             raise ValueError(f"not an introduction: {error!r}") from error

@@ -36,6 +36,7 @@ from rafthttp.member.membership.formation import (
     Stage,
 )
 from rafthttp.member.membership.join import end_join, explain_transfer, join
+from rafthttp.member.membership.lost_voters import advise_recovery
 from rafthttp.member.membership.notes import Notes
 from rafthttp.member.membership.own_removal import OwnRemoval, committed_members
 from rafthttp.member.membership.twins import original_answers, twin_text
@@ -183,6 +184,7 @@ class Membership:
         if layer.identity is not None:  # only members that sign can ask who another is
             self._finder = MemberFinder(raft, layer, transport, introduction, self.takes_part)
             self._finder.on_committed = self._removal.compare
+            self._finder.waits_to_join = self._waits_to_join
             tasks.keep("looks for the other members", self._finder.run, is_needed=False)
         latest = raft.get_configuration()
         own_server = latest.configuration.get(self._id)
@@ -255,7 +257,8 @@ class Membership:
         own = Introduction(
             self._id, self._address, notes.directory_id, stage, self._members, notes.first
         )
-        return replace(own, committed=committed_members(self._raft))
+        lost_voters = self._finder.lost_voters if self._finder and self.has_state else ()
+        return replace(own, committed=committed_members(self._raft), lost_voters=lost_voters)
 
     def is_member(self, latest: LatestConfiguration) -> bool:
         """Return whether this node is a member, as far as it knows."""
@@ -291,13 +294,24 @@ class Membership:
             return Obstacle(text, "is not a member yet")
         if not self.is_member(latest):
             return Obstacle(self._has_left_text, "left its cluster")
-        if not self._members and len(latest.configuration.servers) == 1:
-            return Obstacle(
-                f"{self._id} runs alone, with a state of its own: set RAFTHTTP_MEMBERS to the"
-                " addresses of all members, also if it is the only one",
-                "runs alone",
-            )
         return None
+
+    @property
+    def why_alone(self) -> Obstacle | None:
+        """What keeps a node without a list of members from being ready. It works all the same."""
+        assert self._raft is not None, "`start` comes first"
+        if self._members or len(self._raft.get_configuration().configuration.servers) != 1:
+            return None
+        return Obstacle(
+            f"{self._id} runs alone, with a state of its own: set RAFTHTTP_MEMBERS to the"
+            " addresses of all members, also if it is the only one",
+            "runs alone",
+        )
+
+    @property
+    def recovery_advice(self) -> str:
+        """Why no leader can come, and what to do; or empty."""
+        return "" if self._finder is None else advise_recovery(self._finder.lost_voters)
 
     @property
     def old_addresses(self) -> str:
@@ -322,6 +336,9 @@ class Membership:
             f"{self._id} left its cluster, or was removed. To add it again, stop it, move its data"
             " directory aside, and start it as before. Otherwise stop it for good"
         )
+
+    def _waits_to_join(self) -> bool:
+        return not self.has_state and bool(self._asked_members) and self.error is not None
 
     def _dialled_by(self) -> frozenset[ServerAddress]:
         return frozenset() if self._raft is None else self._raft.refused_members
@@ -460,7 +477,8 @@ class Membership:
             self.has_state = True
 
         def on_error(text: str) -> None:
-            self._report_error(explain_transfer(raft) or text)
+            advice = self.recovery_advice and f"cannot join. {self.recovery_advice}"
+            self._report_error(explain_transfer(raft) or advice or text)
 
         await self._may_join.wait()
         await self.notes.begin_join(others)

@@ -1,75 +1,111 @@
-"""Tell a command that is slow on all members from a member that lags alone (`FSM.blocking`).
+"""Measure for how long a member's applying has lagged behind its log, and behind the other voters.
 
-All members apply a slow command at about the same time. If that failed their probes, a load
-balancer would take the whole application away.
+All members apply a slow command at about the same time. Only the comparison with the others tells
+that from a member that lags alone. Each member measures itself, so no two clocks are compared.
 """
 
 from __future__ import annotations
 
-import asyncio
-from contextlib import suppress
-from statistics import median_low
-from typing import Final
+from collections import deque
+from collections.abc import Callable
+from typing import Final, NamedTuple
 
-from rafthttp.member.forwarding.requests import MemberRequests
-from rafthttp.member.monitoring.own_report import ServerReport
-from rafthttp.member.monitoring.poll import Monitor
-from rafthttp.raft.raft import Raft, copy_control, is_only_voter, reads_of
-from rafthttp.raft.runtime.commands.apply_thread import STALLED_SECONDS
 from rafthttp.raft.types import Index
 
-# A probe waits this long for the local copy. That leaves time to ask the other members within the
-# second that a probe has by default.
-_APPLY_SECONDS: Final = 0.2
+_TARGETS_MAX: Final = 600
+"""A member that hangs notes one a second. Beyond this number, the newest ones are joined."""
+
+_LONG_BATCH_SECONDS: Final = 5.0
+"""A voter whose own batch has run for this long may be in the same long command."""
+
+_REPORT_AGE_SECONDS: Final = 0.5
+"""A report may be this old when it arrives."""
+
+
+class _Target(NamedTuple):
+    known_since: float
+    log_index: Index
+
+
+class _Targets:
+    """The indexes that this member has yet to apply, each with the time when it learned of it."""
+
+    def __init__(self) -> None:
+        self._targets: deque[_Target] = deque()
+
+    def add(self, now: float, index: Index) -> None:
+        targets = self._targets
+        if targets and index <= targets[-1].log_index:
+            return
+        known_since = targets.pop().known_since if len(targets) >= _TARGETS_MAX else now
+        targets.append(_Target(known_since, index))
+
+    def drop_since(self, time: float) -> None:
+        while self._targets and self._targets[-1].known_since >= time:
+            self._targets.pop()
+
+    def first_missed(self, own_index: Index) -> _Target | None:
+        while self._targets and self._targets[0].log_index <= own_index:
+            self._targets.popleft()
+        return self._targets[0] if self._targets else None
 
 
 class ApplyLag:
-    """Compares one member with the others, from probe to probe."""
+    """Compares one member with its log and with the other voters.
 
-    def __init__(self) -> None:
-        self._was_ready = False
-        self._target_index: Index = 0
-        """Most other voters had applied this index at `_target_time`."""
-        self._target_time = 0.0
+    Args:
+        own_index: returns the last entry that this member has applied, even within a batch.
+        clock: returns a monotonic time in seconds.
 
-    async def keeps_up(
-        self, raft: Raft, requests: MemberRequests, monitor: Monitor, timeout: float
-    ) -> bool:
-        """Return whether this member is up to date, or about as far as the others.
+    Attributes:
+        has_caught_up: whether the member has reached the others since it started, or since it last
+            fell behind. Only then does it get time to follow them.
+    """
 
-        Raises:
-            RaftError: it has reached no leader with a quorum within the timeout.
+    def __init__(self, own_index: Callable[[], Index], clock: Callable[[], float]) -> None:
+        self.has_caught_up = False
+        self._own_index = own_index
+        self._clock = clock
+        self._committed = _Targets()
+        self._of_voters: dict[str | None, _Targets] = {}
+
+    def note_commit(self, index: Index) -> None:
+        """Note that the log is committed up to an index."""
+        self._committed.add(self._clock(), index)
+        self._committed.first_missed(self._own_index())
+
+    def note_voter(self, voter: str | None, index: Index, batch_seconds: float = 0.0) -> None:
+        """Note how far another voter has applied, and for how long its present batch has run.
+
+        `voter` is None for those that send no reports, such as members in Go.
         """
-        index = await requests.reach_quorum(timeout)
-        with suppress(TimeoutError):
-            async with asyncio.timeout(_APPLY_SECONDS):
-                await copy_control(raft).wait_applied(index)
-        if raft.applied_index >= index:
-            self._was_ready = reads_of(raft).allows_stale_read()
+        now = self._clock()
+        targets = self._of_voters.setdefault(voter, _Targets())
+        if batch_seconds >= _LONG_BATCH_SECONDS:
+            # Members batch differently, so within one long command it may only seem to be ahead.
+            targets.drop_since(now - batch_seconds - _REPORT_AGE_SECONDS)
         else:
-            other_indexes = [
-                _get_last_applied(report) for report in await monitor.reports_of_others()
-            ]
-            own_index = _get_last_applied(monitor.reporter.report())
-            is_near = is_only_voter(raft) or self._is_near(own_index, other_indexes, index)
-            self._was_ready = is_near and reads_of(raft).allows_stale_read()
-        return self._was_ready
+            targets.add(now, index)
+        targets.first_missed(self._own_index())
 
-    def _is_near(self, own_index: Index, other_indexes: list[Index], read_index: Index) -> bool:
-        """Return whether this member is close enough to the others to pass its probe.
+    def backlog_seconds(self) -> float | None:
+        """Return how long a committed entry is known to have waited; None if none is."""
+        missed = self._committed.first_missed(self._own_index())
+        return None if missed is None else self._clock() - missed.known_since
 
-        A member that was not ready must reach the most advanced other voter, or the read index. A
-        ready member has `STALLED_SECONDS` to reach the index that most others had.
-        """
-        if not self._was_ready:
-            return own_index >= min(max(other_indexes, default=read_index), read_index)
-        now = asyncio.get_running_loop().time()
-        if own_index >= self._target_index:
-            self._target_index = median_low(other_indexes or [own_index])
-            self._target_time = now
-        return own_index >= self._target_index or now - self._target_time < STALLED_SECONDS
+    def seconds_behind(self) -> dict[str | None, float]:
+        """Return the voters that have applied more, each with the time since that is known."""
+        own_index = self._own_index()
+        now = self._clock()
+        behind = {}
+        for voter, targets in list(self._of_voters.items()):
+            missed = targets.first_missed(own_index)
+            if missed is None:
+                del self._of_voters[voter]
+            else:
+                behind[voter] = now - missed.known_since
+        return behind
 
-
-def _get_last_applied(report: ServerReport) -> Index:
-    """Return a member's last applied index, even within a batch: members batch differently."""
-    return report.applied_index if report.applying_index is None else report.applying_index - 1
+    def seconds(self) -> float:
+        """Return for how long this member has been behind any other voter, or 0."""
+        return max(self.seconds_behind().values(), default=0.0)

@@ -1,6 +1,7 @@
-"""Judge a cluster from the reports of its servers: who leads, who is not healthy, and why.
+"""Describe a cluster from the reports of its servers: who leads, who is not healthy, and why.
 
-The dashboard and the command line show these sentences. This module has no clock and no network.
+The dashboard and the command line show these sentences. `verdicts.py` judges each member. This
+module has no clock and no network.
 """
 
 from __future__ import annotations
@@ -17,18 +18,22 @@ from rafthttp.features.feature import Counts
 from rafthttp.features.jobs.report import JobSummary
 from rafthttp.features.locks.report import LockSummary
 from rafthttp.features.queues.report import QueueSummary
-from rafthttp.member.membership.health import ClusterHealth, ServerHealth
+from rafthttp.member.membership.health import ClusterHealth
+from rafthttp.member.membership.lost_voters import RECOVERY
 from rafthttp.member.monitoring.own_report import ServerReport
+from rafthttp.member.monitoring.verdicts import (
+    Verdict,
+    failure_tolerance,
+    find_serving_voters,
+    judge_member,
+    may_stop,
+    quorum_of,
+)
 from rafthttp.member.settings import NO_ADDRESS
-from rafthttp.raft.runtime.commands.apply_thread import STALLED_SECONDS
 from rafthttp.raft.runtime.reporting.leader_history import LeaderTerm
 from rafthttp.raft.types import Configuration, ServerID
 
-# As many entries as a healthy server may lack in its log by default (`max_trailing_logs`).
-_UNAPPLIED_MAX: Final = 10_000
-
-# From this silence on, the overview names a member's silence as its problem, and not its lag.
-_SILENT_SECONDS: Final = 1.0
+_NO_QUORUM: Final = "No quorum: nothing can be written"
 
 
 class ServerOverview(Struct, frozen=True):
@@ -38,11 +43,13 @@ class ServerOverview(Struct, frozen=True):
         address: The address is empty for a node that runs alone without one.
         healthy: None if neither the member nor its leader sends reports.
         reason: This says why the member is not healthy, or has a remark about a healthy member.
-        may_stop: Whether a quorum of healthy voters is left without the member.
+        may_stop: Whether a quorum of voters that can serve is left without the member.
         lag: The member is this many entries behind the leader.
         last_contact: The member last replied to the leader this many seconds ago.
         answers: If true, `report` is current. Otherwise it is the last one that arrived.
         report_age: `report` arrived this many seconds ago.
+        can_serve: Whether the member is ready. It may be so without being healthy, as during a long
+            command on all members. None if that is not known.
     """
 
     id: str
@@ -56,6 +63,7 @@ class ServerOverview(Struct, frozen=True):
     answers: bool
     report_age: float | None
     report: ServerReport | None
+    can_serve: bool | None = None
 
 
 class LeaderChange(Struct, frozen=True):
@@ -134,6 +142,14 @@ class PollResult:
     counts: dict[str, Counts] = field(default_factory=dict)
     statuses: dict[str, Any] = field(default_factory=dict)
 
+    @property
+    def may_vote(self) -> bool:
+        """Whether the server answers, and has neither failed nor lost its data."""
+        report = self.report
+        if self.error is not None:
+            return False
+        return report is None or (report.failure is None and report.term > 0)
+
 
 def make_overview(
     asked: str,
@@ -145,6 +161,7 @@ def make_overview(
     unix_now: float,
     cluster_id: str | None = None,
     obstacle: str | None = None,
+    recovery_advice: str = "",
 ) -> Overview:
     """Judge a cluster.
 
@@ -157,6 +174,7 @@ def make_overview(
         unix_now: This gives the same moment in Unix seconds.
         cluster_id: The overview repeats this id.
         obstacle: If the asked server is not a member, this says why.
+        recovery_advice: If the asked server knows that no leader can come, this says what to do.
     """
     reports = {
         name: answer.report for name, answer in heard.items() if answer.report and not answer.error
@@ -164,49 +182,49 @@ def make_overview(
     term, leader = _find_leader(reports)
     health = heard[leader].health if leader is not None and leader in reports else None
     contacts = {} if health is None else {server.id: server for server in health.servers}
-    verdicts: dict[ServerID, tuple[bool | None, str | None]] = {}
+    verdicts: dict[ServerID, Verdict] = {}
     for server in configuration:
-        name = server.id
-        verdicts[name] = _judge_member(name, heard[name], contacts.get(name), leader)
-        is_explained = name in reports and reports[name].withheld is not None
-        if health is not None and name in health.differing and not is_explained:
-            index = health.differing[name] + 1
-            verdicts[name] = False, f"its state differs from the others' since entry {index:,}"
-    voters = {server.id for server in configuration.voters}
-    healthy_voters = {name for name in voters if verdicts[name][0]}
-    quorum = len(voters) // 2 + 1
+        if (error := heard[server.id].error) is not None:
+            verdicts[server.id] = Verdict.unfit(error)
+        else:
+            verdicts[server.id] = judge_member(server, reports.get(server.id), leader, health)
+    serving = find_serving_voters(configuration, verdicts)
     servers: list[ServerOverview] = []
     for server in configuration:
         answer = heard[server.id]
         contact = contacts.get(server.id)
+        verdict = verdicts[server.id]
         servers.append(
             ServerOverview(
                 server.id,
                 "" if server.address == NO_ADDRESS else server.address,
                 server.suffrage.name.lower(),
-                *verdicts[server.id],
-                may_stop=server.id not in voters or len(healthy_voters - {server.id}) >= quorum,
+                verdict.is_healthy,
+                verdict.reason,
+                may_stop=may_stop(server.id, configuration, serving),
                 lag=None if contact is None or contact.last_contact is None else contact.lag,
                 last_contact=None if contact is None else contact.last_contact,
                 answers=server.id in reports,
                 report_age=None if answer.report is None else now - answer.time,
                 report=answer.report,
+                can_serve=verdict.can_serve,
             )
         )
-    failure_tolerance = max(0, len(healthy_voters) - quorum)
+    tolerance = failure_tolerance(configuration, serving)
     healthy = False
     if obstacle is not None:
         headline = f"{asked} is not a member of a cluster"
         detail = obstacle
+    elif leader is None and recovery_advice:
+        headline = _NO_QUORUM
+        detail = f"{recovery_advice}."
     elif leader is None:
-        unreachable = sorted(voter for voter in voters if heard[voter].error)
-        headline, detail = _describe_missing_leader(asked, len(voters), unreachable)
+        headline, detail = _describe_missing_leader(asked, configuration, heard)
     else:
         healthy = all(server.healthy is not False for server in servers)
-        count_text = f"{len(healthy_voters)} of {len(voters)} voters healthy"
-        tolerance_text = (
-            f"{failure_tolerance} may fail" if failure_tolerance else "no more may fail"
-        )
+        state = "healthy" if all(verdicts[voter].is_healthy for voter in serving) else "ready"
+        count_text = f"{len(serving)} of {len(configuration.voters)} voters {state}"
+        tolerance_text = f"{tolerance} may fail" if tolerance else "no more may fail"
         detail = f"{leader} leads term {term}. {count_text}; {tolerance_text}."
         if any(report.is_format_1 for report in reports.values()):
             detail += " The state is still stored in format 1."
@@ -224,7 +242,7 @@ def make_overview(
         detail,
         leader,
         term,
-        failure_tolerance,
+        tolerance,
         servers,
         changes,
     )
@@ -284,52 +302,6 @@ def _find_leader(reports: Mapping[str, ServerReport]) -> tuple[int, str | None]:
     return max(leaders) if leaders else (max(report.term for report in reports.values()), None)
 
 
-def _judge_member(
-    name: str, heard: PollResult, contact: ServerHealth | None, leader: str | None
-) -> tuple[bool | None, str | None]:
-    """Return whether a member is healthy, and the most specific reason or remark."""
-    report = heard.report
-    problem = heard.error or (_find_reported_problem(report, leader) if report else None)
-    if problem is None and contact is not None and not contact.healthy:
-        problem = _describe_contact_problem(contact)
-    if problem is not None:
-        return False, problem
-    if report is None:
-        healthy = True if contact is not None or name == leader else None
-        return healthy, "sends no reports: a member in Go, or another release"
-    return True, report.snapshot_error and f"its last snapshot failed: {report.snapshot_error}"
-
-
-def _find_reported_problem(report: ServerReport, leader: str | None) -> str | None:
-    if report.failure is not None:
-        return f"has stopped: {report.failure}"
-    if report.withheld is not None:
-        return report.withheld
-    if report.conflict is not None:
-        return report.conflict
-    if report.leader is None or leader is None:
-        return "knows no leader"
-    if report.leader != leader:
-        return f"still takes {report.leader} for the leader, in term {report.term}"
-    seconds = report.applying_seconds
-    if seconds >= STALLED_SECONDS:
-        return f"has been applying log index {report.applying_index} for {seconds:.0f} s"
-    if report.snapshot_receiving_size:
-        share = (report.snapshot_receiving_bytes or 0) / report.snapshot_receiving_size
-        return f"catching up: has received {share:.0%} of a snapshot"
-    if report.commit_index - report.applied_index > _UNAPPLIED_MAX:
-        return f"catching up: {report.commit_index - report.applied_index:,} entries to apply"
-    return None
-
-
-def _describe_contact_problem(contact: ServerHealth) -> str:
-    if contact.last_contact is None:
-        return "has not replied to the leader yet"
-    if contact.last_contact >= _SILENT_SECONDS or not contact.lag:
-        return f"has not replied to the leader for {contact.last_contact:.1f} s"
-    return f"behind by {contact.lag:,}: it is catching up, or its disk is slow"
-
-
 def _build_headline(servers: Sequence[ServerOverview]) -> str:
     unhealthy = [server.id for server in servers if server.healthy is False]
     if unhealthy:
@@ -341,16 +313,24 @@ def _build_headline(servers: Sequence[ServerOverview]) -> str:
 
 
 def _describe_missing_leader(
-    asked: str, voters: int, unreachable: Sequence[str]
+    asked: str, configuration: Configuration, heard: Mapping[str, PollResult]
 ) -> tuple[str, str]:
     """Return the headline and the detail for a cluster without a leader."""
-    reached = voters - len(unreachable)
-    quorum = voters // 2 + 1
-    count_text = f"{asked} reaches {reached} of {voters} voters"
-    if reached >= quorum:
+    voters = sorted(voter.id for voter in configuration.voters)
+    unreachable = [voter for voter in voters if heard[voter].error]
+    unable = [voter for voter in voters if not heard[voter].error and not heard[voter].may_vote]
+    reached = len(voters) - len(unreachable)
+    quorum = quorum_of(configuration)
+    count_text = f"{asked} reaches {reached} of {len(voters)} voters"
+    if reached - len(unable) >= quorum:
         return "No leader: writes wait", f"{count_text}, which is enough to elect one."
-    advice = f"Start {', '.join(unreachable)}, or repair the network."
-    return "No quorum: nothing can be written", f"{count_text}, and {quorum} are needed. {advice}"
+    sentences = [f"{count_text}, and {quorum} are needed."]
+    if unable:
+        sentences.append(f"But {', '.join(unable)} cannot vote, without data or after a failure.")
+    if unreachable:
+        sentences.append(f"Start {', '.join(unreachable)}, or repair the network.")
+    sentences.append(f"Only if the data of most voters are lost for good, {RECOVERY}.")
+    return _NO_QUORUM, " ".join(sentences)
 
 
 def _list_leader_changes(

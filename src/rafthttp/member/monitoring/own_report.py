@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import shutil
 import time
 from collections import deque
@@ -10,13 +11,16 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from msgspec import Struct, convert
+from msgspec.structs import replace
 
 from rafthttp.http.incoming.admission import Conflict
 from rafthttp.member.membership.health import ClusterHealth
+from rafthttp.member.monitoring.apply_lag import ApplyLag
+from rafthttp.member.obstacles import Obstacle
 from rafthttp.member.releases.hold import ReleaseHold, ReleaseReport
 from rafthttp.raft.raft import Raft, copy_control
 from rafthttp.raft.runtime.reporting.metrics import BOUNDS
-from rafthttp.raft.types import State
+from rafthttp.raft.types import Index, State
 from rafthttp.version import VERSION
 
 SAMPLE_SECONDS: Final = 1.0
@@ -51,6 +55,13 @@ class ServerReport(Struct, frozen=True):
             is None with an `FSM`, and up to release 0.6.
         applying_index: A state machine with `FSM.blocking` is applying this entry now.
         applying_seconds: The batch with that entry has run for this long.
+        flushing_seconds: The oldest write to the log that is in progress has taken this long.
+        backlog_seconds: A committed entry has waited at least this long to be applied.
+        lag_seconds: Another voter applied an entry at least this long ago that this server has not
+            applied yet. It is None up to release 0.8.
+        is_catching_up: Whether the server has entries to apply, and has not reached the others
+            since it started, or since it last fell behind them.
+        obstacle: This says what else keeps the server from serving, and what to do.
     """
 
     id: str
@@ -76,6 +87,16 @@ class ServerReport(Struct, frozen=True):
     release: ReleaseReport | None = None
     applying_index: int | None = None
     applying_seconds: float = 0.0
+    flushing_seconds: float = 0.0
+    backlog_seconds: float = 0.0
+    lag_seconds: float | None = None
+    is_catching_up: bool = False
+    obstacle: str | None = None
+
+    @property
+    def reached_index(self) -> Index:
+        """The last entry that was applied, even within a batch: members batch differently."""
+        return self.applied_index if self.applying_index is None else self.applying_index - 1
 
 
 class _Sample(NamedTuple):
@@ -89,7 +110,9 @@ class Reporter:
     """Makes the reports of one server.
 
     Attributes:
-        health: This function returns the health of all members, or None unless this server leads.
+        health: This function returns what the leader knows of the members' logs and copies, or
+            None unless this server leads.
+        lag: This measures how far the server is behind.
         version: The reports name this release of raft-http.
     """
 
@@ -97,6 +120,7 @@ class Reporter:
         self,
         raft: Raft,
         health: Callable[[], ClusterHealth | None],
+        obstacle: Callable[[], Obstacle | None],
         conflict: Conflict,
         data_dir: Path | None,
         is_format_1: Callable[[], bool],
@@ -104,6 +128,9 @@ class Reporter:
     ) -> None:
         self.health = health
         self.version = VERSION
+        control = copy_control(raft)
+        self.lag = ApplyLag(lambda: control.reached_index, asyncio.get_running_loop().time)
+        self._obstacle = obstacle
         self._raft = raft
         self._hold = hold
         self._conflict = conflict
@@ -117,7 +144,6 @@ class Reporter:
 
     def report(self) -> ServerReport:
         """Return the current report."""
-        raft = self._raft
         earlier = self._samples[0]
         current = self._read_counts()
         if current.leads:  # the load of a new leader begins with its election
@@ -126,8 +152,23 @@ class Reporter:
             )
         commits = [now - then for now, then in zip(current.commits, earlier.commits, strict=True)]
         flushes = [now - then for now, then in zip(current.flushes, earlier.flushes, strict=True)]
+        return replace(
+            self.conditions(),
+            disk_free_bytes=self.disk_free_bytes(),
+            commits_per_second=sum(commits) / max(current.time - earlier.time, SAMPLE_SECONDS),
+            commit_time=times(commits),
+            store_logs=times(flushes),
+            is_format_1=self._is_format_1(),
+            release=None if self._hold is None else self._hold.report(),
+        )
+
+    def conditions(self) -> ServerReport:
+        """Return a report with only what a verdict depends on. It is cheap, and reads no disk."""
+        raft = self._raft
+        lag = self.lag
         leader = raft.leader_with_id()
         stats = raft.stats()
+        obstacle = self._obstacle()
         fields: dict[str, object] = {
             **stats,  # the fields that have the same name
             "id": raft.id,
@@ -136,13 +177,11 @@ class Reporter:
             "conflict": self._conflict.text,
             "last_index": raft.last_index,
             "snapshot_index": stats["last_snapshot_index"],
-            "disk_free_bytes": self.disk_free_bytes(),
-            "commits_per_second": sum(commits) / max(current.time - earlier.time, SAMPLE_SECONDS),
-            "commit_time": times(commits),
-            "store_logs": times(flushes),
-            "is_format_1": self._is_format_1(),
             "withheld": copy_control(raft).withheld,
-            "release": None if self._hold is None else self._hold.report(),
+            "backlog_seconds": lag.backlog_seconds() or 0.0,
+            "lag_seconds": lag.seconds(),
+            "is_catching_up": not lag.has_caught_up and raft.applied_index < raft.commit_index,
+            "obstacle": None if obstacle is None else obstacle.text,
         }
         return convert(fields, ServerReport)
 

@@ -9,7 +9,8 @@ from __future__ import annotations
 import asyncio
 import json
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 
@@ -25,11 +26,11 @@ from rafthttp.raft.errors import RaftHttpError, ShutdownError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.runtime.peers.reachability import root_cause
 from rafthttp.raft.runtime.reporting.leader_history import LeaderTerm
-from rafthttp.raft.types import Leader, ServerAddress
+from rafthttp.raft.types import Leader, Server, ServerAddress, ServerID
 from rafthttp.support.supervisor import BackgroundTasks
 
 REPORT: Final = "report"
-"""This operation requests a member's `_ReportAnswer`."""
+"""This operation requests a member's `_ReportAnswer`. Its body may have the sender's report."""
 
 IGNORED_ERRORS: Final = "ignored_errors"
 """A process of this host reports in this field what to add to `Monitor.ignored_errors`."""
@@ -97,6 +98,8 @@ class Monitor:
         self._address_of = address_of
         self._history = raft.metrics().leaders
         self._heard: dict[str, PollResult] = {}
+        self._latest: dict[ServerID, PollResult] = {}
+        """The last report of each other member, also one that came with a request."""
         self._requests: dict[str, asyncio.Task[None]] = {}
         self._overview_mutex = asyncio.Lock()
         self._last_overview: Overview | None = None
@@ -131,8 +134,11 @@ class Monitor:
         self._is_closed = True
         await self._tasks.stop(_REQUEST_TASK)
 
-    def answer(self) -> ForwardResponse:
-        """Answer a member that requests a report."""
+    def answer(self, body: bytes = b"") -> ForwardResponse:
+        """Answer a member that requests a report, and keep the report that it may have sent."""
+        if body:
+            with suppress(ValueError, RecursionError, msgspec.MsgspecError):  # a later release
+                self._note_report(msgspec.convert(json.loads(body), ServerReport))
         now = time.monotonic()
         reporter = self.reporter
         answer = _ReportAnswer(reporter.report(), reporter.health(), now, self._history.terms(now))
@@ -143,8 +149,8 @@ class Monitor:
         # msgspec's own encoders refuse the surrogates that the id of a member in Go may have.
         return ForwardResponse(200, json.dumps(msgspec.to_builtins(answer) | counts).encode())
 
-    async def overview(self, obstacle: str | None) -> Overview:
-        """Return a recent overview, or make one. `obstacle` says why this node is no member."""
+    async def overview(self, obstacle: str | None, recovery_advice: str = "") -> Overview:
+        """Return a recent overview, or make one; see `make_overview`."""
         async with self._overview_mutex:
             if self._is_closed:
                 raise ShutdownError(f"{self._raft.id} was stopped")
@@ -153,7 +159,7 @@ class Monitor:
             if overview is None or age > _SHARED_SECONDS:
                 is_watched = age < _CURRENT_SECONDS - _FIRST_WAIT_SECONDS
                 wait_seconds = _WAIT_SECONDS if is_watched else _FIRST_WAIT_SECONDS
-                overview = await self._poll_members(wait_seconds, obstacle)
+                overview = await self._poll_members(wait_seconds, obstacle, recovery_advice)
                 if self._features is not None:
                     overview = with_summaries(
                         overview, self._summarize_features(self._features, overview)
@@ -162,21 +168,50 @@ class Monitor:
                 self._last_overview_at = time.monotonic()
             return overview
 
-    async def reports_of_others(self) -> list[ServerReport]:
-        """Return the current reports of the other voters, soon enough for a probe."""
-        voters = self._raft.get_configuration().configuration.voters
-        others = [Leader(voter.id, voter.address) for voter in voters if voter.id != self._raft.id]
+    async def ask(self, members: Iterable[Server], seconds: float) -> None:
+        """Request the reports of these members, and wait for them at most so long."""
+        others = [Leader(member.id, member.address) for member in members]
         if others and not self._is_closed:
-            await asyncio.wait(
-                [self._start_request(other) for other in others], timeout=_WAIT_SECONDS
-            )
+            await asyncio.wait([self._start_request(other) for other in others], timeout=seconds)
+
+    def reports_in_term(self) -> dict[ServerID, ServerReport]:
+        """Return the current reports of the others that agree with this member on the leader."""
+        raft = self._raft
+        leader = raft.leader_with_id()
         oldest = time.monotonic() - _CURRENT_SECONDS
-        heard = [self._heard.get(other.id, PollResult()) for other in others]
-        return [
-            answer.report
-            for answer in heard
-            if answer.report and not answer.error and answer.time > oldest
+        return {
+            member: heard.report
+            for member, heard in self._latest.items()
+            if heard.report is not None and leader is not None and heard.time > oldest
+            if (heard.report.term, heard.report.leader) == (raft.current_term, leader.id)
+        }
+
+    async def ask_voters(self) -> dict[ServerID, PollResult | None]:
+        """Ask the other voters, soon enough for a probe. Those that are late have None."""
+        raft = self._raft
+        voters = [
+            voter for voter in raft.get_configuration().configuration.voters if voter.id != raft.id
         ]
+        asked_at = time.monotonic()
+        await self.ask(voters, _WAIT_SECONDS)
+        answers = {member: heard for member, heard in self._heard.items() if heard.time >= asked_at}
+        return {voter.id: answers.get(voter.id) for voter in voters}
+
+    def _note_report(self, report: ServerReport) -> None:
+        """Keep the report of another member, and compare this member with it if it votes."""
+        raft = self._raft
+        configuration = raft.get_configuration().configuration
+        member = ServerID(report.id)
+        if member == raft.id or configuration.get(member) is None:
+            return
+        self._latest = {
+            other: heard for other, heard in self._latest.items() if configuration.get(other)
+        }
+        self._latest[member] = PollResult(report, time=time.monotonic())
+        # A member may have restored a backup that is not committed, and perhaps never will be.
+        if configuration.has_vote(member) and report.term == raft.current_term:
+            reached_index = min(report.reached_index, report.commit_index)
+            self.reporter.lag.note_voter(member, reached_index, report.applying_seconds)
 
     def _summarize_features(self, features: Features, overview: Overview) -> dict[str, Any]:
         """Summarize each feature. A member that does not answer counts with its last report."""
@@ -193,16 +228,13 @@ class Monitor:
             summaries[name] = feature.with_members(summary, statuses), title
         return summaries
 
-    async def _poll_members(self, wait_seconds: float, obstacle: str | None) -> Overview:
+    async def _poll_members(
+        self, wait_seconds: float, obstacle: str | None, recovery_advice: str
+    ) -> Overview:
         raft = self._raft
         configuration = raft.get_configuration().configuration
-        others = [
-            Leader(member.id, member.address) for member in configuration if member.id != raft.id
-        ]
-        if others:
-            await asyncio.wait(
-                [self._start_request(other) for other in others], timeout=wait_seconds
-            )
+        others = [member for member in configuration if member.id != raft.id]
+        await self.ask(others, wait_seconds)
         now = time.monotonic()
         self._heard = {
             other.id: self._heard.get(other.id, PollResult(time=_LONG_AGO)) for other in others
@@ -226,6 +258,7 @@ class Monitor:
             unix_now=time.time(),
             cluster_id=self._layer.cluster_id,
             obstacle=obstacle,
+            recovery_advice=recovery_advice,
         )
 
     def _start_request(self, member: Leader) -> asyncio.Task[None]:
@@ -237,7 +270,8 @@ class Monitor:
         sent_at = time.monotonic()
         try:
             address = self._address_of(member)
-            response = await self._layer.forward(address, REPORT, b"", _CURRENT_SECONDS)
+            own_report = json.dumps(msgspec.to_builtins(self.reporter.conditions())).encode()
+            response = await self._layer.forward(address, REPORT, own_report, _CURRENT_SECONDS)
             error = self._receive(member, response, sent_at)
         except RaftHttpError as failure:
             error = self._describe_unreachable(root_cause(failure))
@@ -265,6 +299,7 @@ class Monitor:
         self._heard[member.id] = PollResult(
             answer.report, answer.health, now, counts=counts, statuses=answer.statuses
         )
+        self._note_report(answer.report)
         # Converting with `sent_at` makes the times a little early. With `now`, the end of a term
         # would move forward each time that two servers pass it to each other.
         self._history.merge(answer.terms, sent_at - answer.clock)

@@ -1,25 +1,38 @@
-"""Judge a member for its probes. A reason is one sentence, which also says what to do."""
+"""Answer the probes of a member. A reason is one sentence, which also says what to do.
+
+The readiness probe asks the leader, brings the member's report up to date, and then follows the
+rules of `verdicts.py`.
+"""
 
 from __future__ import annotations
 
+import asyncio
+from contextlib import suppress
 from typing import Final
 
 from rafthttp.member.forwarding.requests import MemberRequests
 from rafthttp.member.membership.member import Membership
-from rafthttp.member.monitoring.apply_lag import ApplyLag
+from rafthttp.member.monitoring.lag_watch import compare_with_voters
 from rafthttp.member.monitoring.poll import Monitor
 from rafthttp.member.monitoring.replay_progress import replay_progress
+from rafthttp.member.monitoring.verdicts import BEHIND, NO_LEADER, find_obstacle, quorum_of
 from rafthttp.member.obstacles import Obstacle, ReplayProgress
 from rafthttp.raft.errors import NotLeaderError, RaftError, describe_failure
-from rafthttp.raft.raft import Raft, is_only_voter
-from rafthttp.raft.types import State
+from rafthttp.raft.raft import Raft, copy_control, reads_of
+from rafthttp.raft.types import Index, State
 
 READ_SECONDS: Final = 1.0
 """A node may take this long to confirm that its state is up to date. Probes time out after a second
 by default; a healthy node needs milliseconds."""
 
+_STEP_SECONDS: Final = READ_SECONDS / 2
+"""A probe waits this long for the leader or for its copy, before it asks the other voters."""
+
+_FAILOVER_TIMEOUTS: Final = 3
+"""Followers miss a leader within two heartbeat timeouts, and a split vote costs two election
+timeouts. An election that needs more than three of each has failed."""
+
 _STOPPED: Final = "has stopped, and must be started again"
-_BEHIND: Final = "is not up to date yet"
 
 
 def why_failed(raft: Raft) -> str | None:
@@ -39,44 +52,86 @@ def why_not_healthy(raft: Raft) -> Obstacle | None:
 
 
 async def why_not_ready(
-    raft: Raft,
-    membership: Membership,
-    requests: MemberRequests,
-    monitor: Monitor,
-    lag: ApplyLag | None,
+    raft: Raft, membership: Membership, requests: MemberRequests, monitor: Monitor
 ) -> Obstacle | None:
-    """Return why a healthy member cannot answer with the cluster's state, or None."""
-    obstacle = membership.obstacle
-    if obstacle is not None:
-        return obstacle
-    if membership.is_restoring and is_only_voter(raft):
-        return Obstacle(
-            f"{raft.id} has the only copy of a restored backup: wait until the others have joined"
-        )
+    """Return why a member without an obstacle of its own cannot serve, or None."""
     try:
-        if lag is not None:
-            if await lag.keeps_up(raft, requests, monitor, READ_SECONDS):
-                return None
-            progress = _describe_slow_command(raft) or replay_progress(raft)
-            if progress is not None:
-                return progress.as_obstacle(raft.id, _BEHIND)
-        # This node reaches a leader, the leader reaches a majority, and the state here is current.
-        await requests.read_index(READ_SECONDS)
+        index = await _reach_quorum(raft, requests, monitor)
+        is_behind = index is not None and not await _keeps_up(raft, requests, monitor, index)
     except RaftError as error:
-        progress = replay_progress(raft) if lag is None else None
-        if progress is not None:
-            return progress.as_obstacle(raft.id, _BEHIND)
-        servers = ", ".join(server.id for server in raft.get_configuration().configuration.voters)
-        if isinstance(error.__cause__ or error, NotLeaderError):
-            if address_advice := membership.old_addresses:
-                return Obstacle(f"{raft.id} knows no leader. {address_advice}", "knows no leader")
-            return Obstacle(
-                f"{raft.id} knows no leader: start more than half of {servers}, and let them reach"
-                " each other",
-                "knows no leader",
-            )
-        return Obstacle(f"{raft.id} {_BEHIND}, and tries again: {error}", _BEHIND)
+        return _explain_failed_read(raft, membership, error)
+    # This comes last: an earlier part of the log may give the member a vote that it has lost.
+    own_server = raft.get_configuration().configuration.get(raft.id)
+    if own_server is None:
+        return membership.obstacle
+    obstacle = find_obstacle(monitor.reporter.conditions(), own_server.suffrage)
+    if is_behind or (obstacle is not None and obstacle.public_reason == BEHIND):
+        text = "it lacks entries that the leader has" if obstacle is None else obstacle.text
+        progress = _describe_slow_command(raft) or replay_progress(raft) or ReplayProgress(text)
+        return progress.as_obstacle(raft.id, BEHIND)
+    if obstacle is not None:
+        return Obstacle(f"{raft.id}: {obstacle.text}", obstacle.public_reason)
     return None
+
+
+async def _reach_quorum(raft: Raft, requests: MemberRequests, monitor: Monitor) -> Index | None:
+    """Return a read index, or None while a quorum is about to replace its leader."""
+    try:
+        return await requests.reach_quorum(_STEP_SECONDS)
+    except RaftError:
+        if await _is_failing_over(raft, monitor):
+            return None
+    return await requests.reach_quorum(_STEP_SECONDS)
+
+
+async def _is_failing_over(raft: Raft, monitor: Monitor) -> bool:
+    """Return whether this member has only just lost its leader, and a quorum answers.
+
+    Calls wait for the election. If the probes failed meanwhile, they would fail on all members.
+    """
+    silent_seconds = raft.last_contact
+    if silent_seconds is None or not monitor.reporter.lag.has_caught_up:
+        return False
+    config = raft.reloadable_config()
+    if silent_seconds > _FAILOVER_TIMEOUTS * (config.heartbeat_timeout + config.election_timeout):
+        return False
+    if raft.leader_with_id() is not None and silent_seconds < _STEP_SECONDS:
+        return False
+    configuration = raft.get_configuration().configuration
+    answers = await monitor.ask_voters()
+    other_count = sum(answer is not None and answer.may_vote for answer in answers.values())
+    return other_count + configuration.has_vote(raft.id) >= quorum_of(configuration)
+
+
+async def _keeps_up(raft: Raft, requests: MemberRequests, monitor: Monitor, index: Index) -> bool:
+    """Return whether this member has applied a read index, or may be given time for it."""
+    lag = monitor.reporter.lag
+    if raft.metrics().fsm_applying < _STEP_SECONDS:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_STEP_SECONDS):
+                await copy_control(raft).wait_applied(index)
+    if raft.applied_index < index:
+        await compare_with_voters(raft, monitor, index)
+        return lag.has_caught_up and reads_of(raft).allows_stale_read()
+    if not reads_of(raft).allows_stale_read():
+        await requests.read_index(_STEP_SECONDS)
+    lag.has_caught_up = True
+    return True
+
+
+def _explain_failed_read(raft: Raft, membership: Membership, error: RaftError) -> Obstacle:
+    progress = replay_progress(raft)
+    if progress is not None and not raft.metrics().fsm_applying:
+        return progress.as_obstacle(raft.id, BEHIND)
+    if not isinstance(error.__cause__ or error, NotLeaderError):
+        return Obstacle(f"{raft.id} {BEHIND}, and tries again: {error}", BEHIND)
+    if advice := membership.recovery_advice or membership.old_addresses:
+        return Obstacle(f"{raft.id} {NO_LEADER}. {advice}", NO_LEADER)
+    servers = ", ".join(server.id for server in raft.get_configuration().configuration.voters)
+    return Obstacle(
+        f"{raft.id} {NO_LEADER}: start more than half of {servers}, and let them reach each other",
+        NO_LEADER,
+    )
 
 
 def _describe_slow_command(raft: Raft) -> ReplayProgress | None:

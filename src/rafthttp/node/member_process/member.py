@@ -34,7 +34,6 @@ from rafthttp.http.security.identity import Identity
 from rafthttp.http.security.secret_files import read_lines, shared_secret_file
 from rafthttp.http.validation import split_address
 from rafthttp.member.data_dirs import write_link
-from rafthttp.member.hand_over import settle_and_hand_over
 from rafthttp.member.parts import HAND_OVER_SECONDS
 from rafthttp.node.member_process.calls import serve_question
 from rafthttp.node.member_process.clients import LocalClients
@@ -415,8 +414,7 @@ class HostMember(ABC):
 
     async def _hand_over(self) -> None:
         with suppress(RaftError):
-            parts = self._node._runner.parts()
-            await settle_and_hand_over(parts.raft, parts.handler.call_streams, HAND_OVER_SECONDS)
+            await self._node._runner.parts().hand_over(HAND_OVER_SECONDS)
 
     async def _end_jobs(self) -> None:
         """Wait a short time for the jobs. If one goes on, shut Raft down without waiting for it."""

@@ -22,6 +22,7 @@ from prometheus_client.registry import Collector
 from rafthttp.features.feature import Family
 from rafthttp.host.host import Host
 from rafthttp.host.protocol.questions import METRICS, WorkerQuestion, ask_blocking
+from rafthttp.member.monitoring.verdicts import judge_member
 from rafthttp.member.parts import NodeParts
 from rafthttp.node.runner import Runner
 from rafthttp.raft.core.reasons import RoleCause
@@ -111,7 +112,12 @@ def _gauges(parts: NodeParts) -> Iterator[Metric]:
     threshold = raft.reloadable_config().snapshot_threshold
     held = None if parts.agreement is None else int(parts.agreement.hold.is_held)
     withheld = None if parts.copy is None else int(bool(parts.copy.guard.condition))
+    report = reporter.conditions()
+    own_server = raft.get_configuration().configuration.get(raft.id)
+    can_serve = own_server and judge_member(own_server, report, report.leader, None).can_serve
     for name, text, value in (
+        ("can_serve", "1 while this member can serve, otherwise 0.", int(bool(can_serve))),
+        ("apply_lag_seconds", "How long it has been behind another voter.", report.lag_seconds),
         ("is_leader", "1 on the leader, otherwise 0.", int(raft.state is State.LEADER)),
         ("term", "The current term.", raft.current_term),
         ("peers", "Servers in the configuration, this one included.", len(servers)),
@@ -133,7 +139,7 @@ def _gauges(parts: NodeParts) -> Iterator[Metric]:
 
 def _leader_gauges(parts: NodeParts) -> Iterator[Metric]:
     raft = parts.raft
-    health = parts.autopilot.health()
+    health = parts.health()
     if health is None:
         return
     yield GaugeMetricFamily(

@@ -13,7 +13,7 @@ from harness.processes.program import Program
 from harness.raft.memory_cluster import MemoryCluster, Recorder
 from harness.waiting import until
 from rafthttp import Node, SessionFSM
-from rafthttp.member.monitoring import overview
+from rafthttp.member.monitoring import verdicts
 from rafthttp.raft.errors import (
     ConfigError,
     DirectoryInUseError,
@@ -212,7 +212,7 @@ async def test_a_repetition_is_answered_through_the_log_and_applied_once():
 
 async def test_a_hanging_command_shows_in_the_log_the_status_and_the_metrics(monkeypatch, caplog):
     monkeypatch.setattr(apply_thread, "STALLED_SECONDS", 0.01)
-    monkeypatch.setattr(overview, "STALLED_SECONDS", 0.01)
+    monkeypatch.setattr(verdicts, "STALLED_SECONDS", 0.01)
     fsm = Gated()
     async with Node(fsm) as node:
         call = await begin_waiting(node, fsm)

@@ -1,0 +1,103 @@
+"""Whether a member can serve and may stop, and which one is the best successor."""
+
+import random
+
+import pytest
+
+from rafthttp import Configuration, Server, Suffrage
+from rafthttp.member.monitoring.overview import PollResult, make_overview
+from rafthttp.member.monitoring.own_report import ServerReport
+from rafthttp.member.monitoring.verdicts import find_obstacle, judge_member, rank_successors
+
+HANGS = {"applying_index": 8, "applying_seconds": 12.0, "commit_index": 9, "applied_index": 7}
+SICKNESSES = [
+    ({"lag_seconds": 11.0, "commit_index": 200}, "behind the other voters for 11 s"),
+    ({"lag_seconds": 11.0, **HANGS}, "applying log index 8 for 12 s, and has been behind"),
+    ({"lag_seconds": None, **HANGS}, "applying log index 8 for 12 s"),
+    ({"is_catching_up": True, "commit_index": 1}, "catching up: has 1 entry to apply"),
+    ({"flushing_seconds": 10.0}, "its disk has not finished a write for 10 s"),
+    ({"obstacle": "c runs twice"}, "c runs twice"),
+]
+HARMLESS = [{}, {"lag_seconds": 9.0}, HANGS, {"backlog_seconds": 60.0}, {"conflict": "another"}]
+
+
+def report_of(name, **fields):
+    return ServerReport(name, "1.0", "follower", 2, "a", **{"lag_seconds": 0.0, **fields})
+
+
+def overview_of(reports, suffrages=None):
+    suffrages = suffrages or {}
+    servers = (Server(name, f"{name}:1", suffrages.get(name, Suffrage.VOTER)) for name in reports)
+    heard = {name: PollResult(report_of(name, **fields)) for name, fields in reports.items()}
+    return make_overview("a", Configuration(tuple(servers)), heard, (), now=0, unix_now=0)
+
+
+@pytest.mark.parametrize(("fields", "reason"), SICKNESSES)
+def test_no_other_voter_may_stop_beside_one_that_cannot_serve(fields, reason):
+    overview = overview_of({"a": {}, "b": {}, "c": fields})
+    assert reason in overview.servers[2].reason
+    assert [server.can_serve for server in overview.servers] == [True, True, False]
+    assert [server.may_stop for server in overview.servers] == [False, False, True]
+
+
+def test_a_member_without_its_vote_cannot_serve_unless_it_is_meant_to_have_none():
+    suffrages = {"b": Suffrage.NONVOTER, "c": Suffrage.STAGING}
+    overview = overview_of({"a": {}, "b": {}, "c": {}}, suffrages)
+    assert [server.can_serve for server in overview.servers] == [True, True, False]
+    assert overview.headline == "c is not healthy"
+    assert overview.servers[2].reason.startswith("has no vote yet")
+
+
+def test_a_long_command_on_all_members_is_shown_but_they_can_serve():
+    overview = overview_of(dict.fromkeys("abc", HANGS))
+    assert overview.headline == "a, b, c are not healthy"
+    assert "3 of 3 voters ready; 1 may fail" in overview.detail
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_the_overview_agrees_with_the_probes_and_a_stop_leaves_a_ready_quorum(seed):
+    rng = random.Random(seed)
+    conditions = [*HARMLESS * 3, *(fields for fields, _ in SICKNESSES)]
+    reports = {name: rng.choice(conditions) for name in "abcdefg"[: rng.randint(1, 7)]}
+    suffrages = {name: rng.choice([Suffrage.VOTER] * 4 + list(Suffrage)) for name in reports}
+    suffrages["a"] = Suffrage.VOTER
+    voters = {name for name in reports if suffrages[name] is Suffrage.VOTER}
+    ready = {
+        name
+        for name, fields in reports.items()
+        if find_obstacle(report_of(name, **fields), suffrages[name]) is None
+    }
+    for server in overview_of(reports, suffrages).servers:
+        assert server.can_serve == (server.id in ready)
+        has_quorum = 2 * len(voters & ready - {server.id}) > len(voters)
+        assert server.may_stop == (server.id not in voters or has_quorum)
+
+
+def test_successors_are_ranked_by_their_delay_and_a_usual_one_does_not_count():
+    reports = {
+        "idle": report_of("idle", applied_index=9),
+        "busy": report_of("busy", applying_index=10, applying_seconds=0.01, flushing_seconds=0.02),
+        "just hung": report_of("just hung", applying_index=9, commit_index=9),
+        "slow disk": report_of("slow disk", flushing_seconds=0.5),
+        "behind": report_of("behind", lag_seconds=3.0),
+        "withheld": report_of("withheld", withheld="differs"),
+    }
+    verdicts = {
+        name: judge_member(Server(name, "a:1"), report, "a", None)
+        for name, report in reports.items()
+    }
+    assert list(rank_successors(verdicts, reports).values()) == [0, 0, 1, 2, 3, 4]
+
+
+@pytest.mark.parametrize("unable", [{"term": 0}, {"term": 2, "failure": "disk full"}])
+def test_voters_that_cannot_vote_are_not_enough_to_elect_a_leader(unable):
+    heard = {
+        "a": PollResult(ServerReport("a", "1.0", "candidate", 2)),
+        "b": PollResult(ServerReport("b", "1.0", "follower", **unable)),
+        "c": PollResult(error="refused"),
+    }
+    members = Configuration(tuple(Server(name, f"{name}:1") for name in heard))
+    overview = make_overview("a", members, heard, (), now=0, unix_now=0)
+    assert overview.headline.startswith("No quorum")
+    for text in ("b cannot vote", "Start c", "rafthttp recover"):
+        assert text in overview.detail

@@ -19,6 +19,7 @@ from harness.mutants.detection import (
     caught_by_releases,
     caught_by_replicas,
     caught_by_servers,
+    caught_by_sick_members,
     caught_by_simulator,
     caught_by_site,
     caught_by_test,
@@ -69,6 +70,9 @@ def _detect(mutant: Mutant, dialogues: Path, seeds: int) -> dict[str, str | None
     if mutant.expected_release is not None:
         failure = caught_by_releases(mutant)
         by["releases"] = None if failure is None else f"seed {failure.seed}: {failure.text}"
+    if mutant.expected_sick_member is not None:
+        failure = caught_by_sick_members(mutant)
+        by["sick members"] = None if failure is None else f"seed {failure.seed}: {failure.text}"
     if mutant.expected_site is not None:
         failure = caught_by_site(mutant)
         by["site"] = None if failure is None else f"seed {failure.seed}: {failure.text}"

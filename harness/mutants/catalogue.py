@@ -22,6 +22,7 @@ from harness.mutants import (
     storage,
     tasks,
     transport,
+    verdicts,
 )
 from harness.mutants.mutant import Mutant
 
@@ -54,6 +55,7 @@ MUTANTS: Final = (
             *marks.FOUND_BY_TESTS,
         )
     ),
+    *(Mutant(plant.__name__, plant, expected_sick_member=found) for plant, found in verdicts.BUGS),
     *(
         Mutant(plant.__name__, plant, expected_release=found)
         for plant, found in (*releases.BUGS, *marks.BUGS)

@@ -22,6 +22,7 @@ from harness.server_simulator import simulate_servers
 from harness.server_simulator.on_disk import simulate_on_disk
 from harness.server_simulator.releases import simulate_releases
 from harness.server_simulator.releases.marks import MarkedStep, simulate_marks
+from harness.server_simulator.sick_members import simulate_sick_members
 from harness.server_simulator.site import simulate_site
 from harness.simulator.cluster import Cluster
 from harness.simulator.lease_cluster import LeaseCluster
@@ -135,6 +136,13 @@ def caught_by_releases(mutant: Mutant) -> Failure | None:
         return simulate_releases(seed, [step])
 
     return _first_failure(mutant, invariant, run, first_seed)
+
+
+def caught_by_sick_members(mutant: Mutant) -> Failure | None:
+    """Return the first seed with sick members that breaks the expected invariant, or None."""
+    assert mutant.expected_sick_member is not None
+    invariant, step = mutant.expected_sick_member
+    return _first_failure(mutant, invariant, lambda seed: simulate_sick_members(seed, [step]))
 
 
 def caught_by_site(mutant: Mutant) -> Failure | None:

@@ -64,6 +64,13 @@ class ExpectedOnDisk(NamedTuple):
     step: str
 
 
+class ExpectedSickMember(NamedTuple):
+    """The invariant that the sick members must see broken, and the step that this takes."""
+
+    invariant: str
+    step: str
+
+
 class Mutant(NamedTuple):
     """One bug. The docstring of `plant` says which rule it breaks.
 
@@ -79,6 +86,7 @@ class Mutant(NamedTuple):
         link_check: a check of `harness.raft.links`.
         expected_failure: what `harness.server_simulator` must report.
         failing_test: a test, by its pytest ID.
+        expected_sick_member: what `harness.server_simulator.sick_members` must report.
         expected_release: what `harness.server_simulator.releases` must report.
         expected_site: what `harness.server_simulator.site` must report.
         lease_seed: the seed from which on `LeaseCluster` must soon find a stale read.
@@ -94,6 +102,7 @@ class Mutant(NamedTuple):
     link_check: Callable[[], None] | None = None
     expected_failure: ExpectedFailure | None = None
     failing_test: str | None = None
+    expected_sick_member: ExpectedSickMember | None = None
     expected_release: ExpectedRelease | None = None
     expected_site: ExpectedSite | None = None
     lease_seed: int | None = None

@@ -261,6 +261,7 @@ class NodeMember(Member):
     """A `Node` behind its own HTTP listener."""
 
     carrier = "auto"
+    autopilot = AutopilotConfig(update_interval=0.1)
     node_timeout = _TRANSPORT_SECONDS
     """For the calls and the connections of its node."""
     members: tuple[ServerAddress, ...]
@@ -298,7 +299,7 @@ class NodeMember(Member):
             members=() if self.is_separate else self.members,
             carrier=self.carrier,
             config=self.config,
-            autopilot=AutopilotConfig(update_interval=0.1),
+            autopilot=self.autopilot,
             timeout=self.node_timeout,
         )
 

@@ -1,0 +1,41 @@
+"""Members that hang, lag or lose their data on simulated servers, and that the checks find bugs."""
+
+import pytest
+
+from harness.mutants import MUTANTS
+from harness.mutants.detection import caught_by_sick_members
+from harness.server_simulator.sick_members import STEPS, simulate_sick_members
+
+pytestmark = [pytest.mark.slow, pytest.mark.interpreted]
+
+SEEDS_MAX = 60
+VARIANTS = {
+    "hang": {"leader hangs", "followers hang"},
+    "lag": {"leader lags", "follower lags"},
+    "successor": {"transfer", "stop", "disk hangs"},
+    "lost disk": {"leader stops"},
+    "server dies": {"leader dies", "follower dies"},
+}
+
+
+@pytest.mark.parametrize("step", STEPS)
+def test_the_verdicts_are_true_in_every_variant_of_a_step(step):
+    missing = {step, *VARIANTS.get(step, ())}
+    for seed in range(SEEDS_MAX):
+        missing -= set(+simulate_sick_members(seed, [step]))
+        if not missing:
+            break
+    assert not missing
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("seed", range(100))
+def test_the_verdicts_are_true_through_random_steps(seed):
+    assert set(simulate_sick_members(seed)) & set(STEPS)
+
+
+@pytest.mark.parametrize(
+    "mutant", [mutant for mutant in MUTANTS if mutant.expected_sick_member], ids=lambda m: m.name
+)
+def test_a_planted_bug_is_found(mutant):
+    assert caught_by_sick_members(mutant) is not None

@@ -13,7 +13,8 @@ import httpx
 import pytest
 
 from harness.pages import ROOT, Terminal, block, run_python
-from rafthttp import ReplicaFailedError
+from rafthttp import Config, ReplicaFailedError
+from rafthttp.testing import Cluster
 
 PAGE = "docs/how-to/extending/keep-the-state-on-disk.md"
 EXAMPLE = ROOT / "examples" / "sqlite_service.py"
@@ -44,6 +45,39 @@ def accounts(ledger, table="entries"):
 def test_the_methods_of_the_page_are_those_of_the_example():
     for method in block(PAGE, "def store_position").split("\n\n\n"):
         assert indent(method, "    ") in EXAMPLE.read_text("utf-8")
+
+
+def test_the_snapshot_of_the_page_is_that_of_the_example():
+    assert block(PAGE, "def persist") in EXAMPLE.read_text("utf-8")
+
+
+@pytest.mark.slow
+@pytest.mark.process
+async def test_founders_and_a_new_member_have_the_rows_of_an_existing_database(
+    load, tmp_path, caplog
+):
+    with closing(sqlite3.connect(tmp_path / "existing.sqlite")) as existing:
+        existing.executescript(
+            "CREATE TABLE balances (account TEXT PRIMARY KEY, cents INTEGER);"
+            " INSERT INTO balances VALUES ('ann', 5)"
+        )
+    with Terminal(tmp_path) as terminal:
+        terminal.run(block(PAGE, "existing.sqlite"))
+
+    def open_ledger(directory):
+        if len(cluster.fsms) < len(cluster.ids):
+            shutil.copytree(tmp_path / "ledger", directory, dirs_exist_ok=True)
+        return example.Ledger(directory)
+
+    async with load() as example:
+        cluster = Cluster(open_ledger, on_disk=True, config=Config("any"))
+        async with cluster:
+            leader = await cluster.leader()
+            await cluster.start("n4")
+            await leader.add_nonvoter("n4", cluster.address("n4"))
+            await cluster.converged()
+            assert [accounts(fsm, "balances") for fsm in cluster.fsms.values()] == 4 * [["ann"]]
+    assert "different bytes" not in caplog.text
 
 
 async def test_readers_see_a_whole_batch_without_its_refused_command(load):
@@ -92,8 +126,14 @@ async def test_a_snapshot_has_no_later_command_and_no_copy_is_left(load, tmp_pat
             with pytest.raises(sqlite3.DatabaseError):
                 ledger.restore(io.BytesIO(no_ledger))
         assert accounts(ledger) == ["ann", "bob"]
+        overlapping = ledger.snapshot()
         ledger.restore(io.BytesIO(sink.getvalue()))
         assert accounts(ledger) == ["ann"]
+        sink = io.BytesIO()
+        overlapping.persist(sink)
+        overlapping.release()
+        ledger.restore(io.BytesIO(sink.getvalue()))
+        assert accounts(ledger) == ["ann", "bob"]
         assert list(ledger.scratch.iterdir()) == []
 
 

@@ -45,7 +45,7 @@ from rafthttp.member.stores import SNAPSHOTS, Stores, as_only_process, open_stor
 from rafthttp.member.succession import Succession
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import StorageError
-from rafthttp.raft.raft import Raft, is_only_voter, leases_of, reads_of
+from rafthttp.raft.raft import Raft, copy_control, is_only_voter, leases_of, reads_of
 from rafthttp.raft.runtime.loading import check_storage
 from rafthttp.raft.runtime.on_disk.fsm import is_on_disk
 from rafthttp.raft.storage.memory import MemoryStore
@@ -277,6 +277,8 @@ class Assembly:
             )
             on_failure.pop_all()  # from now on the server closes its stores and its transport
         self._starting_raft = raft
+        if self._typed is None and (saved := owner.initial_state.saved) is not None:
+            copy_control(raft).began_with(saved)
         if raft.applied_index < raft.commit_index:
             tasks.start("logs its replay", log_replay(raft))
         leases_of(raft).forward = leader_client.lease

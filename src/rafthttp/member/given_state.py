@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple, TypeVar, cast
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.raft.errors import ConfigError, describe_error
 from rafthttp.raft.fsm import FSM, FSMSnapshot
+from rafthttp.raft.runtime.worker import Worker
 from rafthttp.state.builtin_client import ClusterClient
 from rafthttp.state.calls import ReadIndex, Replicate, StateCalls
 from rafthttp.state.changes import Changes
@@ -126,11 +127,14 @@ class SavedInitialState:
     """Saves the state of a state machine before its first start, and restores it at later ones.
 
     No node may have used `fsm` yet.
+
+    Attributes:
+        saved: The state's bytes, once a start has saved them.
     """
 
     def __init__(self, fsm: FSM) -> None:
         self._fsm = fsm
-        self._saved: bytes | None = None
+        self.saved: bytes | None = None
         self._failure: Exception | None = None
 
     async def enter(self) -> None:
@@ -139,15 +143,15 @@ class SavedInitialState:
         Raises:
             ConfigError: the state could not be saved or restored, and this is not the first start.
         """
-        if self._saved is None and self._failure is None:
+        if self.saved is None and self._failure is None:
             try:
-                self._saved = await _save_state(self._fsm)
+                self.saved = await _save_state(self._fsm)
             except Exception as error:  # noqa: BLE001 - the application's; raised at a second start
                 self._failure = error
             return
         failure = self._failure
-        if self._saved is not None:
-            source = BytesIO(self._saved)
+        if self.saved is not None:
+            source = BytesIO(self.saved)
             try:
                 await asyncio.to_thread(_call_application, lambda: self._fsm.restore(source))
             except Exception as error:  # noqa: BLE001 - the application's; raised below
@@ -189,7 +193,13 @@ async def _save_state(fsm: FSM) -> bytes:
     if saved is not None:
         return saved
     snapshot = _call_application(fsm.snapshot)
-    return await asyncio.to_thread(_call_application, lambda: _serialize(snapshot))
+    worker = Worker("rafthttp-persist")  # unlike a pool, it also runs a call that is cancelled
+    try:
+        return await worker.call(_serialize, snapshot)
+    finally:
+        worker.finish()
+        if worker.start_error is not None:
+            snapshot.release()
 
 
 def _capture_and_serialize(fsm: FSM) -> bytes | None:

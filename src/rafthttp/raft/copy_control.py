@@ -97,8 +97,12 @@ class CopyControl:
 
     @property
     def snapshot_seconds(self) -> float:
-        """How long the last snapshot took that this process has written."""
+        """How long the newest snapshot took; an estimate unless this process has written it."""
         return self._driver.snapshots.last_seconds
+
+    def began_with(self, state: bytes) -> None:
+        """Give the bytes of the first state in memory, before the server's first turn."""
+        self._driver.first_state.set_to(state)
 
     def send_fresh_snapshots(self, when: Callable[[], bool]) -> None:
         """Give members a snapshot that was taken for them (`SnapshotSender.is_fresh`)."""

@@ -45,7 +45,7 @@ class FSMSnapshot(Protocol):
     def release(self) -> None:
         """Free what the snapshot holds.
 
-        Called once, on the thread of `persist`, also after a failure.
+        Called once, on the thread of `persist`, also if that has failed or was never called.
         """
         ...
 
@@ -201,7 +201,8 @@ class FSM(abc.ABC):
 
         Runs on a worker thread, because a large state takes long. Neither `apply` nor `snapshot` is
         called meanwhile, but readers on the event loop see this object. So build the new state
-        separately, then put it in place with one assignment, or in one transaction.
+        separately, then put it in place with one assignment, or in one transaction. The `persist`
+        of an earlier snapshot may still be running, too.
 
         If this raises at the start, the server tries an older snapshot. To end the start instead,
         as in a program that is too old, raise `ReplicaFailedError`. If this raises later, the
@@ -256,7 +257,9 @@ class StoredPosition(Protocol):
     """
 
     def stored_position(self) -> str | None:
-        """Return the position that was last committed, or None if the storage is new and empty.
+        """Return the position that was last committed, or None if none was stored yet.
+
+        Data that a founder has without a position reaches the members that join, in a snapshot.
 
         Called on a worker thread: at the start, and before and after `FSM.restore`. Also called
         after the first two `FSM.end_batch`, on their thread: a wrong answer stops the server.

@@ -32,14 +32,16 @@ from rafthttp.raft.runtime.clock import time_of_day_ns
 from rafthttp.raft.runtime.commands.fsm_calls import COMMAND
 from rafthttp.raft.runtime.commands.proposals import check_command
 from rafthttp.raft.runtime.driver import Driver
+from rafthttp.raft.runtime.first_state import FirstState
 from rafthttp.raft.runtime.lifecycle import (
     attach_storage,
     bootstrap_live,
+    may_found_with_others,
     readmit,
     restore_and_load,
     watch_removal,
 )
-from rafthttp.raft.runtime.on_disk.fsm import position_fsm_of, with_position
+from rafthttp.raft.runtime.on_disk.fsm import is_on_disk, position_fsm_of, with_position
 from rafthttp.raft.runtime.reporting.metrics import Metrics
 from rafthttp.raft.status import LatestConfiguration, PeerProgress
 from rafthttp.raft.storage.protocols import LogStore, SnapshotMeta, SnapshotStore
@@ -154,6 +156,9 @@ class Raft:
         storage = position_fsm_of(fsm)
         collections = CollectionTimer()  # after the restore, the next one may be hours away
         state = await restore_and_load(config, fsm, log_store, snapshot_store)
+        first_state = FirstState(config.local_id, fsm, is_on_disk=is_on_disk(fsm, config))
+        if may_found_with_others(state, serving=serving):
+            await first_state.read()
         if not serving and state.last_index:
             beyond_log = LogPosition(state.hard_state.term, state.last_index + 1)
             state = replace(state, votes_from=max(state.votes_from, beyond_log))
@@ -168,6 +173,7 @@ class Raft:
             snapshot_store,
             transport,
             state,
+            first_state=first_state,
             collections=collections,
             on_failed=on_failed,
             rng=rng,
@@ -462,8 +468,10 @@ class Raft:
             ConfigError: this server is not a voter of the configuration.
         """
         self._calls.begin(None)
-        bootstrap_live(self._driver, configuration, self.id)
         core = self._driver.core
+        if len(configuration.servers) > 1 and not core.last_index:
+            await self._driver.first_state.read()
+        bootstrap_live(self._driver, configuration, self.id)
         await self._driver.watch(lambda: core.durable_index >= 1)
         self._driver.inbound.refuses_all = False
 

@@ -142,7 +142,7 @@ class DiskReplica(Replica):
         self._opened = cleanup.enter_context(ExitStack())
         self._open({})
         super().__init__(agreement, self._fsm)
-        cleanup.callback(self._release_snapshot)
+        cleanup.callback(self.release_snapshot)
         self._start()
 
     def apply(self, logs: Sequence[Log]) -> None:
@@ -250,10 +250,6 @@ class DiskReplica(Replica):
         sink = self._snapshots.create(self.saved_at, _TERM, Configuration(()), 0)
         sink.write(self._saved)
         sink.close()
-
-    def _release_snapshot(self) -> None:
-        if self._begun is not None:
-            self._begun[1].release()
 
     def _check_position(self, committed: Position) -> None:
         assert self._storage is not None, "the previous state machine had a position"

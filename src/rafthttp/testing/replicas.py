@@ -69,7 +69,9 @@ class FirstResults:
 
     def replica(self, rng: random.Random, cleanup: ExitStack) -> Replica:
         """Return a new replica. `cleanup` gets what must be closed after the history."""
-        return Replica(self, self.make())
+        replica = Replica(self, self.make())
+        cleanup.callback(replica.release_snapshot)
+        return replica
 
     def state_of(self, fsm: FSM) -> object:
         """Return a copy of what must be equal."""
@@ -211,6 +213,11 @@ class Replica:
         assert self._begun is not None, "a snapshot was begun"
         (self.saved_at, snapshot), self._begun = self._begun, None
         self._saved = _written(snapshot)
+
+    def release_snapshot(self) -> None:
+        """Release a snapshot that was begun, if a failure has ended the history before its save."""
+        if self._begun is not None:
+            self._begun[1].release()
 
     def restart(self) -> None:
         """Continue with a new state machine and the newest snapshot, as after a crash."""

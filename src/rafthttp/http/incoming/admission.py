@@ -31,6 +31,7 @@ OPERATIONS: Final[Mapping[Role, frozenset[str]]] = {
             "transfer",
             "overview",
             "snapshot",
+            "snapshot.wait",
             "backup",
             "backup.read",
             "repair",

@@ -20,6 +20,7 @@ import msgspec
 from rafthttp.http.administrator import PIECE_BYTES
 from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
 from rafthttp.member.copies.repair import Repairs, Wanted
+from rafthttp.member.operations.slow_answers import SlowAnswers
 from rafthttp.member.parts import NodeOfParts
 from rafthttp.raft.errors import (
     NothingNewToSnapshotError,
@@ -31,6 +32,7 @@ from rafthttp.raft.errors import (
 )
 from rafthttp.raft.offline.backup_info import describe
 from rafthttp.raft.runtime.snapshots.repair import CapturedState
+from rafthttp.raft.runtime.snapshots.silence import outlast_silence
 from rafthttp.raft.runtime.worker import Worker
 from rafthttp.raft.storage.protocols import SnapshotMeta, SnapshotStore
 from rafthttp.support.supervisor import BackgroundTasks
@@ -56,11 +58,16 @@ class _OpenBackup:
 
 
 class Backups:
-    """The backups that are being fetched from one node."""
+    """The backups that are being fetched from one node.
+
+    Attributes:
+        slow: Answers `snapshot` and `backup` in several short requests.
+    """
 
     def __init__(self, node: NodeOfParts, store: SnapshotStore | None) -> None:
         self._node = node
         self._store = store
+        self.slow = SlowAnswers(self.answer)
         self._open_backups: dict[str, _OpenBackup] = {}
         self._waits: dict[asyncio.Timeout, None] = {}  # ordered, so that simulations repeat
 
@@ -72,6 +79,7 @@ class Backups:
 
     def close(self) -> None:
         """Close all open snapshots."""
+        self.slow.close()
         for key in list(self._open_backups):
             self._close_backup(key)
 
@@ -122,7 +130,8 @@ class Backups:
         raft = self._node.raft
         applied = raft.applied_index
         with suppress(NothingNewToSnapshotError):
-            return await self._wait_unless_stopped(raft.snapshot(), self._build_stop_error())
+            taking = outlast_silence(raft.snapshot)
+            return await self._wait_unless_stopped(taking, self._build_stop_error())
         newest = next(iter(await asyncio.to_thread(store.list)), None)
         if newest is None or newest.index < applied:
             raise SnapshotError(f"{raft.id} has no usable snapshot: ask another member")

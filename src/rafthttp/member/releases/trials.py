@@ -224,7 +224,7 @@ class Trials:
         sink = io.BytesIO()
         try:
             snapshot = await self._raft._read_state(lambda: Snapshot(fsm.rules, fsm.history))
-            await asyncio.to_thread(snapshot.persist, sink)
+            await asyncio.to_thread(_persist_and_release, snapshot, sink)
         except TypeError:
             raise ChildError("no snapshot can keep its present state") from None
         return sink.getvalue()
@@ -243,6 +243,13 @@ class Trials:
             f"the migration {names or 'of removed parts'} has not ended within"
             f" {self._migration_seconds():g} s. If it needs longer, give @migration a timeout"
         )
+
+
+def _persist_and_release(snapshot: Snapshot, sink: BinaryIO) -> None:
+    try:
+        snapshot.persist(sink)
+    finally:
+        snapshot.release()
 
 
 def _try_in_fork(fsm: TypedFSM[Any], order: TrialOrder, sink: BinaryIO) -> str:

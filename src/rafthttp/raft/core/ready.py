@@ -75,6 +75,7 @@ class InitialState:
         received_index: the snapshot's index if the snapshot came from elsewhere and replaced the
             log; else 0 (see `snapshots`).
         commit_index: an index that is known to be committed. The snapshot is committed in any case.
+        snapshot_size_bytes: the size of the snapshot. Only the runtime reads it.
     """
 
     hard_state: HardState = HardState(0, None)  # noqa: RUF009 - immutable
@@ -87,6 +88,7 @@ class InitialState:
     votes_from: LogPosition = LogPosition(0, 0)  # noqa: RUF009 - immutable
     received_index: Index = 0
     commit_index: Index = 0
+    snapshot_size_bytes: int = 0
 
 
 class SoftState(NamedTuple):

@@ -30,8 +30,12 @@ class Responses:
         last_log: Index,
         no_retry_backoff: bool,
         now_ns: int,
+        lowest_probe: Index = 0,
     ) -> None:
-        """Handle the response to `send`, one of `Ready.sends`."""
+        """Handle the response to `send`, one of `Ready.sends`.
+
+        A peer that lacks the entry at `lowest_probe` gets a snapshot, as if the log began there.
+        """
         leadership = self._role.hear_response(send.peer, term, send.term, now_ns)
         if leadership is None:
             return
@@ -55,7 +59,8 @@ class Responses:
         fits_any_log = send.prev_index == 0 and send.last > 0
         if not no_retry_backoff and not fits_any_log and progress.unwilling(epoch, now_ns):
             return
-        progress.refused(send.prev_index, last_log, self._server.log.base_index, epoch)
+        base = max(self._server.log.base_index, lowest_probe)
+        progress.refused(send.prev_index, last_log, base, epoch)
         if no_retry_backoff:
             progress.failures = 0
         else:

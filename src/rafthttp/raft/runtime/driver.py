@@ -40,10 +40,10 @@ from rafthttp.raft.runtime.commands.applier import Applier
 from rafthttp.raft.runtime.commands.proposals import Pending, Proposal, not_leader_error
 from rafthttp.raft.runtime.commands.reads import LeaderReads
 from rafthttp.raft.runtime.core_config import core_config, watch_interval_ns
+from rafthttp.raft.runtime.first_state import MARKED_INDEX, FirstState
 from rafthttp.raft.runtime.log.cache import BLOCKING_UNAPPLIED_BYTES_MAX, LogCache
 from rafthttp.raft.runtime.log.disk import DiskQueue, InlineDiskQueue, ThreadDiskQueue
 from rafthttp.raft.runtime.log.writes import LogWriteEncoder, StoredCommit
-from rafthttp.raft.runtime.on_disk.fsm import is_on_disk
 from rafthttp.raft.runtime.peers.inbound import Inbound
 from rafthttp.raft.runtime.peers.outbound import Outbound
 from rafthttp.raft.runtime.reporting.notifier import Notifier
@@ -96,12 +96,15 @@ class Driver:
         transport: Transport,
         state: InitialState,
         *,
+        first_state: FirstState,
         collections: CollectionTimer,
         on_failed: Callable[[Exception], None],
         rng: random.Random | None = None,
         wall_ns: Callable[[], int] = time.time_ns,
     ) -> None:
         self.config = config
+        self.first_state = first_state
+        is_on_disk = first_state.is_on_disk
         self._transport = transport
         self._loop = asyncio.get_running_loop()
         self.thread_id = threading.get_ident()  # on which the event loop ran lately
@@ -126,6 +129,7 @@ class Driver:
         )
         self._durable_index: Index = state.last_index
         self.stored_commit = StoredCommit(self.core, log_store, self.disk, self.on_write_failed)
+        self.stored_commit.with_configurations = is_on_disk
         self._log_writes = LogWriteEncoder(self.core, self.cache, self.stored_commit)
         self.applier = Applier(
             fsm,
@@ -140,18 +144,20 @@ class Driver:
         self._header = RPCHeader(id=config.local_id, address=ServerAddress(transport.local_address))
         self.lease_clock = LeaseClock(self.now_ns)
         heard_ns = self.lease_clock.fresh_ns if config.lease_reads else self.now_ns
-        self.inbound = Inbound(self.core, self.cache, self._header, heard_ns, self.wake)
-        self.snapshots = Snapshots(
-            config, fsm, log_store, snapshot_store, state.snapshot_index, state.snapshot_term, self
+        self.inbound = Inbound(
+            self.core, self.cache, self._header, heard_ns, self.wake, first_state
         )
+        self.snapshots = Snapshots(config, fsm, log_store, snapshot_store, state, self)
         if self.applier.thread is not None:
             self.cache.limit_unapplied(BLOCKING_UNAPPLIED_BYTES_MAX)
             users = (self.applier.thread.workers, self.snapshots.workers)
             for workers in users:
                 claims.claim(fsm, log_store, workers)
             self.disk.close_store = partial(claims.close_when_unused, log_store, *users)
-        self.restorer = StateRestorer(fsm, self, log_store if is_on_disk(fsm, config) else None)
-        self.sender = SnapshotSender(self.core, transport, self._header, self.snapshots, self)
+        self.restorer = StateRestorer(fsm, self, log_store if is_on_disk else None)
+        self.sender = SnapshotSender(
+            self.core, transport, self._header, self.snapshots, self, is_on_disk=is_on_disk
+        )
         self.inbound.installer = Installer(self.snapshots, self.restorer, self)
         self._outbound = Outbound(
             self.core, transport, self._header, config.election_timeout, self.sender, self
@@ -228,6 +234,8 @@ class Driver:
         if configuration == self.core.configuration:
             return None
         future: asyncio.Future[tuple[Index, Any]] = self._loop.create_future()
+        if len(configuration.servers) > len(self.core.configuration.servers):
+            self.sender.on_member_added()
         data = encode_configuration(configuration)
         index = self.core.last_index + 1
         term = self.core.term
@@ -390,7 +398,10 @@ class Driver:
         if ready.noop is not None:
             if self.on_elected is not None:
                 self.on_elected()
-            record = encode_log(ready.noop, self.core.term, LogType.NOOP, b"", b"", self._wall_ns())
+            mark = self.first_state.mark if ready.noop == MARKED_INDEX else b""
+            record = encode_log(
+                ready.noop, self.core.term, LogType.NOOP, b"", mark, self._wall_ns()
+            )
             self.cache.append([record], [decode_log(record)])
         if ready.soft_state is not None or ready.configuration_changed:
             self._outbound.sync_senders()
@@ -529,6 +540,7 @@ class Driver:
             await self.stored_commit.close()
             await self.snapshots.take_last(self.last_snapshot[0])
         await self.snapshots.close()
+        await self.first_state.workers.close()
         await self._transport.close()
         await self.stored_commit.close()
         if self.applier.thread is not None:

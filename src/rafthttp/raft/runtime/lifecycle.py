@@ -16,6 +16,7 @@ from rafthttp.raft.errors import ConfigError, ReplicaFailedError, ShutdownError
 from rafthttp.raft.fsm import FSM
 from rafthttp.raft.runtime.claims import check_unclaimed, claim
 from rafthttp.raft.runtime.driver import Driver
+from rafthttp.raft.runtime.first_state import MARKED_INDEX
 from rafthttp.raft.runtime.loading import StateLoader
 from rafthttp.raft.runtime.log import stored_state
 from rafthttp.raft.runtime.log.stored_state import VOTES_FROM, encode_position
@@ -67,6 +68,15 @@ async def restore_and_load(
         raise
     finally:
         await workers.close()
+
+
+def may_found_with_others(state: InitialState, *, serving: bool) -> bool:
+    """Return whether a starting server may soon write or receive the first leader's first entry."""
+    if state.last_index >= MARKED_INDEX or state.snapshot_index:
+        return False
+    if state.configurations:
+        return len(state.configurations[-1][1].servers) > 1
+    return serving
 
 
 def attach_storage(driver: Driver, storage: PositionFSM) -> None:

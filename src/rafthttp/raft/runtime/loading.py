@@ -237,6 +237,13 @@ class StateLoader:
             storage.record.write(log_store)
         else:
             self._check_empty(storage, position, replacing)
+            if self._has_commands():
+                _log.warning(
+                    "The storage of %s's state machine has no position. Applying the whole log to"
+                    " it. If the first start began with an existing database, that data is not in"
+                    " the log: stop this server, and put a copy of that database in its place.",
+                    self._config.local_id,
+                )
             storage.continue_from(Position())
             storage.record = record.renewed()
             storage.record.write(log_store)

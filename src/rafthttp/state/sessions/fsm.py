@@ -115,7 +115,12 @@ class SessionFSM(OuterFSM):
 
     def snapshot(self) -> FSMSnapshot:
         """Capture the table and the inner state machine (`FSM.snapshot`)."""
-        return TableSnapshot(self._table, self._wrapped_fsm.snapshot())
+        inner = self._wrapped_fsm.snapshot()
+        try:
+            return TableSnapshot(self._table, inner)
+        except BaseException:  # no memory for the copy of the table
+            inner.release()
+            raise
 
     def restore(self, source: BinaryIO) -> None:
         """Replace the table and the state of the inner state machine (`FSM.restore`).

@@ -391,7 +391,7 @@ async def test_a_leader_stops_if_its_storage_has_entries_that_all_logs_have_lost
     n2 = Host(name="n2", members=members)
     network = InmemNetwork()
     async with n1.run(network=network) as first, n2.run(network=network) as second:
-        await until(lambda: State.LEADER in (first.state, second.state))
+        await until(lambda: first.commit_index or second.commit_index)
         await (first if first.state is State.LEADER else second).apply(b"a")
         await until(lambda: n1.fsm.text == n2.fsm.text)
     n1.lose_entries(1)

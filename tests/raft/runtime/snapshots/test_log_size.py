@@ -1,13 +1,19 @@
 """Large entries lead to snapshots, and their disk space is given back."""
 
+import asyncio
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
+from harness.clocks.virtual_time import in_virtual_time
+from harness.raft.memory_cluster import MemoryCluster
 from harness.servers.typed_nodes import EmptyFSM
 from harness.waiting import until
-from rafthttp import Config, Node
+from rafthttp import BytesSnapshot, Config, Node
+from rafthttp.raft.raft import copy_control
 from rafthttp.raft.runtime.snapshots.log_size import LogSize
+from rafthttp.testing.cluster import fast_config
 
 MIB = 1 << 20
 
@@ -43,6 +49,35 @@ def test_entries_before_a_snapshot_still_count_for_a_member_that_needs_them() ->
     assert size.bytes_after(10, 100) // MIB == 90
     size.applied(100_000, 0)
     assert size.bytes_after(100, 100_000) > MIB, "empty commands take space, too"
+
+
+class Large(EmptyFSM):
+    def snapshot(self):
+        return BytesSnapshot(bytes(4 * MIB))
+
+
+@pytest.mark.parametrize("is_received", [False, True])
+@in_virtual_time
+async def test_a_snapshot_that_another_process_took_raises_the_limit_too(is_received):
+    config = replace(fast_config(), snapshot_threshold_bytes=MIB, trailing_logs=0)
+    async with MemoryCluster(1, make_fsm=Large, config=config) as cluster:
+        leader = await cluster.leader()
+        await leader.barrier()
+        index = (await leader.snapshot()).index
+        await leader.apply(bytes(2 * MIB))
+        if is_received:
+            raft = await cluster.start("n2")
+            await leader.add_nonvoter("n2", "n2:1")
+        else:
+            await cluster.stop("n1")
+            raft = await cluster.start("n1")
+            leader = raft
+        await asyncio.sleep(2)
+        assert raft.applied_index > index
+        assert raft.stats()["last_snapshot_index"] == index
+        assert copy_control(raft).snapshot_seconds > 0, "snapshots by time allow for the size"
+        await leader.apply(bytes(2 * MIB))
+        await until(lambda: raft.stats()["last_snapshot_index"] > index)
 
 
 @pytest.mark.slow

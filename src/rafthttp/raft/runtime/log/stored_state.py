@@ -295,6 +295,7 @@ def _initial_state(log_store: LogStore, snapshot: SnapshotMeta | None) -> Initia
         votes_from=votes_from,
         commit_index=_committed(log_store, index, last),
         received_index=index if _received(log_store) == LogPosition(term, index) else 0,
+        snapshot_size_bytes=0 if snapshot is None else snapshot.size,
     )
 
 

@@ -53,6 +53,9 @@ class StoredCommit:
     Attributes:
         values: returns further values that have changed since its last call. It gets whether the
             server is idle or stops.
+        with_configurations: whether each new configuration has the commit index with it. A leader
+            of a state on disk needs that after a crash: it may commit nothing until a new voter
+            has its snapshot, and takes none until it knows that its storage is committed.
     """
 
     def __init__(
@@ -63,6 +66,7 @@ class StoredCommit:
         on_failed: Callable[[int, Exception], None],
     ) -> None:
         self.values: Callable[[bool], Values] | None = None
+        self.with_configurations = False
         self._core = core
         self._log_store = log_store
         self._disk = disk
@@ -75,7 +79,8 @@ class StoredCommit:
     def add_to(self, values: Values, now_ns: int) -> None:
         """Add the commit index to a write of entries, if it is due."""
         self._is_busy = True
-        if now_ns >= self._due_ns and self._core.commit_index > self._stored_index:
+        is_due = now_ns >= self._due_ns or (self.with_configurations and CONFIGURATIONS in values)
+        if is_due and self._core.commit_index > self._stored_index:
             self._due_ns = now_ns + _INTERVAL_NS
             values[COMMITTED] = self._encode()
             if self.values is not None:

@@ -21,9 +21,11 @@ from rafthttp.raft.core.messages import (
     VoteReply,
 )
 from rafthttp.raft.errors import ProtocolError
+from rafthttp.raft.runtime.first_state import MARKED_INDEX, FirstState
 from rafthttp.raft.runtime.log.cache import LogCache
 from rafthttp.raft.runtime.number_limits import check_numbers
 from rafthttp.raft.runtime.snapshots.install import Installer, check_snapshot_request
+from rafthttp.raft.runtime.snapshots.send import NO_STORE
 from rafthttp.raft.transport.protocols import NO_STATE, InboundRpc, SnapshotReader
 from rafthttp.raft.types import Leader, ServerAddress, ServerID
 from rafthttp.raft.wire.records import (
@@ -64,7 +66,9 @@ class Inbound:
         header: RPCHeader,
         now_ns: Callable[[], int],
         wake: Callable[[], None],
+        first_state: FirstState,
     ) -> None:
+        self._first_state = first_state
         self._heard_leader: Leader | None = None
         """The last server that sent a message as a leader, with the address in its header."""
         self.refuses_all = False
@@ -118,6 +122,9 @@ class Inbound:
             request.prev_log_term,
             request.leader_commit,
         )
+        may_be_first = request.prev_log_index < MARKED_INDEX
+        if may_be_first and not self._core.last_index and self._asks_for_snapshot(request, rpc):
+            return
         leader = self._sender(request.header, request.leader)
         self._remember(leader, request.header.address or request.leader)
         number = self._accept(rpc)
@@ -138,12 +145,23 @@ class Inbound:
             del self._waiting[number]
             raise
         if new is not None:
+            if may_be_first:
+                self._first_state.compare(entries, new)
             skip = new - entries.first
             if skip:
                 self._cache.replace_from(new, entries.records[skip:], entries.logs[skip:])
             else:
                 self._cache.replace_from(new, entries.records, entries.logs)
         self._wake()
+
+    def _asks_for_snapshot(self, request: AppendEntriesRequest, rpc: InboundRpc) -> bool:
+        """Refuse the beginning of the log, if it follows another state than this server has."""
+        if request.prev_log_index or request.term < self._core.term or not self.installer.works:
+            return False
+        if not self._first_state.needs_snapshot(request.entries):
+            return False
+        rpc.respond(AppendEntriesResponse(self._header, request.term, 0, False, True))
+        return True
 
     def on_request_vote(self, request: RequestVoteRequest, rpc: InboundRpc) -> None:
         """Pass a RequestVote to the core.
@@ -208,7 +226,7 @@ class Inbound:
         check_numbers(self._core, request.term, request.last_log_index, request.last_log_term)
         configuration = check_snapshot_request(request)
         if isinstance(configuration, str) or not self.installer.works:
-            rpc.fail(configuration if isinstance(configuration, str) else "no snapshot store")
+            rpc.fail(configuration if isinstance(configuration, str) else NO_STORE)
             return
         if self.installer.requested.takes(request, configuration):
             self.installer.requested.receive(request, configuration, body, self._header, rpc)

@@ -165,6 +165,7 @@ class Outbound:
             response.last_log,
             response.no_retry_backoff,
             self._owner.now_ns(),
+            0 if response.success else self._snapshots.lowest_probe(send.peer),
         )
         self._owner.wake()
 

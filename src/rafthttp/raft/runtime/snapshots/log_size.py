@@ -37,7 +37,7 @@ class LogSize:
         self._on_due = on_due
         self._total = self._marked = self._attempted = 0
         self.snapshot_size = 0
-        """The size of the last snapshot that was taken here."""
+        """The size of the newest snapshot: taken here, received, or found at the start."""
         self._marks: deque[tuple[Index, int]] = deque(maxlen=_MARKS_MAX)
         """Indexes about one step apart, each with the total up to it."""
 

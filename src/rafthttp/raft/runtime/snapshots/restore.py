@@ -176,11 +176,12 @@ class StateRestorer:
             does not match the log. The next start uses the old state or the new one.
         """
         try:
-            await worker.call(target.close)
+            meta = await worker.call(target.close)
         except Exception as error:  # noqa: BLE001 - reported: the server cannot go on
             worker.post(target.cancel)
             self._owner.fail(error)
             return False
+        self._owner.snapshots.count_from(meta.size)
         await self._clear_replacing()
         if self._storage is not None and self._log_store is not None:
             with suppress(StorageError):  # the next start deletes it, too

@@ -13,6 +13,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from rafthttp.raft.config import Config
+from rafthttp.raft.core.ready import InitialState
 from rafthttp.raft.errors import (
     NothingNewToSnapshotError,
     RaftError,
@@ -22,11 +23,13 @@ from rafthttp.raft.errors import (
 from rafthttp.raft.fsm import FSM, CaptureLostError, FSMSnapshot
 from rafthttp.raft.runtime.reporting.notifier import event
 from rafthttp.raft.runtime.snapshots import copying as snapshot_bytes
+from rafthttp.raft.runtime.snapshots.capture import Capture
 from rafthttp.raft.runtime.snapshots.compaction import Compaction
 from rafthttp.raft.runtime.snapshots.copying import SnapshotTarget, TransferProgress
 from rafthttp.raft.runtime.snapshots.log_size import LogSize
 from rafthttp.raft.runtime.snapshots.owner import SnapshotOwner
 from rafthttp.raft.runtime.snapshots.request import RequestedSnapshots
+from rafthttp.raft.runtime.snapshots.silence import SilentSnapshotError, result_of
 from rafthttp.raft.runtime.worker import Worker, Workers, forget
 from rafthttp.raft.storage.protocols import LogStore, SnapshotMeta, SnapshotStore
 from rafthttp.raft.support.tasks import start_task
@@ -37,6 +40,8 @@ _log = logging.getLogger("rafthttp.raft.snapshots")
 # A snapshot that writes nothing for this time counts as hanging, as on the network
 # (send.py). This is noticed after one to two such intervals.
 _STALLED_S: Final = 30.0
+# How fast a snapshot is assumed to be written, until this process has written one.
+_ASSUMED_BYTES_PER_SECOND: Final = 50e6
 
 
 class _Taking:
@@ -58,14 +63,13 @@ class Snapshots:
 
     Args:
         store: where snapshots are kept. If None, no snapshot is taken.
-        last_index: the index of the snapshot that the server started from, or 0.
-        last_term: its term.
+        state: describes the snapshot that the server started from.
 
     Attributes:
         config: the current settings.
         last_index: the index of the newest snapshot, taken here or received.
         last_term: its term.
-        last_seconds: how long the last snapshot took that was taken here.
+        last_seconds: how long the newest snapshot took; an estimate unless it was taken here.
         first_index: no state is captured before this index is applied.
         error: why the last attempt failed, until one succeeds.
         failures: how many attempts failed or hung.
@@ -80,12 +84,12 @@ class Snapshots:
         fsm: FSM,
         log_store: LogStore,
         store: SnapshotStore | None,
-        last_index: Index,
-        last_term: Term,
+        state: InitialState,
         owner: SnapshotOwner,
     ) -> None:
         self.config = config
-        self.last_index, self.last_term = last_index, last_term
+        self.last_index = state.snapshot_index
+        self.last_term = state.snapshot_term
         self.last_seconds = 0.0
         self.first_index: Index = 0
         self.error: str | None = None
@@ -106,6 +110,7 @@ class Snapshots:
         self._log_size = LogSize(config.snapshot_threshold_bytes, self._woken.set)
         self.compaction = Compaction(log_store, self._log_size, config.catch_up_bytes_max, owner)
         self._closed = False
+        self.count_from(state.snapshot_size_bytes)
 
     def start(self) -> None:
         """Take snapshots when they are due, from now on."""
@@ -133,7 +138,7 @@ class Snapshots:
             await running.wait()
             if not running.task.done():
                 if self._taking is running:
-                    raise SnapshotError(f"no snapshot can be taken now: {self.error}")
+                    raise self._silence_error(None)
                 continue
             if not running.task.cancelled() and running.task.exception() is None:
                 meta = running.task.result()
@@ -146,10 +151,14 @@ class Snapshots:
         running = self._begin()
         await running.wait()
         if not running.task.done():
-            raise SnapshotError(f"no snapshot can be taken now: {self.error}")
-        if running.task.cancelled():
-            raise ShutdownError("the server was shut down before the snapshot was complete")
-        return running.task.result()
+            raise self._silence_error(running.task)
+        return result_of(running.task)
+
+    def _silence_error(self, own: asyncio.Task[SnapshotMeta] | None) -> SnapshotError:
+        error = SilentSnapshotError(f"no snapshot can be taken now: {self.error}")
+        error.running = {taking.task for taking in (self._taking, self._hanging) if taking}
+        error.own = own
+        return error
 
     async def take_last(self, seconds: float) -> None:
         """Take a snapshot after the applier was closed, within these seconds. Log a failure."""
@@ -200,6 +209,12 @@ class Snapshots:
         """Note that a received snapshot is now the newest."""
         self.last_index, self.last_term = index, term
         self.compaction.reset()
+
+    def count_from(self, size_bytes: int) -> None:
+        """Let the next snapshot be due as if this process had just taken one of this size."""
+        self._log_size.snapshot_size = size_bytes
+        self._log_size.attempted()
+        self.last_seconds = size_bytes / _ASSUMED_BYTES_PER_SECOND
 
     def renew(self) -> None:
         """Take a snapshot: a member needs one, and the log continues none of those in the store."""
@@ -306,6 +321,9 @@ class Snapshots:
             self._taking = None
         if self._hanging is taking:
             self._hanging = None
+            if self._taking is not None and self._taking.hangs.done():
+                self._hanging = self._taking
+                self._taking = None
         if not taking.task.cancelled():
             taking.task.exception()  # retrieved, because the caller may have been cancelled
 
@@ -411,8 +429,9 @@ class Snapshots:
                 )
                 if applier.applied >= goal:
                     target = self._next_target(store, is_copy)
+                    capture = Capture(self._fsm, worker)
                     try:
-                        return target, await self._captured(worker.begin(self._fsm.snapshot))
+                        return target, await self._captured(worker.begin(capture.take))
                     except Exception as error:
                         raise self._failed(target.index, error) from error
             finally:

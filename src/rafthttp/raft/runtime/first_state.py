@@ -1,0 +1,155 @@
+"""Notice if servers apply the log to different states, such as databases that had rows before.
+
+The log does not have the state from before its first entry. So the first leader puts a checksum of
+its own into its first entry, an empty one that no state machine sees, and each server that receives
+this entry compares. Equal states may write different bytes, so a difference stops nothing.
+
+A new member gets a snapshot instead. For a state on disk, the leader sends one in any case
+(`SnapshotSender.lowest_probe`). For one in memory, a new member that differs asks for it here.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import io
+import logging
+import math
+from typing import BinaryIO, Final, cast
+
+from rafthttp.raft.fsm import FSM, FSMSnapshot
+from rafthttp.raft.runtime.snapshots.capture import Capture
+from rafthttp.raft.runtime.snapshots.copying import TransferProgress
+from rafthttp.raft.runtime.worker import Workers
+from rafthttp.raft.types import Index, Log, LogType, ServerID
+from rafthttp.raft.wire.records import Entries
+
+_log = logging.getLogger("rafthttp.raft")
+
+MARKED_INDEX: Final = 2
+"""The first leader's first entry. It follows the first configuration."""
+
+_PREFIX: Final = b"first state "
+# A start waits so long for `persist`. A database that takes longer is not empty.
+_PERSIST_SECONDS: Final = 5.0
+# A leader in Go, or one without a snapshot store, never sends the snapshot.
+_REFUSING_SECONDS: Final = 30.0
+
+
+class FirstState:
+    """The state that one server has before its first command.
+
+    Attributes:
+        is_on_disk: whether the state machine keeps its state from one start to the next.
+        mark: the extensions of the entry at `MARKED_INDEX`; empty while the state is unknown.
+        workers: has the thread of `read`, which may outlast that call.
+    """
+
+    def __init__(self, server_id: ServerID, fsm: FSM, *, is_on_disk: bool) -> None:
+        self.is_on_disk = is_on_disk
+        self.mark = b""
+        self.workers = Workers()
+        self._server_id = server_id
+        self._fsm = fsm
+        self._is_read = False
+        self._has_warned = False
+        self._refuses_until = math.inf
+
+    def set_to(self, state: bytes) -> None:
+        """Take the checksum of what a state machine in memory has written."""
+        self.mark = _PREFIX + hashlib.sha256(state).digest()
+
+    async def read(self) -> None:
+        """Take the checksum of a state on disk, once. Nothing may be applied meanwhile.
+
+        If the state machine fails or takes long, the state stays unknown.
+        """
+        if self._is_read or not self.is_on_disk:
+            return
+        self._is_read = True
+        worker = self.workers.start("rafthttp-persist")
+        progress = TransferProgress(0)
+        try:
+            snapshot = await worker.call(Capture(self._fsm, worker).take)
+            async with asyncio.timeout(_PERSIST_SECONDS):
+                self.mark = _PREFIX + await worker.call(_checksum, snapshot, progress)
+        except asyncio.CancelledError:
+            progress.give_up()
+            await self.workers.close()
+            raise
+        except Exception as error:  # noqa: BLE001 - the application's; `compare` warns
+            _log.debug("The first state of %s has no checksum: %r", self._server_id, error)
+        finally:
+            progress.give_up()
+            worker.finish()
+
+    def needs_snapshot(self, entries: Entries) -> bool:
+        """Return whether a server with an empty log refuses these entries, to get a snapshot.
+
+        Not for a state on disk: a leader sends it the first entry only if it is a founder.
+        """
+        entry = _marked_entry(entries)
+        if self.is_on_disk or entry is None or not self._is_known_to_differ(entry):
+            return False
+        now = asyncio.get_running_loop().time()
+        self._refuses_until = min(self._refuses_until, now + _REFUSING_SECONDS)
+        return now < self._refuses_until
+
+    def compare(self, entries: Entries, first_new: Index) -> None:
+        """Warn if the entries that were appended, from `first_new` on, follow another state."""
+        entry = _marked_entry(entries)
+        if entry is None or first_new > MARKED_INDEX or self._has_warned:
+            return
+        if self._is_known_to_differ(entry):
+            cause = "their snapshots have different bytes"
+        elif self.is_on_disk and not (self.mark and entry.extensions == self.mark):
+            cause = "the two could not be compared, as with a large database or an earlier release"
+        else:
+            return
+        self._has_warned = True
+        _log.warning(
+            "The state of %s may differ from that of the cluster's first leader: %s. Data from"
+            " before the first start is not in the log, and the founders of a cluster do not"
+            " exchange it. That is no problem if all began empty, or with copies of the same data."
+            " Otherwise first remove all members that lack the right data. Then move their data"
+            " directories and their state machines' files aside, and let them join again.",
+            self._server_id,
+            cause,
+        )
+
+    def _is_known_to_differ(self, entry: Log) -> bool:
+        is_known = bool(self.mark) and entry.extensions.startswith(_PREFIX)
+        return is_known and entry.extensions != self.mark
+
+
+def _marked_entry(entries: Entries) -> Log | None:
+    offset = MARKED_INDEX - entries.first
+    if not 0 <= offset < len(entries.logs):
+        return None
+    entry = entries.logs[offset]
+    return entry if entry.type is LogType.NOOP else None
+
+
+class _HashingWriter(io.RawIOBase):
+    def __init__(self, progress: TransferProgress) -> None:
+        self.hash = hashlib.sha256()
+        self._progress = progress
+
+    def writable(self) -> bool:
+        return True
+
+    def write(self, data: object, /) -> int:
+        piece = cast("memoryview", data)
+        self._progress.passed(len(piece))
+        self.hash.update(piece)
+        return len(piece)
+
+
+def _checksum(snapshot: FSMSnapshot, progress: TransferProgress) -> bytes:
+    writer = _HashingWriter(progress)
+    try:
+        with io.BufferedWriter(writer) as sink:
+            snapshot.persist(cast("BinaryIO", sink))
+    finally:
+        snapshot.release()
+    return writer.hash.digest()

@@ -1,0 +1,360 @@
+"""Data from before the first start reaches new members, and founders that may differ are told."""
+
+import asyncio
+import copy
+import json
+import logging
+import random
+import threading
+from contextlib import AsyncExitStack, asynccontextmanager
+
+import pytest
+from fastapi import FastAPI
+
+from harness.clocks.virtual_time import in_virtual_time
+from harness.servers.in_process import address_of, loopback_listener, served
+from harness.waiting import until
+from rafthttp import FSM, BytesSnapshot, Node, SessionFSM
+from rafthttp.http.security.secret_files import new_secret, write_secret
+from rafthttp.raft import InmemNetwork, InmemTransport, Raft
+from rafthttp.raft.errors import RaftError
+from rafthttp.raft.runtime import first_state
+from rafthttp.raft.runtime.log import stored_state
+from rafthttp.raft.storage.memory import MemorySnapshotStore, MemoryStore
+from rafthttp.raft.types import Configuration, Server, State
+from rafthttp.testing.cluster import fast_config
+
+WARNING = "may differ from that of the cluster's first leader"
+
+
+class InMemory(FSM):
+    def __init__(self, text):
+        self.text = text
+        self.snapshots = 0
+
+    def apply(self, log):
+        self.text += log.data.decode()
+
+    def snapshot(self):
+        self.snapshots += 1
+        return BytesSnapshot(json.dumps(self.text).encode())
+
+    def restore(self, source):
+        self.text = json.load(source)
+
+
+class OnDisk(InMemory):
+    def __init__(self, file):
+        super().__init__(file["text"])
+        self.file = file
+
+    def store_position(self, position):
+        self.position = position
+
+    def end_batch(self):
+        self.file.update(text=self.text, position=self.position)
+
+    def stored_position(self):
+        return self.file.get("position")
+
+
+class Servers:
+    """Servers of `Raft` alone. Each has a file, a log store and a snapshot store."""
+
+    def __init__(self, wrap=lambda fsm: fsm, kind=OnDisk, **founders):
+        self.wrap = wrap
+        self.kind = kind
+        self.network = InmemNetwork()
+        self.disks = {}
+        self.rafts = {}
+        self.fsms = {}
+        first = Configuration(tuple(Server(name, f"{name}:1") for name in founders))
+        for name, text in founders.items():
+            self.new_disk(name, text)
+            stored_state.bootstrap(self.disks[name][1], None, first, 1)
+
+    def new_disk(self, name, text=""):
+        self.disks[name] = [{"text": text}, MemoryStore(), MemorySnapshotStore()]
+
+    async def __aenter__(self):
+        return self
+
+    async def __aexit__(self, *_):
+        await self.stop(*self.rafts)
+
+    async def start(self, *names):
+        for name in names:
+            if name not in self.disks:
+                self.new_disk(name)
+            file, log, snapshots = self.disks[name]
+            self.fsms[name] = self.kind(file)
+            transport = InmemTransport(self.network, f"{name}:1")
+            fsm = self.wrap(self.fsms[name])
+            self.rafts[name] = await Raft.start(fast_config(name), fsm, log, snapshots, transport)
+
+    async def stop(self, *names):
+        for name in names:
+            await self.rafts.pop(name).shutdown()
+
+    async def crash(self, name):
+        """Start again from what is on disk now, without what a shutdown writes."""
+        disk = copy.deepcopy(self.disks[name][:2])
+        snapshots = MemorySnapshotStore()
+        for meta in self.disks[name][2].list():
+            with self.disks[name][2].open(meta.id)[1] as source:
+                sink = snapshots.create(
+                    meta.index, meta.term, meta.configuration, meta.configuration_index
+                )
+                sink.write(source.read())
+                sink.close()
+        await self.stop(name)
+        self.disks[name] = [*disk, snapshots]
+        await self.start(name)
+
+    async def leader(self):
+        def leaders():
+            return [raft for raft in self.rafts.values() if raft.state is State.LEADER]
+
+        await until(lambda: leaders() and leaders()[0].applied_index == leaders()[0].last_index)
+        return leaders()[0]
+
+    async def add(self, name, method="add_voter"):
+        await self.start(name)
+        await getattr(await self.leader(), method)(name, f"{name}:1")
+
+    async def texts(self):
+        """Apply "+", and return the text of each running server."""
+        index = (await (await self.leader()).apply_log(b"+")).index
+        await until(lambda: all(raft.applied_index >= index for raft in self.rafts.values()))
+        return {name: self.fsms[name].text for name in self.rafts}
+
+
+@pytest.mark.parametrize("wrap", [lambda fsm: fsm, SessionFSM], ids=["plain", "sessions"])
+@pytest.mark.parametrize("method", ["add_voter", "add_nonvoter"])
+@pytest.mark.parametrize("restarts", [False, True])
+@in_virtual_time
+async def test_a_new_member_gets_the_rows_of_the_founder(wrap, method, restarts, caplog):
+    async with Servers(wrap, n1="old") as servers:
+        await servers.start("n1")
+        await servers.texts()
+        if restarts:
+            await servers.crash("n1")
+        servers.new_disk("n2", "a stale copy")
+        await servers.add("n2", method)
+        await servers.add("n3", method)
+        assert set((await servers.texts()).values()) == {"old++"}
+        assert servers.fsms["n1"].snapshots == 1
+    assert [record for record in caplog.records if record.levelno >= logging.WARNING] == []
+
+
+@in_virtual_time
+async def test_a_member_that_has_joined_passes_the_rows_on():
+    async with Servers(n1="old") as servers:
+        await servers.start("n1")
+        await servers.add("n2")
+        await servers.texts()
+        await servers.rafts["n1"].remove_server("n1")
+        await servers.stop("n1")
+        await servers.add("n3")
+        assert await servers.texts() == {"n2": "old++", "n3": "old++"}
+
+
+@in_virtual_time
+async def test_a_founder_that_joins_again_gets_the_rows_from_a_leader_without_a_snapshot():
+    async with Servers(n1="old", n2="old", n3="old") as servers:
+        await servers.start("n1", "n2")
+        leader = await servers.leader()
+        await leader.remove_server("n3")
+        await leader.add_nonvoter("n3", "n3:1")
+        await leader.leadership_transfer()
+        servers.new_disk("n3")
+        await servers.start("n3")
+        assert set((await servers.texts()).values()) == {"old+"}
+
+
+@pytest.mark.parametrize("seed", range(24))
+@in_virtual_time
+async def test_a_crash_at_any_point_of_a_join_loses_no_row(seed):
+    rng = random.Random(seed)
+    async with Servers(n1="old") as servers:
+        await servers.start("n1", "n2")
+        leader = await servers.leader()
+        for _ in range(rng.randrange(3)):
+            await leader.barrier()
+        adding = asyncio.ensure_future(leader.add_voter("n2", "n2:1"))
+        for _ in range(rng.randrange(1, 3)):
+            await asyncio.sleep(rng.uniform(0, 0.002 * 1.25**seed))
+            await servers.crash(rng.choice(["n1", "n1", "n2"]))
+        await asyncio.gather(adding, return_exceptions=True)
+        await (await servers.leader()).add_voter("n2", "n2:1")
+        assert await servers.texts() == {"n1": "old+", "n2": "old+"}
+
+
+@in_virtual_time
+async def test_a_leader_that_crashed_in_its_snapshot_takes_one_without_the_new_voter():
+    async with Servers(n1="old") as servers:
+        await servers.start("n1", "n2")
+        leader = await servers.leader()
+        await leader.barrier()
+        await leader.barrier()  # the commit index of this one is not stored yet
+        servers.fsms["n1"].snapshot = lambda: 1 / 0
+        with pytest.raises(RaftError):
+            await leader.add_voter("n2", "n2:1", timeout=0.05)
+        await servers.crash("n1")
+        assert await servers.texts() == {"n1": "old+", "n2": "old+"}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("trouble", ["fails twice", "is silent for minutes"])
+@in_virtual_time
+async def test_a_new_member_waits_for_the_snapshot(trouble):
+    class Troubled(BytesSnapshot):
+        def persist(self, sink):
+            if trouble == "is silent for minutes":
+                asyncio.get_running_loop().block_thread(200)
+            elif len(taken) < 3:
+                raise OSError("the disk is full")
+            super().persist(sink)
+
+    def snapshot():
+        taken.append(Troubled(b'"old"'))
+        return taken[-1]
+
+    taken = []
+    async with Servers(n1="old") as servers:
+        await servers.start("n1")
+        servers.fsms["n1"].snapshot = snapshot
+        await servers.add("n2", "add_nonvoter")
+        await asyncio.sleep(10 if trouble == "fails twice" else 210)
+        assert await servers.texts() == {"n1": "old+", "n2": "old+"}
+    assert len(taken) == (3 if trouble == "fails twice" else 1)
+
+
+@pytest.mark.parametrize("lacking", ["method", "store"])
+@in_virtual_time
+async def test_a_member_that_can_get_no_snapshot_joins_with_a_warning(lacking, caplog):
+    class WithoutSnapshots(OnDisk):
+        snapshot = FSM.snapshot
+
+    async with Servers(kind=WithoutSnapshots if lacking == "method" else OnDisk, n1="") as servers:
+        servers.new_disk("n2")
+        if lacking == "store":
+            servers.disks["n2"][2] = None
+        await servers.start("n1")
+        await servers.add("n2")
+        assert await servers.texts() == {"n1": "+", "n2": "+"}
+    assert "n2 gets the whole log" in caplog.text
+    assert WARNING in caplog.text
+
+
+@pytest.mark.parametrize("third", ["old", "other", ""])
+@pytest.mark.parametrize("third_is_bootstrapped", [True, False])
+@in_virtual_time
+async def test_a_late_founder_keeps_its_rows_and_warns_if_they_differ(
+    third, third_is_bootstrapped, caplog
+):
+    async with Servers(n1="old", n2="old", n3=third) as servers:
+        await servers.start("n1", "n2")
+        await servers.texts()
+        if third_is_bootstrapped:
+            await servers.add("n4", "add_nonvoter")
+        else:
+            servers.new_disk("n3", third)
+        await servers.start("n3")
+        texts = await servers.texts()
+        assert texts.pop("n3") == f"{third}++"
+        assert set(texts.values()) == {"old++"}
+    warned = [record.args[0] for record in caplog.records if WARNING in record.getMessage()]
+    assert warned == ([] if third == "old" else ["n3"])
+
+
+@pytest.mark.slow
+async def test_founders_start_although_persist_hangs(monkeypatch, caplog):
+    class Hanging(OnDisk):
+        def snapshot(self):
+            return self
+
+        def persist(self, sink):
+            may_end.wait()
+
+        def release(self):
+            released.append(self)
+
+    monkeypatch.setattr(first_state, "_PERSIST_SECONDS", 0.01)
+    may_end = threading.Event()
+    released = []
+    async with Servers(kind=Hanging, n1="old", n2="old") as servers:
+        try:
+            await servers.start("n1", "n2")
+            await until(lambda: "could not be compared" in caplog.text)
+        finally:
+            may_end.set()
+    assert len(released) == 2
+
+
+@in_virtual_time
+async def test_a_founder_without_a_snapshot_warns_if_its_file_is_gone(caplog):
+    async with Servers(n1="old") as servers:
+        await servers.start("n1")
+        await servers.texts()
+        await servers.stop("n1")
+        assert "existing database" not in caplog.text
+        servers.disks["n1"][0] = {"text": "old"}
+        await servers.start("n1")
+        assert "existing database" in caplog.text
+        assert await servers.texts() == {"n1": "old++"}
+
+
+@asynccontextmanager
+async def nodes_in(directory, count):
+    """Yield a function that starts a node with the first `listed` addresses as its members."""
+    write_secret(directory / "secret", new_secret())
+    async with AsyncExitStack() as stack:
+        listeners = [stack.enter_context(loopback_listener()) for _ in range(count)]
+        addresses = [address_of(listener) for listener in listeners]
+
+        @asynccontextmanager
+        async def run(number, fsm, listed):
+            node = Node(
+                fsm,
+                address=addresses[number],
+                members=addresses[:listed],
+                data_dir=directory / str(number),
+                secret_file=directory / "secret",
+            )
+            async with served(node.mount(FastAPI()), listeners[number].dup()):
+                yield node
+
+        yield run
+
+
+def on_disk(text):
+    return OnDisk({"text": text})
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("make", [on_disk, InMemory])
+async def test_a_node_that_joins_gets_the_first_state(make, tmp_path, caplog):
+    founder = make("old")
+    async with nodes_in(tmp_path, 2) as run:
+        async with run(0, founder, 1) as node:
+            await node.apply(b"+", timeout=60)
+        again = OnDisk(founder.file) if make is on_disk else InMemory("old")
+        async with run(0, again, 2), run(1, make(""), 2) as node:
+            await node.linearizable(timeout=60)
+            assert node.state.text == "old+"
+    assert WARNING not in caplog.text
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("make", [on_disk, InMemory])
+async def test_nodes_that_form_a_cluster_keep_different_states_and_warn(make, tmp_path, caplog):
+    async with (
+        nodes_in(tmp_path, 2) as run,
+        run(0, make("old"), 2) as first,
+        run(1, make(""), 2) as second,
+    ):
+        await first.linearizable(timeout=60)
+        await second.linearizable(timeout=60)
+        assert (first.state.text, second.state.text) == ("old", "")
+    assert caplog.text.count(WARNING) == 1

@@ -23,6 +23,7 @@ from harness.mutants.detection import (
     caught_by_simulator,
     caught_by_site,
     caught_by_test,
+    caught_by_two_clusters,
     caught_on_disk,
 )
 
@@ -79,6 +80,9 @@ def _detect(mutant: Mutant, dialogues: Path, seeds: int) -> dict[str, str | None
     if mutant.expected_on_disk is not None:
         failure = caught_on_disk(mutant)
         by["on disk"] = None if failure is None else f"seed {failure.seed}: {failure.text}"
+    if mutant.expected_of_clients is not None:
+        failure = caught_by_two_clusters(mutant)
+        by["two clusters"] = None if failure is None else f"seed {failure.seed}: {failure.text}"
     if mutant.failing_test is not None:
         by["test"] = caught_by_test(mutant)
     return by

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from harness.mutants import (
+    clients,
     driver,
     elections,
     found_by_explorer,
@@ -61,6 +62,7 @@ MUTANTS: Final = (
         for plant, found in (*releases.BUGS, *marks.BUGS)
     ),
     *(Mutant(plant.__name__, plant, expected_on_disk=found) for plant, found in on_disk.BUGS),
+    *(Mutant(plant.__name__, plant, expected_of_clients=found) for plant, found in clients.BUGS),
     *(
         Mutant(plant.__name__, plant, expected_site=found)
         for plant, found in (*site.BUGS, *tasks.BUGS)

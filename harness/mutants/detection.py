@@ -24,6 +24,7 @@ from harness.server_simulator.releases import simulate_releases
 from harness.server_simulator.releases.marks import MarkedStep, simulate_marks
 from harness.server_simulator.sick_members import simulate_sick_members
 from harness.server_simulator.site import simulate_site
+from harness.server_simulator.two_clusters import simulate_two_clusters
 from harness.simulator.cluster import Cluster
 from harness.simulator.lease_cluster import LeaseCluster
 from harness.simulator.schedule import EVENTS
@@ -160,6 +161,13 @@ def caught_on_disk(mutant: Mutant) -> Failure | None:
     return _first_failure(
         mutant, invariant, lambda seed: simulate_on_disk(seed, [step], "unchanged")
     )
+
+
+def caught_by_two_clusters(mutant: Mutant) -> Failure | None:
+    """Return the first seed with two clusters that breaks the expected invariant, or None."""
+    assert mutant.expected_of_clients is not None
+    invariant, steps = mutant.expected_of_clients
+    return _first_failure(mutant, invariant, lambda seed: simulate_two_clusters(seed, steps))
 
 
 def _first_failure(

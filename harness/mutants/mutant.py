@@ -71,6 +71,13 @@ class ExpectedSickMember(NamedTuple):
     step: str
 
 
+class ExpectedOfClients(NamedTuple):
+    """The invariant that two clusters must see broken, and the steps that this takes."""
+
+    invariant: str
+    steps: tuple[str, ...]
+
+
 class Mutant(NamedTuple):
     """One bug. The docstring of `plant` says which rule it breaks.
 
@@ -91,6 +98,7 @@ class Mutant(NamedTuple):
         expected_site: what `harness.server_simulator.site` must report.
         lease_seed: the seed from which on `LeaseCluster` must soon find a stale read.
         expected_on_disk: what `harness.server_simulator.on_disk` must report.
+        expected_of_clients: what `harness.server_simulator.two_clusters` must report.
     """
 
     name: str
@@ -107,6 +115,7 @@ class Mutant(NamedTuple):
     expected_site: ExpectedSite | None = None
     lease_seed: int | None = None
     expected_on_disk: ExpectedOnDisk | None = None
+    expected_of_clients: ExpectedOfClients | None = None
 
     @property
     def rule(self) -> str:

@@ -32,7 +32,7 @@ The faults are those of `harness.simulator`, translated to streams and files:
 servers. `locks` also raises errors in the tasks of its nodes (`task_faults`). `overload` sends
 more than slow links or disks carry, `changing_leaders` lets a lock's holder die, and `cache` gives
 one server a wrong time of day. `queues` runs tasks and broadcasts, and `local_reads` checks what
-hosts read under their leases.
+hosts read under their leases. In `two_clusters`, clients meet the members of another cluster.
 
 Not simulated here: `duplicate_chance`, because TCP delivers nothing twice, and `go_followers`,
 `go_crash_rate` and `go_campaigns`, because tests/interop runs real members in Go.

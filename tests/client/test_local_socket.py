@@ -21,6 +21,10 @@ from rafthttp.support.supervisor import BackgroundTasks
 HELLO = ClientHello("ann")
 
 
+async def admit(_view):
+    pass
+
+
 @asynccontextmanager
 async def connected():
     """Yield both ends. The member echoes each body; `slow` only once it is `released`."""
@@ -48,12 +52,12 @@ async def connected():
         config=Config(entry_size_bytes_max=1 << 20),
         timeout=60,
         handler=SimpleNamespace(forward=forward),
-        _runner=SimpleNamespace(keeps_data=False, settings=NodeSettings()),
+        _runner=SimpleNamespace(keeps_data=False, settings=NodeSettings(), running=None),
     )
     ends.member = LocalClients(node)
     tasks = BackgroundTasks("ann")
     ends.pool = Pool(tasks)
-    ends.client = LocalSocket(lambda: HELLO, ends.pool, connect, ends.memories.append)
+    ends.client = LocalSocket(lambda: HELLO, ends.pool, connect, ends.memories.append, admit)
     async with asyncio.TaskGroup() as serving:
         yield ends
     ends.released.set()
@@ -94,7 +98,7 @@ async def test_a_member_that_does_not_greet_gets_no_call():
     with theirs:
         with pytest.raises(ForwardError, match="no answer") as caught:
             await LocalSocket(
-                lambda: HELLO, Pool(BackgroundTasks("ann")), lambda: ours, print
+                lambda: HELLO, Pool(BackgroundTasks("ann")), lambda: ours, print, admit
             ).attempt(b"a", 0.01)
         assert caught.value.outcome is Outcome.DEFINITE
         assert theirs.recv(1000) == greeting(HELLO)

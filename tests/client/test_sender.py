@@ -42,6 +42,9 @@ class ScriptedMembers:
     async def introduce(self, *_):
         return b""
 
+    def is_alias(self, _):
+        return False
+
     async def call(self, address, *_, **__):
         self.asked.append(address)
         return self.responses.pop(0)

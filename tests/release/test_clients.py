@@ -19,6 +19,7 @@ from harness.releases.library import (
     build,
     name_of,
 )
+from rafthttp import Client
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 
@@ -88,3 +89,29 @@ def test_a_member_without_streams_for_clients_costs_one_handshake(commit, today,
         output = today.run(cluster.environment(today, member), "busy_client")
         assert output.count("no call stream to") == 1
         assert len(cluster.log_lines("Unsupported upgrade request")) <= 1  # of uvicorn
+
+
+@pytest.mark.parametrize("commit", [FIRST_WITH_QUEUES, FIRST_WITH_REVOCATIONS], ids=name_of)
+def test_a_client_stays_with_earlier_members_and_follows_their_new_cluster(
+    commit, tmp_path, monkeypatch, caplog
+):
+    for name in ("own", "other"):
+        (tmp_path / name).mkdir()
+    release = build(commit)
+    with (
+        TypedCluster(tmp_path / "own", 1, "theatre") as own,
+        TypedCluster(tmp_path / "other", 1, "theatre") as other,
+    ):
+        secret_file = tmp_path / "own" / "secret"
+        (tmp_path / "other" / "secret").write_text(secret_file.read_text())
+        monkeypatch.setenv("RAFTHTTP_SECRET_FILE", str(secret_file))
+        own.start(release)
+        with Client(f"rafthttp://{other.members[0]},{own.members[0]}", timeout=60) as client:
+            assert client.cache.incr("visits") == 1
+            other.start(release)
+            own.start(release)
+            assert client.cache.incr("visits") == 2
+            assert "changes to the cluster" not in caplog.text
+            own.kill(own.members[0])
+            assert client.cache.get("visits") is None
+            assert "changes to the cluster" in caplog.text

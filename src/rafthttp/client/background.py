@@ -13,6 +13,7 @@ from functools import partial
 from typing import Any, Protocol, TypeAlias, TypeVar
 
 from rafthttp.client.errand import Errand
+from rafthttp.client.known_cluster import LastCluster
 from rafthttp.client.sender import Sender
 from rafthttp.client.settings import ClientSettings
 from rafthttp.raft.errors import ShutdownError
@@ -45,9 +46,14 @@ class Background:
         ConfigError: a setting is missing or malformed, or eventlet has patched the process.
     """
 
-    def __init__(self, settings: ClientSettings, parts: Sequence[Callable[[Sender], Part]]) -> None:
+    def __init__(
+        self,
+        settings: ClientSettings,
+        last_cluster: LastCluster,
+        parts: Sequence[Callable[[Sender], Part]],
+    ) -> None:
         green_threads.refuse_eventlet()
-        self.sender = Sender(settings)
+        self.sender = Sender(settings, last_cluster)
         self.parts = {kind: kind(self.sender) for kind in parts}
         self.own_host = self.sender.own_host
         self._generation = generation()

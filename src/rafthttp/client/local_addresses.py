@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import ipaddress
 import math
 import socket
@@ -39,6 +40,15 @@ class LocalAddresses:
                 wildcard = "::" if ":" in ip else "0.0.0.0"  # noqa: S104 - nothing is bound
                 hosts += [ip, wildcard, host]
         return list(dict.fromkeys(hosts))
+
+    async def look_up_anew(self, address: str) -> None:
+        """Wait until `list_hosts` has what the name of an address stands for now."""
+        host, _ = split_address(address)
+        if host in self._looked_up_at:
+            lookup = self._connector.look_up(host)
+            with suppress(OSError, UnicodeError):
+                await asyncio.wrap_future(lookup)
+            self._note_lookup(host, lookup)
 
     def _resolve_host(self, host: str) -> Iterable[str]:
         with suppress(ValueError):

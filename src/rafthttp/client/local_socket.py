@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 
 import msgspec
 
@@ -12,6 +12,7 @@ from rafthttp.client.connection import CallConnection, Frame
 from rafthttp.client.order import NoMemberError
 from rafthttp.client.pool import Pool
 from rafthttp.host.protocol import client_frames
+from rafthttp.http.cluster_view import ClusterView
 from rafthttp.http.outgoing.requests import CONNECTIONS_MAX
 from rafthttp.raft.errors import ForwardError, Outcome
 
@@ -25,6 +26,7 @@ class LocalSocket:
         connect: returns a connected socket, or raises `NoMemberError`.
         note_memory: gets `ClientWelcome.memory` before the first call on each connection, and no
             bytes when a member ends that had its state in memory.
+        admit: gets `ClientWelcome.view` next, and raises if the client must not use the member.
     """
 
     def __init__(
@@ -33,6 +35,7 @@ class LocalSocket:
         pool: Pool,
         connect: Callable[[], socket.socket],
         note_memory: Callable[[bytes], None],
+        admit: Callable[[ClusterView | None], Awaitable[None]],
     ) -> None:
         self.is_refused = False
         """Whether the last member that has answered was that of another node."""
@@ -40,6 +43,7 @@ class LocalSocket:
         self._pool = pool
         self._connect = connect
         self._note_memory = note_memory
+        self._admit = admit
         self._slots = asyncio.Semaphore(CONNECTIONS_MAX)
         self._watched: tuple[CallConnection, bytes] | None = None
         """Carries no call, so that the end of a member with this `memory` is noticed at once."""
@@ -63,8 +67,13 @@ class LocalSocket:
             if has_slot:
                 self._slots.release()
 
-    async def _open(self, seconds: float) -> CallConnection | None:
-        """Return a new connection, or None if that became the watched one."""
+    async def ask_view(self, seconds: float) -> ClusterView | None:
+        """Return `ClientWelcome.view` from a new connection, or raise `ForwardError`."""
+        connection, welcome = await self._greet(seconds)
+        connection.close()
+        return welcome.view
+
+    async def _greet(self, seconds: float) -> tuple[CallConnection, client_frames.ClientWelcome]:
         connection = CallConnection(self._connect().detach())
         try:
             _, body = await connection.call_on_loop(client_frames.greeting(self._hello()), seconds)
@@ -72,7 +81,6 @@ class LocalSocket:
             self.is_refused = welcome.refusal is not None
             if welcome.refusal is not None:
                 raise NoMemberError(welcome.refusal, outcome=Outcome.DEFINITE)
-            memory = welcome.memory
             if not connection.is_usable:
                 raise ForwardError("it is stopping")
         except BaseException as error:
@@ -80,7 +88,18 @@ class LocalSocket:
             if isinstance(error, ForwardError) and not isinstance(error, NoMemberError):
                 raise ForwardError(str(error), outcome=Outcome.DEFINITE) from error.__cause__
             raise
-        self._note_memory(memory)
+        return connection, welcome
+
+    async def _open(self, seconds: float) -> CallConnection | None:
+        """Return a new connection, or None if that became the watched one."""
+        connection, welcome = await self._greet(seconds)
+        memory = welcome.memory
+        try:
+            self._note_memory(memory)
+            await self._admit(welcome.view)
+        except BaseException:
+            connection.close()
+            raise
         if self._watched is not None and self._watched[1] != memory:
             self.close()
         if memory and self._watched is None:

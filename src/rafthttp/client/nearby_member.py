@@ -21,10 +21,11 @@ from typing import Final
 from weakref import WeakSet
 
 from rafthttp.client.connection import Frame
+from rafthttp.client.known_cluster import KnownCluster, OtherClusterError
 from rafthttp.client.local_addresses import LocalAddresses
 from rafthttp.client.local_socket import LocalSocket
 from rafthttp.client.mismatches import Finding, examine_address
-from rafthttp.client.order import NoMemberError
+from rafthttp.client.order import LOCAL, NoMemberError
 from rafthttp.client.pool import Pool
 from rafthttp.client.remote import Access
 from rafthttp.host.greeting import connect_feature
@@ -38,8 +39,9 @@ from rafthttp.host.place.signposts import (
     sign_run_id,
 )
 from rafthttp.host.protocol.client_frames import ClientHello
+from rafthttp.http.cluster_view import NAMELESS, ClusterView
 from rafthttp.http.validation import split_address
-from rafthttp.raft.errors import ConfigError, ForwardError, Outcome
+from rafthttp.raft.errors import ConfigError, ForwardError, Outcome, PeerUnreachableError
 from rafthttp.raft.support.inputs import parse_file_path
 from rafthttp.raft.types import ServerAddress
 from rafthttp.support.frames import receive_frame
@@ -66,6 +68,7 @@ class NearbyMember:
         name: Identifies the client to the member.
         pool: Keeps the connections to the local socket.
         access: Has the client's key, and must be open.
+        cluster: Decides whether the client may use a member.
         tasks: Runs the checks of the member's address.
 
     Attributes:
@@ -79,6 +82,7 @@ class NearbyMember:
         name: str,
         pool: Pool,
         access: Access,
+        cluster: KnownCluster,
         tasks: BackgroundTasks,
     ) -> None:
         self.address: ServerAddress | None = None
@@ -86,16 +90,22 @@ class NearbyMember:
         self._path = path
         self._name = name
         self._access = access
+        self._cluster = cluster
         self._pool = pool
         self._tasks = tasks
         self._feature_sockets: WeakSet[socket.socket] = WeakSet()
         self._local_addresses = LocalAddresses()
-        self._socket = LocalSocket(self._make_hello, pool, self._connect, lambda _: None)
+        self._socket = LocalSocket(
+            self._make_hello, pool, self._connect, lambda _: None, self._admit
+        )
         self._searching = asyncio.Lock()
         self._signpost: Signpost | None = None
         self._address: ServerAddress | None = None
         """The member with this address has sent the signpost, or is being asked for it."""
         self._absent_until = 0.0
+        self._is_admitted = False
+        """Whether the member that has sent the signpost is of the client's cluster."""
+        self._view_by_http: tuple[Signpost, ClusterView] | None = None
 
     @property
     def is_absent(self) -> bool:
@@ -118,9 +128,44 @@ class NearbyMember:
             if self._signpost is signpost:
                 self._note_absence()
             raise
+        except OtherClusterError as error:
+            if self._signpost is signpost:
+                self.leave_member()
+                self._note_absence()
+            raise NoMemberError(str(error), outcome=Outcome.DEFINITE) from None
+
+    async def ask_view(self, seconds: float) -> ClusterView:
+        """Return what the member says of its cluster, or raise `ForwardError`.
+
+        The member of another cluster counts only if a listed name still leads to it.
+        """
+        view = await self._find_view(seconds)
+        if self._cluster.includes(view) or self.address is None:
+            return view
+        try:
+            async with asyncio.timeout(seconds):
+                await self._local_addresses.look_up_anew(self.address)
+        except TimeoutError:
+            raise NoMemberError(_NOT_FOUND, outcome=Outcome.DEFINITE) from None
+        self.leave_member()
+        return await self._find_view(seconds)
+
+    async def _find_view(self, seconds: float) -> ClusterView:
+        if self._signpost is None:
+            self._absent_until = 0.0
+            await self._find_member(seconds)
+        signpost = self._signpost
+        try:
+            return await self._socket.ask_view(seconds) or await self._ask_view_by_http()
+        except NoMemberError:
+            if self._signpost is signpost:
+                self._note_absence()
+            raise
 
     def connect_feature(self, name: str) -> socket.socket:
         """Connect to a feature of the member that the last call has found, or raise `OSError`."""
+        if not self._is_admitted:
+            raise FileNotFoundError(_NOT_FOUND)
         sock = connect_feature(self._get_place, self._make_hello(), name)
         self._feature_sockets.add(sock)
         return sock
@@ -128,6 +173,24 @@ class NearbyMember:
     def close(self) -> None:
         """Stop watching the member."""
         self._socket.close()
+
+    async def _admit(self, view: ClusterView | None) -> None:
+        self._cluster.admit(LOCAL, view or await self._ask_view_by_http())
+        self._is_admitted = self._signpost is not None
+
+    async def _ask_view_by_http(self) -> ClusterView:
+        """Ask a member of release 0.8 or earlier, whose local socket does not name its cluster."""
+        signpost = self._signpost
+        if signpost is None or self.address is None:
+            raise NoMemberError(_NOT_FOUND, outcome=Outcome.DEFINITE)
+        if self._view_by_http is not None and self._view_by_http[0] == signpost:
+            return self._view_by_http[1]
+        view = NAMELESS
+        with suppress(PeerUnreachableError):
+            view = (await self._access.ensure_open().greet(self.address, _OWN_SECONDS)).view
+        if view.cluster_id is not None:
+            self._view_by_http = signpost, view
+        return view
 
     async def _find_member(self, seconds: float) -> None:
         """Get a signpost, or raise a definite `ForwardError`."""
@@ -187,11 +250,14 @@ class NearbyMember:
                 return
             finding = await examine_address(self._access, address)
             if self._signpost is signpost and finding.run_id not in ("", signpost.http_run_id):
-                self._leave_member()
+                self.leave_member()
+                self._note_absence()
                 return
 
-    def _leave_member(self) -> None:
+    def leave_member(self) -> None:
+        """End all connections to the member, and let the next attempt look for one."""
         self._note_absence()
+        self._absent_until = 0.0
         self._pool.renew()
         self._socket.close()
         for sock in self._feature_sockets:
@@ -205,6 +271,7 @@ class NearbyMember:
     def _note_absence(self) -> None:
         self._signpost = None
         self._address = None
+        self._is_admitted = False
         self._absent_until = time.monotonic() + _ABSENT_SECONDS
 
     def _get_signpost(self) -> Signpost:

@@ -14,18 +14,22 @@ import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
 from typing import TYPE_CHECKING, Any, Final
+from weakref import WeakSet
+
+from msgspec.structs import replace
 
 from rafthttp.client.connection import Frame
+from rafthttp.client.known_cluster import KnownCluster
 from rafthttp.client.local_socket import LocalSocket
-from rafthttp.client.order import NoMemberError
+from rafthttp.client.order import LOCAL, NoMemberError
 from rafthttp.client.pool import Pool
 from rafthttp.features.feature import Features
 from rafthttp.host.greeting import connect_feature
 from rafthttp.host.guesses.stacks import DURING_START_UP, is_django_starting
 from rafthttp.host.protocol.client_frames import ClientHello
 from rafthttp.host.role import START_ADVICE, ProcessRole
+from rafthttp.http.cluster_view import NAMELESS, ClusterView
 from rafthttp.http.headers import Headers
 from rafthttp.http.messages import NOTHING_DONE, ForwardRequest, ForwardResponse
 from rafthttp.http.security.access import Principal
@@ -62,10 +66,10 @@ class OwnHost:
         node: has the settings by which the member is found.
         name: identifies the client to the member.
         pool: keeps the connections to the local socket.
+        cluster: decides whether the client may use the member.
 
     Attributes:
         address: where other hosts reach the member; None if the settings do not say.
-        connect_feature: returns a connection to a feature of the member, by its name.
         on_state_lost: called when a member has ended that had its state only in memory.
         states_lost: how often that has happened.
 
@@ -73,20 +77,22 @@ class OwnHost:
         ConfigError: a setting of the node is malformed.
     """
 
-    def __init__(self, node: Node[Any], name: str, pool: Pool) -> None:
+    def __init__(self, node: Node[Any], name: str, pool: Pool, cluster: KnownCluster) -> None:
         self.on_state_lost: Callable[[], None] = lambda: None
         self.states_lost = 0
         self._process = node.process
         self._name = name
         settings = self._process.settings()
         self.address = settings.address
-        hello = ClientHello(name, settings.id, settings.address)
-        self.connect_feature = partial(connect_feature, self._process.place, hello)
+        self._cluster = cluster
+        self._feature_sockets: WeakSet[socket.socket] = WeakSet()
+        self._hello = ClientHello(name, settings.id, settings.address)
         self._socket = LocalSocket(
-            lambda: ClientHello(name) if self._process.is_on_thread else hello,
+            lambda: ClientHello(name) if self._process.is_on_thread else self._hello,
             pool,
             self._connect,
             self._note_memory,
+            self._admit,
         )
         self._has_member = False
         """Whether the last attempt has found a member on this host."""
@@ -179,6 +185,25 @@ class OwnHost:
             self._absent_until = time.monotonic() + _ABSENT_SECONDS
             raise
 
+    def connect_feature(self, name: str) -> socket.socket:
+        """Return a connection to a feature of the member, or raise `OSError` or `ConfigError`."""
+        hello = replace(self._hello, cluster_id=self._cluster.expected_id)
+        sock = connect_feature(self._process.place, hello, name)
+        self._feature_sockets.add(sock)
+        return sock
+
+    def leave_member(self) -> None:
+        """End the connections to the member's features."""
+        for sock in self._feature_sockets:
+            with suppress(OSError):  # its feature has closed it
+                sock.shutdown(socket.SHUT_RDWR)
+
+    async def ask_view(self, seconds: float) -> ClusterView:
+        """Return what the member says of its cluster, or raise `ForwardError`."""
+        if (running := self._process.running) is not None:
+            return running.membership.cluster_view()
+        return await self._socket.ask_view(seconds) or NAMELESS
+
     def is_in_vain(self, seconds: float) -> bool:
         """Return whether to give up, after no member has listened anywhere for so long."""
         if self._process.is_worker and not self._blocks_worker:  # a blocked loop starts no member
@@ -194,6 +219,10 @@ class OwnHost:
     def close(self) -> None:
         """Stop watching the member."""
         self._socket.close()
+
+    async def _admit(self, view: ClusterView | None) -> None:
+        """Check the member's cluster. A test's node hides the real one, and is always used."""
+        self._cluster.admit(LOCAL, view if view is not None and self.is_real else NAMELESS)
 
     def _note_memory(self, memory: object) -> None:
         """Notice a new state. It gives the same fences again, so no lock of the old one counts."""
@@ -244,6 +273,7 @@ class OwnHost:
 
     async def _call_here(self, running: NodeParts, body: bytes, seconds: float) -> Frame:
         self._note_memory(b"" if self._process.keeps_data else running.tasks)
+        await self._admit(running.membership.cluster_view())
         loop = asyncio.get_running_loop()
         ended = asyncio.Event()
         request = ForwardRequest(CALL, Headers(()), body, Principal(self._name), self._name)

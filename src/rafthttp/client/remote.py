@@ -20,13 +20,14 @@ from rafthttp.client.attempts import (
     refusal_of,
 )
 from rafthttp.client.connection import BODY_SIZE_BYTES_MAX, Frame
+from rafthttp.client.known_cluster import KnownCluster
 from rafthttp.client.order import NoMemberError
 from rafthttp.client.pool import Pool
 from rafthttp.client.settings import ClientSettings
 from rafthttp.client.streams import Streams
 from rafthttp.http.messages import OUTCOME_HEADER
 from rafthttp.http.outgoing.dial import dial_tcp, dial_tls
-from rafthttp.http.outgoing.requests import MemberClient
+from rafthttp.http.outgoing.greetings import GreetingClient
 from rafthttp.http.security.identity import Identity
 from rafthttp.http.security.secret_files import FOLLOW_SECONDS, follow, read_lines
 from rafthttp.http.security.tls_files import TLSFiles
@@ -66,8 +67,9 @@ class Access:
         tls: TLSFiles | None,
         tasks: BackgroundTasks,
         pools: Iterable[Pool],
+        cluster: KnownCluster,
     ) -> None:
-        self.http: MemberClient | None = None
+        self.http: GreetingClient | None = None
         self.streams: Streams | None = None
         self.has_lone_address = (
             isinstance(settings.members, Sequence) and len(settings.members) == 1
@@ -76,15 +78,18 @@ class Access:
         self.tls = tls
         self._tasks = tasks
         self._pools = pools
+        self._cluster = cluster
 
-    def open(self) -> MemberClient:
+    def open(self) -> GreetingClient:
         """Read the key, or raise `ConfigError`."""
         settings = self._settings
         self.key_file = settings.find_key_file()
         self.lines = read_lines(self.key_file.path)
         self._identity = Identity(self._tasks.owner, self.key_file.keys(self.lines))
         dial = settings.dial or (dial_tcp() if self.tls is None else dial_tls(self.tls))
-        self.http = MemberClient(settings.path, dial, settings.headers, identity=self._identity)
+        self.http = GreetingClient(
+            settings.path, dial, settings.headers, self._identity, self._cluster.admit
+        )
         if settings.dial is None and not IS_WINDOWS:  # its transport may be more than a socket
             self.streams = Streams(self.http, self._tasks)
         return self.http
@@ -106,7 +111,7 @@ class Access:
         if self.tls is not None:
             self._tasks.keep("follows the certificate files", self.tls.follow)
 
-    def ensure_open(self) -> MemberClient:
+    def ensure_open(self) -> GreetingClient:
         """Return the HTTP client. Read the key if that is still to do, or raise `NoMemberError`."""
         if (http := self.http) is None:
             try:

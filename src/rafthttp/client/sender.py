@@ -37,13 +37,16 @@ from rafthttp.client.attempts import (
     body_of,
     is_caused_by,
 )
+from rafthttp.client.cluster_search import ClusterSearch
 from rafthttp.client.connection import CallConnection
 from rafthttp.client.contacts import Contacts
 from rafthttp.client.invocation import Invocation, Sendable
+from rafthttp.client.known_cluster import KnownCluster, LastCluster
 from rafthttp.client.mismatches import warn_of_mismatch
 from rafthttp.client.order import LOCAL, MemberOrder, NoMemberError
 from rafthttp.client.pool import Pool
 from rafthttp.client.remote import Access, RemoteMember
+from rafthttp.client.routes import Routes
 from rafthttp.client.session import SharedNumbering
 from rafthttp.client.settings import ClientSettings, ListedMembers
 from rafthttp.client.starvation import Starvation
@@ -52,7 +55,7 @@ from rafthttp.features.requests import PlainRequest
 from rafthttp.host.guesses.runners import note_real_member
 from rafthttp.member.forwarding.admission import CommandAdmission
 from rafthttp.member.operations.client_format import SECONDS_MAX, ClientRequest, Open
-from rafthttp.raft.errors import RaftError, RaftHttpError
+from rafthttp.raft.errors import ForwardError, Outcome, RaftError, RaftHttpError
 from rafthttp.raft.types import ServerAddress
 from rafthttp.state.sessions.attempts import Effect
 from rafthttp.state.sessions.client import ClientSession
@@ -103,7 +106,12 @@ class Sender:
     Its methods run on the client's event loop. Callers on other threads use only `take_stream`,
     `states_lost` and the attributes, of which `tasks` belongs to the loop.
 
+    Args:
+        settings: say where the members are.
+        last_cluster: the cluster that the same client has used before, as in a parent process.
+
     Attributes:
+        cluster: decides which members get requests.
         timeout: seconds for one call.
         first_attempt_seconds: the part of it for the first attempt of a command or query.
         admission: limits the commands under way. Other threads only look at its queues.
@@ -117,7 +125,7 @@ class Sender:
         ConfigError: a setting is missing or malformed.
     """
 
-    def __init__(self, settings: ClientSettings) -> None:
+    def __init__(self, settings: ClientSettings, last_cluster: LastCluster | None = None) -> None:
         self.timeout = settings.timeout
         addresses, tls = settings.find_members()
         host = re.sub(r"[^A-Za-z0-9.-]", "-", socket.gethostname())[:64]
@@ -126,7 +134,8 @@ class Sender:
         self.own_host: OwnHost | None = None
         self._starvation: Starvation | None = None
         self._pools = {address: Pool(self.tasks) for address in (LOCAL, *addresses)}
-        self._access = Access(settings, tls, self.tasks, self._pools.values())
+        self.cluster = KnownCluster(last_cluster or LastCluster())
+        self._access = Access(settings, tls, self.tasks, self._pools.values(), self.cluster)
         self._members = {
             address: RemoteMember(address, self._pools[address], self._access)
             for address in addresses
@@ -136,7 +145,7 @@ class Sender:
         else:  # it needs a key only to ask another host
             from rafthttp.client import own_host
 
-            self.own_host = own_host.OwnHost(settings.node, name, self._pools[LOCAL])
+            self.own_host = own_host.OwnHost(settings.node, name, self._pools[LOCAL], self.cluster)
             self._starvation = Starvation(
                 settings.node, self.own_host, addresses, self.try_member, self.tasks
             )
@@ -145,7 +154,13 @@ class Sender:
             from rafthttp.client import nearby_member
 
             self.local = nearby_member.NearbyMember(
-                addresses, settings.path, name, self._pools[LOCAL], self._access, self.tasks
+                addresses,
+                settings.path,
+                name,
+                self._pools[LOCAL],
+                self._access,
+                self.cluster,
+                self.tasks,
             )
         probe = partial(self._probe, seconds=_ATTEMPT_SECONDS, is_stale=False)
         self._order = MemberOrder(
@@ -163,6 +178,10 @@ class Sender:
             # A repetition would only make the same member work again.
             self.first_attempt_seconds = min(self.timeout, SECONDS_MAX)
         self.contacts = Contacts(self._greet, self.tasks)
+        self._routes = Routes(self._members, self.local, self._pools, self._access)
+        self._search = ClusterSearch(
+            self.cluster, self._routes, self.try_member, self._order.prefer, self.tasks
+        )
         self.numbering = SharedNumbering()
         self.admission = CommandAdmission(self.timeout)
         self.direct_calls: set[Sendable] = set()
@@ -218,6 +237,8 @@ class Sender:
     def take_stream(self, call: Sendable) -> tuple[ServerAddress, Pool, CallConnection] | None:
         """Take an idle stream to the member that gets a call first. Any thread may call this."""
         if self.own_host is not None and self.own_host.runs_here:
+            return None
+        if self.cluster.id is None:  # the first answer must pass `_send_once`
             return None
         order, starvation = self._rules_for(call)
         if starvation is not None and starvation.is_refusing:
@@ -405,7 +426,7 @@ class Sender:
         """
         loop = asyncio.get_running_loop()
         own_host = self.own_host
-        members = order.round(after=None if failed is None else failed.address)
+        members = self._round(order, after=None if failed is None else failed.address)
         note_failure = partial(self._note_failure, rounds, order, starvation)
         if failed is not None:
             note_failure(failed.address, failed.error)
@@ -421,7 +442,7 @@ class Sender:
                 await asyncio.sleep(rounds.next_pause(loop.time()))
                 if place is not None:
                     await place.take(rounds.deadline)
-                members = order.round()
+                members = self._round(order)
                 continue
             seconds = min(attempt_seconds, seconds_left)
             try:
@@ -450,6 +471,16 @@ class Sender:
                 return answer
         raise rounds.make_error()
 
+    def _round(
+        self, order: MemberOrder, after: ServerAddress | None = None
+    ) -> Iterator[ServerAddress]:
+        """Yield the members of one round, which ends early if the client changes its cluster."""
+        moves = self.cluster.moves
+        for address in order.round(after):
+            yield address
+            if self.cluster.moves != moves:
+                return
+
     def _note_failure(
         self,
         rounds: Rounds,
@@ -459,11 +490,9 @@ class Sender:
         error: RaftError,
     ) -> None:
         """Learn from a failed attempt, and raise its error if no other member can do better."""
-        is_unreachable = is_caused_by(error, OSError)
-        if is_unreachable or isinstance(error, NoMemberError):
+        if is_caused_by(error, OSError) or isinstance(error, NoMemberError):
             self.contacts.forget(address)
-        if is_unreachable and address != LOCAL:
-            self._members[address].close_idle()
+        self._routes.close_after(address, error)
         rounds.note_failure(address, error, asyncio.get_running_loop().time())
         if starvation is not None:
             starvation.suspect()
@@ -524,6 +553,8 @@ class Sender:
         try:
             await self._send_once(address, request, seconds)
         except RaftError as error:
+            if self._routes.is_alias(address):  # or each probe would reach the same member
+                self._routes.close_after(address, error)
             return error
         return None
 
@@ -564,10 +595,17 @@ class Sender:
             route = self._members[address].request
         else:
             route = self._members[address].attempt
+        moves = self.cluster.moves
         response = await route(body, seconds)
+        if self.cluster.moves != moves:
+            text = "the client has changed to another cluster meanwhile"
+            raise ForwardError(text, outcome=Outcome.UNKNOWN)
         if address == LOCAL:
             self._has_local_answer.set()
-        return answer_in(address, *response)
+        answer = answer_in(address, *response)
+        if answer is not None:  # a member that asks for a description has done nothing yet
+            self._search.note_answer(address)
+        return answer
 
 
 def _leave_out(address: ServerAddress, members: Iterator[ServerAddress]) -> Iterator[ServerAddress]:

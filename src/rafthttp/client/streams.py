@@ -8,7 +8,6 @@ member or proxy that has no streams costs a handshake every few minutes.
 from __future__ import annotations
 
 import asyncio
-import json
 import logging
 import math
 import os
@@ -17,13 +16,15 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from rafthttp.client.connection import TLS, CallConnection
+from rafthttp.client.known_cluster import OtherClusterError
 from rafthttp.client.pool import IDLE_SECONDS_MAX, Pool
-from rafthttp.http.outgoing.requests import CONNECTIONS_MAX, MemberClient
-from rafthttp.http.streams.call_frames import CLIENT_QUERY, NoCallStreamError
+from rafthttp.http.outgoing.greetings import GreetingClient
+from rafthttp.http.outgoing.requests import CONNECTIONS_MAX
+from rafthttp.http.streams.call_frames import NoCallStreamError
 from rafthttp.http.streams.handshake import ClientHandshake
 from rafthttp.raft.errors import HandshakeError, TransportError
 from rafthttp.raft.transport.socket_stream import TransportStream
-from rafthttp.raft.types import ServerAddress, ServerID
+from rafthttp.raft.types import ServerAddress
 from rafthttp.support.supervisor import BackgroundTasks
 
 _log: Final = logging.getLogger("rafthttp.http")
@@ -65,7 +66,7 @@ class Streams:
         tasks: runs the handshakes in the background.
     """
 
-    def __init__(self, http: MemberClient, tasks: BackgroundTasks) -> None:
+    def __init__(self, http: GreetingClient, tasks: BackgroundTasks) -> None:
         self._http = http
         self._tasks = tasks
         self._demands: dict[ServerAddress, _StreamDemand] = {}
@@ -90,6 +91,13 @@ class Streams:
             await asyncio.wait([demand.opening], timeout=seconds)
         return pool.take()
 
+    def start_anew(self) -> None:
+        """End the handshakes under way, and forget the earlier ones."""
+        for demand in self._demands.values():
+            if demand.opening is not None:
+                demand.opening.cancel()
+        self._demands.clear()
+
     def _start_opening(self, address: ServerAddress, demand: _StreamDemand, pool: Pool) -> None:
         is_due = time.monotonic() >= max(demand.due_at, pool.refused_at + _PAUSE_SECONDS)
         is_idle = demand.opening is None or demand.opening.done()
@@ -103,7 +111,7 @@ class Streams:
         try:
             async with asyncio.timeout(_HANDSHAKE_SECONDS):
                 connection = await self._open(address, demand)
-        except (TransportError, HandshakeError, OSError) as error:
+        except (TransportError, HandshakeError, OtherClusterError, OSError) as error:
             _log.debug("no call stream to %s, so calls are signed requests: %s", address, error)
             status = error.status if isinstance(error, HandshakeError) else None
             if isinstance(error, NoCallStreamError) or status not in (None, 502, 503, 504):
@@ -118,12 +126,8 @@ class Streams:
         demand.due_at = time.monotonic() + demand.pause
 
     async def _open(self, address: ServerAddress, demand: _StreamDemand) -> CallConnection:
-        member = await self._member_at(address)
-
         async def upgrade(handshake: type[ClientHandshake]) -> TransportStream:
-            return await self._http.upgrade(
-                address, handshake, CLIENT_QUERY, _HANDSHAKE_SECONDS, member
-            )
+            return await self._http.open_stream(address, handshake, _HANDSHAKE_SECONDS)
 
         if not demand.needs_websocket:
             try:
@@ -138,19 +142,6 @@ class Streams:
         demand.needs_websocket = True
         descriptor, tls = await _take_over(await upgrade(WebSocketHandshake))
         return CallConnection(descriptor, tls, Framing(is_client=True))
-
-    async def _member_at(self, address: ServerAddress) -> ServerID | None:
-        """Return the id for which to sign a handshake, unless it would go through a stranger.
-
-        Somebody at a dead member's address could pass it on to another member, and keep the stream.
-        """
-        introduction = await self._http.introduce(address, _HANDSHAKE_SECONDS)
-        if not introduction:
-            return None
-        member = json.loads(introduction)
-        if address != member["address"] and address in member["members"]:
-            raise NoCallStreamError(f"{address} leads to the member at {member['address']}")
-        return ServerID(member["id"])
 
 
 class _Ending:

@@ -248,10 +248,11 @@ class AdapterCluster:
         return clients
 
     def _create_clients(self, members: Members | None) -> tuple[Client, AsyncClient]:
-        """Return a blocking and an async client whose stale reads see each other's writes."""
+        """Return a blocking and an async client that share their writes and their cluster."""
         blocking = Client(members, **self.options.client_arguments)
         on_loop = AsyncClient(members, **self.options.client_arguments)
         on_loop.internals.own_writes = blocking.internals.own_writes
+        on_loop.internals.last_cluster = blocking.internals.last_cluster
         return blocking, on_loop
 
 

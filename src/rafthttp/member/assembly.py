@@ -253,6 +253,9 @@ class Assembly:
                 introduction=lambda: introduction().pack(),
                 forward_size_bytes_max=config.entry_size_bytes_max + FORWARD_EXTRA_BYTES,
             )
+            handler.introduction_for_clients = lambda: introduction().pack(
+                leaderless_seconds=membership.cluster_view().leaderless_seconds
+            )
             handler.join_refusal = membership.join_refusal
             transport = NetworkTransport(
                 layer, timeout=self._node.timeout, address_provider=connections.address_provider

@@ -262,3 +262,25 @@ async def test_many_clients_leave_the_member_descriptors_and_go_on_by_http(start
         assert await asyncio.gather(*(cache.get("key") for _ in range(16))) == [None] * 16
     assert len(member.net_connections("unix")) < 128
     assert member.num_fds() < 240
+
+
+def test_the_member_of_another_cluster_at_a_listed_address_gets_no_call_and_no_read(start, caplog):
+    first, second = make_addresses(2)
+    member = start(first, "own", "shop:node")
+    cluster = cluster_for([first, second], timeout=60)
+    open_pages(cluster).set("key", "own")
+    wait_for_local_read(cluster, "own")
+    member.shut_down()
+    member = start(second, "own", "shop:node")
+    start(first, "other", "shop:node")
+    with Client([first], timeout=60) as stranger:
+        stranger.cache.namespace("pages").set("key", "other")
+        wait_until(lambda: open_pages(cluster).get("key") == "own", "the own member serves")
+        open_pages(cluster).set("key", "later")
+        assert open_pages(cluster).get("key") == "later"
+        assert stranger.cache.namespace("pages").get("key") == "other"
+    assert "changes to the cluster" not in caplog.text
+    member.shut_down()
+    assert wait_until(lambda: open_pages(cluster).get("key")) == "other"
+    wait_for_local_read(cluster, "other")
+    assert "changes to the cluster" in caplog.text

@@ -25,6 +25,7 @@ class LocksOfClient:
         self._tasks = sender.tasks
         self._claims = RemoteClaims(sender)
         self.keeper = LockKeeper(self._claims, sender.tasks.owner, sender.timeout)
+        sender.cluster.on_move = self.keeper.lose_all  # the same fences may be those of others
         if sender.own_host is not None:
             sender.own_host.on_state_lost = self.keeper.lose_all
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 import msgspec
 
 from rafthttp.host.protocol.messages import CLIENT
+from rafthttp.http.cluster_view import ClusterView
 from rafthttp.http.streams.call_frames import frame
 from rafthttp.support.frames import framed
 
@@ -23,12 +24,14 @@ class ClientHello(msgspec.Struct, frozen=True):
         server_id: the id that its node was given, if any.
         address: the address that its node was given, if any.
         run_id: comes from the `Signpost` by which the client has found this socket, if any.
+        cluster_id: a member of another cluster gives the client no connection to a feature.
     """
 
     name: str
     server_id: str | None = None
     address: str | None = None
     run_id: bytes | None = None
+    cluster_id: str = ""
 
 
 class ClientWelcome(msgspec.Struct, frozen=True):
@@ -37,10 +40,12 @@ class ClientWelcome(msgspec.Struct, frozen=True):
     Attributes:
         memory: random bytes that identify a state which is kept only in memory; otherwise empty.
         refusal: why the member serves no call of this client.
+        view: lets the client decide whether to use this member. Up to release 0.8, it is None.
     """
 
     memory: bytes
     refusal: str | None = None
+    view: ClusterView | None = None
 
 
 def greeting(hello: ClientHello) -> bytes:
@@ -48,6 +53,6 @@ def greeting(hello: ClientHello) -> bytes:
     return CLIENT + framed(hello)
 
 
-def welcome(memory: bytes, refusal: str | None = None) -> bytes:
+def welcome(memory: bytes, refusal: str | None = None, view: ClusterView | None = None) -> bytes:
     """Return the first bytes of the member."""
-    return frame(200, msgspec.msgpack.encode(ClientWelcome(memory, refusal)))
+    return frame(200, msgspec.msgpack.encode(ClientWelcome(memory, refusal, view)))

@@ -139,6 +139,7 @@ class Handler:
         first_request_at: The event loop's time at the first request, None before it.
         join_refusal: Why this server adds no others, if it does not.
         failure: Returns the error that has stopped this server, for those who may send requests.
+        introduction_for_clients: Returns what this server says of itself to a client.
         conflict: Whether a member of another cluster takes this server for one of its own.
         call_streams: Answers the calls that other members forward on streams.
         client_streams: Answers the calls of clients on streams.
@@ -186,6 +187,7 @@ class Handler:
         self._authorize: Authorize = authorize
         self.identity = identity
         self._introduction = introduction
+        self.introduction_for_clients = introduction
         self._upgrades: ClosableQueue[_Upgrade] = ClosableQueue(upgrades_max)
         self._requests: ClosableQueue[ChangeRequest] = ClosableQueue(requests_max)
         self._unanswered: set[ChangeRequest] = set()
@@ -342,7 +344,9 @@ class Handler:
         if self.closed:
             raise self._shutting_down()
         if is_get and asks_who_this_is(request):
-            return Response(200, self._introduction(), self._response_headers())
+            is_client = request.signature is not None and request.signature.key.role is Role.CLIENT
+            introduce = self.introduction_for_clients if is_client else self._introduction
+            return Response(200, introduce(), self._response_headers())
         if is_get and purpose is Purpose.FORWARD:
             serve = self._serve_calls if request.query == QUERY else self._serve_client
             serve(request, principal)

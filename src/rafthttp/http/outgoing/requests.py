@@ -62,7 +62,7 @@ class HeadersError(PeerUnreachableError):
     """The application's function `headers` has failed, or has returned an invalid header."""
 
 
-class _SingleRequest(NamedTuple):
+class SingleRequest(NamedTuple):
     """A request that does not become a stream; see `MemberClient.call`."""
 
     method: str
@@ -72,7 +72,7 @@ class _SingleRequest(NamedTuple):
     keep_alive: bool
 
 
-_WHO_ARE_YOU: Final = _SingleRequest("GET", "", b"", INTRODUCTION_SIZE_BYTES_MAX, keep_alive=False)
+WHO_ARE_YOU: Final = SingleRequest("GET", "", b"", INTRODUCTION_SIZE_BYTES_MAX, keep_alive=False)
 
 
 @dataclass(slots=True)
@@ -177,7 +177,7 @@ class MemberClient:
         Raises:
             PeerUnreachableError: It did not prove that it is a member.
         """
-        response, signature = await self._exchange(address, NOBODY, _WHO_ARE_YOU, timeout)
+        response, signature = await self._exchange(address, NOBODY, WHO_ARE_YOU, timeout)
         return "" if signature is None else signature.nonce, response
 
     async def run_id_of(self, address: ServerAddress, peer_id: ServerID, timeout: float) -> str:
@@ -192,7 +192,7 @@ class MemberClient:
         """Return the run id of the member's process, too; "" for a trusted host."""
         assert self._identity is not None, "only members with an identity ask"
         try:
-            response, signature = await self._exchange(address, NOBODY, _WHO_ARE_YOU, timeout)
+            response, signature = await self._exchange(address, NOBODY, WHO_ARE_YOU, timeout)
         except PeerUnreachableError as error:
             error.never_sent = True  # of the request that needed the answer
             raise
@@ -202,7 +202,7 @@ class MemberClient:
             return "", b""
         if response.status != 200:
             reason = printable(response.body)
-            raise _no_response(f"{address} answered {response.status}: {reason}", None)
+            raise no_response(f"{address} answered {response.status}: {reason}", None)
         self._run_ids[address], self._server_ids[address] = signature.nonce, signature.server_id
         return signature.nonce, response.body
 
@@ -213,9 +213,11 @@ class MemberClient:
         handshake_type: type[ClientHandshake],
         query: str,
         timeout: float,
+        stream: TransportStream | None = None,
     ) -> TransportStream:
         headers = await self._request_headers(address)
-        stream = await self._dial(address, timeout)
+        if stream is None:
+            stream = await self._dial(address, timeout)
         try:
             proof = self._sign(address, receiver_id, stream.client, "GET", query, headers)
             target = f"{self.path}?{query}" if query else self.path
@@ -279,13 +281,13 @@ class MemberClient:
             PeerUnreachableError: There is no response. `never_sent` says whether the member cannot
                 have received any of the request.
         """
-        request = _SingleRequest(method, query, body, response_size_bytes_max, keep_alive)
+        request = SingleRequest(method, query, body, response_size_bytes_max, keep_alive)
         deadline = time.monotonic() + timeout
         refused_by = ""
         while True:
-            receiver_id = await self._receiver(address, _seconds_until(deadline))
+            receiver_id = await self._receiver(address, seconds_until(deadline))
             response, _ = await self._exchange(
-                address, receiver_id, request, _seconds_until(deadline)
+                address, receiver_id, request, seconds_until(deadline)
             )
             refused = response.status == 401 and response.headers.get(OUTCOME_HEADER) == "definite"
             if not refused or receiver_id == refused_by:
@@ -295,10 +297,10 @@ class MemberClient:
             refused_by = receiver_id
 
     async def _exchange(
-        self, address: ServerAddress, receiver_id: str, request: _SingleRequest, timeout: float
+        self, address: ServerAddress, receiver_id: str, request: SingleRequest, timeout: float
     ) -> tuple[ClientResponse, Signature | None]:
         """Send a request once, signed for the process `receiver_id`, and check the response."""
-        method, query, body, response_size_bytes_max, keep_alive = request
+        keep_alive = request.keep_alive
         member = self._members.get(address)
         if member is None:
             member = self._members[address] = _MemberConnections()
@@ -314,23 +316,14 @@ class MemberClient:
                     headers = (*headers, ("Connection", "close"))
                 if self._closed:
                     raise ConnectionResetError("this server is shutting down")
-                connection = self._idle_connection(member) if keep_alive else None
-                if connection is None:
-                    connection = ClientConnection(await self._dial(address, timeout))
-                self._busy.add(connection)
-                if receiver_id and body:
-                    headers += ((DIGEST_HEADER, digest(body)),)
-                proof = self._sign(address, receiver_id, connection.client, method, query, headers)
-                response = await connection.send(
-                    method,
-                    f"{self.path}?{query}" if query else self.path,
-                    headers + proof,
-                    body,
-                    response_size_bytes_max=response_size_bytes_max,
+                idle = self._idle_connection(member) if keep_alive else None
+                connection, receiver_id = await self._choose_connection(
+                    address, idle, receiver_id, timeout
                 )
-                if receiver_id == NOBODY and self._is_member_in_go(connection, response):
-                    proof = ()
-                signature = self._check(address, proof, response)
+                self._busy.add(connection)
+                response, signature = await self._send(
+                    address, connection, receiver_id, request, headers
+                )
             self._keep(member, connection)
         except (TransportError, OSError) as error:
             raise self._failure(address, receiver_id, connection, error, timeout) from error
@@ -345,6 +338,40 @@ class MemberClient:
             member.calls -= 1
             if not member.calls and not member.idle and self._members.get(address) is member:
                 del self._members[address]
+
+    async def _choose_connection(
+        self,
+        address: ServerAddress,
+        idle: ClientConnection | None,
+        receiver_id: str,
+        timeout: float,
+    ) -> tuple[ClientConnection, str]:
+        """Return the connection for a request, and the run id for which to sign it."""
+        return idle or ClientConnection(await self._dial(address, timeout)), receiver_id
+
+    async def _send(
+        self,
+        address: ServerAddress,
+        connection: ClientConnection,
+        receiver_id: str,
+        request: SingleRequest,
+        headers: HeaderFields,
+    ) -> tuple[ClientResponse, Signature | None]:
+        """Sign a request, send it on a connection, and check the response."""
+        method, query, body, response_size_bytes_max, _ = request
+        if receiver_id and body:
+            headers += ((DIGEST_HEADER, digest(body)),)
+        proof = self._sign(address, receiver_id, connection.client, method, query, headers)
+        response = await connection.send(
+            method,
+            f"{self.path}?{query}" if query else self.path,
+            headers + proof,
+            body,
+            response_size_bytes_max=response_size_bytes_max,
+        )
+        if receiver_id == NOBODY and self._is_member_in_go(connection, response):
+            proof = ()
+        return response, self._check(address, proof, response)
 
     def _failure(
         self,
@@ -368,7 +395,7 @@ class MemberClient:
             text = f"no response from {address}: {error}"
             if is_broken and receiver_id == NOBODY and begun is None and not connection.is_tls:
                 text += f"; {MAYBE_TLS}"
-        failure = _no_response(text, connection, status)
+        failure = no_response(text, connection, status)
         if isinstance(error, PeerUnreachableError):
             failure.secret_mismatch = error.secret_mismatch
         return failure
@@ -448,7 +475,7 @@ class MemberClient:
                     run_id, _ = await self._introduce(address, timeout)
                 return run_id
         except TimeoutError as error:
-            raise _no_response(_too_slow(address, timeout), None) from error
+            raise no_response(_too_slow(address, timeout), None) from error
 
     def _is_member_in_go(self, connection: ClientConnection, response: ClientResponse) -> bool:
         """Return whether a trusted host answered a GET without `Upgrade` as Go does.
@@ -545,7 +572,8 @@ class MemberClient:
             member.idle.append((connection, time.monotonic()))
 
 
-def _seconds_until(deadline: float) -> float:
+def seconds_until(deadline: float) -> float:
+    """Return the timeout for a step that must end by a monotonic time."""
     return max(deadline - time.monotonic(), 0.001)
 
 
@@ -553,9 +581,10 @@ def _too_slow(address: ServerAddress, timeout: float) -> str:
     return f"{address} did not answer within {timeout:.3g} s"
 
 
-def _no_response(
+def no_response(
     text: str, connection: ClientConnection | None, status: int | None = None
 ) -> PeerUnreachableError:
+    """Return the error for a request without a response. Without a connection, none was sent."""
     error = PeerUnreachableError(text)
     error.status = status
     error.never_sent = connection is None or not connection.sent

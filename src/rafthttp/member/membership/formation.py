@@ -112,9 +112,9 @@ class Introduction:
     committed: CommittedMembers | None = None
     lost_voters: tuple[ServerID, ...] = ()
 
-    def pack(self) -> bytes:
+    def pack(self, **further_fields: object) -> bytes:
         """Return it as JSON."""
-        return json.dumps(asdict(self)).encode()
+        return json.dumps(asdict(self) | further_fields).encode()
 
     @classmethod
     def unpack(cls, data: bytes) -> Introduction:

@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import time
 import uuid
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Final
 
+from rafthttp.http.cluster_view import ClusterView
 from rafthttp.http.layer import Layer
 from rafthttp.http.membership import ChangeRequest
 from rafthttp.http.outgoing.changes import Changed
@@ -116,6 +118,7 @@ class Membership:
         self._long_wait_log_limit = LogLimit(REMINDER_SECONDS, patience=WARN_SECONDS)
         self._finder: MemberFinder | None = None
         self._raft: Raft | None = None
+        self._created_at = time.monotonic()
         self._removal: OwnRemoval
         self._layer: Layer
         self._transport: NetworkTransport
@@ -259,6 +262,19 @@ class Membership:
         )
         lost_voters = self._finder.lost_voters if self._finder and self.has_state else ()
         return replace(own, committed=committed_members(self._raft), lost_voters=lost_voters)
+
+    def cluster_view(self) -> ClusterView:
+        """Return what this server tells clients about its cluster."""
+        raft = self._raft
+        cluster_id = self.notes.cluster_id if raft is None else self._layer.cluster_id
+        if cluster_id is None and self.has_state:
+            cluster_id = ""
+        if raft is not None and raft.leader_with_id() is not None:
+            return ClusterView(cluster_id, 0.0)
+        seconds = None if raft is None else raft.last_contact
+        if seconds is None:
+            seconds = time.monotonic() - self._created_at
+        return ClusterView(cluster_id, max(round(seconds, 3), 0.001))
 
     def is_member(self, latest: LatestConfiguration) -> bool:
         """Return whether this node is a member, as far as it knows."""

@@ -10,6 +10,7 @@ import os
 import socket
 
 from rafthttp.host.protocol.client_frames import ClientHello, welcome
+from rafthttp.http.cluster_view import ClusterView
 from rafthttp.http.descriptors.accepting import descriptors_max
 from rafthttp.http.headers import Headers
 from rafthttp.http.incoming.budgets import CallBudget
@@ -48,7 +49,8 @@ class LocalClients:
         _, stream = await asyncio.get_running_loop().connect_accepted_socket(
             TransportStream, socket.socket(fileno=sock.detach())
         )
-        stream.write(welcome(b"" if self._node._runner.keeps_data else self.run_id))
+        memory = b"" if self._node._runner.keeps_data else self.run_id
+        stream.write(welcome(memory, view=self._get_view()))
         answer = answer_by(self._forward, Headers(()), Principal(hello.name), hello.name)
         self._calls.serve(stream, answer, self._node.timeout)
 
@@ -60,12 +62,18 @@ class LocalClients:
         running = self._node._runner.running
         if running is None or self._find_refusal(hello):
             return
+        if hello.cluster_id and self._get_view().cluster_id not in (hello.cluster_id, ""):
+            return
         if running.features is not None and feature_name in running.features.by_name:
             await running.features.by_name[feature_name].serve(sock)
 
     async def close(self) -> None:
         """End all connections, each once its call is answered."""
         await self._calls.close()
+
+    def _get_view(self) -> ClusterView:
+        running = self._node._runner.running
+        return ClusterView(None) if running is None else running.membership.cluster_view()
 
     def _has_room_for_url_client(self) -> bool:
         """Return whether to accept a connection of a client that would otherwise use HTTP.

@@ -11,12 +11,15 @@ from __future__ import annotations
 import asyncio
 import ipaddress
 import itertools
+import random
 import socket
 import ssl
 import threading
 from collections import OrderedDict
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Generator, Iterable
 from concurrent.futures import Future
+from contextlib import contextmanager
+from contextvars import ContextVar
 from functools import lru_cache
 from typing import Any, Final, TypeVar
 
@@ -36,6 +39,22 @@ RESOLUTION_SECONDS: Final = 0.05
 
 ATTEMPT_SECONDS: Final = 0.25
 """How long to wait for one address before the next one is tried, too (RFC 8305 §5)."""
+
+_looks_up_anew: Final = ContextVar("rafthttp_looks_up_anew", default=False)
+
+
+@contextmanager
+def looking_up_anew() -> Generator[None]:
+    """Connect only to addresses that a name has now, in random order, within a block.
+
+    This holds for each `Connector` that the block uses, also inside an application's dial function.
+    """
+    before = _looks_up_anew.get()
+    _looks_up_anew.set(True)
+    try:
+        yield
+    finally:
+        _looks_up_anew.set(before)  # `reset` fails if the collector closes the coroutine
 
 
 class Connector:
@@ -57,7 +76,7 @@ class Connector:
         loop = asyncio.get_running_loop()
         if _is_address(host):
             return await loop.create_connection(factory, host, port, **options)
-        last = self._reached.get(host)
+        last = None if _looks_up_anew.get() else self._reached.get(host)
         lookup = asyncio.wrap_future(self.look_up(host))
         attempts: dict[asyncio.Task[tuple[asyncio.Transport, _P]], str] = {}
         reached: asyncio.Task[tuple[asyncio.Transport, _P]] | None = None
@@ -67,6 +86,8 @@ class Connector:
             await asyncio.wait({lookup}, timeout=None if last is None else RESOLUTION_SECONDS)
             while True:
                 untried = [x for x in _addresses(lookup, last) if x not in tried]
+                if _looks_up_anew.get():
+                    random.shuffle(untried)
                 if untried:
                     tried.add(untried[0])
                     attempt = loop.create_connection(factory, untried[0], port, **options)

@@ -1,0 +1,25 @@
+"""`ClusterView`: what a member tells a client about its cluster, by HTTP or on the local socket."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import msgspec
+
+
+class ClusterView(msgspec.Struct, frozen=True):
+    """Which cluster a member belongs to, and whether that has a leader.
+
+    Attributes:
+        cluster_id: None until the member has formed or joined a cluster. It is empty if the member
+            knows no id, as after a join through a leader in Go.
+        leaderless_seconds: For so long the member has known no leader; 0 while it knows one. Up to
+            release 0.8, it is None.
+    """
+
+    cluster_id: str | None
+    leaderless_seconds: float | None = None
+
+
+NAMELESS: Final = ClusterView("")
+"""Stands for a member that does not say which cluster it belongs to."""

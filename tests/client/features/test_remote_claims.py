@@ -48,8 +48,9 @@ async def test_waiters_write_nothing_while_they_wait_and_are_served_in_order(mon
 
     order, answers, real = [], [], ClientLocks._wait
     monkeypatch.setattr(ClientLocks, "_wait", count)
-    monkeypatch.setattr(remote_claims.messages, "WAIT_SECONDS_MAX", 0.01)
     async with node_and_client() as (node, client):
+        # Not earlier: the first member of a process keeps this limit in its decoder for good.
+        monkeypatch.setattr(remote_claims.messages, "WAIT_SECONDS_MAX", 0.01)
         async with asyncio.TaskGroup() as group, node.lock("x", ttl=600):
             for number in range(120):
                 group.create_task(wait(number))

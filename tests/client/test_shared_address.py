@@ -78,7 +78,14 @@ async def test_a_silent_member_behind_the_address_is_passed_over(tmp_path, monke
         await until(lambda: None in targets)
 
 
-async def test_a_balancer_of_requests_is_named_with_the_url_to_write(tmp_path, monkeypatch, caplog):
+@pytest.mark.parametrize(
+    ("header", "cause"),
+    [(b"", "as an HTTP load balancer does"), (b"Connection: close\r\n", "ends after one request")],
+    ids=["a balancer of requests", "no keep-alive"],
+)
+async def test_requests_that_reach_another_member_are_explained_with_the_url_to_write(
+    header, cause, tmp_path, monkeypatch, caplog
+):
     monkeypatch.setenv("RAFTHTTP_SECRET_FILE", str(tmp_path / "secret"))
 
     async def serve(reader, writer):
@@ -87,18 +94,17 @@ async def test_a_balancer_of_requests_is_named_with_the_url_to_write(tmp_path, m
             member_reader, member_writer = await connect(members[request.startswith(b"GET")])
             try:
                 member_writer.write(request)
-                writer.write(await read_message(member_reader))
+                response = await read_message(member_reader)
+                writer.write(response.replace(b"\r\n", b"\r\n" + header, 1))
             finally:
                 member_writer.close()
-
-    def is_explained():
-        return "as an HTTP load balancer does" in caplog.text
 
     async with TypedNodes(tmp_path, Tally, 2) as nodes, listening(serve) as balancer:
         members = sorted(node.address for node in nodes.running.values())
         async with AsyncClient([balancer], timeout=0.5) as client:
-            while not is_explained():
+            while "leads to several members" not in caplog.text:
                 with pytest.raises(TimedOutError) as caught:
                     await client.call(Tally.add)
                 assert caught.value.outcome is Outcome.DEFINITE
     assert caplog.text.count(f"rafthttp://{','.join(members)}") == 1
+    assert cause in caplog.text

@@ -46,7 +46,7 @@ _log: Final = logging.getLogger("rafthttp.http")
 _GREETED: Final = "?"
 """Stands for the receiver's run id until the connection is chosen."""
 
-_SENDS_MAX: Final = 8
+_SENDS_MAX: Final = 32
 """A request is sent so often if each time another process than the greeted one refuses it."""
 
 _MISROUTED_TO_WARN: Final = 3
@@ -58,12 +58,23 @@ _CHOICES: Final = 2
 _CHOICE_SECONDS: Final = 0.5
 """On these connections, a member has so long to answer the greeting."""
 
+_CLOSES_MIN: Final = 3
+"""If so many connections in a row end with their greeting, calls share one greeting again. Fewer
+may come from a member that stops."""
+
 _MISROUTED: Final = (
-    "%s leads to several members, and chooses one for each request, as an HTTP load balancer does."
-    " Only the member that a request is signed for accepts it, so calls are slow or fail. List the"
-    " members themselves, as in rafthttp://%s, or use a load balancer that keeps each connection"
-    " with one member, such as a Kubernetes Service"
+    "{address} leads to several members, and {cause}. Only the member that a request is signed for"
+    " accepts it, so calls are slow or fail. List the members themselves, as in"
+    " rafthttp://{members}, or {remedy}"
 )
+_BY_BALANCER: Final = {
+    "cause": "chooses one for each request, as an HTTP load balancer does",
+    "remedy": "use one that keeps each connection with one member, such as a Kubernetes Service",
+}
+_BY_CLOSING: Final = {
+    "cause": "each connection ends after one request, as it does behind a web server's workers",
+    "remedy": "let a Service lead to ports of their own, which `rafthttp member --listen` opens",
+}
 
 
 class Greeting(NamedTuple):
@@ -129,6 +140,7 @@ class GreetingClient(MemberClient):
         self._shared: set[ServerAddress] = set()
         """Several members have answered at each of these addresses."""
         self._greeted: WeakKeyDictionary[ClientConnection, Greeting] = WeakKeyDictionary()
+        self._closes = Counter[ServerAddress]()
         self._misrouted = Counter[ServerAddress]()
 
     def is_alias(self, address: ServerAddress) -> bool:
@@ -159,7 +171,7 @@ class GreetingClient(MemberClient):
         request = SingleRequest(method, query, body, response_size_bytes_max, keep_alive)
         deadline = time.monotonic() + timeout
         for _ in range(_SENDS_MAX):
-            if address not in self._shared:
+            if not self._greets_each_connection(address):
                 await self._receiver(address, seconds_until(deadline))
             greeting = self._latest[address]
             response, signature = await self._exchange(
@@ -200,9 +212,16 @@ class GreetingClient(MemberClient):
                 sends += 1
                 # Some web servers turn every refusal of a WebSocket into a 403.
                 may_be_other = isinstance(error, HandshakeError) and error.status in (401, 403)
-                if not may_be_other or greeting.run_id == refused_run_id or sends >= _SENDS_MAX:
+                is_same = greeting.run_id == refused_run_id and not self._closes[address]
+                if not may_be_other or is_same or sends >= _SENDS_MAX:
                     raise
                 refused_run_id = greeting.run_id
+
+    def _is_closing(self, address: ServerAddress) -> bool:
+        return self._closes[address] >= _CLOSES_MIN
+
+    def _greets_each_connection(self, address: ServerAddress) -> bool:
+        return address in self._shared and not self._is_closing(address)
 
     def _check_stream_receiver(self, address: ServerAddress, greeting: Greeting) -> None:
         """Refuse a handshake that would go through a stranger, or to another cluster.
@@ -223,7 +242,7 @@ class GreetingClient(MemberClient):
         if receiver_id != _GREETED:
             return await super()._choose_connection(address, idle, receiver_id, timeout)
         connection = idle
-        if address in self._shared and (idle is None or idle not in self._greeted):
+        if self._greets_each_connection(address) and (idle is None or idle not in self._greeted):
             if idle is not None:
                 idle.abort()
             connection = await self._connect_to_shared(address, timeout)
@@ -240,7 +259,7 @@ class GreetingClient(MemberClient):
 
     async def _connect_to_shared(self, address: ServerAddress, timeout: float) -> ClientConnection:
         """Return a new connection whose member is greeted, and has a leader if one is found."""
-        for _ in range(_CHOICES if self.is_alias(address) else 0):
+        for _ in range(_CHOICES if self.is_alias(address) and not self._closes[address] else 0):
             with suppress(TimeoutError):
                 async with asyncio.timeout(_CHOICE_SECONDS):
                     connection = await self._connect_and_greet(address, timeout)
@@ -266,7 +285,10 @@ class GreetingClient(MemberClient):
             connection.abort()
             raise
         greeting = self._latest[address]
-        if not connection.reusable:  # the web server keeps no connection open
+        if connection.reusable:
+            self._closes[address] = 0
+        else:  # the next one may lead to the same member
+            self._closes[address] += 1
             connection.abort()
             connection = ClientConnection(await self._dial(address, timeout), may_release=True)
         self._greeted[connection] = greeting
@@ -292,7 +314,8 @@ class GreetingClient(MemberClient):
         elif response.status == 401 and signature is not None:
             connection.abort()  # a proxy may keep it open, but its greeting is outdated
             greeted = self._greeted.get(connection)
-            if greeted is not None and greeted.server_id != signature.server_id:
+            is_other = greeted is not None and greeted.server_id != signature.server_id
+            if is_other or self._is_closing(address):
                 self._note_misrouted(address)
         return response, signature
 
@@ -303,4 +326,6 @@ class GreetingClient(MemberClient):
 
     def _explain_misrouting(self, address: ServerAddress) -> str:
         greeting = self._latest[address]
-        return _MISROUTED % (address, ",".join(greeting.members) or greeting.address)
+        members = ",".join(greeting.members) or greeting.address
+        reason = _BY_CLOSING if self._closes[address] else _BY_BALANCER
+        return _MISROUTED.format(address=address, members=members, **reason)

@@ -23,7 +23,7 @@ from rafthttp.client.attempts import UnknownRequestError
 from rafthttp.client.known_cluster import KnownCluster
 from rafthttp.client.routes import Routes
 from rafthttp.features.probes import CONFIRMED_READ
-from rafthttp.http.cluster_view import ClusterView
+from rafthttp.http.cluster_view import LEADERLESS_SECONDS, SAMPLES, ClusterView
 from rafthttp.member.operations.client_format import ClientRequest
 from rafthttp.raft.errors import OverloadedError, RaftError
 from rafthttp.raft.support.log_limit import REMINDER_SECONDS, LogLimit
@@ -33,19 +33,12 @@ from rafthttp.support.supervisor import BackgroundTasks
 
 _log: Final = logging.getLogger("rafthttp.http")
 
-LEADERLESS_SECONDS: Final = 20.0
-"""A member that has known no leader for so long keeps no client. Elections take far less."""
-
 _GREETING_SECONDS: Final = 3.0
 _READ_SECONDS: Final = 2.0
 """Together, a silent member keeps a client for half of a call's default timeout."""
 
 _PAUSE_SECONDS: Final = 1.0
 """The pause after a search that has found the client's own cluster."""
-
-_SAMPLES: Final = 32
-"""Greetings to an address that several members may share. If a quarter of them are of the client's
-cluster, one search in 10,000 misses those."""
 
 
 class _Sighting(NamedTuple):
@@ -120,7 +113,7 @@ class ClusterSearch:
                     aliases = [
                         address for address, _ in strangers if self._routes.is_alias(address)
                     ]
-                    confirmed += await self._greet_all(aliases * _SAMPLES)
+                    confirmed += await self._greet_all(aliases * SAMPLES)
             sightings += confirmed
             if self._has_own_leader(sightings) or (strangers and await self._reads_with_leader()):
                 break

@@ -6,6 +6,13 @@ from typing import Final
 
 import msgspec
 
+LEADERLESS_SECONDS: Final = 20.0
+"""A member that has known no leader for so long keeps no client. Elections take far less."""
+
+SAMPLES: Final = 32
+"""Before a client leaves its cluster, it asks so often at an address that members may share. If a
+quarter of them are of its cluster, one search in 10,000 misses those."""
+
 
 class ClusterView(msgspec.Struct, frozen=True):
     """Which cluster a member belongs to, and whether that has a leader.

@@ -101,7 +101,12 @@ def is_done(response: httpx.Response) -> bool:
 
 def is_worth_another_try(response: httpx.Response) -> bool:
     """Return whether it makes sense to send the request again."""
-    return response.status_code in _TRY_AGAIN
+    return response.status_code in _TRY_AGAIN or is_of_another_cluster(response)
+
+
+def is_of_another_cluster(response: httpx.Response) -> bool:
+    """Return whether a node has refused a request that names another cluster than its own."""
+    return response.status_code == 421 and _is_ours(response)
 
 
 def error_text(response: httpx.Response, url: str) -> str:

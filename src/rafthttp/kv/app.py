@@ -24,6 +24,7 @@ from rafthttp.admin.app import PROBES, admin_routes
 from rafthttp.admin.status import status
 from rafthttp.http import Tokens
 from rafthttp.kv.bodies import Bodies
+from rafthttp.kv.cluster_check import ClusterCheck
 from rafthttp.kv.keys import Keys, ttl_in
 from rafthttp.kv.model import BadRequestError
 from rafthttp.kv.openapi import DESCRIPTION
@@ -89,7 +90,11 @@ def create_app(
 
     app = _KVApplication(
         routes=routes,
-        middleware=[Middleware(guard), Middleware(Keys, node, bodies)],
+        middleware=[
+            Middleware(guard),
+            Middleware(ClusterCheck, node),
+            Middleware(Keys, node, bodies),
+        ],
         exception_handlers=dict.fromkeys(REFUSED, refuse),
     )
     app.state.answer_small = partial(Keys(app, node, bodies).answer_small, guard(app))

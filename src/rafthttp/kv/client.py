@@ -10,6 +10,7 @@ import asyncio
 import math
 import uuid
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Sequence
+from contextlib import suppress
 from functools import partial
 from ssl import SSLContext
 from typing import Any, Final, Self
@@ -21,6 +22,7 @@ from rafthttp import ClientSession, SessionRequest
 from rafthttp.http.address_lists import split_list
 from rafthttp.kv import answers
 from rafthttp.kv.answers import IdRefusedError, ServiceError
+from rafthttp.kv.client_cluster import ClientCluster
 from rafthttp.kv.consistency import Consistency
 from rafthttp.kv.idempotency import HEADER, render
 from rafthttp.kv.model import Event, KeyInfo, check_key, check_ttl, etag
@@ -82,6 +84,7 @@ class KVClient:
         self._timeout = seconds_of(timeout, "timeout")
         self._discover_at = -math.inf if discover else math.inf
         """When to ask again who the members are, on the event loop's clock."""
+        self._cluster = ClientCluster(partial(self._call, "GET"))
         self._numbering = Numbering()
         self._opening = asyncio.Lock()
         self._has_written = False
@@ -330,8 +333,16 @@ class KVClient:
         text = ""
         status = None
         cause = None
+        tried: set[str] = set()
+        has_met_stranger = False
         while True:
+            if has_met_stranger and tried.issuperset(self._urls):
+                tried.clear()
+                has_met_stranger = False
+                await self._follow_cluster(deadline)
             url = self._urls[0]
+            tried.add(url)
+            headers = (headers or {}) | self._cluster.headers
             began = loop.time()
             needed = 0.0
             try:
@@ -350,11 +361,15 @@ class KVClient:
                     cause = error
             else:
                 if answers.is_done(response):
+                    self._cluster.note_answer(response)
                     await self._discover(response, url, deadline)
                     return response
                 refusal = answers.refusal(response, url)
                 if not (attempts.may_repeat(refusal) and answers.is_worth_another_try(response)):
                     raise attempts.final(refusal)
+                if answers.is_of_another_cluster(response):
+                    has_met_stranger = True
+                    self._cluster.note_stranger(url)
                 text = str(refusal)
                 status = refusal.status
                 cause = None
@@ -395,6 +410,16 @@ class KVClient:
             await response.aread()
         return response
 
+    async def _follow_cluster(self, deadline: float) -> None:
+        """Begin again with the given URLs, if another cluster has replaced the client's."""
+        with suppress(TimeoutError):
+            # An attempt that the deadline cuts off would make a definite refusal unknown.
+            async with asyncio.timeout_at((asyncio.get_running_loop().time() + deadline) / 2):
+                if url := await self._cluster.follow(self._given, self.urls):
+                    self._urls = list(dict.fromkeys((url, *self._given)))
+                    if self._discover_at < math.inf:
+                        self._discover_at = -math.inf
+
     def _use_another_node_than(self, url: str) -> None:
         """Use another node next, unless another request has already changed that."""
         if self._urls[0] == url and len(self._urls) > 1:
@@ -410,7 +435,7 @@ class KVClient:
             status = answered
             if answered.url.path != "/status":
                 async with asyncio.timeout_at(deadline):
-                    status = await self._call("GET", f"{url}/status")
+                    status = await self._call("GET", f"{url}/status", headers=self._cluster.headers)
             if not status.is_success:
                 return
             servers: list[dict[str, str]] = status.json()["servers"]

@@ -24,6 +24,7 @@ from rafthttp.admin.access import (
     route_path,
 )
 from rafthttp.kv.bodies import Bodies
+from rafthttp.kv.cluster_check import passes_unchanged
 from rafthttp.kv.consistency import read_state
 from rafthttp.kv.idempotency import HEADER, parse
 from rafthttp.kv.model import (
@@ -86,6 +87,7 @@ class Keys:
         if (
             scope["path"].startswith(_PREFIX)
             and guard.refusal(scope) is None
+            and passes_unchanged(self._node, scope)
             and self._bodies.admits(body)
         ):
             return self._answer(scope, body)

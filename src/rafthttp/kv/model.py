@@ -15,6 +15,10 @@ from rafthttp.raft.support.durations import Duration, seconds_of
 KEY_SIZE_BYTES_MAX: Final = 4096
 _TTL_YEARS_MAX: Final = 100
 
+CLUSTER_HEADER: Final = "Raft-Cluster-Id"
+ANY_CLUSTER: Final = "?"
+"""With this value of the header, a request asks for the id of the cluster that answers it."""
+
 
 class BadRequestError(ValueError):
     """The key, a parameter or a header is invalid."""

@@ -38,6 +38,7 @@ _FAILURES: Final[dict[str, Any]] = {
     "400": _error("The key or a parameter is invalid, or a PUT has Content-Range."),
     "401": _error("A bearer token is needed."),
     "403": _error("This client, or this name for the node, is not allowed."),
+    "421": _error("The node is not of the cluster that `Raft-Cluster-Id` names."),
     "503": _error("The change was not made (`outcome` is definite); see `Retry-After`."),
 }
 _WRITE_FAILURES: Final[dict[str, Any]] = {

@@ -1,0 +1,126 @@
+"""`ClientCluster`: the cluster of a `KVClient`, which it leaves by the same rules as a `Client`.
+
+The nodes enforce the choice (`cluster_check.py`). Those of release 0.8 and earlier serve everybody.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final
+
+import httpx
+import msgspec
+
+from rafthttp.http.cluster_view import LEADERLESS_SECONDS, SAMPLES
+from rafthttp.kv.model import ANY_CLUSTER, CLUSTER_HEADER
+from rafthttp.raft.support.log_limit import REMINDER_SECONDS, LogLimit
+
+_log: Final = logging.getLogger("rafthttp.http")
+
+_STATUS_SECONDS: Final = 5.0
+
+_SAME_SEARCH_SECONDS: Final = 10.0
+"""Searches that are further apart may have met two different elections."""
+
+
+class _Status(msgspec.Struct):
+    """The fields of `/status` that decide."""
+
+    cluster_id: str | None = None
+    leader: object = None
+    last_contact: float | None = None
+
+
+class ClientCluster:
+    """Names the cluster in each request, and finds out whether it has been replaced.
+
+    Args:
+        get: Sends a GET to a URL, without the header.
+    """
+
+    def __init__(self, get: Callable[[str], Awaitable[httpx.Response]]) -> None:
+        self._get = get
+        self._id = ANY_CLUSTER
+        self._searching = asyncio.Lock()
+        self._log_limit = LogLimit(REMINDER_SECONDS)
+        self._leaderless_since = 0.0
+        self._leaderless_at = float("-inf")
+        """The latest search that has found no leader ended at this time."""
+
+    @property
+    def headers(self) -> dict[str, str]:
+        """The header for the next request."""
+        return {CLUSTER_HEADER: self._id}
+
+    def note_answer(self, response: httpx.Response) -> None:
+        """Stay with the cluster of a node that has carried a request out, if it is the first."""
+        if self._id == ANY_CLUSTER:
+            self._id = response.headers.get(CLUSTER_HEADER, ANY_CLUSTER)
+
+    def note_stranger(self, url: str) -> None:
+        """Warn of a node that has refused a request for its cluster."""
+        if self._log_limit.allow(url):
+            _log.warning("%s is no member of the cluster %s, and gets no request", url, self._id)
+
+    async def follow(self, given: Sequence[str], known: Sequence[str]) -> str | None:
+        """Change to another cluster if the own one is gone, and return a URL of the new one.
+
+        Args:
+            given: The application has listed these URLs. Only they can lead to a new cluster.
+            known: These URLs include the members that the client has found itself.
+        """
+        if self._searching.locked():
+            return None
+        async with self._searching:
+            statuses = await self._ask_all(known)
+            strangers = {
+                url: status.cluster_id
+                for url, status in statuses
+                if url in given and status.leader and status.cluster_id not in (None, self._id)
+            }
+            if not strangers or self._is_held(statuses):
+                return None
+            # A URL may lead to the members of both clusters.
+            if self._is_held(await self._ask_all(list(strangers) * SAMPLES)):
+                return None
+            url, cluster_id = next(iter(strangers.items()))
+            assert cluster_id is not None, "a stranger has an id"
+            _log.warning(
+                "a KVClient changes to the cluster %s, which answers at %s. It leaves the cluster"
+                " %s, of which no node with a leader answers. That is expected after a restore, a"
+                " recovery or a start without data. The new cluster may lack earlier writes",
+                cluster_id,
+                url,
+                self._id,
+            )
+            self._id = cluster_id
+            return url
+
+    def _is_held(self, statuses: list[tuple[str, _Status]]) -> bool:
+        """Return whether a node of the own cluster has a leader, or has lately had one."""
+        own = [status for _, status in statuses if status.cluster_id == self._id]
+        if not own:
+            return False
+        if any(status.leader for status in own):
+            self._leaderless_at = float("-inf")
+            return True
+        now = asyncio.get_running_loop().time()
+        if now - self._leaderless_at > _SAME_SEARCH_SECONDS:
+            self._leaderless_since = now
+        self._leaderless_at = now
+        waited = now - self._leaderless_since
+        return any(max(status.last_contact or 0, waited) < LEADERLESS_SECONDS for status in own)
+
+    async def _ask_all(self, urls: Sequence[str]) -> list[tuple[str, _Status]]:
+        statuses = await asyncio.gather(*map(self._ask, urls))
+        return [(url, status) for url, status in zip(urls, statuses, strict=True) if status]
+
+    async def _ask(self, url: str) -> _Status | None:
+        try:
+            async with asyncio.timeout(_STATUS_SECONDS):
+                response = await self._get(f"{url}/status")
+            return msgspec.json.decode(response.content, type=_Status)
+        except (httpx.HTTPError, TimeoutError, msgspec.DecodeError, RecursionError):
+            return None

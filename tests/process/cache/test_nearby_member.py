@@ -2,10 +2,11 @@
 
 import asyncio
 import os
+import shutil
 import signal
 import socket
 import sys
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 import httpx
 import psutil
@@ -15,7 +16,7 @@ import trustme
 from harness.processes.program import Program
 from harness.servers.ports import free_ports
 from harness.waiting import wait_until
-from rafthttp import AsyncClient, Client, RaftError
+from rafthttp import AsyncClient, Client, Node, RaftError
 from rafthttp.client import nearby_member
 from rafthttp.client.order import LOCAL
 from rafthttp.contrib.clients import cluster_for
@@ -284,3 +285,40 @@ def test_the_member_of_another_cluster_at_a_listed_address_gets_no_call_and_no_r
     assert wait_until(lambda: open_pages(cluster).get("key")) == "other"
     wait_for_local_read(cluster, "other")
     assert "changes to the cluster" in caplog.text
+
+
+def test_a_new_cluster_on_this_host_is_followed_by_its_node_but_not_by_a_remembered_name(
+    start, tmp_path, monkeypatch, caplog
+):
+    def look_up(host, *arguments, **options):
+        if host not in names:
+            raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
+        return real_look_up(names[host], *arguments, **options)
+
+    (address,) = make_addresses(1)
+    names = {"member.test": "127.0.0.1", "127.0.0.1": "127.0.0.1"}
+    real_look_up = socket.getaddrinfo
+    monkeypatch.setattr(socket, "getaddrinfo", look_up)
+    member = start(address, "data", "shop:node")
+    url = "rafthttp://" + address.replace("127.0.0.1", "member.test")
+    with (
+        Client(Node(data_dir=tmp_path / "data"), timeout=60) as by_node,
+        Client(url, timeout=2) as by_name,
+    ):
+
+        def read_by_name():
+            with suppress(RaftError):
+                return by_name.cache.get("visits")
+
+        assert by_node.cache.incr("visits", 5) == 5
+        nearby = by_name.internals.get_background().sender.local
+        wait_until(lambda: read_by_name() and nearby.address, "the local socket is used")
+        member.shut_down()
+        shutil.rmtree(tmp_path / "data")
+        del names["member.test"]
+        start(address, "data", "shop:node")
+        assert by_node.cache.incr("visits") == 1
+        assert read_by_name() is None
+        assert caplog.text.count("changes to the cluster") == 1
+        names["member.test"] = "127.0.0.1"
+        assert wait_until(read_by_name) == 1

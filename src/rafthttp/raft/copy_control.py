@@ -105,8 +105,8 @@ class CopyControl:
         self._driver.first_state.set_to(state)
 
     def send_fresh_snapshots(self, when: Callable[[], bool]) -> None:
-        """Give members a snapshot that was taken for them (`SnapshotSender.is_fresh`)."""
-        self._driver.sender.is_fresh = when
+        """Give members a snapshot that was taken for them (`NewMembers.is_fresh`)."""
+        self._driver.sender.new_members.is_fresh = when
 
     def stop_if_snapshot_is_refused(self, when: Callable[[], bool]) -> None:
         """Stop the server if its program does not fit a leader's snapshot, as for an entry."""

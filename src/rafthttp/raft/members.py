@@ -91,6 +91,7 @@ class Members:
                     if known is not None and known.address != server.address:
                         await self._check_moved(known, deadline)
                     await self._check_answers(server, deadline)
+            await self._wait_for_snapshot(change, deadline)
             await self._wait_checked(change, prev_index, deadline, force=force)
             if prev_index and prev_index != core.configuration_index:
                 raise ConfigurationChangeError(
@@ -154,6 +155,18 @@ class Members:
             )
             await self._calls.before(
                 watch, deadline, "an earlier change of the configuration is not committed yet"
+            )
+
+    async def _wait_for_snapshot(self, change: Change, deadline: float | None) -> None:
+        """Take the snapshot for a new voter while the cluster can still commit without it."""
+        new_members = self._driver.sender.new_members
+        if new_members.needs_first_snapshot:
+            await self.wait_changeable(deadline)
+            await self._calls.before(
+                new_members.prepare(change(self._driver.core.configuration), deadline),
+                deadline,
+                "the snapshot for the new voter is still being written, so nothing has changed."
+                " Try again",
             )
 
     async def _wait_checked(

@@ -343,7 +343,8 @@ class Raft:
 
         The server must answer at the address with this id: its vote counts at once, and a cluster
         that needs the vote of an unreachable server can commit nothing, not even the removal of
-        that server.
+        that server. If commits will need the new voter, a leader with a state on disk first takes
+        the snapshot for it, within the timeout.
 
         Args:
             server_id: the id of the server.

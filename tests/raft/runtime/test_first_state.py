@@ -7,6 +7,7 @@ import logging
 import random
 import threading
 from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import replace
 
 import pytest
 from fastapi import FastAPI
@@ -17,10 +18,12 @@ from harness.waiting import until
 from rafthttp import FSM, BytesSnapshot, Node, SessionFSM
 from rafthttp.http.security.secret_files import new_secret, write_secret
 from rafthttp.raft import InmemNetwork, InmemTransport, Raft
-from rafthttp.raft.errors import RaftError
+from rafthttp.raft.errors import Outcome, RaftError, TimedOutError
 from rafthttp.raft.runtime import first_state
 from rafthttp.raft.runtime.log import stored_state
+from rafthttp.raft.runtime.snapshots import new_members
 from rafthttp.raft.storage.memory import MemorySnapshotStore, MemoryStore
+from rafthttp.raft.storage.snapshot_files import FileSnapshotStore
 from rafthttp.raft.types import Configuration, Server, State
 from rafthttp.testing.cluster import fast_config
 
@@ -68,6 +71,7 @@ class Servers:
         self.disks = {}
         self.rafts = {}
         self.fsms = {}
+        self.settings = {}
         first = Configuration(tuple(Server(name, f"{name}:1") for name in founders))
         for name, text in founders.items():
             self.new_disk(name, text)
@@ -90,7 +94,8 @@ class Servers:
             self.fsms[name] = self.kind(file)
             transport = InmemTransport(self.network, f"{name}:1")
             fsm = self.wrap(self.fsms[name])
-            self.rafts[name] = await Raft.start(fast_config(name), fsm, log, snapshots, transport)
+            config = replace(fast_config(name), **self.settings)
+            self.rafts[name] = await Raft.start(config, fsm, log, snapshots, transport)
 
     async def stop(self, *names):
         for name in names:
@@ -139,7 +144,7 @@ async def test_a_new_member_gets_the_rows_of_the_founder(wrap, method, restarts,
         await servers.texts()
         if restarts:
             await servers.crash("n1")
-        servers.new_disk("n2", "a stale copy")
+        servers.new_disk("n2", "?")
         await servers.add("n2", method)
         await servers.add("n3", method)
         assert set((await servers.texts()).values()) == {"old++"}
@@ -198,9 +203,12 @@ async def test_a_leader_that_crashed_in_its_snapshot_takes_one_without_the_new_v
         await leader.barrier()
         await leader.barrier()  # the commit index of this one is not stored yet
         servers.fsms["n1"].snapshot = lambda: 1 / 0
+        adding = asyncio.ensure_future(leader.add_voter("n2", "n2:1", force=True, timeout=0.5))
+        await servers.stop("n2")
         with pytest.raises(RaftError):
-            await leader.add_voter("n2", "n2:1", timeout=0.05)
+            await adding
         await servers.crash("n1")
+        await servers.start("n2")
         assert await servers.texts() == {"n1": "old+", "n2": "old+"}
 
 
@@ -245,6 +253,184 @@ async def test_a_member_that_can_get_no_snapshot_joins_with_a_warning(lacking, c
         assert await servers.texts() == {"n1": "+", "n2": "+"}
     assert "n2 gets the whole log" in caplog.text
     assert WARNING in caplog.text
+
+
+class FullDisk(OnDisk):
+    def snapshot(self):
+        return self
+
+    def persist(self, sink):
+        raise OSError(28, "No space left on device")
+
+    def release(self):
+        pass
+
+
+class RaisingStub(OnDisk):
+    def restore(self, source):
+        raise NotImplementedError
+
+
+class SilentStub(OnDisk):
+    def restore(self, source):
+        pass
+
+
+class FailingRestore(OnDisk):
+    def restore(self, source):
+        raise ValueError(source.read())
+
+
+def slow_snapshot(seconds):
+    class Slow(BytesSnapshot):
+        def persist(self, sink):
+            asyncio.get_running_loop().block_thread(seconds)
+            super().persist(sink)
+
+    return lambda: Slow(b'"old"')
+
+
+@pytest.mark.parametrize("wrap", [lambda fsm: fsm, SessionFSM], ids=["plain", "sessions"])
+@pytest.mark.parametrize("kind", [FullDisk, RaisingStub, SilentStub, FailingRestore])
+@in_virtual_time
+async def test_a_second_voter_joins_from_the_log_if_snapshots_do_not_work(kind, wrap, caplog):
+    async with Servers(wrap, kind, n1="") as servers:
+        servers.settings = {"trailing_logs": 1}
+        await servers.start("n1")
+        await servers.texts()
+        await servers.start("n2")
+        leader = await servers.leader()
+        await leader.add_voter("n2", "n2:1", timeout=3)
+        assert await servers.texts() == {"n1": "++", "n2": "++"}
+        await servers.crash("n2")
+        assert await servers.texts() == {"n1": "+++", "n2": "+++"}
+        await (await servers.leader()).remove_server("n2", timeout=1)
+    assert caplog.text.count("n2 gets the whole log") == 1
+    assert f"The state of n2 {WARNING}" in caplog.text
+
+
+@pytest.mark.parametrize("kind", [FullDisk, RaisingStub, SilentStub, FailingRestore])
+@in_virtual_time
+async def test_a_state_on_disk_without_a_position_joins_from_the_log_too(kind, caplog):
+    class WithoutPosition(kind):
+        stored_position = None
+        store_position = None
+        end_batch = FSM.end_batch
+
+    async with Servers(kind=WithoutPosition, n1="") as servers:
+        servers.settings = {"no_snapshot_restore_on_start": True}
+        await servers.start("n1")
+        await servers.texts()
+        await servers.start("n2")
+        await servers.rafts["n1"].add_voter("n2", "n2:1", timeout=3)
+        assert await servers.texts() == {"n1": "++", "n2": "++"}
+    assert "n2 gets the whole log" in caplog.text
+
+
+@in_virtual_time
+async def test_a_founder_that_has_never_answered_gets_a_fresh_snapshot():
+    async with Servers(n1="old", n2="old", n3="") as servers:
+        await servers.start("n1", "n2")
+        await servers.texts()
+        (await servers.leader())._driver.sender.new_members.is_fresh = lambda: True
+        await servers.start("n3")
+        assert set((await servers.texts()).values()) == {"old++"}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", [FullDisk, FailingRestore])
+@in_virtual_time
+async def test_a_member_that_no_commit_needs_is_given_longer_before_it_gets_the_log(kind):
+    async with Servers(kind=kind, n1="") as servers:
+        await servers.start("n1")
+        await servers.add("n2", "add_nonvoter")
+        await asyncio.sleep(9)
+        assert servers.rafts["n2"].last_index == 0
+        await servers.rafts["n1"].wait_caught_up("n2", timeout=8)
+
+
+@pytest.mark.parametrize(("name", "method"), [("n1", "snapshot"), ("n2", "restore")])
+@in_virtual_time
+async def test_one_failure_costs_a_second_voter_no_rows(name, method):
+    async with Servers(n1="old") as servers:
+        await servers.start("n1", "n2")
+
+        def fail_once(*_):
+            delattr(servers.fsms[name], method)
+            raise OSError("the disk is full")
+
+        setattr(servers.fsms[name], method, fail_once)
+        await (await servers.leader()).add_voter("n2", "n2:1")
+        assert await servers.texts() == {"n1": "old+", "n2": "old+"}
+
+
+@in_virtual_time
+async def test_a_new_member_stops_if_a_failing_restore_has_changed_its_state():
+    class Damaging(OnDisk):
+        def restore(self, source):
+            self.text = "half"
+            raise ValueError
+
+    async with Servers(kind=Damaging, n1="old") as servers:
+        await servers.start("n1")
+        await servers.add("n2", "add_nonvoter")
+        await until(lambda: servers.rafts["n2"].failure)
+
+
+@in_virtual_time
+async def test_a_restore_that_reads_nothing_gets_the_snapshot_if_the_log_is_cut():
+    async with Servers(kind=SilentStub, n1="") as servers:
+        servers.settings = {"trailing_logs": 0}
+        await servers.start("n1")
+        await servers.texts()
+        await servers.rafts["n1"].snapshot()
+        await servers.add("n2")
+        assert servers.rafts["n2"].last_index == servers.rafts["n1"].last_index
+
+
+@in_virtual_time
+async def test_a_sole_voter_commits_while_it_writes_the_snapshot_for_a_second():
+    async with Servers(n1="old") as servers:
+        await servers.start("n1", "n2")
+        leader = await servers.leader()
+        servers.fsms["n1"].snapshot = slow_snapshot(3)
+        with pytest.raises(TimedOutError, match="still being written") as raised:
+            await leader.add_voter("n2", "n2:1", timeout=1)
+        assert raised.value.outcome is Outcome.DEFINITE
+        await leader.apply(b"+", timeout=0.1)
+        await leader.add_voter("n2", "n2:1", timeout=3)
+        assert await servers.texts() == {"n1": "old++", "n2": "old++"}
+
+
+@pytest.mark.parametrize("limit", ["_SILENT_SECONDS", "_URGENT_WAIT_SECONDS"])
+@in_virtual_time
+async def test_a_voter_gets_the_log_if_persist_hangs(limit, monkeypatch, caplog):
+    monkeypatch.setattr(new_members, limit, 1.0)
+    async with Servers(n1="") as servers:
+        await servers.start("n1", "n2")
+        leader = await servers.leader()
+        servers.fsms["n1"].snapshot = slow_snapshot(5)
+        if limit == "_URGENT_WAIT_SECONDS":  # as if another leader had added the voter
+            monkeypatch.setattr(new_members.NewMembers, "needs_first_snapshot", False)
+        await leader.add_voter("n2", "n2:1", timeout=3)
+        assert await servers.texts() == {"n1": "+", "n2": "+"}
+    assert "n2 gets the whole log" in caplog.text
+
+
+@pytest.mark.parametrize("wrap", [lambda fsm: fsm, SessionFSM], ids=["plain", "sessions"])
+@in_virtual_time
+async def test_the_rows_of_a_new_member_are_kept_in_a_file(wrap, tmp_path, caplog):
+    async with Servers(wrap, n1="") as servers:
+        servers.new_disk("n2", "the only copy")
+        servers.disks["n2"][2] = FileSnapshotStore(tmp_path)
+        await servers.start("n1")
+        await servers.add("n2")
+        assert await servers.texts() == {"n1": "+", "n2": "+"}
+    (kept,) = tmp_path.glob("before-join-*")
+    assert kept.read_text() == '"the only copy"'
+    (warning,) = [record for record in caplog.records if record.levelno >= logging.WARNING]
+    assert str(kept) in warning.getMessage()
+    assert len(FileSnapshotStore(tmp_path).list()) == 1
 
 
 @pytest.mark.parametrize("third", ["old", "other", ""])

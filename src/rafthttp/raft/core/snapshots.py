@@ -192,6 +192,13 @@ class SnapshotEvents:
 
     # -- sent to a peer
 
+    def on_needed(self, peer: ServerID, epoch: int) -> None:
+        """The caller has dropped a `Send` of this epoch, because the peer is to get a snapshot."""
+        leadership = self._role.leadership
+        progress = None if leadership is None else leadership.peers.get(peer)
+        if progress is not None and leadership is not None and progress.epoch == epoch:
+            progress.need_snapshot(leadership.next_epoch())
+
     def on_sent(
         self,
         peer: ServerID,

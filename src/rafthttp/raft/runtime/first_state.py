@@ -4,22 +4,21 @@ The log does not have the state from before its first entry. So the first leader
 its own into its first entry, an empty one that no state machine sees, and each server that receives
 this entry compares. Equal states may write different bytes, so a difference stops nothing.
 
-A new member gets a snapshot instead. For a state on disk, the leader sends one in any case
-(`SnapshotSender.lowest_probe`). For one in memory, a new member that differs asks for it here.
+A new member gets a snapshot instead. For a state on disk, the leader sends one unasked
+(`NewMembers.lowest_probe`). For one in memory, a new member that differs asks for it here.
 """
 
 from __future__ import annotations
 
 import asyncio
 import hashlib
-import io
 import logging
 import math
-from typing import BinaryIO, Final, cast
+from typing import Final
 
-from rafthttp.raft.fsm import FSM, FSMSnapshot
+from rafthttp.raft.fsm import FSM
 from rafthttp.raft.runtime.snapshots.capture import Capture
-from rafthttp.raft.runtime.snapshots.copying import TransferProgress
+from rafthttp.raft.runtime.snapshots.copying import TransferProgress, checksum
 from rafthttp.raft.runtime.worker import Workers
 from rafthttp.raft.types import Index, Log, LogType, ServerID
 from rafthttp.raft.wire.records import Entries
@@ -55,6 +54,11 @@ class FirstState:
         self._has_warned = False
         self._refuses_until = math.inf
 
+    @property
+    def expects_snapshot(self) -> bool:
+        """Whether this server may get a snapshot although the leader has the whole log."""
+        return self.is_on_disk or self._refuses_until < math.inf
+
     def set_to(self, state: bytes) -> None:
         """Take the checksum of what a state machine in memory has written."""
         self.mark = _PREFIX + hashlib.sha256(state).digest()
@@ -72,7 +76,7 @@ class FirstState:
         try:
             snapshot = await worker.call(Capture(self._fsm, worker).take)
             async with asyncio.timeout(_PERSIST_SECONDS):
-                self.mark = _PREFIX + await worker.call(_checksum, snapshot, progress)
+                self.mark = _PREFIX + await worker.call(checksum, snapshot, progress)
         except asyncio.CancelledError:
             progress.give_up()
             await self.workers.close()
@@ -109,8 +113,8 @@ class FirstState:
         self._has_warned = True
         _log.warning(
             "The state of %s may differ from that of the cluster's first leader: %s. Data from"
-            " before the first start is not in the log, and the founders of a cluster do not"
-            " exchange it. That is no problem if all began empty, or with copies of the same data."
+            " before the first start is not in the log, and this server has got only the log."
+            " That is no problem if all began empty, or with copies of the same data."
             " Otherwise first remove all members that lack the right data. Then move their data"
             " directories and their state machines' files aside, and let them join again.",
             self._server_id,
@@ -128,28 +132,3 @@ def _marked_entry(entries: Entries) -> Log | None:
         return None
     entry = entries.logs[offset]
     return entry if entry.type is LogType.NOOP else None
-
-
-class _HashingWriter(io.RawIOBase):
-    def __init__(self, progress: TransferProgress) -> None:
-        self.hash = hashlib.sha256()
-        self._progress = progress
-
-    def writable(self) -> bool:
-        return True
-
-    def write(self, data: object, /) -> int:
-        piece = cast("memoryview", data)
-        self._progress.passed(len(piece))
-        self.hash.update(piece)
-        return len(piece)
-
-
-def _checksum(snapshot: FSMSnapshot, progress: TransferProgress) -> bytes:
-    writer = _HashingWriter(progress)
-    try:
-        with io.BufferedWriter(writer) as sink:
-            snapshot.persist(cast("BinaryIO", sink))
-    finally:
-        snapshot.release()
-    return writer.hash.digest()

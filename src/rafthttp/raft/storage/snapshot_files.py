@@ -13,14 +13,16 @@ from __future__ import annotations
 import logging
 import os
 import re
+import shutil
 import threading
-from collections.abc import Generator, Sequence
+from collections.abc import Callable, Generator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import BinaryIO, Final, cast
 
+from rafthttp.disk_flush import flush
 from rafthttp.raft.errors import CorruptSnapshotError, DataDirectoryError, StorageError
-from rafthttp.raft.storage.private_files import make_directory, sync_directory
+from rafthttp.raft.storage.private_files import make_directory, open_file, sync_directory
 from rafthttp.raft.storage.protocols import SnapshotMeta
 from rafthttp.raft.storage.snapshot_meta import (
     FORMAT,
@@ -157,6 +159,28 @@ class FileSnapshotStore:
             file = (path / STATE_FILE).open("rb", buffering=0)
         checked = CheckedFile(file, path, stored, self._reading)
         return stored.meta, cast("BinaryIO", checked)
+
+    def keep_file(self, name: str, open_source: Callable[[], BinaryIO]) -> Path:
+        """Write a file beside the snapshots, unless it exists. The store never deletes it.
+
+        Raises:
+            OSError: The file cannot be written.
+        """
+        path = self._directory / name
+        if path.exists():
+            return path
+        partial = self._directory / (name + PARTIAL_SUFFIX)
+        try:
+            descriptor = open_file(partial, os.O_WRONLY | os.O_CREAT | os.O_TRUNC)
+            with os.fdopen(descriptor, "wb") as file, open_source() as source:
+                shutil.copyfileobj(source, file)
+                file.flush()
+                flush(descriptor)
+            partial.rename(path)
+        finally:
+            partial.unlink(missing_ok=True)
+        sync_directory(self._directory)
+        return path
 
     def _path(self, snapshot_id: str) -> Path:
         path = self._directory / snapshot_id

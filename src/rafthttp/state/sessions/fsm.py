@@ -131,7 +131,7 @@ class SessionFSM(OuterFSM):
             SessionFormatError: the table is incomplete, damaged, or of a newer version.
         """
         table, rest = split(source, counts_answers=self.position_fsm is None)
-        self._wrapped_fsm.restore(rest)
+        self._wrapped_fsm.restore(rest if self.wrap_source is None else self.wrap_source(rest))
         self.adopt(table)
 
     def adopt(self, table: SessionTable) -> None:

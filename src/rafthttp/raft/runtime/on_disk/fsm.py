@@ -232,11 +232,13 @@ class OuterFSM(FSM):
         position_fsm: what it has put around the application's state machine, if anything.
         checks_own_state: whether `restore_own` notices damage of the bytes that it uses.
         replayed_to: see `begin`.
+        wrap_source: if set, `restore` passes the application's part of a snapshot through it.
     """
 
     position_fsm: PositionFSM | None = None
     checks_own_state = False
     replayed_to: Index = 0
+    wrap_source: Callable[[BinaryIO], BinaryIO] | None = None
 
     @abc.abstractmethod
     def begin(self, *, replayed_to: Index) -> None:

@@ -25,7 +25,7 @@ from rafthttp.raft.runtime.first_state import MARKED_INDEX, FirstState
 from rafthttp.raft.runtime.log.cache import LogCache
 from rafthttp.raft.runtime.number_limits import check_numbers
 from rafthttp.raft.runtime.snapshots.install import Installer, check_snapshot_request
-from rafthttp.raft.runtime.snapshots.send import NO_STORE
+from rafthttp.raft.runtime.snapshots.new_members import NO_RESTORE, NO_STORE
 from rafthttp.raft.transport.protocols import NO_STATE, InboundRpc, SnapshotReader
 from rafthttp.raft.types import Leader, ServerAddress, ServerID
 from rafthttp.raft.wire.records import (
@@ -158,7 +158,7 @@ class Inbound:
         """Refuse the beginning of the log, if it follows another state than this server has."""
         if request.prev_log_index or request.term < self._core.term or not self.installer.works:
             return False
-        if not self._first_state.needs_snapshot(request.entries):
+        if self.installer.cannot_restore or not self._first_state.needs_snapshot(request.entries):
             return False
         rpc.respond(AppendEntriesResponse(self._header, request.term, 0, False, True))
         return True
@@ -228,6 +228,10 @@ class Inbound:
         if isinstance(configuration, str) or not self.installer.works:
             rpc.fail(configuration if isinstance(configuration, str) else NO_STORE)
             return
+        is_optional = not self._core.last_index and self._first_state.expects_snapshot
+        if is_optional and self.installer.declines(request.term):
+            rpc.fail(NO_RESTORE)
+            return
         if self.installer.requested.takes(request, configuration):
             self.installer.requested.receive(request, configuration, body, self._header, rpc)
             return
@@ -242,7 +246,7 @@ class Inbound:
             request.last_log_term,
             self._now_ns(),
         ):
-            self.installer.begin(number, request, configuration, body)
+            self.installer.begin(number, request, configuration, body, is_optional=is_optional)
         self._wake()
 
     def on_peer_streams_closed(self, peer: ServerID) -> None:

@@ -19,7 +19,8 @@ from rafthttp.raft.runtime.number_limits import is_plausible_term
 from rafthttp.raft.runtime.peers.reachability import Reachability
 from rafthttp.raft.runtime.peers.sender import PeerSender
 from rafthttp.raft.runtime.reporting.notifier import Notifier
-from rafthttp.raft.runtime.snapshots.send import FIRST_ENTRIES, SnapshotSender
+from rafthttp.raft.runtime.snapshots.new_members import FIRST_ENTRIES
+from rafthttp.raft.runtime.snapshots.send import SnapshotSender
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.transport.protocols import Transport
 from rafthttp.raft.types import Index, Leader, ServerID, State, Term
@@ -95,6 +96,7 @@ class Outbound:
         self._header = header
         self.vote_timeout = vote_timeout
         self._snapshots = snapshots
+        self._new_members = snapshots.new_members
         self._owner = owner
         self._senders: dict[ServerID, PeerSender] = {}
         self._reachability = Reachability(core, owner.notifier)
@@ -125,8 +127,11 @@ class Outbound:
     def execute(self, ready: Ready) -> None:
         """Send the messages of a `Ready`."""
         for send in ready.sends:
-            may_be_new = send.prev_index < FIRST_ENTRIES or bool(self._snapshots.preparing)
-            if not (may_be_new and self._snapshots.holds_back(send)):
+            may_be_new = send.prev_index < FIRST_ENTRIES
+            if may_be_new and send.prev_index < self._new_members.lowest_probe(send.peer):
+                self._core.snapshots.on_needed(send.peer, send.epoch)
+                self._owner.wake()
+            else:
                 self._senders[send.peer].send(send)
         for heartbeat in ready.heartbeats:
             self._senders[heartbeat.peer].heartbeat(heartbeat)
@@ -165,7 +170,7 @@ class Outbound:
             response.last_log,
             response.no_retry_backoff,
             self._owner.now_ns(),
-            0 if response.success else self._snapshots.lowest_probe(send.peer),
+            0 if response.success else self._new_members.lowest_probe(send.peer),
         )
         self._owner.wake()
 

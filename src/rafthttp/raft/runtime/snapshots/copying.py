@@ -7,6 +7,7 @@ threads; other threads only read the counts.
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import io
 import logging
 from collections import deque
@@ -15,7 +16,8 @@ from contextlib import closing
 from typing import BinaryIO, Final, cast
 
 from rafthttp.raft.errors import SnapshotError, StorageError
-from rafthttp.raft.fsm import CaptureLostError, FSMSnapshot
+from rafthttp.raft.fsm import FSM, CaptureLostError, FSMSnapshot
+from rafthttp.raft.runtime.on_disk.fsm import OuterFSM
 from rafthttp.raft.runtime.worker import Worker, forget
 from rafthttp.raft.storage.protocols import SnapshotMeta, SnapshotSink, SnapshotStore
 from rafthttp.raft.storage.snapshots import open_checking
@@ -104,6 +106,7 @@ class _CountingReader(io.RawIOBase):
     """A file that counts the bytes read. Closing it closes the file."""
 
     def __init__(self, source: BinaryIO, progress: TransferProgress) -> None:
+        self.was_read = False
         self._source = source
         self._progress = progress
 
@@ -111,6 +114,7 @@ class _CountingReader(io.RawIOBase):
         return True
 
     def readinto(self, buffer: object, /) -> int:
+        self.was_read = True
         view = cast("memoryview", buffer)
         data = self._source.read(len(view))
         self._progress.passed(len(data))
@@ -308,6 +312,31 @@ def restore(
     _read(restore_fsm, source, progress)
 
 
+def restore_reading(fsm: FSM, source: BinaryIO) -> None:
+    """Call `FSM.restore`, and notice a stub, with which the entries of a snapshot would be lost.
+
+    Raises:
+        NotImplementedError: the application's state machine has returned without a read.
+        Exception: of the application.
+    """
+    readers: list[_CountingReader] = []
+
+    def watched(rest: BinaryIO) -> BinaryIO:
+        readers.append(_CountingReader(rest, TransferProgress(0)))
+        return cast("BinaryIO", io.BufferedReader(readers[-1], _BUFFER_BYTES))
+
+    if isinstance(fsm, OuterFSM):
+        fsm.wrap_source = watched
+        try:
+            fsm.restore(source)
+        finally:
+            fsm.wrap_source = None
+    else:
+        fsm.restore(watched(source))
+    if readers and not readers[-1].was_read:
+        raise NotImplementedError("FSM.restore has returned without reading the snapshot")
+
+
 def restore_unpublished(
     restore_fsm: Callable[[BinaryIO], None], target: SnapshotTarget, progress: TransferProgress
 ) -> None:
@@ -324,3 +353,29 @@ def _read(
 ) -> None:
     with closing(_counted(source, progress)) as file:
         restore_fsm(file)
+
+
+class _HashingWriter(io.RawIOBase):
+    def __init__(self, progress: TransferProgress) -> None:
+        self.hash = hashlib.sha256()
+        self._progress = progress
+
+    def writable(self) -> bool:
+        return True
+
+    def write(self, data: object, /) -> int:
+        piece = cast("memoryview", data)
+        self._progress.passed(len(piece))
+        self.hash.update(piece)
+        return len(piece)
+
+
+def checksum(snapshot: FSMSnapshot, progress: TransferProgress) -> bytes:
+    """Return the SHA-256 of what a snapshot writes, and release it. Blocks."""
+    writer = _HashingWriter(progress)
+    try:
+        with io.BufferedWriter(writer) as sink:
+            snapshot.persist(cast("BinaryIO", sink))
+    finally:
+        snapshot.release()
+    return writer.hash.digest()

@@ -21,7 +21,7 @@ from rafthttp.raft.runtime.snapshots.take import Snapshots
 from rafthttp.raft.runtime.worker import Worker
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.transport.protocols import SnapshotReader
-from rafthttp.raft.types import Configuration
+from rafthttp.raft.types import Configuration, Term
 from rafthttp.raft.wire.configuration import decode_configuration
 from rafthttp.raft.wire.records import InstallSnapshotRequest
 
@@ -38,7 +38,10 @@ class _Installation:
         configuration: Configuration,
         body: SnapshotReader,
         target: SnapshotTarget,
+        *,
+        is_optional: bool,
     ) -> None:
+        self.is_optional = is_optional
         self.number = number
         self.request = request
         self.configuration = configuration
@@ -84,6 +87,9 @@ class Installer:
         """How many snapshots have begun to arrive."""
         self.stops_if_refused: Callable[[], bool] = lambda: False
         """Returns whether a `ReplicaFailedError` for a snapshot stops the server."""
+        self.cannot_restore = False
+        """Whether `FSM.restore` has turned out to be a stub, while the log was empty."""
+        self._declined_term: Term = 0
         self._job: _Installation | None = None
 
     @property
@@ -96,18 +102,32 @@ class Installer:
         """The snapshot that is being received or read by the state machine, or None."""
         return None if self._job is None else self._job.progress
 
+    def declines(self, term: Term) -> bool:
+        """Return whether to ask the leader of this term for the log instead: true once at most.
+
+        If that leader sends a snapshot again, its log no longer has the first entries.
+        """
+        if not self.cannot_restore or term <= self._declined_term:
+            return False
+        self._declined_term = term
+        return True
+
     def begin(
         self,
         number: RpcId,
         request: InstallSnapshotRequest,
         configuration: Configuration,
         body: SnapshotReader,
+        *,
+        is_optional: bool = False,
     ) -> None:
         """Start to receive a snapshot that the core has accepted.
 
         A leader sends one snapshot at a time. A second one means that the first sender has crashed
         or lost its leadership, so it replaces the first. If the first one already changes the
         state, the second is refused, and its leader tries again.
+
+        `is_optional` says that this server is new, and that the leader may send its log instead.
         """
         assert self._store is not None, "the caller checks `works`"
         target = SnapshotTarget(
@@ -121,7 +141,8 @@ class Installer:
         if before is not None and not before.streaming:
             self._owner.core.snapshots.on_install_failed(number, self._owner.now_ns())
             return
-        job = self._job = _Installation(number, request, configuration, body, target)
+        job = _Installation(number, request, configuration, body, target, is_optional=is_optional)
+        self._job = job
         previous = None
         if before is not None:
             assert before.task is not None
@@ -222,12 +243,18 @@ class Installer:
         index, term = request.last_log_index, request.last_log_term
         try:
             await self._restores.restore_state_machine(
-                worker, job.target, TransferProgress(index, request.size)
+                worker,
+                job.target,
+                TransferProgress(index, request.size),
+                is_optional=job.is_optional,
+                must_read=job.is_optional and request.term != self._declined_term,
             )
         except (Exception, asyncio.CancelledError) as error:
             self._give_up(job, worker, error)
             if isinstance(error, asyncio.CancelledError):
                 raise
+            if job.is_optional and isinstance(error, NotImplementedError):
+                self.cannot_restore = True
             if isinstance(error, ReplicaFailedError) and self.stops_if_refused():
                 owner.fail(error)
             return

@@ -111,11 +111,15 @@ class StateRestorer:
         target: SnapshotTarget,
         progress: TransferProgress,
         check: Callable[[], None] = lambda: None,
+        *,
+        is_optional: bool = False,
+        must_read: bool = False,
     ) -> None:
         """Let the state machine read a snapshot that is not visible yet.
 
         No entry is applied from here until `replaced`, or until this raises. `check` may refuse
-        the snapshot once no entry is applied.
+        the snapshot once no entry is applied. `is_optional` is as for `Installer.begin`. With
+        `must_read`, a state machine that reads nothing has failed.
 
         Raises:
             Exception: of the state machine or the disk. The previous state is in place again. If
@@ -136,19 +140,25 @@ class StateRestorer:
         def restore(source: BinaryIO) -> None:
             nonlocal has_begun
             has_begun = True
-            self._fsm.restore(source)
+            if must_read:
+                snapshot_bytes.restore_reading(self._fsm, source)
+            else:
+                self._fsm.restore(source)
 
         try:
             check()
             await previous.save(target)
+            await previous.keep_if_not_in_log(progress.size or 0)
             await self._set_replacing(BY_INSTALL)
             self.progress = progress
             await worker.call(snapshot_bytes.restore_unpublished, restore, target, progress)
             await previous.replaced_by(target.meta())
-        except Exception:
+        except Exception as error:
             if not has_begun:
                 owner.applier.release()
-            elif owner.closed or not await self._restore(previous):
+            elif is_optional and isinstance(error, NotImplementedError) and not owner.closed:
+                await previous.leave_as_it_is()
+            elif owner.closed or not await self._restore(previous, is_optional=is_optional):
                 raise  # the next start restores the state
             await self._clear_replacing()
             raise
@@ -156,13 +166,15 @@ class StateRestorer:
             previous.discard()
             self.progress = None
 
-    async def _restore(self, previous: PreviousState) -> bool:
+    async def _restore(self, previous: PreviousState, *, is_optional: bool) -> bool:
         """Restore the previous state. Return False if that failed, and the server stops."""
         try:
             await previous.restore()
         except SnapshotError as error:
-            self._owner.fail(error)
-            return False
+            if not (is_optional and await previous.is_unchanged()):
+                self._owner.fail(error)
+                return False
+            await previous.leave_as_it_is()
         return True
 
     def _set_progress(self, progress: TransferProgress) -> None:

@@ -3,10 +3,8 @@
 The file is read in chunks on a thread. Each member gets at most one snapshot at a time, on its own
 stream.
 
-A server may also send fresh snapshots: a member then gets one that was taken for it, and a new
-member gets one instead of the whole log. So it does not apply old entries with a new program.
-
-A new member always gets a snapshot of a state on disk, which may have had rows before the log.
+A server may also send fresh snapshots: a member then gets one that was taken for it. So it does not
+apply old entries with a new program. `new_members.py` decides who gets one instead of the log.
 """
 
 from __future__ import annotations
@@ -14,30 +12,29 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from collections.abc import Callable
-from typing import Any, BinaryIO, Final, NamedTuple
+from typing import BinaryIO, Final, NamedTuple
 
 from rafthttp.raft.core.consensus import Consensus
-from rafthttp.raft.core.messages import Send, SendSnapshot
+from rafthttp.raft.core.messages import SendSnapshot
 from rafthttp.raft.errors import (
     NothingNewToSnapshotError,
     RaftError,
     RaftHttpError,
-    RemoteError,
+    SnapshotError,
     StorageError,
     TransportError,
 )
 from rafthttp.raft.runtime.number_limits import is_plausible_term
 from rafthttp.raft.runtime.snapshots.copying import TransferProgress
+from rafthttp.raft.runtime.snapshots.new_members import NewMembers, warn_of_replay
 from rafthttp.raft.runtime.snapshots.owner import SnapshotOwner
-from rafthttp.raft.runtime.snapshots.silence import outlast_silence
 from rafthttp.raft.runtime.snapshots.take import Snapshots
 from rafthttp.raft.runtime.worker import Worker, forget
 from rafthttp.raft.storage.protocols import SnapshotMeta
 from rafthttp.raft.storage.snapshots import open_checking
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.transport.protocols import Transport
-from rafthttp.raft.types import Index, Server, ServerID
+from rafthttp.raft.types import Server, ServerID
 from rafthttp.raft.wire.configuration import encode_configuration
 from rafthttp.raft.wire.records import InstallSnapshotRequest, InstallSnapshotResponse, RPCHeader
 
@@ -56,14 +53,8 @@ _STALLED_S: Final = 30.0
 # How often to try to open the newest snapshot. Snapshots are seconds apart and opening one takes
 # milliseconds, so the second attempt succeeds.
 _OPENS_MAX: Final = 3
-# Between two looks at whether a member answers again, or a snapshot is there.
+# Between two looks at whether a member answers again.
 _LOOK_SECONDS: Final = 0.1
-
-NO_STORE: Final = "no snapshot store"
-"""The error with which a member refuses every snapshot."""
-
-FIRST_ENTRIES: Final = 2
-"""A member that lacks one of these is new: a founding member has only the first configuration."""
 
 
 class _FileSource:
@@ -118,8 +109,7 @@ class SnapshotSender:
         is_on_disk: whether the state machine keeps its state from one start to the next.
 
     Attributes:
-        is_fresh: returns whether to send fresh snapshots now.
-        preparing: the new members whose entries are held back while a snapshot is taken.
+        new_members: decides whether a new member gets a snapshot.
     """
 
     def __init__(
@@ -132,7 +122,7 @@ class SnapshotSender:
         *,
         is_on_disk: bool,
     ) -> None:
-        self._is_on_disk = is_on_disk
+        self.new_members = NewMembers(snapshots, owner, is_on_disk=is_on_disk)
         self.progress: dict[ServerID, TransferProgress] = {}
         """The progress of the running transfers."""
         self._core = core
@@ -142,47 +132,10 @@ class SnapshotSender:
         self._workers = snapshots.workers
         self._owner = owner
         self._tasks: dict[ServerID, _Sending] = {}
-        self._old: set[asyncio.Task[Any]] = set()
-        self.is_fresh: Callable[[], bool] = lambda: False
-        self.preparing: dict[ServerID, int] = {}
-        self._gets_log: set[ServerID] = set()
+        self._old: set[asyncio.Task[None]] = set()
         self._next_fresh = 0.0
-        self._first: asyncio.Task[SnapshotMeta] | None = None
-        """Takes this server's first snapshot, for all members that wait for one."""
         self._failed_ns: dict[ServerID, int] = {}
         """When the last transfer to a member has failed."""
-
-    def lowest_probe(self, peer: ServerID) -> Index:
-        """Return the entry that a member must have to get the log without a snapshot, or 0.
-
-        A founder has the first entry, and keeps its own state. While the first configuration is the
-        latest, every member is one: nothing may be committed yet from which to take a snapshot.
-        """
-        if not self._is_on_disk or self._snapshots.store is None or peer in self._gets_log:
-            return 0
-        return 1 if self._core.configuration_index > 1 else 0
-
-    def on_member_added(self) -> None:
-        """Begin the snapshot that a new member will need, if there is none yet."""
-        if self._is_on_disk and self._lacks_snapshot():
-            self._begin_first()
-
-    def holds_back(self, send: Send) -> bool:
-        """Return whether to drop entries for a new member. The core then learns that they failed.
-
-        By that time the log no longer begins with them, so the core asks for a snapshot.
-        """
-        peer = send.peer
-        if peer not in self.preparing:
-            if send.prev_index >= FIRST_ENTRIES or self._snapshots.store is None:
-                return False
-            if peer in self._gets_log or not self.is_fresh():
-                return False
-            task = start_task(self._prepare(peer))
-            self._old.add(task)
-            task.add_done_callback(self._old.discard)
-        self.preparing[peer] = send.epoch
-        return True
 
     def send(self, server: Server, ask: SendSnapshot) -> None:
         """Start to send a snapshot. The core gets the result in any case."""
@@ -192,7 +145,7 @@ class SnapshotSender:
 
     def keep(self, wanted: dict[ServerID, Server]) -> None:
         """Stop sending to servers that are no longer in `wanted`, or have another address there."""
-        self._gets_log.intersection_update(wanted)
+        self.new_members.keep(wanted)
         for peer, sending in list(self._tasks.items()):
             now = wanted.get(peer)
             if now is None or now.address != sending.server.address:
@@ -208,6 +161,7 @@ class SnapshotSender:
             if not task.cancelling():
                 task.cancel()
         await asyncio.gather(*self._old, return_exceptions=True)
+        await self.new_members.close()
 
     def _cancel(self, peer: ServerID) -> None:
         sending = self._tasks.pop(peer, None)
@@ -215,23 +169,6 @@ class SnapshotSender:
             self._old.add(sending.task)
             sending.task.add_done_callback(self._old.discard)
             sending.task.cancel()
-
-    async def _prepare(self, peer: ServerID) -> None:
-        snapshots = self._snapshots
-        try:
-            index = snapshots.last_index
-            if index < FIRST_ENTRIES:
-                index = (await snapshots.take()).index
-            if self._owner.applier.withheld is None:
-                await snapshots.compact(index, at_least=FIRST_ENTRIES)
-        except Exception as error:  # noqa: BLE001 - the top of a task
-            if self._owner.applier.withheld is None:
-                self._gets_log.add(peer)
-                _warn_of_replay(peer, "the whole log", error)
-        finally:
-            epoch = self.preparing.pop(peer)
-            self._core.responses.on_append_entries_failed(peer, epoch, self._owner.now_ns())
-            self._owner.wake()
 
     async def _refresh(self, peer: ServerID) -> None:
         """Take a snapshot for a member. For one that keeps refusing, use half the time at most.
@@ -249,43 +186,8 @@ class SnapshotSender:
             return
         except RaftError as error:
             if self._owner.applier.withheld is None:
-                _warn_of_replay(peer, "an older one, and the log behind it", error)
+                warn_of_replay(peer, "an older one, and the log behind it", error)
         self._next_fresh = clock() + self._snapshots.last_seconds
-
-    async def _take_first(self, peer: ServerID) -> None:
-        """Wait for this server's first snapshot. After a failure, the leader tries again."""
-        task = self._begin_first()
-        while self._lacks_snapshot():  # another one may end first, if this one hangs
-            await asyncio.wait({task}, timeout=_LOOK_SECONDS)
-            error = task.exception() if task.done() else None
-            if error is not None:
-                if isinstance(error.__cause__, NotImplementedError):
-                    self._give_log(peer, error)
-                raise error
-
-    def _lacks_snapshot(self) -> bool:
-        return self._snapshots.store is not None and not self._snapshots.last_index
-
-    def _begin_first(self) -> asyncio.Task[SnapshotMeta]:
-        if self._first is None or self._first.done():
-            self._first = start_task(outlast_silence(self._snapshots.take))
-            self._old.add(self._first)
-            self._first.add_done_callback(self._first_ended)
-        return self._first
-
-    def _first_ended(self, task: asyncio.Task[SnapshotMeta]) -> None:
-        self._old.discard(task)
-        forget(task)  # if no member waits yet, the next attempt reports the failure
-
-    def _give_log(self, peer: ServerID, cause: BaseException) -> None:
-        if self.lowest_probe(peer):
-            self._gets_log.add(peer)
-            _log.warning(
-                "%s gets the whole log, because it can get no snapshot: %s. It will lack any data"
-                " that the founders of this cluster had before their first start.",
-                peer,
-                cause,
-            )
 
     async def _run(self, server: Server, ask: SendSnapshot) -> None:
         peer = server.id
@@ -298,14 +200,14 @@ class SnapshotSender:
             _log.warning(
                 "No snapshot could be sent to %s: %s. The leader tries again.", peer, error
             )
-            if isinstance(error, RemoteError) and NO_STORE in str(error):
-                self._give_log(peer, error)
-        except Exception:  # noqa: BLE001 - the top of a task; an application's store may raise anything
+            self.new_members.failed(peer, error)
+        except Exception as error:  # noqa: BLE001 - the top of a task; an application's store may raise anything
             _log.exception(
                 "No snapshot could be sent to %s because of an unexpected error. The leader tries"
                 " again.",
                 peer,
             )
+            self.new_members.failed(peer, error)
         finally:
             worker.finish()
             sending = self._tasks.get(peer)
@@ -325,6 +227,7 @@ class SnapshotSender:
                         meta.index,
                     )
                     self._snapshots.outdated(meta.term)
+                    self.new_members.failed(peer, SnapshotError("it has refused each one"))
                 self._core.snapshots.on_sent(
                     peer,
                     ask.epoch,
@@ -345,10 +248,10 @@ class SnapshotSender:
     async def _transfer(
         self, server: Server, ask: SendSnapshot, worker: Worker
     ) -> tuple[SnapshotMeta, InstallSnapshotResponse]:
-        if self.is_fresh():
+        if self.new_members.lacks_snapshot:
+            await self.new_members.wait_for_snapshot(server.id)
+        elif self.new_members.is_fresh():
             await self._refresh(server.id)
-        elif self._lacks_snapshot():
-            await self._take_first(server.id)
         if (withheld := self._owner.applier.withheld) is not None:
             raise StorageError(withheld)
         meta, file = await self._open_newest(server.id, worker)
@@ -432,16 +335,6 @@ class SnapshotSender:
                 break
         self._snapshots.renew()
         raise StorageError("the log continues none of the snapshots; a new one is being taken")
-
-
-def _warn_of_replay(peer: ServerID, what: str, error: Exception) -> None:
-    _log.warning(
-        "No snapshot can be taken for %s: %s. It gets %s. If a release has changed what an old"
-        " command does, its copy of the state will differ. Remove the cause.",
-        peer,
-        error,
-        what,
-    )
 
 
 async def _while_moving(

@@ -47,7 +47,8 @@ _ASSUMED_BYTES_PER_SECOND: Final = 50e6
 class _Taking:
     """A snapshot that is being taken."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, keeps_log: bool) -> None:
+        self.keeps_log = keeps_log
         self.task: asyncio.Task[SnapshotMeta]
         self.progress: TransferProgress | None = None
         self.hangs = asyncio.get_running_loop().create_future()
@@ -125,8 +126,10 @@ class Snapshots:
             self._woken.set()
         self.config = config
 
-    async def take(self) -> SnapshotMeta:
+    async def take(self, *, keeps_log: bool = False) -> SnapshotMeta:
         """Take a snapshot of everything applied so far. Concurrent calls share one.
+
+        With `keeps_log`, the entries stay until the next snapshot: a new member may yet need them.
 
         Raises:
             NothingNewToSnapshotError: definite; nothing was applied since the last snapshot.
@@ -148,7 +151,7 @@ class Snapshots:
                 break
         if self._closed:
             raise ShutdownError("the server was shut down before the snapshot was started")
-        running = self._begin()
+        running = self._begin(keeps_log=keeps_log)
         await running.wait()
         if not running.task.done():
             raise self._silence_error(running.task)
@@ -309,9 +312,9 @@ class Snapshots:
         if not task.cancelled() and isinstance(error := task.exception(), Exception):
             self._owner.fail(error)
 
-    def _begin(self) -> _Taking:
+    def _begin(self, *, keeps_log: bool = False) -> _Taking:
         self._log_size.attempted()
-        taking = self._taking = _Taking()
+        taking = self._taking = _Taking(keeps_log=keeps_log)
         taking.task = start_task(self._take(taking))
         taking.task.add_done_callback(lambda _: self._ended(taking))
         return taking
@@ -350,7 +353,11 @@ class Snapshots:
         )
         if meta.index >= self.last_index:
             self.last_index, self.last_term = meta.index, meta.term
-            await self.compact(meta.index, self._log_size.taken(meta.index, meta.size))
+            too_large_to = self._log_size.taken(meta.index, meta.size)
+            if taking.keeps_log:
+                await self.compaction.compact(meta.index, 0)
+            else:
+                await self.compact(meta.index, too_large_to)
         return meta
 
     async def _write(

@@ -6,30 +6,37 @@ incomplete. So the server restores it again:
 - from its newest snapshot, and applies the log behind it once more; or
 - if it has no snapshot yet, from a copy of the state, written before `FSM.restore` is called. The
   copy is never visible as a snapshot, and a start deletes what a crash left of it.
+
+A new member may also go on if `FSM.restore` never works, but has changed nothing: it gets the log.
 """
 
 from __future__ import annotations
 
+import hashlib
 import logging
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final, Protocol
 
-from rafthttp.raft.errors import SnapshotError
+from rafthttp.raft.errors import SnapshotError, StorageError
 from rafthttp.raft.fsm import FSM
 from rafthttp.raft.runtime.log import stored_state
-from rafthttp.raft.runtime.on_disk.fsm import PositionFSM, position_fsm_of
+from rafthttp.raft.runtime.on_disk.fsm import OuterFSM, PositionFSM, position_fsm_of
 from rafthttp.raft.runtime.on_disk.position import SAVED_STATE
 from rafthttp.raft.runtime.snapshots import copying as snapshot_bytes
 from rafthttp.raft.runtime.snapshots.copying import SnapshotTarget, TransferProgress
+from rafthttp.raft.runtime.snapshots.new_members import FIRST_ENTRIES
 from rafthttp.raft.runtime.snapshots.owner import SnapshotOwner
 from rafthttp.raft.runtime.snapshots.take import Snapshots
 from rafthttp.raft.runtime.worker import Worker
 from rafthttp.raft.storage.protocols import LogStore, SnapshotMeta, SnapshotStore
+from rafthttp.raft.storage.snapshot_files import FileSnapshotStore
 
 _log = logging.getLogger("rafthttp.raft.snapshots")
 
 # The state of a new member is empty. This has room for the schema of a large database.
 _SAVED_SIZE_BYTES_MAX: Final = 4 << 20
+_READ_BYTES: Final = 256 << 10
 
 
 class StateOwner(SnapshotOwner, Protocol):
@@ -97,6 +104,75 @@ class PreviousState:
                 error,
             )
             self._copy = None
+
+    async def keep_if_not_in_log(self, incoming_size_bytes: int) -> None:
+        """Keep the copy for good if it is a state on disk from before the log, and report that.
+
+        Nothing tells whether it is empty. It is not if it is larger than the cluster's state.
+        """
+        copy = self._copy
+        if self._log_store is None or self._owner.core.last_index >= FIRST_ENTRIES or copy is None:
+            return
+        size_bytes = copy.meta().size
+        if not size_bytes:
+            return
+        level = logging.WARNING if size_bytes > incoming_size_bytes else logging.INFO
+        outcome = "This snapshot store keeps no copy of it"
+        if isinstance(store := copy.store, FileSnapshotStore):
+            name = f"before-join-{size_bytes}.bin"
+            try:
+                path = await self._worker.call(store.keep_file, name, copy.read_back)
+                outcome = f"{path} has a snapshot of it, which you may delete"
+            except (OSError, StorageError) as error:
+                level = logging.WARNING
+                outcome = f"No copy of it could be kept: {error}"
+        _log.log(
+            level,
+            "The cluster's state (%d bytes) replaces the one that %s had before it joined (%d"
+            " bytes). %s. To begin with an existing database, start the cluster on its host.",
+            incoming_size_bytes,
+            self._owner.snapshots.config.local_id,
+            size_bytes,
+            outcome,
+        )
+
+    async def is_unchanged(self) -> bool:
+        """Return whether the state still writes the bytes of the copy."""
+        copy = self._copy
+        if copy is None:
+            return False
+        progress = TransferProgress(self._owner.applier.applied)
+        self._on_progress(progress)
+
+        def compare() -> bool:
+            # Commit first: a later batch would commit what `restore` has left in a transaction.
+            if self._storage is None or self._position is None:
+                self._fsm.end_batch()
+            else:
+                self._storage.returned_to(self._position)
+            saved = hashlib.sha256()
+            with copy.read_back() as file:
+                while data := file.read(_READ_BYTES):
+                    saved.update(data)
+            return snapshot_bytes.checksum(self._fsm.snapshot(), progress) == saved.digest()
+
+        try:
+            is_equal = await self._worker.call(compare)
+            if self._storage is not None:
+                await self._store_record(self._storage)
+        except Exception:  # noqa: BLE001 - of the application or the disk; the caller stops
+            return False
+        return is_equal
+
+    async def leave_as_it_is(self) -> None:
+        """Release the applier of a new member whose `FSM.restore` has changed nothing."""
+        if isinstance(self._fsm, OuterFSM):
+            self._fsm.begin(replayed_to=self._fsm.replayed_to)
+        if self._storage is not None and self._log_store is not None:
+            with suppress(StorageError):  # a start would need `FSM.restore` for the saved state
+                values = {SAVED_STATE: None, stored_state.REPLACING: stored_state.POSITION_KEPT}
+                await self._owner.disk.call(self._log_store.set, values)
+        self._owner.applier.release()
 
     async def restore(self) -> None:
         """Restore the state, and release the applier.

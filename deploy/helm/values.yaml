@@ -21,11 +21,15 @@ storage:
   className: ""
 memory: 1Gi
 cpu: 250m
+# A member reads its whole state before it answers, and is restarted if that takes longer.
+startupSeconds: 600
 # 3 s for preStop, 30 s for a web server's open requests, and the rest for the member.
 terminationGracePeriodSeconds: 50
 
 fullnameOverride: ""
 podAnnotations: {}
+# For the pods of hooks and backups, for example to keep a sidecar out of them.
+jobAnnotations: {}
 nodeSelector: {}
 tolerations: []
 

@@ -241,6 +241,24 @@ def test_a_maintenance_runs_no_member_worker_or_backup():
     assert objects["cronjob/rafthttp-backup"]["spec"]["suspend"] is True
 
 
+def test_a_rollback_to_a_maintenance_may_not_stop_the_cluster():
+    objects = render(maintenance=True, allowDowntime=True)
+    pods = list_pod_templates(objects)
+    assert read_variables(pods["job/rafthttp-check"])["ALLOW_DOWNTIME"] == "true"
+    assert read_variables(pods["job/rafthttp-check-rollback"])["ALLOW_DOWNTIME"] == "false"
+    annotations = objects["job/rafthttp-check-rollback"]["metadata"]["annotations"]
+    assert annotations["helm.sh/hook"] == "pre-rollback"
+
+
+def test_a_long_start_and_the_annotations_of_jobs_reach_their_pods():
+    pods = list_pod_templates(render(startupSeconds=3600, jobAnnotations={"a": "no"}, **OPTIONS))
+    probe = pods["statefulset/rafthttp"]["spec"]["containers"][0]["startupProbe"]
+    assert probe["periodSeconds"] * probe["failureThreshold"] == 3600
+    assert read_variables(pods["job/rafthttp-replace"])["STARTUP_SECONDS"] == "3600"
+    annotated = {name for name, pod in pods.items() if "annotations" in pod["metadata"]}
+    assert annotated == {"job/rafthttp-check", "job/rafthttp-replace", "cronjob/rafthttp-backup"}
+
+
 def test_the_users_text_stays_text():
     texts = [
         "8101",

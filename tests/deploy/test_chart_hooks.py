@@ -206,6 +206,25 @@ def test_a_bad_image_costs_one_pod_which_the_rollback_replaces(hooks):
     assert model.stopped == ["r-1"]
 
 
+@pytest.mark.parametrize("count", [3, 5])
+def test_an_old_pod_that_restarts_beside_a_bad_new_one_is_left_alone(hooks, count):
+    model = Model(hooks, count)
+    model.upgrade("bad")
+    model.pods["r-2"].is_down = True
+    assert "r-1 is not ready" in model.upgrade("bad")
+    assert model.stopped == []
+
+
+@pytest.mark.parametrize("count", [1, 2])
+def test_a_rollback_replaces_one_or_two_members_that_serve_nobody(hooks, count):
+    model = Model(hooks, count, "unready")
+    for pod in model.pods.values():
+        pod.fails_probe = True
+    model.upgrade("old")
+    assert model.stopped[0] == "r-0"
+    assert model.pods["r-0"].revision == "old"
+
+
 @pytest.mark.parametrize("count", [1, 3])
 def test_an_upgrade_repairs_an_installation_that_never_started(hooks, count):
     model = Model(hooks, count, "bad")
@@ -299,7 +318,8 @@ def test_a_maintenance_begins_without_a_quorum_or_on_request_and_ends_with_an_up
     assert model.check(3, is_maintenance=True) is None
     assert model.upgrade("idle", is_maintenance=True) is None
     assert model.revisions == {"idle"}
-    assert model.check(1) is None
+    assert "while none runs" in model.check(1)
+    assert model.check(3) is None
     assert model.upgrade("new") is None
     assert model.revisions == {"new"}
 
@@ -316,7 +336,7 @@ def test_the_job_gives_up_and_says_what_it_waited_for(hooks, monkeypatch):
     monkeypatch.setattr(hooks.replace, "time", clock)
     replacement = hooks.replace.Replacement(hooks.cluster.Values("r", "shop", 3), model)
     with pytest.raises(SystemExit, match=r"Gave up. r-1 is not ready \(CrashLoopBackOff\)"):
-        hooks.replace.replace_all(replacement)
+        hooks.replace.replace_all(replacement, 600)
 
 
 def test_only_a_member_is_believed_about_the_leader(hooks):

@@ -13,15 +13,21 @@ def find_refusal(values: Values, cluster: Cluster) -> str | None:
     if stateful_set is None:
         return None
     pods = cluster.list_pods()
+    present_count = stateful_set["spec"]["replicas"]
     if not any(pod.runs_member for pod in pods.values()):
-        return None
+        if values.members >= present_count:
+            return None
+        return (
+            f"Cannot go from {present_count} members to {values.members} while none runs: the"
+            f" quorum may still count the others. First start them with members={present_count}."
+            " If they have never run, uninstall the release instead."
+        )
     is_serving = any(pod.is_ready for pod in pods.values())
     if values.is_maintenance and is_serving and not values.allows_downtime:
         return (
             "maintenance=true stops all members, and the cluster is serving."
-            " If you mean to stop it, add --set allowDowntime=true."
+            " If you mean to stop it, upgrade with --set allowDowntime=true."
         )
-    present_count = stateful_set["spec"]["replicas"]
     if values.members < present_count:
         return _check_shrinking(values, cluster, pods, present_count)
     if values.members > present_count:

@@ -5,6 +5,7 @@ Each round decides from what it has just read, so the job may be stopped and rep
 
 from __future__ import annotations
 
+import os
 import sys
 import time
 from typing import Final
@@ -12,7 +13,7 @@ from typing import Final
 from cluster import Cluster, Pod, Status, Values
 
 _ROUND_SECONDS: Final = 2
-_PATIENCE_SECONDS: Final = 900  # for each pod: its stop, and the ten minutes of its startup probe
+_STOP_SECONDS: Final = 300  # for each pod's stop and its scheduling, beside the time for its start
 _MEMBERS_FOR_A_RESTART: Final = 3
 
 
@@ -46,16 +47,27 @@ class Replacement:
         ]
         if self._values.is_maintenance:
             return self._delete(outdated) if outdated else self._describe_missing(pods)
-        if self._is_small and not self._values.allows_downtime:
+        is_serving = any(pod.is_ready for pod in pods.values())
+        if self._is_small and is_serving and not self._values.allows_downtime:
             outdated = [pod for pod in outdated if not pod.runs_member]
         if not outdated:
             return self._describe_missing(pods)
-        return self._replace_next(pods, outdated)
-
-    def _replace_next(self, pods: dict[str, Pod], outdated: list[Pod]) -> str:
         idle = [pod for pod in outdated if not pod.has_member]
         if idle:
             return self._delete(idle)
+        # If the new revision cannot start, each further pod would be lost, too.
+        new = [pod for pod in pods.values() if pod.revision == progress["updateRevision"]]
+        is_starting = any(not pod.is_unschedulable for pod in new)
+        is_changing = len(pods) < len(self._names) or any(
+            pod.is_terminating for pod in pods.values()
+        )
+        if (is_starting or is_changing) and not any(pod.is_started for pod in new):
+            return self._describe_missing(pods)
+        if self._is_small and not is_serving:
+            return self._delete(outdated[:1])
+        return self._replace_next(pods, outdated)
+
+    def _replace_next(self, pods: dict[str, Pod], outdated: list[Pod]) -> str:
         if self._values.allows_downtime:
             # New members wait for this restart, so it cannot wait for them.
             alone = [pod for pod in outdated if pod.is_alone or self._values.members == 1]
@@ -68,7 +80,7 @@ class Replacement:
         status = self._cluster.ask_members(pods)
         if status.leader is None:
             down = [pod for pod in unready if not pod.runs_member]
-            return self._delete(down) if down else status.text
+            return self._delete(down[:1]) if down else status.text
         # The members still count a pod that is about to stop.
         if missing and any(pod.is_terminating for pod in pods.values()):
             return missing
@@ -110,9 +122,10 @@ class Replacement:
         return f"is not ready ({pod.obstacle})" if pod.obstacle else "is not ready"
 
 
-def replace_all(replacement: Replacement) -> None:
+def replace_all(replacement: Replacement, startup_seconds: int) -> None:
     """Advance until the end, or exit if no pod has been replaced for too long."""
-    deadline = time.monotonic() + _PATIENCE_SECONDS
+    patience_seconds = startup_seconds + _STOP_SECONDS
+    deadline = time.monotonic() + patience_seconds
     logged = None
     while True:
         count_before = replacement.replaced_count
@@ -124,7 +137,7 @@ def replace_all(replacement: Replacement) -> None:
             print(time.strftime("%H:%M:%S"), state)
             logged = state
         if replacement.replaced_count > count_before:
-            deadline = time.monotonic() + _PATIENCE_SECONDS
+            deadline = time.monotonic() + patience_seconds
         elif time.monotonic() > deadline:
             sys.exit(f"Gave up. {state} Repair that and repeat the upgrade, or roll it back.")
         time.sleep(_ROUND_SECONDS)
@@ -132,4 +145,4 @@ def replace_all(replacement: Replacement) -> None:
 
 if __name__ == "__main__":
     wanted = Values.from_environment()
-    replace_all(Replacement(wanted, Cluster(wanted)))
+    replace_all(Replacement(wanted, Cluster(wanted)), int(os.environ["STARTUP_SECONDS"]))

@@ -64,6 +64,9 @@ spec:
       template:
         metadata:
           labels: {app: {{ $name }}-backup, {{ $name }}-client: "true"}
+          {{- with .Values.jobAnnotations }}
+          annotations: {{ toJson . }}
+          {{- end }}
         spec:
           restartPolicy: Never
           automountServiceAccountToken: false

@@ -53,7 +53,12 @@ apiVersion: v1
 kind: ConfigMap
 metadata: {{ $metadata }}
 data: {{- (.Files.Glob "files/*.py").AsConfig | nindent 2 }}
-{{- range $job, $events := dict "check" $before "replace" $after }}
+{{- $jobs := dict "check" $before "replace" $after }}
+{{- /* A rollback has the values of its revision. But that permission to stop the cluster was for one upgrade. */}}
+{{- if .Values.maintenance }}
+{{- $jobs = set $jobs "check-rollback" "pre-rollback" }}
+{{- end }}
+{{- range $job, $events := $jobs }}
 ---
 apiVersion: batch/v1
 kind: Job
@@ -70,6 +75,9 @@ spec:
   template:
     metadata:
       labels: {app: {{ $name }}-{{ $job }}, {{ $name }}-client: "true"}
+      {{- with $.Values.jobAnnotations }}
+      annotations: {{ toJson . }}
+      {{- end }}
     spec:
       restartPolicy: Never
       serviceAccountName: {{ $name }}-hooks
@@ -78,14 +86,15 @@ spec:
       containers:
         - name: {{ $job }}
           image: {{ include "rafthttp.image" $ }}
-          command: [python3, -u, /hooks/{{ $job }}.py]
+          command: [python3, -u, /hooks/{{ trimSuffix "-rollback" $job }}.py]
           terminationMessagePolicy: FallbackToLogsOnError
           env:
             - {name: NAME, value: {{ $name }}}
             - {name: NAMESPACE, value: {{ quote $.Release.Namespace }}}
             - {name: MEMBERS, value: {{ len $pods | quote }}}
-            - {name: ALLOW_DOWNTIME, value: {{ $.Values.allowDowntime | default false | quote }}}
+            - {name: ALLOW_DOWNTIME, value: {{ and ($.Values.allowDowntime | default false) (ne $job "check-rollback") | quote }}}
             - {name: MAINTENANCE, value: {{ $.Values.maintenance | default false | quote }}}
+            - {name: STARTUP_SECONDS, value: {{ int $.Values.startupSeconds | quote }}}
             - {name: HOME, value: /tmp}
             - {name: RAFTHTTP_SECRET_FILE, value: /secrets/secret}
           resources:

@@ -1,8 +1,7 @@
 {{- $name := include "rafthttp.name" . -}}
 {{- $command := .Values.command -}}
 {{- $graceSeconds := int .Values.terminationGracePeriodSeconds -}}
-{{- /* A member reads its whole state before it answers. This allows ten minutes. */ -}}
-{{- $startupFailures := 300 -}}
+{{- $startupFailures := div (int .Values.startupSeconds) 2 -}}
 {{- if .Values.maintenance -}}
 {{- /* The hooks know such a pod by its command. It never passes the startup probe, and ignores TERM. */ -}}
 {{- $command = list "sleep" "infinity" -}}

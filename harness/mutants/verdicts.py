@@ -46,7 +46,7 @@ def a_long_command_counts_as_lag(patch: Patch) -> None:
 
     def note_as_applied(lag: ApplyLag, index: int) -> None:
         note_commit(lag, index)
-        lag.note_voter(None, index)
+        lag.note_voter("the log", index)
 
     patch.set(ApplyLag, "note_commit", note_as_applied)
 

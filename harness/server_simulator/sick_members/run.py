@@ -182,7 +182,7 @@ async def _lost_quorum(hosts: SickHosts, _leader: SickHost) -> None:
     for host in hosts.rng.sample(hosts.all, len(hosts.all) // 2 + 1):
         host.wipe()
         host.start()
-    await hosts.wait(25)
+    await hosts.wait(8)
     texts = list((await hosts.probe()).values())
     texts += [(await hosts.overview(host)).detail for host in hosts.all]
     for text in texts:

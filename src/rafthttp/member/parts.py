@@ -213,6 +213,8 @@ class NodeParts:
             return Obstacle(text)
         if (obstacle := self.membership.obstacle) is not None:
             return obstacle
+        if self.agreement is not None and (text := self.agreement.activator.why_no_program()):
+            return Obstacle(text, "has no active program yet")
         if self.membership.is_restoring and is_only_voter(self.raft):
             return Obstacle(
                 f"{self.raft.id} has the only copy of a restored backup: wait until the others have"

@@ -24,6 +24,7 @@ from rafthttp.member.monitoring.verdicts import (
 )
 from rafthttp.raft.errors import RaftError
 from rafthttp.raft.raft import Raft, set_successor_ranks, was_told_to_lead
+from rafthttp.raft.support.log_limit import LogLimit
 from rafthttp.raft.types import Server, ServerID, State
 
 _log: Final = logging.getLogger("rafthttp.node")
@@ -53,7 +54,8 @@ class Succession:
         self._clock = asyncio.get_running_loop().time
         self._term = 0
         self._leads_since = 0.0
-        self._handed_over_at = -math.inf
+        self._may_hand_over_at = -math.inf
+        self._log_limit = LogLimit(HAND_OVER_INTERVAL_SECONDS)
 
     def health(self) -> ClusterHealth | None:
         """Return the health of every member, or None if this one does not lead."""
@@ -113,28 +115,35 @@ class Succession:
         if self._term != raft.current_term:
             self._term = raft.current_term
             self._leads_since = now
-        if now - self._handed_over_at < HAND_OVER_INTERVAL_SECONDS:
-            return
         if was_told_to_lead(raft) and now - self._leads_since < LAG_SECONDS:
             return  # an operator may have named it, so only its lag as the leader counts
         successor = self._find_voter_ahead()
         if successor is None:
             return
+        if now < self._may_hand_over_at:
+            if self._log_limit.allow():
+                _log.warning(
+                    "%s lags behind %s, but leads for %.0f s more, because it has only just tried"
+                    " to hand over. To end that now, run `rafthttp transfer`",
+                    raft.id,
+                    successor.id,
+                    self._may_hand_over_at - now,
+                )
+            return
         _log.warning(
             "%s transfers its leadership to %s, because it has been behind that member in applying"
-            " commands for %.0f s. Check what its state machine or its storage waits for",
+            " commands for %g s or more. Check what its state machine or its storage waits for",
             raft.id,
             successor.id,
-            self._monitor.reporter.lag.seconds_behind()[successor.id],
+            LAG_SECONDS,
         )
         try:
             await raft.leadership_transfer_to_server(successor.id, successor.address)
         except RaftError as error:
             _log.warning("%s could not transfer its leadership: %s", raft.id, error)
-        if raft.state is State.LEADER:  # calls are refused during each attempt
-            self._handed_over_at = now - HAND_OVER_INTERVAL_SECONDS + LAG_SECONDS
-        else:
-            self._handed_over_at = self._clock()
+        # Calls are refused during each attempt, so a failed one is not repeated at once either.
+        pause = LAG_SECONDS if raft.state is State.LEADER else HAND_OVER_INTERVAL_SECONDS
+        self._may_hand_over_at = self._clock() + pause
 
     def _find_voter_ahead(self) -> Server | None:
         """Return the best voter that has long been ahead of this member, and does not hang."""

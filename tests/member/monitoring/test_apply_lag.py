@@ -75,3 +75,17 @@ def test_the_lag_is_the_age_of_the_oldest_report_that_is_still_ahead(member, see
         reports.append((member.now, indexes[voter]))
         ages = [member.now - time for time, index in reports if index > member.index]
         assert member.lag.seconds() == max(ages, default=0)
+
+
+def test_long_commands_in_a_row_do_not_excuse_a_member_that_hangs(member):
+    for member.now in range(70):
+        member.lag.note_voter("b", 1 + member.now // 7, batch_seconds=member.now % 7)
+    assert member.lag.seconds() == 62
+
+
+def test_a_report_replaces_the_guess_that_the_others_have_applied_everything(member):
+    member.lag.note_voter(None, 5)
+    member.now = 3
+    assert member.lag.seconds() == 3
+    member.lag.note_voter("b", 0)
+    assert member.lag.seconds() == 0

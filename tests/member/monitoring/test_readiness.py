@@ -1,4 +1,4 @@
-"""The readiness of real members whose commands run on a thread."""
+"""The readiness of real members."""
 
 import asyncio
 import threading
@@ -9,7 +9,8 @@ import pytest
 from harness.servers.typed_nodes import EmptyFSM, TypedNodes
 from harness.state.shop_releases import why_not_ready
 from harness.waiting import until
-from rafthttp.member.monitoring import poll, verdicts
+from rafthttp import StateMachine
+from rafthttp.member.monitoring import verdicts
 
 pytestmark = pytest.mark.slow
 
@@ -27,8 +28,7 @@ class Gated(EmptyFSM):
 
 
 @asynccontextmanager
-async def in_command(tmp_path, monkeypatch):
-    monkeypatch.setattr(poll, "_WAIT_SECONDS", 2)  # the machine may be busy
+async def in_command(tmp_path):
     fsms = [Gated() for _ in range(3)]
     nodes = TypedNodes(tmp_path, Gated)
     try:
@@ -65,7 +65,7 @@ def is_ready(reason):
 
 
 async def test_a_member_is_not_ready_while_it_stays_behind_another(tmp_path, monkeypatch):
-    async with in_command(tmp_path, monkeypatch) as (nodes, fsms):
+    async with in_command(tmp_path) as (nodes, fsms):
         monkeypatch.setattr(verdicts, "LAG_SECONDS", 0.5)
         for node in nodes.running.values():
             await probe_until(node, is_ready)
@@ -76,11 +76,36 @@ async def test_a_member_is_not_ready_while_it_stays_behind_another(tmp_path, mon
         await probe_until(nodes.running[2], is_ready)
 
 
-async def test_a_member_in_a_long_command_needs_a_quorum(tmp_path, monkeypatch):
-    async with in_command(tmp_path, monkeypatch) as (nodes, fsms):
+async def test_a_member_in_a_long_command_needs_a_quorum(tmp_path):
+    async with in_command(tmp_path) as (nodes, fsms):
         await finish(nodes, fsms, 0)
         await finish(nodes, fsms, 1)
         await nodes.stop(0)
         await nodes.stop(1)
         await until(lambda: nodes.running[2].leader is None)
         assert "knows no leader" in await why_not_ready(nodes.running[2])
+
+
+class Shop(StateMachine):
+    name: str = "one"
+
+
+class OtherShop(StateMachine):
+    name: str = "other"
+    count: int = 0
+
+
+async def test_founders_with_different_programs_are_not_ready(tmp_path):
+    nodes = TypedNodes(tmp_path, Shop)
+    try:
+        for number, program in enumerate((Shop, Shop, OtherShop)):
+            await nodes.start(number, program)
+        for node in nodes.running.values():
+            await probe_until(node, lambda text: "no program is active yet" in str(text))
+        assert not (await nodes.running[0].overview()).healthy
+        await nodes.stop(2)
+        await nodes.start(2, Shop)
+        for node in nodes.running.values():
+            await probe_until(node, is_ready)
+    finally:
+        await nodes.close()

@@ -306,7 +306,8 @@ class Membership:
         if self._twin_text:
             return Obstacle(self._twin_text, "runs twice")
         if self.is_joining and not self.takes_part():
-            text = f"{self._id} is not a member yet: {self.error or 'it has just started'}"
+            reason = self.recovery_advice or self.error or "it has just started"
+            text = f"{self._id} is not a member yet: {reason}"
             return Obstacle(text, "is not a member yet")
         if not self.is_member(latest):
             return Obstacle(self._has_left_text, "left its cluster")
@@ -354,7 +355,7 @@ class Membership:
         )
 
     def _waits_to_join(self) -> bool:
-        return not self.has_state and bool(self._asked_members) and self.error is not None
+        return not self.has_state and bool(self._asked_members)
 
     def _dialled_by(self) -> frozenset[ServerAddress]:
         return frozenset() if self._raft is None else self._raft.refused_members

@@ -68,6 +68,8 @@ class ApplyLag:
         self._clock = clock
         self._committed = _Targets()
         self._of_voters: dict[str | None, _Targets] = {}
+        self._long_batches: dict[str | None, tuple[Index, Index]] = {}
+        """How far this member and a voter were when that voter was first seen in a long batch."""
 
     def note_commit(self, index: Index) -> None:
         """Note that the log is committed up to an index."""
@@ -81,12 +83,21 @@ class ApplyLag:
         """
         now = self._clock()
         targets = self._of_voters.setdefault(voter, _Targets())
-        if batch_seconds >= _LONG_BATCH_SECONDS:
+        if voter is not None:
+            self._of_voters.pop(None, None)  # a report is better than that guess
+        if batch_seconds >= _LONG_BATCH_SECONDS and self._may_share_batch(voter, index):
             # Members batch differently, so within one long command it may only seem to be ahead.
             targets.drop_since(now - batch_seconds - _REPORT_AGE_SECONDS)
         else:
             targets.add(now, index)
         targets.first_missed(self._own_index())
+
+    def _may_share_batch(self, voter: str | None, index: Index) -> bool:
+        """Return False if a voter has ended a long batch since this member last advanced."""
+        own_index = self._own_index()
+        if self._long_batches.get(voter, (None, None))[0] != own_index:
+            self._long_batches[voter] = own_index, index
+        return self._long_batches[voter][1] == index
 
     def backlog_seconds(self) -> float | None:
         """Return how long a committed entry is known to have waited; None if none is."""

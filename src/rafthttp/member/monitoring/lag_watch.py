@@ -48,7 +48,7 @@ async def watch_lag(raft: Raft, monitor: Monitor) -> None:
         has_fallen_behind = max(lag.seconds(), raft.last_contact or 0.0) >= LAG_SECONDS
         if has_fallen_behind or report.snapshot_receiving_size:
             lag.has_caught_up = False
-        elif had_leader and not is_delayed and _has_whole_state(raft):
+        elif had_leader and not is_delayed and has_whole_state(raft):
             lag.has_caught_up = True
         had_leader = report.leader is not None
         is_troubled = is_delayed or find_obstacle(report, Suffrage.VOTER) is not None
@@ -60,16 +60,17 @@ async def watch_lag(raft: Raft, monitor: Monitor) -> None:
 async def compare_with_voters(raft: Raft, monitor: Monitor, committed_index: Index) -> None:
     """Find out how far this member is behind the other voters, soon enough for a probe.
 
-    If none of them sends a report, they are taken to have applied `committed_index`.
+    If those that answer send no reports, they are taken to have applied `committed_index`.
     """
     lag = monitor.reporter.lag
-    voters = await monitor.ask_voters()
-    reports = monitor.reports_in_term()
-    if voters and reports.keys().isdisjoint(voters):
-        lag.note_voter(None, committed_index)
-    if not lag.seconds_behind() and _has_whole_state(raft):
+    answers = await monitor.ask_voters()
+    if answers and monitor.reports_in_term().keys().isdisjoint(answers):
+        if any(answer and not answer.error and not answer.report for answer in answers.values()):
+            lag.note_voter(None, committed_index)
+    elif not lag.seconds_behind() and has_whole_state(raft):
         lag.has_caught_up = True
 
 
-def _has_whole_state(raft: Raft) -> bool:
+def has_whole_state(raft: Raft) -> bool:
+    """Return whether a member that runs has replayed its log, and may answer a stale read."""
     return raft.state is not State.SHUTDOWN and reads_of(raft).allows_stale_read()

@@ -12,7 +12,7 @@ from typing import Final
 
 from rafthttp.member.forwarding.requests import MemberRequests
 from rafthttp.member.membership.member import Membership
-from rafthttp.member.monitoring.lag_watch import compare_with_voters
+from rafthttp.member.monitoring.lag_watch import compare_with_voters, has_whole_state
 from rafthttp.member.monitoring.poll import Monitor
 from rafthttp.member.monitoring.replay_progress import replay_progress
 from rafthttp.member.monitoring.verdicts import BEHIND, NO_LEADER, find_obstacle, quorum_of
@@ -67,7 +67,8 @@ async def why_not_ready(
     obstacle = find_obstacle(monitor.reporter.conditions(), own_server.suffrage)
     if is_behind or (obstacle is not None and obstacle.public_reason == BEHIND):
         text = "it lacks entries that the leader has" if obstacle is None else obstacle.text
-        progress = _describe_slow_command(raft) or replay_progress(raft) or ReplayProgress(text)
+        replay = None if has_whole_state(raft) else replay_progress(raft)
+        progress = _describe_slow_command(raft) or replay or ReplayProgress(text)
         return progress.as_obstacle(raft.id, BEHIND)
     if obstacle is not None:
         return Obstacle(f"{raft.id}: {obstacle.text}", obstacle.public_reason)
@@ -81,7 +82,7 @@ async def _reach_quorum(raft: Raft, requests: MemberRequests, monitor: Monitor) 
     except RaftError:
         if await _is_failing_over(raft, monitor):
             return None
-    return await requests.reach_quorum(_STEP_SECONDS)
+    return await requests.reach_quorum(READ_SECONDS)
 
 
 async def _is_failing_over(raft: Raft, monitor: Monitor) -> bool:

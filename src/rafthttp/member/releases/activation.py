@@ -78,6 +78,7 @@ class Activator:
         self.leads_since = -math.inf
         self.obstacles: list[str] = []
         self._led_term = 0
+        self._inactive_since = math.inf
         self._inactive_log_limit: LogLimit | None = None
         """This limit exists while this leader waits for its program to become active."""
         self._was_unused = False
@@ -88,6 +89,21 @@ class Activator:
         if term != self._led_term:
             self._led_term = term
             self.leads_since = time.monotonic()
+
+    def why_no_program(self) -> str | None:
+        """Say why all calls fail, if the cluster has long had a leader but no active program."""
+        raft = self._raft
+        if self._fsm.rules.active or raft.leader_with_id() is None or not raft.applied_index:
+            self._inactive_since = math.inf
+            return None
+        self._inactive_since = min(self._inactive_since, time.monotonic())
+        if time.monotonic() - self._inactive_since < _READY_SECONDS:
+            return None
+        cause = ", ".join(self.obstacles) or "the members do not all run the same one"
+        return (
+            f"{raft.id} can answer no call: no program is active yet, because {cause}. Start the"
+            " same program and release of raft-http on every member, and read the leader's log"
+        )
 
     def cancel_warning(self) -> None:
         """Stop counting the time until the warning that this program is not active."""

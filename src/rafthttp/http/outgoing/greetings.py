@@ -14,7 +14,7 @@ import logging
 import time
 from collections import Counter
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from typing import Any, Final, NamedTuple
 from weakref import WeakKeyDictionary
 
@@ -191,9 +191,9 @@ class GreetingClient(MemberClient):
         self, address: ServerAddress, handshake_type: type[ClientHandshake], timeout: float
     ) -> TransportStream:
         """Open a client's call stream. For the caller's duties and the errors, see `upgrade`."""
+        refusal = None
         refused_run_id = ""
-        sends = 0
-        while True:
+        for _ in range(_SENDS_MAX):
             stream = None
             if address in self._shared:
                 connection = await self._connect_to_shared(address, timeout)
@@ -201,21 +201,27 @@ class GreetingClient(MemberClient):
                 stream = connection.release()
             else:
                 greeting = await self.greet(address, timeout)
-            try:
-                self._check_stream_receiver(address, greeting)
-                return await self._upgrade(
-                    address, greeting.run_id, handshake_type, CLIENT_QUERY, timeout, stream
-                )
-            except BaseException as error:
+            with ExitStack() as cleanup:
                 if stream is not None:
-                    stream.abort()
-                sends += 1
-                # Some web servers turn every refusal of a WebSocket into a 403.
-                may_be_other = isinstance(error, HandshakeError) and error.status in (401, 403)
-                is_same = greeting.run_id == refused_run_id and not self._closes[address]
-                if not may_be_other or is_same or sends >= _SENDS_MAX:
-                    raise
-                refused_run_id = greeting.run_id
+                    cleanup.callback(stream.abort)
+                if greeting.run_id == refused_run_id and not self._closes[address]:
+                    break  # the greeted process itself has refused
+                self._check_stream_receiver(address, greeting)
+                try:
+                    stream = await self._upgrade(
+                        address, greeting.run_id, handshake_type, CLIENT_QUERY, timeout, stream
+                    )
+                except HandshakeError as error:
+                    # Some web servers turn every refusal of a WebSocket into a 403.
+                    if error.status not in (401, 403):
+                        raise
+                    refusal = error
+                    refused_run_id = greeting.run_id
+                else:
+                    cleanup.pop_all()
+                    return stream
+        assert refusal is not None, "only a refusal is repeated"
+        raise refusal
 
     def _is_closing(self, address: ServerAddress) -> bool:
         return self._closes[address] >= _CLOSES_MIN

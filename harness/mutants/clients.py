@@ -26,6 +26,11 @@ def clients_leave_during_an_election(patch: Patch) -> None:
     patch.set(cluster_search, "LEADERLESS_SECONDS", 0.0)
 
 
+def clients_leave_during_a_restart(patch: Patch) -> None:
+    """A client trusts a name server that may be behind, as soon as its members are silent."""
+    patch.set(cluster_search, "NAME_CACHE_SECONDS", 0.0)
+
+
 def old_members_keep_their_clients(patch: Patch) -> None:
     """A member that will never have a leader again keeps a client from the new cluster."""
     patch.set(cluster_search, "LEADERLESS_SECONDS", math.inf)
@@ -35,5 +40,6 @@ BUGS: Final = (
     (clients_use_any_cluster, ExpectedOfClients("own cluster", ("name unknown",))),
     (clients_follow_remembered_addresses, ExpectedOfClients("own cluster", ("all names unknown",))),
     (clients_leave_during_an_election, ExpectedOfClients("own cluster", ("no quorum",))),
+    (clients_leave_during_a_restart, ExpectedOfClients("own cluster", ("all restart",))),
     (old_members_keep_their_clients, ExpectedOfClients("follows", ())),
 )

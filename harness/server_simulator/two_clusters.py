@@ -37,7 +37,14 @@ from rafthttp.http.outgoing.dial import dial_tcp
 from rafthttp.raft.transport.connector import Connector
 from rafthttp.raft.types import ServerAddress
 
-STEPS: Final = ("swap", "name unknown", "all names unknown", "no quorum", "mixed service")
+STEPS: Final = (
+    "swap",
+    "name unknown",
+    "all names unknown",
+    "no quorum",
+    "all restart",
+    "mixed service",
+)
 """Each run ends with a further step, in which the other cluster replaces the clients' own."""
 
 _SERVICE_IP: Final = "10.96.0.1"
@@ -207,6 +214,15 @@ class _Run:
         await self._start(*victims)
         await writes
 
+    async def _restart_all(self) -> None:
+        """No own member runs for a while, and the name server still has one's old address."""
+        victims = self._choose_victims(3)
+        for victim in victims[1:]:
+            victim.crash()
+        await self._give_addresses_away(victims[:1])
+        await self._write_with_all(has_quorum=False)
+        await self._start(*victims)
+
     async def _mix_service(self) -> None:
         self._behind_service += self._other
         for _ in range(3):
@@ -243,6 +259,7 @@ class _Run:
             "name unknown": lambda: self._lose_names(1),
             "all names unknown": lambda: self._lose_names(3),
             "no quorum": self._lose_quorum,
+            "all restart": self._restart_all,
             "mixed service": self._mix_service,
         }
         with (

@@ -9,6 +9,7 @@ only if its own cluster is gone:
 3. It asks all members for a read. That uses connections that are still open, and members of earlier
    releases tell of their leader in no other way.
 4. It moves, unless a member of its own cluster has had a leader in the last `LEADERLESS_SECONDS`.
+   If some members are only silent, it first waits until no name server can have an old address.
 """
 
 from __future__ import annotations
@@ -21,6 +22,8 @@ from typing import Final, NamedTuple
 
 from rafthttp.client.attempts import UnknownRequestError
 from rafthttp.client.known_cluster import KnownCluster
+from rafthttp.client.local_addresses import is_remote_name
+from rafthttp.client.order import LOCAL
 from rafthttp.client.routes import Routes
 from rafthttp.features.probes import CONFIRMED_READ
 from rafthttp.http.cluster_view import LEADERLESS_SECONDS, SAMPLES, ClusterView
@@ -36,6 +39,9 @@ _log: Final = logging.getLogger("rafthttp.http")
 _GREETING_SECONDS: Final = 3.0
 _READ_SECONDS: Final = 2.0
 """Together, a silent member keeps a client for half of a call's default timeout."""
+
+NAME_CACHE_SECONDS: Final = 30.0
+"""A name server may give out an old address for so long, as that of Kubernetes does."""
 
 _PAUSE_SECONDS: Final = 1.0
 """The pause after a search that has found the client's own cluster."""
@@ -124,12 +130,22 @@ class ClusterSearch:
             for view in own:
                 leaderless_since = min(began, now - (view.leaderless_seconds or 0))
                 may_move_at = max(may_move_at, leaderless_since + LEADERLESS_SECONDS)
+            if not own and await self._may_be_misled(sightings, strangers):
+                may_move_at = max(may_move_at, began + NAME_CACHE_SECONDS)
             if was_due and now >= may_move_at:
                 self._move(strangers, has_old_members=bool(own))
                 return
             await asyncio.sleep(_PAUSE_SECONDS)
         self._warn_of_stranger(met_at)
         await asyncio.sleep(_PAUSE_SECONDS)
+
+    async def _may_be_misled(self, sightings: list[_Sighting], strangers: list[_Sighting]) -> bool:
+        """Return whether the own members may be restarting, while an old name leads elsewhere."""
+        answering = {LOCAL, *(address for address, _ in sightings)}
+        if answering.issuperset(self._routes.list_addresses()):
+            return False
+        addresses = [address for address, _ in strangers]
+        return LOCAL not in addresses and all(await asyncio.gather(*map(is_remote_name, addresses)))
 
     def _has_own_leader(self, sightings: list[_Sighting]) -> bool:
         return any(

@@ -63,6 +63,19 @@ class LocalAddresses:
         self._ips[host] = [] if lookup.exception() else lookup.result()
 
 
+async def is_remote_name(address: str) -> bool:
+    """Return whether an address has a name that stands for no loopback address."""
+    host, _ = split_address(address)
+    with suppress(ValueError):
+        ipaddress.ip_address(host)
+        return False
+    try:
+        ips = await asyncio.wrap_future(Connector().look_up(host))
+    except (OSError, UnicodeError):  # only the application's own dial function knows it
+        return False
+    return not any(ipaddress.ip_address(ip).is_loopback for ip in ips)
+
+
 def _is_own_ip(ip: str, port: int) -> bool:
     """Return whether the route to an IP address begins at that address. Nothing is sent.
 

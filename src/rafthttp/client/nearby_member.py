@@ -185,9 +185,10 @@ class NearbyMember:
             raise NoMemberError(_NOT_FOUND, outcome=Outcome.DEFINITE)
         if self._view_by_http is not None and self._view_by_http[0] == signpost:
             return self._view_by_http[1]
-        view = NAMELESS
-        with suppress(PeerUnreachableError):
+        try:
             view = (await self._access.ensure_open().greet(self.address, _OWN_SECONDS)).view
+        except PeerUnreachableError:  # its web server is down; the next connection asks again
+            return NAMELESS
         if view.cluster_id is not None:
             self._view_by_http = signpost, view
         return view

@@ -22,6 +22,10 @@ PORT ?= 8101
 ifeq ($(MAKECMDGOALS),test)
 JOBS ?= 6
 endif
+# Each of these tests runs a control plane.
+ifeq ($(MAKECMDGOALS),test-kubernetes)
+JOBS ?= 2
+endif
 JOBS ?= 4
 # `SHUFFLE=1` runs the files, and the tests of each file, in the random order of this seed.
 RUN_OPTIONS := $(if $(JOBS),-n $(JOBS)) $(if $(SHUFFLE),--random-order --random-order-seed $(SHUFFLE))
@@ -40,7 +44,7 @@ QUICK_MARKS := (not slow$(if $(ALSO), or $(ALSO))) and not soak
 QUICK_TESTS := -m '$(QUICK_MARKS)' $(addprefix --ignore tests/,process proxy interop)
 
 .DEFAULT_GOAL := help
-.PHONY: help run test test-all test-part coverage test-oldest test-newest pins test-types test-compiled test-deploy compiled dist site test-site docs pictures interop soak mutants fuzz bench verify fix clean
+.PHONY: help run test test-all test-part coverage test-oldest test-newest pins test-types test-compiled test-deploy test-kubernetes compiled dist site test-site docs pictures interop soak mutants fuzz bench verify fix clean
 
 help:  ## list the commands
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -146,6 +150,10 @@ dist: $(CHECKERS)  ## build the source distribution and all wheels into dist, an
 
 test-deploy: $(QUICK_TOOLS)  ## follow the guides for systemd and Docker in an emulated machine (needs Debian, root, mmdebstrap and qemu)
 	$(BIN)/python -m pytest -v --timeout 3600 tests/deploy/check_guides.py $(if $(ONLY),-k '$(ONLY)')
+
+test-kubernetes: $(STAMP)  ## follow the guides for Kubernetes under a load, with stand-ins for the nodes (needs Linux, root and micromamba)
+	$(BIN)/python -m harness.kubernetes.install
+	$(BIN)/python -m pytest -v --timeout 1800 $(RUN_OPTIONS) --dist worksteal tests/deploy/check_kubernetes.py $(if $(ONLY),-k '$(ONLY)')
 
 site: $(SITE_TOOLS)  ## build the documentation into build/site; a warning is an error
 	$(BIN)/python -m tools.docs

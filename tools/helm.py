@@ -13,7 +13,7 @@ from typing import Final
 from tools.pythons import ROOT, install_from_conda_forge
 
 _PREFIX: Final = ROOT / "build" / "helm"
-_PACKAGE: Final = "kubernetes-helm=4.2"
+HELM_PACKAGE: Final = "kubernetes-helm=4.2"
 
 
 def find_helm() -> str | None:
@@ -30,10 +30,10 @@ def find_or_install() -> str:
             "helm is needed, but is not in PATH. "
             "Install it, or install micromamba, which then gets it from conda-forge."
         )
-    is_installed = install_from_conda_forge(_PACKAGE, _PREFIX)
+    is_installed = install_from_conda_forge(_PREFIX, HELM_PACKAGE)
     path = find_helm()
     if not is_installed or path is None:
-        sys.exit(f"micromamba did not install {_PACKAGE} into {_PREFIX}")
+        sys.exit(f"micromamba did not install {HELM_PACKAGE} into {_PREFIX}")
     return path
 
 

@@ -60,18 +60,18 @@ def find_optimized() -> str:
     return str(installed) if _runs(installed, THIS_VERSION) else _install(THIS_VERSION)
 
 
-def install_from_conda_forge(package: str, prefix: Path) -> bool:
-    """Install a package with micromamba into a new directory. Return whether that has worked."""
-    print(f"installing {package} from conda-forge into {prefix}", file=sys.stderr)
+def install_from_conda_forge(prefix: Path, *packages: str) -> bool:
+    """Install packages with micromamba into a new directory. Return whether that has worked."""
+    print(f"installing {', '.join(packages)} from conda-forge into {prefix}", file=sys.stderr)
     shutil.rmtree(prefix, ignore_errors=True)  # left by an installation that was interrupted
     create = ["micromamba", "create", "--yes", "--quiet", "--prefix", str(prefix)]
-    source = ["--override-channels", "-c", "conda-forge", package]
+    source = ["--override-channels", "-c", "conda-forge", *packages]
     return subprocess.run([*create, *source], stdout=sys.stderr, check=False).returncode == 0
 
 
 def _install(version: str) -> str:
     prefix = _prefix(version)
-    is_installed = install_from_conda_forge(f"python={version}", prefix)
+    is_installed = install_from_conda_forge(prefix, f"python={version}")
     path = _installed_path(version)
     if not is_installed or not _runs(path, version):
         sys.exit(f"micromamba did not install a working CPython {version} into {prefix}")

@@ -61,6 +61,14 @@ def connect(path: Path) -> sqlite3.Connection:
     return sqlite3.connect(path, isolation_level=None, check_same_thread=False)
 
 
+def set_page_size(database: sqlite3.Connection, page_size: int) -> None:
+    """Rewrite a database if it has another page size: `backup` cannot change that of a WAL file."""
+    if database.execute("PRAGMA page_size").fetchone()[0] != page_size:
+        database.executescript(
+            f"PRAGMA journal_mode = OFF; PRAGMA page_size = {page_size:d}; VACUUM"
+        )
+
+
 class LedgerSnapshot:
     """An open read transaction, which does not see later commands."""
 
@@ -134,6 +142,8 @@ class Ledger(FSM):
                 shutil.copyfileobj(source, file, CHUNK_BYTES)
             with closing(connect(path)) as copy:
                 copy.execute("SELECT * FROM balances LIMIT 0")  # raises unless this is a ledger
+                page_size = self.writer.execute("PRAGMA page_size").fetchone()[0]
+                set_page_size(copy, page_size)
                 copy.backup(self.writer)  # one transaction: readers see the old state or the new
 
     def close(self) -> None:

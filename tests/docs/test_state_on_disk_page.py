@@ -80,6 +80,49 @@ async def test_founders_and_a_new_member_have_the_rows_of_an_existing_database(
     assert "different bytes" not in caplog.text
 
 
+@pytest.mark.parametrize("page_size", [1024, 8192])
+@pytest.mark.parametrize("is_sender", [True, False])
+async def test_a_snapshot_fits_a_file_with_another_page_size(load, tmp_path, page_size, is_sender):
+    (tmp_path / "other").mkdir()
+    with closing(sqlite3.connect(tmp_path / "other" / "ledger.sqlite")) as existing:
+        existing.executescript(f"PRAGMA page_size = {page_size}; CREATE TABLE old (id)")
+    async with load() as example:
+        with closing(example.Ledger(tmp_path / "other")) as other:
+            sender, receiver = (other, example.ledger) if is_sender else (example.ledger, other)
+            book(sender, ann=5)
+            sender.end_batch()
+            sink = io.BytesIO()
+            snapshot = sender.snapshot()
+            snapshot.persist(sink)
+            snapshot.release()
+            receiver.restore(io.BytesIO(sink.getvalue()))
+            assert accounts(receiver) == ["ann"]
+
+
+@pytest.mark.slow
+async def test_a_founder_builds_an_existing_database_again(load, tmp_path):
+    def open_ledger(directory):
+        directories.append(directory)
+        ledger = example.Ledger(directory)
+        if len(directories) == 1:
+            book(ledger, ann=5)
+            ledger.end_batch()
+        return ledger
+
+    directories = []
+    async with load() as example:
+        cluster = Cluster(open_ledger, size=1, on_disk=True, config=Config("any"))
+        async with cluster:
+            row = {"account": "bob", "cents": 1, "note": ""}
+            await (await cluster.leader()).apply(example.encode("book", [row]))
+            await cluster.stop("n1")
+            for path in directories[0].glob("ledger.sqlite*"):
+                path.unlink()
+            await cluster.start("n1")
+            await (await cluster.leader()).barrier()
+            assert accounts(cluster.fsms["n1"]) == ["ann", "bob"]
+
+
 async def test_readers_see_a_whole_batch_without_its_refused_command(load):
     async with load() as example:
         ledger = example.ledger

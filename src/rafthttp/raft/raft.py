@@ -39,6 +39,7 @@ from rafthttp.raft.runtime.lifecycle import (
     may_found_with_others,
     readmit,
     restore_and_load,
+    take_first_snapshot,
     watch_removal,
 )
 from rafthttp.raft.runtime.on_disk.fsm import is_on_disk, position_fsm_of, with_position
@@ -157,6 +158,10 @@ class Raft:
         collections = CollectionTimer()  # after the restore, the next one may be hours away
         state = await restore_and_load(config, fsm, log_store, snapshot_store)
         first_state = FirstState(config.local_id, fsm, is_on_disk=is_on_disk(fsm, config))
+        needs_snapshot = False
+        if storage is not None and not state.snapshot_index:
+            applied = storage.position.applied
+            needs_snapshot = await first_state.keep(log_store, state.last_index, applied)
         if may_found_with_others(state, serving=serving):
             await first_state.read()
         if not serving and state.last_index:
@@ -183,6 +188,8 @@ class Raft:
         driver.inbound.refuses_all = not serving
         if storage is not None:
             attach_storage(driver, storage)
+        if needs_snapshot:
+            take_first_snapshot(driver)
         driver.start()
         if config.shutdown_on_remove:
             watch_removal(driver, raft.id, config.election_timeout, raft._begin_shutdown)

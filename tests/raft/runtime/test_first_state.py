@@ -15,11 +15,12 @@ from fastapi import FastAPI
 from harness.clocks.virtual_time import in_virtual_time
 from harness.servers.in_process import address_of, loopback_listener, served
 from harness.waiting import until
-from rafthttp import FSM, BytesSnapshot, Node, SessionFSM
+from rafthttp import FSM, BytesSnapshot, Node, SessionFSM, recover_cluster
 from rafthttp.http.security.secret_files import new_secret, write_secret
 from rafthttp.raft import InmemNetwork, InmemTransport, Raft
-from rafthttp.raft.errors import Outcome, RaftError, TimedOutError
-from rafthttp.raft.runtime import first_state
+from rafthttp.raft.errors import DataDirectoryError, Outcome, RaftError, TimedOutError
+from rafthttp.raft.raft import copy_control
+from rafthttp.raft.runtime import first_copy, first_state
 from rafthttp.raft.runtime.log import stored_state
 from rafthttp.raft.runtime.snapshots import new_members
 from rafthttp.raft.storage.memory import MemorySnapshotStore, MemoryStore
@@ -95,7 +96,11 @@ class Servers:
             transport = InmemTransport(self.network, f"{name}:1")
             fsm = self.wrap(self.fsms[name])
             config = replace(fast_config(name), **self.settings)
-            self.rafts[name] = await Raft.start(config, fsm, log, snapshots, transport)
+            try:
+                self.rafts[name] = await Raft.start(config, fsm, log, snapshots, transport)
+            except DataDirectoryError:
+                await transport.close()
+                raise
 
     async def stop(self, *names):
         for name in names:
@@ -148,7 +153,8 @@ async def test_a_new_member_gets_the_rows_of_the_founder(wrap, method, restarts,
         await servers.add("n2", method)
         await servers.add("n3", method)
         assert set((await servers.texts()).values()) == {"old++"}
-        assert servers.fsms["n1"].snapshots == 1
+        assert len(servers.disks["n1"][2].list()) == 1
+        assert servers.fsms["n1"].snapshots == (1 if restarts else 2)  # with the first state's copy
     assert [record for record in caplog.records if record.levelno >= logging.WARNING] == []
 
 
@@ -252,7 +258,7 @@ async def test_a_member_that_can_get_no_snapshot_joins_with_a_warning(lacking, c
         await servers.add("n2")
         assert await servers.texts() == {"n1": "+", "n2": "+"}
     assert "n2 gets the whole log" in caplog.text
-    assert WARNING in caplog.text
+    assert (WARNING in caplog.text) == (lacking == "method")  # else both are known to begin empty
 
 
 class FullDisk(OnDisk):
@@ -306,7 +312,7 @@ async def test_a_second_voter_joins_from_the_log_if_snapshots_do_not_work(kind, 
         assert await servers.texts() == {"n1": "+++", "n2": "+++"}
         await (await servers.leader()).remove_server("n2", timeout=1)
     assert caplog.text.count("n2 gets the whole log") == 1
-    assert f"The state of n2 {WARNING}" in caplog.text
+    assert (f"The state of n2 {WARNING}" in caplog.text) == (kind is FullDisk)
 
 
 @pytest.mark.parametrize("kind", [FullDisk, RaisingStub, SilentStub, FailingRestore])
@@ -458,6 +464,7 @@ async def test_a_late_founder_keeps_its_rows_and_warns_if_they_differ(
 async def test_founders_start_although_persist_hangs(monkeypatch, caplog):
     class Hanging(OnDisk):
         def snapshot(self):
+            taken.append(self)
             return self
 
         def persist(self, sink):
@@ -468,6 +475,7 @@ async def test_founders_start_although_persist_hangs(monkeypatch, caplog):
 
     monkeypatch.setattr(first_state, "_PERSIST_SECONDS", 0.01)
     may_end = threading.Event()
+    taken = []
     released = []
     async with Servers(kind=Hanging, n1="old", n2="old") as servers:
         try:
@@ -475,20 +483,174 @@ async def test_founders_start_although_persist_hangs(monkeypatch, caplog):
             await until(lambda: "could not be compared" in caplog.text)
         finally:
             may_end.set()
-    assert len(released) == 2
+    assert len(released) == len(taken) >= 2
+
+
+async def replace_file(servers, name, text=""):
+    await servers.stop(name)
+    servers.disks[name][0] = {"text": text}
+    await servers.start(name)
+
+
+@pytest.mark.parametrize("wrap", [lambda fsm: fsm, SessionFSM], ids=["plain", "sessions"])
+@pytest.mark.parametrize("names", [["n1"], ["n1", "n2", "n3"]], ids=["alone", "three"])
+@pytest.mark.parametrize("commands", [0, 2])
+@pytest.mark.parametrize("replacement", ["", "old"])
+@in_virtual_time
+async def test_a_founder_gets_its_rows_back_if_its_file_is_gone(wrap, names, commands, replacement):
+    async with Servers(wrap, **dict.fromkeys(names, "old")) as servers:
+        await servers.start(*names)
+        await until(lambda: servers.rafts["n1"].applied_index >= 2)
+        for _ in range(commands):
+            await servers.texts()
+        await replace_file(servers, "n1", replacement)
+        assert servers.disks["n1"][2].list() == []
+        await servers.crash("n1")
+        await servers.add("n4")
+        assert set((await servers.texts()).values()) == {"old+" + commands * "+"}
+
+
+@pytest.mark.parametrize("seed", range(8))
+@in_virtual_time
+async def test_a_founder_loses_no_row_with_its_file_after_an_early_crash(seed):
+    async with Servers(n1="old", n2="old") as servers:
+        await servers.start("n1", "n2")
+        await until(lambda: servers.disks["n1"][1].last_index() >= 2)
+        await asyncio.sleep(random.Random(seed).uniform(0, 0.001 * 2**seed))
+        servers.disks["n1"][0] = {"text": ""}
+        await servers.crash("n1")
+        assert await servers.texts() == {"n1": "old+", "n2": "old+"}
 
 
 @in_virtual_time
-async def test_a_founder_without_a_snapshot_warns_if_its_file_is_gone(caplog):
+async def test_a_recovery_without_the_file_has_the_first_rows():
     async with Servers(n1="old") as servers:
         await servers.start("n1")
         await servers.texts()
-        await servers.stop("n1")
-        assert "existing database" not in caplog.text
+    _, log, snapshots = servers.disks["n1"]
+    fsm = OnDisk({"text": ""})
+    alone = Configuration((Server("n1", "n1:1"),))
+    await recover_cluster(fast_config("n1"), fsm, log, snapshots, alone)
+    assert fsm.text == "old+"
+
+
+@pytest.mark.parametrize("kind", [FullDisk, RaisingStub, SilentStub, FailingRestore])
+@pytest.mark.parametrize("empty_again", ["id 1", "id 2"])
+@in_virtual_time
+async def test_a_state_that_began_empty_needs_no_restore_if_its_file_is_gone(kind, empty_again):
+    async with Servers(kind=kind, n1="id 1") as servers:
+        servers.disks["n1"][2] = None
+        await servers.start("n1")
+        await servers.texts()
+        await replace_file(servers, "n1", empty_again)
+        assert await servers.texts() == {"n1": f"{empty_again}++"}
+
+
+@pytest.mark.parametrize("kind", [RaisingStub, SilentStub, FailingRestore])
+@in_virtual_time
+async def test_a_founder_does_not_start_without_rows_that_it_cannot_restore(kind):
+    async with Servers(kind=kind, n1="old") as servers:
+        await servers.start("n1")
+        await servers.texts()
+        with pytest.raises(DataDirectoryError, match="copy of the original"):
+            await replace_file(servers, "n1")
         servers.disks["n1"][0] = {"text": "old"}
         await servers.start("n1")
+        assert await servers.texts() == {"n1": "old++"}
+
+
+@pytest.mark.parametrize("trouble", ["large", "slow"])
+@pytest.mark.parametrize("commands", [0, 1])
+@pytest.mark.parametrize("has_snapshot", [True, False])
+@in_virtual_time
+async def test_a_large_first_state_is_kept_in_a_snapshot(
+    trouble, commands, has_snapshot, monkeypatch
+):
+    class Slow(OnDisk):
+        def snapshot(self):
+            return slow_snapshot(0.2)() if self.text else super().snapshot()
+
+    if trouble == "large":
+        monkeypatch.setattr(first_copy, "_SIZE_BYTES_MAX", len('"++"'))
+    else:
+        monkeypatch.setattr(first_state, "_PERSIST_SECONDS", 0.1)
+    async with Servers(kind=OnDisk if trouble == "large" else Slow, n1="old") as servers:
+        await servers.start("n1")
+        await until(servers.disks["n1"][2].list)
+        for _ in range(commands):
+            await servers.texts()
+        if has_snapshot:
+            await replace_file(servers, "n1")
+            assert await servers.texts() == {"n1": "old+" + commands * "+"}
+        else:
+            servers.disks["n1"][2] = MemorySnapshotStore()
+            with pytest.raises(DataDirectoryError, match="no snapshot of it was completed"):
+                await replace_file(servers, "n1")
+
+
+@in_virtual_time
+async def test_a_database_that_is_put_in_place_before_the_first_command_is_the_first_state():
+    async with Servers(n1="") as servers:
+        await servers.start("n1")
+        await servers.leader()
+        await replace_file(servers, "n1", "old")
+        await servers.texts()
+        await replace_file(servers, "n1")
+        assert await servers.texts() == {"n1": "old++"}
+
+
+@in_virtual_time
+async def test_a_state_that_the_first_one_replaces_is_kept_in_a_file(tmp_path):
+    async with Servers(n1="old") as servers:
+        servers.disks["n1"][2] = FileSnapshotStore(tmp_path)
+        await servers.start("n1")
+        await servers.texts()
+        await replace_file(servers, "n1", "?")
+        assert await servers.texts() == {"n1": "old++"}
+    assert [path.read_text() for path in tmp_path.glob("before-rebuild-*")] == ['"?"']
+
+
+@in_virtual_time
+async def test_a_founder_of_an_earlier_release_warns_if_its_file_is_gone(caplog):
+    async with Servers(n1="old") as servers:
+        await servers.start("n1")
+        await servers.texts()
+        servers.disks["n1"][1].set({first_copy.FIRST_STATE: None})
+        await replace_file(servers, "n1", "old")
         assert "existing database" in caplog.text
         assert await servers.texts() == {"n1": "old++"}
+
+
+@pytest.mark.parametrize("trouble", ["no store", "snapshot", "restore"])
+@in_virtual_time
+async def test_a_state_in_memory_with_other_bytes_soon_joins_from_the_log(trouble, caplog):
+    async with Servers(kind=lambda _: InMemory(""), n1="") as servers:
+        if trouble == "no store":
+            servers.disks["n1"][2] = None
+        for name in ("n1", "n2"):
+            await servers.start(name)
+            copy_control(servers.rafts[name]).began_with(name.encode())
+        if trouble != "no store":
+            setattr(servers.fsms["n1" if trouble == "snapshot" else "n2"], trouble, lambda: 1 / 0)
+        await servers.leader()
+        await servers.rafts["n1"].add_voter("n2", "n2:1", timeout=3)
+        assert await servers.texts() == {"n1": "+", "n2": "+"}
+    (warning,) = [line for line in caplog.messages if WARNING in line]
+    assert warning.index("harmless") < warning.index(WARNING)
+
+
+@in_virtual_time
+async def test_a_silent_persist_is_reported_after_30_seconds(caplog):
+    async with Servers(n1="old") as servers:
+        await servers.start("n1")
+        leader = await servers.leader()
+        servers.fsms["n1"].snapshot = slow_snapshot(35)
+        began = asyncio.get_running_loop().time()
+        with pytest.raises(RaftError, match="written nothing for 30 s"):
+            await leader.snapshot(timeout=60)
+        assert 30 <= asyncio.get_running_loop().time() - began < 32
+        await until(servers.disks["n1"][2].list)
+    assert "written nothing for 30 s" in caplog.text
 
 
 @asynccontextmanager

@@ -235,7 +235,7 @@ class Driver:
             return None
         future: asyncio.Future[tuple[Index, Any]] = self._loop.create_future()
         if len(configuration.servers) > len(self.core.configuration.servers):
-            self.sender.new_members.on_member_added()
+            self.sender.new_members.begin_first_snapshot()
         data = encode_configuration(configuration)
         index = self.core.last_index + 1
         term = self.core.term

@@ -6,6 +6,8 @@ this entry compares. Equal states may write different bytes, so a difference sto
 
 A new member gets a snapshot instead. For a state on disk, the leader sends one unasked
 (`NewMembers.lowest_probe`). For one in memory, a new member that differs asks for it here.
+
+A server also stores a first state on disk, in case it loses its storage (`first_copy.py`).
 """
 
 from __future__ import annotations
@@ -17,9 +19,18 @@ import math
 from typing import Final
 
 from rafthttp.raft.fsm import FSM
+from rafthttp.raft.runtime.first_copy import (
+    FIRST_STATE,
+    TOO_LARGE,
+    TOO_SLOW,
+    StateBytes,
+    lost_error,
+)
+from rafthttp.raft.runtime.on_disk.fsm import position_fsm_of
 from rafthttp.raft.runtime.snapshots.capture import Capture
 from rafthttp.raft.runtime.snapshots.copying import TransferProgress, checksum
 from rafthttp.raft.runtime.worker import Workers
+from rafthttp.raft.storage.protocols import LogStore
 from rafthttp.raft.types import Index, Log, LogType, ServerID
 from rafthttp.raft.wire.records import Entries
 
@@ -31,8 +42,11 @@ MARKED_INDEX: Final = 2
 _PREFIX: Final = b"first state "
 # A start waits so long for `persist`. A database that takes longer is not empty.
 _PERSIST_SECONDS: Final = 5.0
-# A leader in Go, or one without a snapshot store, never sends the snapshot.
-_REFUSING_SECONDS: Final = 30.0
+# A leader sends no entries while it writes or sends a snapshot. One that offers the log again and
+# again has failed, or never sends one, as in Go. The member refuses so often, and for so long.
+_REFUSALS_MIN: Final = 3
+_REFUSING_SECONDS_MIN: Final = 1.0
+_REFUSING_SECONDS_MAX: Final = 30.0
 
 
 class FirstState:
@@ -49,15 +63,17 @@ class FirstState:
         self.mark = b""
         self.workers = Workers()
         self._server_id = server_id
-        self._fsm = fsm
+        self._fsm = position_fsm_of(fsm) or fsm
+        self._to_store: bytes | None = None
         self._is_read = False
         self._has_warned = False
-        self._refuses_until = math.inf
+        self._refusals = 0
+        self._refuses_since = math.inf
 
     @property
     def expects_snapshot(self) -> bool:
         """Whether this server may get a snapshot although the leader has the whole log."""
-        return self.is_on_disk or self._refuses_until < math.inf
+        return self.is_on_disk or self._refusals > 0
 
     def set_to(self, state: bytes) -> None:
         """Take the checksum of what a state machine in memory has written."""
@@ -73,19 +89,53 @@ class FirstState:
         self._is_read = True
         worker = self.workers.start("rafthttp-persist")
         progress = TransferProgress(0)
+        state = StateBytes()
         try:
             snapshot = await worker.call(Capture(self._fsm, worker).take)
             async with asyncio.timeout(_PERSIST_SECONDS):
-                self.mark = _PREFIX + await worker.call(checksum, snapshot, progress)
+                self.mark = _PREFIX + await worker.call(checksum, snapshot, progress, state.add)
+            self._to_store = await worker.call(state.encode)
         except asyncio.CancelledError:
             progress.give_up()
             await self.workers.close()
             raise
         except Exception as error:  # noqa: BLE001 - the application's; `compare` warns
             _log.debug("The first state of %s has no checksum: %r", self._server_id, error)
+            if state.is_too_large:
+                self._to_store = TOO_LARGE
+            elif isinstance(error, TimeoutError):
+                self._to_store = TOO_SLOW
         finally:
             progress.give_up()
             worker.finish()
+
+    async def keep(self, log_store: LogStore, last_index: Index, applied: Index) -> bool:
+        """Store the first state of a `StoredPosition`. Return whether only a snapshot can hold it.
+
+        Args:
+            log_store: of a server without a snapshot. No driver uses it yet.
+            last_index: of that log.
+            applied: how far the storage is.
+
+        Raises:
+            StorageError: the log store has failed, or a large first state is gone.
+        """
+        workers = Workers()
+        worker = workers.start("rafthttp-start")
+        try:
+            stored = await worker.call(log_store.get, FIRST_STATE)
+            if not applied and last_index < MARKED_INDEX:
+                await self.read()
+                stored = self._to_store
+                await worker.call(log_store.set, {FIRST_STATE: stored})
+            elif not applied and stored == TOO_SLOW:
+                await self.read()
+                if self._to_store not in (None, TOO_LARGE, TOO_SLOW):
+                    raise lost_error(self._server_id)
+            return stored in (TOO_LARGE, TOO_SLOW)
+        finally:
+            self._to_store = None
+            await workers.close()
 
     def needs_snapshot(self, entries: Entries) -> bool:
         """Return whether a server with an empty log refuses these entries, to get a snapshot.
@@ -96,8 +146,11 @@ class FirstState:
         if self.is_on_disk or entry is None or not self._is_known_to_differ(entry):
             return False
         now = asyncio.get_running_loop().time()
-        self._refuses_until = min(self._refuses_until, now + _REFUSING_SECONDS)
-        return now < self._refuses_until
+        self._refuses_since = min(self._refuses_since, now)
+        self._refusals += 1
+        is_early = self._refusals <= _REFUSALS_MIN
+        seconds = _REFUSING_SECONDS_MAX if is_early else _REFUSING_SECONDS_MIN
+        return now - self._refuses_since < seconds
 
     def compare(self, entries: Entries, first_new: Index) -> None:
         """Warn if the entries that were appended, from `first_new` on, follow another state."""
@@ -111,6 +164,16 @@ class FirstState:
         else:
             return
         self._has_warned = True
+        if not self.is_on_disk:
+            _log.warning(
+                "%s began with a state whose snapshot has other bytes than the first leader's. That"
+                " is harmless if all members create the same state: a set, for example, is written"
+                " in any order. Only if they load different data before the start, its state may"
+                " differ from that of the cluster's first leader. Then remove the members that lack"
+                " the right data, move their data directories aside, and let them join again.",
+                self._server_id,
+            )
+            return
         _log.warning(
             "The state of %s may differ from that of the cluster's first leader: %s. Data from"
             " before the first start is not in the log, and this server has got only the log."

@@ -79,6 +79,16 @@ def may_found_with_others(state: InitialState, *, serving: bool) -> bool:
     return serving
 
 
+def take_first_snapshot(driver: Driver) -> None:
+    """Take a snapshot as soon as the cluster has formed, unless the server has one by then."""
+
+    def begin(watch: asyncio.Future[None]) -> None:
+        if not watch.cancelled() and watch.exception() is None:
+            driver.sender.new_members.begin_first_snapshot()
+
+    driver.watch(lambda: driver.core.commit_index >= MARKED_INDEX).add_done_callback(begin)
+
+
 def attach_storage(driver: Driver, storage: PositionFSM) -> None:
     """Tell a new driver about a storage that may be ahead of what it has applied.
 

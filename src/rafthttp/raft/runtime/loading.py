@@ -15,6 +15,8 @@ from rafthttp.raft.config import Config
 from rafthttp.raft.core.ready import InitialState
 from rafthttp.raft.errors import CantRecoverError, ConfigError, DataDirectoryError, StorageError
 from rafthttp.raft.fsm import FSM, OwnState
+from rafthttp.raft.runtime.first_copy import FIRST_STATE, FirstCopy
+from rafthttp.raft.runtime.first_state import MARKED_INDEX
 from rafthttp.raft.runtime.log import stored_state
 from rafthttp.raft.runtime.log.stored_state import BY_INSTALL, BY_OPERATOR, BY_START, REPLACING
 from rafthttp.raft.runtime.on_disk.fsm import (
@@ -111,6 +113,8 @@ class StateLoader:
                 self._open_without_snapshot(storage, is_recovery=False)
             elif log_store.get(SAVED_STATE) is not None:
                 log_store.set({SAVED_STATE: None})
+            if log_store.first_index() > 1 and log_store.get(FIRST_STATE) is not None:
+                log_store.set({FIRST_STATE: None})
             state = self._with_commit_index(storage, state)
         elif (record := StorageRecord.read(log_store)).storage_id:
             # This program stores no position, so the position of an earlier program becomes wrong.
@@ -237,16 +241,26 @@ class StateLoader:
             storage.record.write(log_store)
         else:
             self._check_empty(storage, position, replacing)
-            if self._has_commands():
-                _log.warning(
-                    "The storage of %s's state machine has no position. Applying the whole log to"
-                    " it. If the first start began with an existing database, that data is not in"
-                    " the log: stop this server, and put a copy of that database in its place.",
-                    self._config.local_id,
-                )
             storage.continue_from(Position())
             storage.record = record.renewed()
             storage.record.write(log_store)
+            if log_store.last_index() >= MARKED_INDEX:
+                self._return_to_first_state(storage)
+
+    def _return_to_first_state(self, storage: PositionFSM) -> None:
+        """Prepare a storage without a position for the whole log."""
+        server = self._config.local_id
+        has_commands = self._has_commands()
+        copy = FirstCopy(
+            server, storage, self._log_store, self._snapshot_store, has_commands=has_commands
+        )
+        if not copy.rebuild() and has_commands:
+            _log.warning(
+                "The storage of %s's state machine has no position. Applying the whole log to"
+                " it. If the first start began with an existing database, that data is not in"
+                " the log: stop this server, and put a copy of that database in its place.",
+                server,
+            )
 
     def _check_empty(
         self, storage: PositionFSM, position: Position | None, replacing: bytes | None

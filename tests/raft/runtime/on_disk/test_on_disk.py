@@ -187,13 +187,13 @@ async def test_a_node_forms_no_cluster_with_foreign_storage():
     assert not stored_state.has_existing_state(log, None)
 
 
-async def test_a_node_starts_again_without_a_copy_but_not_within_a_batch():
+async def test_a_node_starts_again_without_a_restore_but_not_within_a_batch():
     fsm = Stored([EMPTY])
     node = Node(SessionFSM(fsm), log_store=MemoryStore(), config=fast_config())
     for expected in ("a", "aa"):
         async with node:
             assert await node.apply(b"a") == expected
-    assert fsm.calls == ["a", "a"]
+    assert fsm.calls == ["snapshot", "a", "a"]  # only the first state is written
     fsm.store_position = fail
     async with node:
         await leads(node.raft)

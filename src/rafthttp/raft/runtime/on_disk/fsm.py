@@ -129,18 +129,18 @@ class PositionFSM(FSM):
             self.is_in_batch = True
             self._index = index
             self._configurations.store_configuration(index, configuration)
-            self._commit()
+            self.commit()
 
     def end_batch(self) -> None:
         """Commit the position together with the commands (`FSM.end_batch`)."""
         if self.is_in_batch:
-            self._commit()
+            self.commit()
 
     def snapshot(self) -> FSMSnapshot:
         """Capture the state, with a position that is not behind the snapshot (`FSM.snapshot`)."""
         if self.applied() > self._index or self.is_in_batch:
             self._index = max(self._index, self.applied())
-            self._commit()
+            self.commit()
         return self.inner.snapshot()
 
     def restore(self, source: BinaryIO) -> None:
@@ -190,9 +190,10 @@ class PositionFSM(FSM):
     def _renew(self, position: Position, restored: tuple[Term, Index]) -> None:
         self.record = self.record.renewed(restored)
         self.continue_from(position)
-        self._commit()
+        self.commit()
 
-    def _commit(self) -> None:
+    def commit(self) -> None:
+        """Store the position, and end the storage's transaction."""
         self.is_in_batch = True
         self._storage.store_position(self.position.encode())
         self.inner.end_batch()

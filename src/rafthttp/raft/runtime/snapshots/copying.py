@@ -356,8 +356,9 @@ def _read(
 
 
 class _HashingWriter(io.RawIOBase):
-    def __init__(self, progress: TransferProgress) -> None:
+    def __init__(self, progress: TransferProgress, on_data: Callable[[bytes], None]) -> None:
         self.hash = hashlib.sha256()
+        self._on_data = on_data
         self._progress = progress
 
     def writable(self) -> bool:
@@ -367,12 +368,17 @@ class _HashingWriter(io.RawIOBase):
         piece = cast("memoryview", data)
         self._progress.passed(len(piece))
         self.hash.update(piece)
+        self._on_data(bytes(piece))
         return len(piece)
 
 
-def checksum(snapshot: FSMSnapshot, progress: TransferProgress) -> bytes:
+def checksum(
+    snapshot: FSMSnapshot,
+    progress: TransferProgress,
+    on_data: Callable[[bytes], None] = lambda _: None,
+) -> bytes:
     """Return the SHA-256 of what a snapshot writes, and release it. Blocks."""
-    writer = _HashingWriter(progress)
+    writer = _HashingWriter(progress, on_data)
     try:
         with io.BufferedWriter(writer) as sink:
             snapshot.persist(cast("BinaryIO", sink))

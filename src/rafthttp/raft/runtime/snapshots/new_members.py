@@ -100,8 +100,8 @@ class NewMembers:
             return FIRST_ENTRIES
         return 1 if self._is_on_disk and core.configuration_index > 1 else 0
 
-    def on_member_added(self) -> None:
-        """Begin the snapshot that a new member will need, unless one was given up just now."""
+    def begin_first_snapshot(self) -> None:
+        """Begin the first snapshot of a state on disk, unless one was given up just now."""
         if self.needs_first_snapshot and not self._gets_log:
             self._begin_first()
 

@@ -38,8 +38,9 @@ from rafthttp.raft.types import Index, Term
 _log = logging.getLogger("rafthttp.raft.snapshots")
 
 # A snapshot that writes nothing for this time counts as hanging, as on the network
-# (send.py). This is noticed after one to two such intervals.
+# (send.py). It is looked at so often within that time.
 _STALLED_S: Final = 30.0
+_LOOKS: Final = 30
 # How fast a snapshot is assumed to be written, until this process has written one.
 _ASSUMED_BYTES_PER_SECOND: Final = 50e6
 
@@ -381,11 +382,13 @@ class Snapshots:
 
         If nothing is written for long, stop others from waiting.
         """
-        seen = -1
+        seen = 0
+        silent_looks = 0
         try:
             while not writing.done():
-                await asyncio.wait({writing}, timeout=_STALLED_S)
-                if progress.done == seen and not writing.done() and not taking.hangs.done():
+                await asyncio.wait({writing}, timeout=_STALLED_S / _LOOKS)
+                silent_looks = silent_looks + 1 if progress.done == seen else 0
+                if silent_looks >= _LOOKS and not writing.done() and not taking.hangs.done():
                     self._give_way(taking, progress.index)
                 seen = progress.done
         except asyncio.CancelledError:

@@ -66,12 +66,12 @@ def test_the_table_has_the_share_of_hits_and_each_reason_as_text():
 async def test_a_member_shows_the_leases_of_the_others_or_why_it_cannot(tmp_path, monkeypatch):
     answer = poll.Monitor.answer
 
-    def as_release_0_6(monitor):
+    def as_release_0_6(monitor, _body):
         fields = json.loads(answer(monitor).body)
         del fields["statuses"]
         return ForwardResponse(200, json.dumps(fields).encode())
 
-    def as_go(_monitor):
+    def as_go(_monitor, _body):
         return ForwardResponse(405, b"method not allowed")
 
     async with TypedNodes(tmp_path, Empty) as nodes:

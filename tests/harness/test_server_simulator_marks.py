@@ -55,9 +55,6 @@ def test_a_sole_member_goes_back_after_a_failed_trial_and_then_migrates() -> Non
             id="deleted command",
         ),
         pytest.param(
-            2019, MarkedStep(("delete",), "rolling", "stop"), [ALL_SKIPPED], id="all have skipped"
-        ),
-        pytest.param(
             0,
             MarkedStep(MARKED, "together", "stop", cleans=True, restores=True),
             ["marks deleted", "backup refused", "restore"],
@@ -67,6 +64,12 @@ def test_a_sole_member_goes_back_after_a_failed_trial_and_then_migrates() -> Non
 )
 def test_a_release_becomes_active_and_keeps_every_value(seed, step, cases) -> None:
     assert missing(simulate_marks(seed, [step]), *cases) == []
+
+
+@pytest.mark.slow
+def test_the_earlier_release_heals_copies_that_have_all_skipped_a_call() -> None:
+    step = MarkedStep(("delete",), "together", "stop", strands_call=True)
+    assert any(simulate_marks(seed, [step]).seen[ALL_SKIPPED] for seed in range(20))
 
 
 @pytest.mark.slow

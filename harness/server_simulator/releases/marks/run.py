@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import io
 import random
 from collections.abc import Iterable, Sequence
@@ -66,6 +67,22 @@ class MarksOperator(Operator):
         self.shops.may_lack_voters = step.way in ("empty", "mixed")
         async with self._under(self._faults_for(plain_step)):
             await self._deploy(plain_step, old, new, new, is_calm=False)
+        await self._follow_refusals(old, new)
+
+    async def _deploy_over_a_call(self, old: Any, new: Any) -> None:
+        """Let the new release commit a call that only the old one can apply."""
+        shops = self.shops
+        leader: Any = await shops.until(shops.leading, "a server leads")
+        followers = [host for host in shops.all if host is not leader]
+        shops.cut_off(leader)
+        shops.send_tip(leader)
+        await asyncio.gather(*(shops.end(host, "stop") for host in shops.all))
+        shops.cut_off()
+        for host in (leader, *followers):
+            host.release = new
+            host.start()
+            if host is followers[0]:  # of these two, only the one with the call can win
+                await shops.wait(KNOWN_SECONDS, shops.leading)
         await self._follow_refusals(old, new)
 
     async def _follow_refusals(self, old: Any, new: Any) -> None:
@@ -133,7 +150,10 @@ class MarksOperator(Operator):
         shops.on_moment = strike.on_moment
         shops.is_slow = step.is_slow
         scope = "together" if step.scope == "together" else "rolling"
-        await self._deploy_under_faults(step, scope, old, new)
+        if step.strands_call:
+            await self._deploy_over_a_call(old, new)
+        else:
+            await self._deploy_under_faults(step, scope, old, new)
         if is_held:
             await self._check_healed()
             await shops.wait(self._rng.uniform(0.5, 1.5))

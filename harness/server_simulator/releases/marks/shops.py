@@ -169,6 +169,14 @@ class MarkedShops(Shops):
             self.ledger.fail(f"backup: no server has the state from before {activation_index}")
         self.backups |= found
 
+    def send_tip(self, host: MarkedHost) -> None:
+        """Begin a call of the command that a later release deletes."""
+        assert host.node is not None
+        request = Request(next(self._numbers), "tip")
+        self.ledger.requests[request.number] = request
+        function, arguments = _spell_call(host, request)
+        host.spawn(self._check_call(request, partial(host.node.call, function, *arguments)))
+
     # -- in the processes
 
     def _program(self, host: MarkedHost) -> Node:  # type: ignore[override] # see `host_class`

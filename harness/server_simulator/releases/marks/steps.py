@@ -48,6 +48,8 @@ class MarkedStep(NamedTuple):
         moment: of `MOMENTS`, for the strike.
         cleans: whether a further release then deletes the marks.
         restores: whether the operator then restores one of the backups so far.
+        strands_call: whether all stop while the leader's log ends with a call of the command that
+            the release deletes. Random faults hardly ever lead to that.
     """
 
     changes: tuple[str, ...]
@@ -59,6 +61,7 @@ class MarkedStep(NamedTuple):
     moment: str = "trial"
     cleans: bool = False
     restores: bool = False
+    strands_call: bool = False
 
 
 def draw_count(rng: random.Random) -> int:

@@ -6,6 +6,7 @@ Packages are installed and byte-compiled here, because the guest is much slower.
 import shutil
 import sys
 import tomllib
+from collections.abc import Callable
 from pathlib import Path
 
 from harness.guest.system import PYTHON_VERSION, install_system, run
@@ -26,7 +27,9 @@ _FILES = {
 _PIP_CONFIGURATION = "[global]\nno-index = yes\nfind-links = /wheels\n"
 
 
-def write_disk(directory: Path, installation: str) -> None:
+def write_disk(
+    directory: Path, installation: str, add_files: Callable[[Path], None] | None = None
+) -> None:
     """Write the files `disk` and `kernel` into a directory.
 
     The disk has `/repository`. For Docker, it has a base image as `/python.tar`, and the files of
@@ -35,6 +38,7 @@ def write_disk(directory: Path, installation: str) -> None:
     Args:
         directory: an empty one.
         installation: the guide's commands that create /opt/rafthttp.
+        add_files: gets the root of the guest's tree, before that becomes the disk.
     """
     archives = install_system()
     wheels = directory / "wheels"
@@ -61,9 +65,11 @@ def write_disk(directory: Path, installation: str) -> None:
         (system / path).write_text(text)
     for enabled_unit in list(system.glob("etc/systemd/system/*.target.wants/*")):
         enabled_unit.unlink()
+    if add_files is not None:
+        add_files(system)
     (kernel,) = system.glob("boot/vmlinuz-*")
     shutil.copy(kernel, directory / "kernel")
-    run("mkfs.ext4", "-q", "-d", system, directory / "disk", "6G")
+    run("mkfs.ext4", "-q", "-d", system, directory / "disk", "12G")
 
 
 def _download_wheels(wheels: Path) -> None:

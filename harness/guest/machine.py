@@ -30,7 +30,7 @@ _KERNEL_ARGUMENTS = (
 )
 _QEMU = (
     "qemu-system-x86_64",
-    *("-accel", "tcg", "-m", "2G", "-no-reboot"),
+    *("-accel", "tcg", "-m", "4G", "-no-reboot"),
     # The guest's clock counts instructions, so a busy host causes no timeouts in it.
     *("-icount", "shift=0"),
     *("-nodefaults", "-nic", "none", "-display", "none"),

@@ -44,7 +44,7 @@ QUICK_MARKS := (not slow$(if $(ALSO), or $(ALSO))) and not soak
 QUICK_TESTS := -m '$(QUICK_MARKS)' $(addprefix --ignore tests/,process proxy interop)
 
 .DEFAULT_GOAL := help
-.PHONY: help run test test-all test-part coverage test-oldest test-newest pins test-types test-compiled test-deploy test-kubernetes compiled dist site test-site docs pictures interop soak mutants fuzz bench verify fix clean
+.PHONY: help run test test-all test-part coverage test-oldest test-newest pins test-types test-compiled test-deploy test-kubernetes test-kubelet compiled dist site test-site docs pictures interop soak mutants fuzz bench verify fix clean
 
 help:  ## list the commands
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -154,6 +154,9 @@ test-deploy: $(QUICK_TOOLS)  ## follow the guides for systemd and Docker in an e
 test-kubernetes: $(STAMP)  ## follow the guides for Kubernetes under a load, with stand-ins for the nodes (needs Linux, root and micromamba)
 	$(BIN)/python -m harness.kubernetes.install
 	$(BIN)/python -m pytest -v --timeout 1800 $(RUN_OPTIONS) --dist worksteal tests/deploy/check_kubernetes.py $(if $(ONLY),-k '$(ONLY)')
+
+test-kubelet: $(QUICK_TOOLS)  ## run the chart and gunicorn's manifest under a real kubelet, in an emulated machine (needs what test-deploy does, and micromamba)
+	$(BIN)/python -m pytest -v --timeout 7200 tests/deploy/check_kubelet.py $(if $(ONLY),-k '$(ONLY)')
 
 site: $(SITE_TOOLS)  ## build the documentation into build/site; a warning is an error
 	$(BIN)/python -m tools.docs

@@ -32,7 +32,11 @@ def ready_however_far_behind(patch: Patch) -> None:
 
 def ready_without_a_quorum(patch: Patch) -> None:
     """A member takes the loss of the quorum for a failover."""
-    patch.set(readiness, "quorum_of", lambda _: 0)
+
+    async def is_failing_over(*_: object) -> bool:
+        return True
+
+    patch.set(readiness, "_is_failing_over", is_failing_over)
 
 
 def not_ready_during_a_failover(patch: Patch) -> None:

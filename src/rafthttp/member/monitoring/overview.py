@@ -27,7 +27,6 @@ from rafthttp.member.monitoring.verdicts import (
     find_serving_voters,
     judge_member,
     may_stop,
-    quorum_of,
 )
 from rafthttp.member.settings import NO_ADDRESS
 from rafthttp.raft.runtime.reporting.leader_history import LeaderTerm
@@ -320,7 +319,7 @@ def _describe_missing_leader(
     unreachable = [voter for voter in voters if heard[voter].error]
     unable = [voter for voter in voters if not heard[voter].error and not heard[voter].may_vote]
     reached = len(voters) - len(unreachable)
-    quorum = quorum_of(configuration)
+    quorum = configuration.quorum_size
     count_text = f"{asked} reaches {reached} of {len(voters)} voters"
     if reached - len(unable) >= quorum:
         return "No leader: writes wait", f"{count_text}, which is enough to elect one."

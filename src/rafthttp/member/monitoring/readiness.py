@@ -15,7 +15,7 @@ from rafthttp.member.membership.member import Membership
 from rafthttp.member.monitoring.lag_watch import compare_with_voters, has_whole_state
 from rafthttp.member.monitoring.poll import Monitor
 from rafthttp.member.monitoring.replay_progress import replay_progress
-from rafthttp.member.monitoring.verdicts import BEHIND, NO_LEADER, find_obstacle, quorum_of
+from rafthttp.member.monitoring.verdicts import BEHIND, NO_LEADER, find_obstacle
 from rafthttp.member.obstacles import Obstacle, ReplayProgress
 from rafthttp.raft.errors import NotLeaderError, RaftError, describe_failure
 from rafthttp.raft.raft import Raft, copy_control, reads_of
@@ -101,7 +101,7 @@ async def _is_failing_over(raft: Raft, monitor: Monitor) -> bool:
     configuration = raft.get_configuration().configuration
     answers = await monitor.ask_voters()
     other_count = sum(answer is not None and answer.may_vote for answer in answers.values())
-    return other_count + configuration.has_vote(raft.id) >= quorum_of(configuration)
+    return other_count + configuration.has_vote(raft.id) >= configuration.quorum_size
 
 
 async def _keeps_up(raft: Raft, requests: MemberRequests, monitor: Monitor, index: Index) -> bool:

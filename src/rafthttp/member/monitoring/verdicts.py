@@ -112,17 +112,12 @@ def find_serving_voters(
 def may_stop(member: ServerID, configuration: Configuration, serving: Collection[ServerID]) -> bool:
     """Return whether the voters in `serving` are a quorum without this member, if it votes."""
     other_count = sum(voter != member for voter in serving)
-    return not configuration.has_vote(member) or other_count >= quorum_of(configuration)
+    return not configuration.has_vote(member) or other_count >= configuration.quorum_size
 
 
 def failure_tolerance(configuration: Configuration, serving: Collection[ServerID]) -> int:
     """Return how many of the voters in `serving` may stop, one after the other."""
-    return max(0, len(serving) - quorum_of(configuration))
-
-
-def quorum_of(configuration: Configuration) -> int:
-    """Return how many voters the cluster needs."""
-    return len(configuration.voters) // 2 + 1
+    return max(0, len(serving) - configuration.quorum_size)
 
 
 def with_verdicts(

@@ -31,6 +31,7 @@ from rafthttp.raft.errors import (
     UnknownLeaderError,
 )
 from rafthttp.raft.support.durations import Duration, seconds_of
+from rafthttp.raft.support.log_limit import LogLimit
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.types import (
     Configuration,
@@ -288,13 +289,14 @@ async def handle_change_requests(
         raise ConfigError(f"timeout is {timeout}; it must be more than 0")
     loop = asyncio.get_running_loop()
     slots = asyncio.Semaphore(changes_max)
+    log_limit = LogLimit()  # while no leader is known, a server that joins asks every second
     tasks: dict[asyncio.Task[None], ChangeRequest] = {}
 
     async def handle(request: ChangeRequest) -> None:
         deadline = min(request.deadline, loop.time() + timeout)
         if request.kind is not ChangeKind.JOIN and _leads(raft):
             await _end_joins(tasks, request, _remaining(deadline))
-        await _make_change(raft, request, deadline, wait_stable, check_sender)
+        await _make_change(raft, request, deadline, wait_stable, check_sender, log_limit)
 
     def ended(task: asyncio.Task[None]) -> None:  # also if it was cancelled before it started
         del tasks[task]
@@ -348,6 +350,7 @@ async def _make_change(
     deadline: float,
     wait_stable: WaitStable | None,
     check_sender: CheckSender | None,
+    log_limit: LogLimit,
 ) -> None:
     """Make one change and answer its request.
 
@@ -373,7 +376,7 @@ async def _make_change(
     except RaftHttpError as error:
         if isinstance(error, NotLeaderError) and error.leader is not None:
             log.info("redirecting the request to %s: %s", request, error)
-        else:
+        elif not isinstance(error, NotLeaderError) or log_limit.allow(str(request)):
             log.info("could not %s: %s", request, error)
         request.fail(error)
     except Exception:

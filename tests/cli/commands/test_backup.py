@@ -214,7 +214,9 @@ async def test_a_backup_that_the_member_gives_up_leaves_no_file(
     monkeypatch.setattr("rafthttp.member.operations.backups.IDLE_SECONDS", 0)
     async with TypedNodes(tmp_path, Ledger, 1) as nodes:
         assert await run("backup", tmp_path / "backup", *at(nodes.running[0], tmp_path)) == 1
-    assert "has given the backup up: try again. No backup was written" in capsys.readouterr().err
+    errors = capsys.readouterr().err
+    assert "has given the backup up: try again. If this address leads to several members" in errors
+    assert "No backup was written" in errors
     assert not (tmp_path / "backup").exists()
     assert not partial_files(tmp_path)
 

@@ -282,7 +282,7 @@ class TestChart:
         command = replace(block(CHART, "app:node"), "0.0.0.0", host)
         set_values(cluster, command, image=APPLICATION_IMAGE)
         members = install(cluster)
-        load = start_load(cluster)
+        load = start_load(cluster, block(CHART, "rafthttp://rafthttp-0").strip())
         assert fetch(cluster, "POST", "http://rafthttp:8101/orders") == "1"
         set_values(cluster, podAnnotations={"restarted": "1"})
         old_pods = members.uids()

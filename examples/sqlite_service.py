@@ -145,6 +145,7 @@ class Ledger(FSM):
                 page_size = self.writer.execute("PRAGMA page_size").fetchone()[0]
                 set_page_size(copy, page_size)
                 copy.backup(self.writer)  # one transaction: readers see the old state or the new
+        self.writer.executescript(SETUP)  # an earlier release may have had fewer tables
 
     def close(self) -> None:
         self.writer.close()

@@ -99,6 +99,18 @@ async def test_a_snapshot_fits_a_file_with_another_page_size(load, tmp_path, pag
             assert accounts(receiver) == ["ann"]
 
 
+async def test_a_snapshot_of_an_earlier_release_leaves_the_newer_tables(load):
+    async with load() as example:
+        sink = io.BytesIO()
+        snapshot = example.ledger.snapshot()
+        snapshot.persist(sink)
+        snapshot.release()
+        example.SETUP += "CREATE TABLE IF NOT EXISTS customers (name TEXT);"
+        example.ledger.writer.executescript(example.SETUP)
+        example.ledger.restore(io.BytesIO(sink.getvalue()))
+        assert example.ledger.select("SELECT * FROM customers") == []
+
+
 @pytest.mark.slow
 async def test_a_founder_builds_an_existing_database_again(load, tmp_path):
     def open_ledger(directory):

@@ -5,6 +5,7 @@ import copy
 import json
 import logging
 import random
+import tempfile
 import threading
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
@@ -29,6 +30,15 @@ from rafthttp.raft.types import Configuration, Server, State
 from rafthttp.testing.cluster import fast_config
 
 WARNING = "may differ from that of the cluster's first leader"
+
+
+@pytest.fixture(autouse=True)
+def kept(tmp_path, monkeypatch):
+    """Return a function that lists the states in kept files, also those in temporary folders."""
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+    return lambda kind: {
+        str(path): json.loads(path.read_text()) for path in tmp_path.rglob(f"before-{kind}-*")
+    }
 
 
 class InMemory(FSM):
@@ -493,11 +503,13 @@ async def replace_file(servers, name, text=""):
 
 
 @pytest.mark.parametrize("wrap", [lambda fsm: fsm, SessionFSM], ids=["plain", "sessions"])
-@pytest.mark.parametrize("names", [["n1"], ["n1", "n2", "n3"]], ids=["alone", "three"])
-@pytest.mark.parametrize("commands", [0, 2])
-@pytest.mark.parametrize("replacement", ["", "old"])
+@pytest.mark.parametrize(("size", "commands"), [(1, 2), (3, 0), (3, 2)])
+@pytest.mark.parametrize(
+    "replacement", ["", "old", "no rows, but the many tables of a new release"]
+)
 @in_virtual_time
-async def test_a_founder_gets_its_rows_back_if_its_file_is_gone(wrap, names, commands, replacement):
+async def test_a_founder_gets_its_rows_back_if_its_file_is_gone(wrap, size, commands, replacement):
+    names = ["n1", "n2", "n3"][:size]
     async with Servers(wrap, **dict.fromkeys(names, "old")) as servers:
         await servers.start(*names)
         await until(lambda: servers.rafts["n1"].applied_index >= 2)
@@ -548,23 +560,46 @@ async def test_a_state_that_began_empty_needs_no_restore_if_its_file_is_gone(kin
 
 @pytest.mark.parametrize("kind", [RaisingStub, SilentStub, FailingRestore])
 @in_virtual_time
-async def test_a_founder_does_not_start_without_rows_that_it_cannot_restore(kind):
+async def test_a_founder_warns_of_rows_that_it_cannot_restore(kind, caplog):
     async with Servers(kind=kind, n1="old") as servers:
         await servers.start("n1")
         await servers.texts()
-        with pytest.raises(DataDirectoryError, match="copy of the original"):
-            await replace_file(servers, "n1")
-        servers.disks["n1"][0] = {"text": "old"}
-        await servers.start("n1")
+        await replace_file(servers, "n1")
+        assert "put a copy of that database" in caplog.text
+        await replace_file(servers, "n1", "old")
         assert await servers.texts() == {"n1": "old++"}
 
 
+@in_virtual_time
+async def test_a_founder_does_not_start_on_half_a_restore():
+    class Halfway(OnDisk):
+        def restore(self, source):
+            self.text = "half"
+            raise ValueError
+
+    async with Servers(kind=Halfway, n1="old") as servers:
+        await servers.start("n1")
+        await servers.texts()
+        with pytest.raises(DataDirectoryError, match=r"before-rebuild-\w+\.bin has what"):
+            await replace_file(servers, "n1")
+
+
+@in_virtual_time
+async def test_the_first_state_replaces_nothing_of_which_there_is_no_copy(caplog):
+    async with Servers(n1="old") as servers:
+        await servers.start("n1")
+        await servers.texts()
+        servers.kind = FullDisk
+        await replace_file(servers, "n1", "other")
+        assert await servers.texts() == {"n1": "other++"}
+    assert "put a copy of that database" in caplog.text
+
+
 @pytest.mark.parametrize("trouble", ["large", "slow"])
-@pytest.mark.parametrize("commands", [0, 1])
 @pytest.mark.parametrize("has_snapshot", [True, False])
 @in_virtual_time
 async def test_a_large_first_state_is_kept_in_a_snapshot(
-    trouble, commands, has_snapshot, monkeypatch
+    trouble, has_snapshot, monkeypatch, caplog
 ):
     class Slow(OnDisk):
         def snapshot(self):
@@ -577,37 +612,92 @@ async def test_a_large_first_state_is_kept_in_a_snapshot(
     async with Servers(kind=OnDisk if trouble == "large" else Slow, n1="old") as servers:
         await servers.start("n1")
         await until(servers.disks["n1"][2].list)
-        for _ in range(commands):
-            await servers.texts()
-        if has_snapshot:
-            await replace_file(servers, "n1")
-            assert await servers.texts() == {"n1": "old+" + commands * "+"}
-        else:
+        await servers.texts()
+        if not has_snapshot:
             servers.disks["n1"][2] = MemorySnapshotStore()
-            with pytest.raises(DataDirectoryError, match="no snapshot of it was completed"):
-                await replace_file(servers, "n1")
+        await replace_file(servers, "n1")
+        assert await servers.texts() == {"n1": "old++" if has_snapshot else "++"}
+    assert ("put a copy of that database" in caplog.text) != has_snapshot
 
 
-@in_virtual_time
-async def test_a_database_that_is_put_in_place_before_the_first_command_is_the_first_state():
-    async with Servers(n1="") as servers:
+@pytest.fixture(params=["small", "large"])
+def begin(request, monkeypatch, tmp_path):
+    """Return a function that starts n1, and waits until it has stored its first state."""
+
+    async def begin(servers, store="files"):
+        if store == "files":
+            servers.disks["n1"][2] = FileSnapshotStore(tmp_path)
         await servers.start("n1")
         await servers.leader()
-        await replace_file(servers, "n1", "old")
-        await servers.texts()
-        await replace_file(servers, "n1")
-        assert await servers.texts() == {"n1": "old++"}
+        if request.param == "large":
+            await until(servers.disks["n1"][2].list)
+
+    if request.param == "large":
+        monkeypatch.setattr(first_copy, "_SIZE_BYTES_MAX", len('"++"'))
+    return begin
+
+
+@pytest.mark.parametrize("wrap", [lambda fsm: fsm, SessionFSM], ids=["plain", "sessions"])
+@pytest.mark.parametrize("store", ["files", "memory"])
+@pytest.mark.parametrize("text", ["", "new", "many more rows"])
+@pytest.mark.parametrize("then", ["joins", "is lost"])
+@in_virtual_time
+async def test_a_file_that_is_replaced_before_the_first_command_is_the_first_state(
+    begin, wrap, store, text, then, kept, caplog
+):
+    async with Servers(wrap, n1="old") as servers:
+        await begin(servers, store)
+        await replace_file(servers, "n1", text)
+        ((path, earlier),) = kept("change").items()
+        assert earlier == "old"
+        assert path in caplog.text
+        assert len(servers.disks["n1"][2].list()) <= 1
+        assert await servers.texts() == {"n1": f"{text}+"}
+        if then == "joins":
+            await servers.add("n2")
+        else:
+            await replace_file(servers, "n1")
+        assert set((await servers.texts()).values()) == {f"{text}++"}
 
 
 @in_virtual_time
-async def test_a_state_that_the_first_one_replaces_is_kept_in_a_file(tmp_path):
+async def test_a_file_that_is_edited_before_the_first_command_reaches_a_new_member(begin):
     async with Servers(n1="old") as servers:
-        servers.disks["n1"][2] = FileSnapshotStore(tmp_path)
+        await begin(servers)
+        await servers.stop("n1")
+        servers.disks["n1"][0]["text"] = "new"
         await servers.start("n1")
-        await servers.texts()
-        await replace_file(servers, "n1", "?")
-        assert await servers.texts() == {"n1": "old++"}
-    assert [path.read_text() for path in tmp_path.glob("before-rebuild-*")] == ['"?"']
+        await servers.add("n2")
+        assert await servers.texts() == {"n1": "new+", "n2": "new+"}
+
+
+@in_virtual_time
+async def test_a_restart_before_the_first_command_changes_nothing(begin, kept, caplog):
+    async with Servers(SessionFSM, n1="old") as servers:
+        await begin(servers)
+        snapshots = servers.disks["n1"][2].list()
+        await servers.stop("n1")
+        await servers.start("n1")
+        assert servers.disks["n1"][2].list() == snapshots
+    assert kept("*") == {}
+    assert [record for record in caplog.records if record.levelno >= logging.WARNING] == []
+
+
+@pytest.mark.parametrize("store", ["files", "memory"])
+@pytest.mark.parametrize("text", ["?", "many more rows"])
+@pytest.mark.parametrize("reason", ["command", "member"])
+@in_virtual_time
+async def test_a_file_that_is_replaced_too_late_is_kept(begin, store, text, reason, kept, caplog):
+    async with Servers(n1="old") as servers:
+        await begin(servers, store)
+        await (servers.texts() if reason == "command" else servers.add("n2", "add_nonvoter"))
+        await replace_file(servers, "n1", text)
+        assert (await servers.texts())["n1"] == ("old++" if reason == "command" else "old+")
+    ((path, replaced),) = kept("rebuild").items()
+    assert replaced == text
+    (warning,) = [line for line in caplog.messages if path in line]
+    assert "To begin anew" in warning
+    assert "is empty" not in caplog.text
 
 
 @in_virtual_time

@@ -2,22 +2,33 @@
 
 The log does not have that state. The copy is no snapshot: a start uses it only if the storage has
 no position and writes other bytes, so a state that began empty needs no `FSM.restore`. A state
-that is too large for a copy leaves a note, and the server takes a snapshot. Every call here blocks.
+that is too large for a copy leaves a note, and the server takes a snapshot.
+
+Nothing tells a lost storage from one that was changed on purpose. So the storage counts while
+nothing depends on the first state, and the first state counts afterwards. The other one of the two
+is kept in a file. Every call here blocks.
 """
 
 from __future__ import annotations
 
+import hashlib
 import logging
+import tempfile
 import zlib
+from collections.abc import Callable
 from io import BytesIO
-from typing import Final
+from pathlib import Path
+from typing import BinaryIO, Final
 
 from rafthttp.raft.errors import DataDirectoryError, describe_error
+from rafthttp.raft.fsm import FSM
 from rafthttp.raft.runtime.on_disk.fsm import PositionFSM
-from rafthttp.raft.runtime.snapshots.copying import TransferProgress, checksum
-from rafthttp.raft.storage.protocols import LogStore, SnapshotStore
+from rafthttp.raft.runtime.on_disk.position import Position
+from rafthttp.raft.runtime.snapshots import copying
+from rafthttp.raft.runtime.snapshots.copying import SnapshotTarget, TransferProgress, checksum
+from rafthttp.raft.storage.protocols import LogStore, SnapshotMeta, SnapshotStore
 from rafthttp.raft.storage.snapshot_files import FileSnapshotStore
-from rafthttp.raft.types import ServerID
+from rafthttp.raft.types import Configuration, ServerID
 
 _log = logging.getLogger("rafthttp.raft")
 
@@ -28,8 +39,7 @@ TOO_SLOW: Final = b"slow"
 
 # An empty database with a large schema fits, as in `snapshots/undo.py`.
 _SIZE_BYTES_MAX: Final = 4 << 20
-# Equal states with other ids, times or orders compress to sizes that differ by less.
-_NOISE_BYTES: Final = 16
+_READ_BYTES: Final = 256 << 10
 
 
 class StateBytes:
@@ -45,17 +55,20 @@ class StateBytes:
         if not self.is_too_large:
             self.data += data
 
+    def equals(self, data: bytes) -> bool:
+        """Return whether `persist` has written just these bytes."""
+        return not self.is_too_large and self.data == data
+
     def encode(self) -> bytes:
         """Return the value for `FIRST_STATE`."""
         return TOO_LARGE if self.is_too_large else zlib.compress(self.data)
 
 
 class FirstCopy:
-    """Brings a storage without a position to the state on which its log began.
+    """Makes a storage and the state on which its log began agree, at a start.
 
     Args:
-        has_commands: whether the log has a command. If not, a storage with more data than the
-            first state becomes the first state.
+        on_open: gets the progress of each state that is written.
     """
 
     def __init__(
@@ -64,47 +77,102 @@ class FirstCopy:
         storage: PositionFSM,
         log_store: LogStore,
         snapshot_store: SnapshotStore | None,
-        *,
-        has_commands: bool,
+        on_open: Callable[[TransferProgress], None],
     ) -> None:
         self._server_id = server_id
         self._storage = storage
         self._log_store = log_store
         self._snapshot_store = snapshot_store
-        self._has_commands = has_commands
+        self._on_open = on_open
+        self._stored = log_store.get(FIRST_STATE)
 
-    def rebuild(self) -> bool:
-        """Return whether the storage is now known to have the first state.
+    @property
+    def needs_snapshot(self) -> bool:
+        """Whether only a snapshot can hold the first state."""
+        return self._stored in (TOO_LARGE, TOO_SLOW)
+
+    def adopt(self) -> None:
+        """Let a storage without a position be the first state, of which there is no snapshot."""
+        if self._stored is None or self.needs_snapshot:
+            return
+        first = zlib.decompress(self._stored)
+        present = self._read()
+        if present is not None and present.equals(first):
+            return
+        self._keep_first(lambda: BytesIO(first))
+        self._log_store.set({FIRST_STATE: None if present is None else present.encode()})
+
+    def adopt_in_snapshot(self, fsm: FSM, store: SnapshotStore, meta: SnapshotMeta) -> None:
+        """Let the storage be the first state, in place of the snapshot `meta`.
+
+        A start after a crash in here does the same again. `fsm` is a result of `with_position`.
 
         Raises:
-            DataDirectoryError: it lacks data of the first state, which cannot be restored.
+            DataDirectoryError: the two differ, and the snapshot cannot be replaced.
         """
-        stored = self._log_store.get(FIRST_STATE)
-        # Every restart before the first command comes here. `FirstState.keep` has a time limit.
-        if stored is None or (stored == TOO_SLOW and not self._has_commands):
+        storage = self._storage
+        position = storage.read_position()
+        if position is None:
+            storage.record = storage.record.renewed()
+            storage.record.write(self._log_store)
+            storage.continue_from(Position(applied=meta.index))
+            storage.commit()
+        elif position.storage_id == storage.record.storage_id:
+            storage.continue_from(position)
+            if not self._differs(fsm, store, meta):
+                return
+        else:
+            return
+        target = SnapshotTarget(
+            store, meta.index, meta.term, meta.configuration, meta.configuration_index
+        )
+        try:
+            self._keep_first(lambda: store.open(meta.id)[1])
+            renewed = copying.persist(target, fsm.snapshot(), self._progress())
+            if isinstance(store, FileSnapshotStore):  # a damaged snapshot gives way to an older one
+                store.remove_older_than(renewed.id)
+        except Exception as error:
+            raise DataDirectoryError(
+                f"the storage of {self._server_id}'s state machine has changed, and the snapshot of"
+                f" its first state cannot be replaced: {describe_error(error)}. Remove the cause."
+                " Or begin with a new data directory: the log has no command"
+            ) from error
+
+    def rebuild(self) -> bool:
+        """Return whether a storage without a position is now known to have the first state.
+
+        Raises:
+            DataDirectoryError: `FSM.restore` has failed, and may have changed the storage.
+        """
+        if self._stored is None or self.needs_snapshot:
             return False
+        first = zlib.decompress(self._stored)
         present = self._read()
-        if stored in (TOO_LARGE, TOO_SLOW):
-            if present is not None and not present.is_too_large:
-                raise lost_error(self._server_id)
-            return False
-        first = zlib.decompress(stored)
         if present is None:
-            return self._has_commands and self._restore(first, None)
-        if not present.is_too_large and present.data == first:
-            return True
-        # An empty storage has less. This one has other rows, or the tables of a newer program.
-        gain_bytes = len(present.encode()) - len(stored)
-        if present.is_too_large or gain_bytes > (_NOISE_BYTES if self._has_commands else 0):
-            if not self._has_commands:
-                self._log_store.set({FIRST_STATE: present.encode()})
             return False
-        self._keep(present)
-        if self._restore(first, present):
+        if present.equals(first):
             return True
-        if len(present.data) < len(first) or gain_bytes < -_NOISE_BYTES:
-            raise lost_error(self._server_id, "FSM.restore does not work")
-        return False
+        path = self._keep_present()
+        if path is None or not self._restore(first, present, path):
+            return False
+        self._warn_of_rebuild(path)
+        return True
+
+    def keep_before_restore(self) -> None:
+        """Keep a storage without a position that a snapshot replaces before the log is cut."""
+        if self._stored is None:
+            return
+        if not self.needs_snapshot:
+            present = self._read()
+            if present is not None and present.equals(zlib.decompress(self._stored)):
+                return
+        if (path := self._keep_present()) is not None:
+            self._warn_of_rebuild(path)
+
+    def _progress(self) -> TransferProgress:
+        progress = TransferProgress(0)
+        self._on_open(progress)
+        return progress
 
     def _read(self) -> StateBytes | None:
         """Return the present state, or None if the state machine cannot write it."""
@@ -122,13 +190,56 @@ class FirstCopy:
             return present if present.is_too_large else None
         return present
 
-    def _keep(self, present: StateBytes) -> None:
-        """Write the state to a file: nothing proves that it is empty."""
-        if isinstance(self._snapshot_store, FileSnapshotStore):
-            name = f"before-rebuild-{zlib.crc32(present.data):08x}.bin"
-            self._snapshot_store.keep_file(name, lambda: BytesIO(present.data))
+    def _differs(self, fsm: FSM, store: SnapshotStore, meta: SnapshotMeta) -> bool:
+        """Return whether the state machine is known to write other bytes than the snapshot has."""
+        try:
+            return checksum(fsm.snapshot(), self._progress()) != _digest(store.open(meta.id)[1])
+        except Exception as error:  # noqa: BLE001 - of the application or the disk
+            _log.warning(
+                "The state of %s cannot be compared with its first snapshot: %s",
+                self._server_id,
+                describe_error(error),
+            )
+            return False
 
-    def _restore(self, first: bytes, present: StateBytes | None) -> bool:
+    def _files(self) -> FileSnapshotStore:
+        """Return a store that keeps files: this server's, or one in a new temporary directory."""
+        if isinstance(self._snapshot_store, FileSnapshotStore):
+            return self._snapshot_store
+        return FileSnapshotStore(tempfile.mkdtemp(prefix="rafthttp-kept-"))
+
+    def _keep_first(self, open_source: Callable[[], BinaryIO]) -> None:
+        path = _keep(self._files(), "before-change", open_source)
+        _log.warning(
+            "The storage of %s's state machine has changed since the last start. The log has no"
+            " command and no other member, so the storage counts as it is now. %s has the earlier"
+            " state, as persist wrote it. If the storage was lost, stop this server before the"
+            " first command, and put the original database in its place.",
+            self._server_id,
+            path,
+        )
+
+    def _keep_present(self) -> Path | None:
+        """Write the present state to a file. Return None, and warn, if that fails."""
+        progress = self._progress()
+        try:
+            files = self._files()
+            copy = SnapshotTarget(files, 1, 1, Configuration(()), 0)  # never made visible
+            copying.write_copy(self._storage.snapshot, copy, progress)
+            try:
+                return _keep(files, "before-rebuild", copy.read_back)
+            finally:
+                copy.cancel()
+        except Exception as error:  # noqa: BLE001 - of the application or the disk
+            progress.check()
+            _log.warning(
+                "No copy of the storage of %s's state machine can be kept: %s",
+                self._server_id,
+                describe_error(error),
+            )
+            return None
+
+    def _restore(self, first: bytes, present: StateBytes, kept: Path) -> bool:
         """Restore the first state. Return False if `FSM.restore` fails, and changes nothing."""
         source = _NotedSource(first)
         try:
@@ -137,31 +248,43 @@ class FirstCopy:
             return False
         except Exception as error:
             after = self._read()
-            if present is None or after is None or after.data != present.data:
-                raise lost_error(
-                    self._server_id, f"FSM.restore has failed: {describe_error(error)}"
+            if after is None or after.data != present.data:
+                raise DataDirectoryError(
+                    f"the state machine of {self._server_id} has failed halfway to restore the"
+                    f" state of its first start: {describe_error(error)}. {kept} has what its"
+                    " storage had before. Put a copy of the original database in its place. Or, if"
+                    " other members have the state, move both its data directory and the state"
+                    " machine's files aside, and let it join again"
                 ) from error
             _log.warning("FSM.restore has failed: %s", describe_error(error))
             return False
         if first and not source.was_read:
             return False
         self._storage.commit()
-        _log.warning(
-            "The storage of %s's state machine has no position. It is built again from the state"
-            " that it had at the first start, and the log.",
-            self._server_id,
-        )
         return True
 
+    def _warn_of_rebuild(self, kept: Path) -> None:
+        _log.warning(
+            "The storage of %s's state machine has no position, so the cluster's state replaces its"
+            " content. %s has that content, as persist wrote it. Delete it if the storage was lost."
+            " To begin anew with it, stop all members, move their data directories and their state"
+            " machines' files aside, and start on a database with that content.",
+            self._server_id,
+            kept,
+        )
 
-def lost_error(server_id: ServerID, cause: str = "no snapshot of it was completed") -> Exception:
-    """Return the error for a storage that lacks data of its first state."""
-    return DataDirectoryError(
-        f"the state machine of {server_id} lacks the data that it had before its first start. That"
-        f" data is not in the log, and cannot be restored: {cause}. Put a copy of the original"
-        " database in its place. Or, if other members have the state, move both its data directory"
-        " and the state machine's files aside, and let it join again"
-    )
+
+def _keep(files: FileSnapshotStore, prefix: str, open_source: Callable[[], BinaryIO]) -> Path:
+    return files.keep_file(f"{prefix}-{_digest(open_source()).hex()[:16]}.bin", open_source)
+
+
+def _digest(source: BinaryIO) -> bytes:
+    """Return the SHA-256 of a file, and close it."""
+    digest = hashlib.sha256()
+    with source:
+        while data := source.read(_READ_BYTES):
+            digest.update(data)
+    return digest.digest()
 
 
 class _NotedSource(BytesIO):

@@ -19,13 +19,7 @@ import math
 from typing import Final
 
 from rafthttp.raft.fsm import FSM
-from rafthttp.raft.runtime.first_copy import (
-    FIRST_STATE,
-    TOO_LARGE,
-    TOO_SLOW,
-    StateBytes,
-    lost_error,
-)
+from rafthttp.raft.runtime.first_copy import FIRST_STATE, TOO_LARGE, TOO_SLOW, StateBytes
 from rafthttp.raft.runtime.on_disk.fsm import position_fsm_of
 from rafthttp.raft.runtime.snapshots.capture import Capture
 from rafthttp.raft.runtime.snapshots.copying import TransferProgress, checksum
@@ -118,7 +112,7 @@ class FirstState:
             applied: how far the storage is.
 
         Raises:
-            StorageError: the log store has failed, or a large first state is gone.
+            StorageError: the log store has failed.
         """
         workers = Workers()
         worker = workers.start("rafthttp-start")
@@ -128,10 +122,6 @@ class FirstState:
                 await self.read()
                 stored = self._to_store
                 await worker.call(log_store.set, {FIRST_STATE: stored})
-            elif not applied and stored == TOO_SLOW:
-                await self.read()
-                if self._to_store not in (None, TOO_LARGE, TOO_SLOW):
-                    raise lost_error(self._server_id)
             return stored in (TOO_LARGE, TOO_SLOW)
         finally:
             self._to_store = None

@@ -7,7 +7,8 @@ A state machine in memory gets the newest snapshot. One that stores its state it
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import suppress
 from dataclasses import replace
 from typing import BinaryIO, Final
 
@@ -30,7 +31,8 @@ from rafthttp.raft.runtime.on_disk.position import SAVED_STATE, Position, Storag
 from rafthttp.raft.runtime.snapshots import copying
 from rafthttp.raft.runtime.snapshots.copying import TransferProgress
 from rafthttp.raft.storage.protocols import LogStore, SnapshotMeta, SnapshotStore
-from rafthttp.raft.types import LogType
+from rafthttp.raft.types import Log, LogType
+from rafthttp.raft.wire.configuration import decode_configuration
 from rafthttp.raft.wire.entries import decode_records
 
 _log = logging.getLogger("rafthttp.raft")
@@ -154,7 +156,23 @@ class StateLoader:
             self._storage.applied = lambda: 0
         if self._is_on_disk and isinstance(self._fsm, OuterFSM):
             self._fsm.begin(replayed_to=max(log_store.last_index(), self._fsm.replayed_to))
+        if self._storage is not None and stored_state.read_replacing(log_store) is None:
+            self._renew_first_snapshot(self._storage)
         return stored_state.load(log_store, self._snapshot_store, self._use, trailing_logs)
+
+    def _renew_first_snapshot(self, storage: PositionFSM) -> None:
+        """Let the snapshot that holds a large first state follow the storage, while it may."""
+        store = self._snapshot_store
+        copy = self._first_copy(storage)
+        if store is None or not copy.needs_snapshot or not self._is_unused():
+            return
+        newest = next(iter(store.list()), None)
+        if (
+            newest is not None
+            and newest.index <= self._log_store.last_index()
+            and newest.term == self._log_store.term_at(newest.index)
+        ):
+            copy.adopt_in_snapshot(self._fsm, store, newest)
 
     def _use(self, store: SnapshotStore, meta: SnapshotMeta) -> None:
         """Begin from this snapshot. If this raises, it is called with an older one."""
@@ -165,6 +183,8 @@ class StateLoader:
         if storage is None and self._is_unused_backup(meta):
             self._must_restore = True
         if self._must_restore or (storage is not None and not self._open_at(storage, meta)):
+            if storage is not None and self._lacks_position(storage):
+                self._first_copy(storage).keep_before_restore()
             copying.restore(self._restore, store, meta.id, self._on_open)
             if storage is not None:
                 storage.restored(meta.term, meta.index)
@@ -176,6 +196,13 @@ class StateLoader:
             copying.restore(
                 owner.restore_own, store, meta.id, self._on_open, checks_first=checks_first
             )
+
+    def _lacks_position(self, storage: PositionFSM) -> bool:
+        """Return whether the storage has no position, although no restore is unfinished."""
+        if stored_state.read_replacing(self._log_store) is None:
+            with suppress(Exception):  # a recovery must also reach a storage that cannot be read
+                return storage.read_position() is None
+        return False
 
     def _restore(self, source: BinaryIO) -> None:
         self._begin_replacing()
@@ -211,9 +238,11 @@ class StateLoader:
             storage.continue_from(position)
             return True
         _log.warning(
-            "The storage of %s's state machine is %s. Restoring it from the snapshot at index %d.",
+            "The storage of %s's state machine %s. Restoring it from the snapshot at index %d.",
             self._config.local_id,
-            "empty" if position is None else f"out of date, at index {position.applied}",
+            "has no position"
+            if position is None
+            else f"is out of date, at index {position.applied}",
             meta.index,
         )
         return False
@@ -249,18 +278,26 @@ class StateLoader:
 
     def _return_to_first_state(self, storage: PositionFSM) -> None:
         """Prepare a storage without a position for the whole log."""
-        server = self._config.local_id
-        has_commands = self._has_commands()
-        copy = FirstCopy(
-            server, storage, self._log_store, self._snapshot_store, has_commands=has_commands
-        )
-        if not copy.rebuild() and has_commands:
+        copy = self._first_copy(storage)
+        if self._is_unused():
+            may_lack_data = copy.needs_snapshot
+            copy.adopt()
+        else:
+            is_known = self._log_store.get(FIRST_STATE) is not None
+            may_lack_data = not copy.rebuild() and (is_known or self._has_commands())
+        if may_lack_data:
             _log.warning(
                 "The storage of %s's state machine has no position. Applying the whole log to"
                 " it. If the first start began with an existing database, that data is not in"
-                " the log: stop this server, and put a copy of that database in its place.",
-                server,
+                " the log: unless the storage still has it, stop this server, and put a copy of"
+                " that database in its place.",
+                self._config.local_id,
             )
+
+    def _first_copy(self, storage: PositionFSM) -> FirstCopy:
+        return FirstCopy(
+            self._config.local_id, storage, self._log_store, self._snapshot_store, self._on_open
+        )
 
     def _check_empty(
         self, storage: PositionFSM, position: Position | None, replacing: bytes | None
@@ -288,14 +325,28 @@ class StateLoader:
             )
 
     def _has_commands(self) -> bool:
+        return any(log.type is LogType.COMMAND for log in self._logs())
+
+    def _is_unused(self) -> bool:
+        """Return whether nothing depends on the first state: no command, and no other member."""
+        if self._log_store.first_index() != 1:
+            return False
+        for log in self._logs():
+            if log.type is LogType.COMMAND:
+                return False
+            if log.type is LogType.CONFIGURATION:
+                members = [server.id for server in decode_configuration(log.data)]
+                if members != [self._config.local_id]:
+                    return False
+        return True
+
+    def _logs(self) -> Iterator[Log]:
         first = self._log_store.first_index()
         last = self._log_store.last_index()
         while first <= last:
             logs = decode_records(self._log_store.get_records(first, last, _READ_BYTES))
-            if any(log.type is LogType.COMMAND for log in logs):
-                return True
+            yield from logs
             first += len(logs)
-        return False
 
     def _is_in_log(self, position: Position, state: InitialState) -> bool:
         """Return whether the log has the storage's last command, behind the snapshot."""

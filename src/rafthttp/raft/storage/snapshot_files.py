@@ -182,6 +182,18 @@ class FileSnapshotStore:
         sync_directory(self._directory)
         return path
 
+    def remove_older_than(self, snapshot_id: str) -> None:
+        """Remove the snapshots before this one, however many the store retains.
+
+        Raises:
+            OSError, StorageError: The directory cannot be changed.
+        """
+        with self._mutex:
+            for name in self._names():
+                if name < snapshot_id:
+                    self._remove(name)
+            sync_directory(self._directory)
+
     def _path(self, snapshot_id: str) -> Path:
         path = self._directory / snapshot_id
         if not _ID.fullmatch(snapshot_id) or not path.exists():
@@ -316,9 +328,12 @@ class FileSnapshotStore:
         newest = max(kept, default="")  # "" is less than any name
         for name in self._names():
             if name not in kept and name < newest:
-                path = self._directory / name
-                partial = path.with_name(name + PARTIAL_SUFFIX)
-                path.rename(partial)
-                remove_partial(partial)
-                self._reported.discard(name)
-                self._broken.discard(name)
+                self._remove(name)
+
+    def _remove(self, name: str) -> None:
+        path = self._directory / name
+        partial = path.with_name(name + PARTIAL_SUFFIX)
+        path.rename(partial)
+        remove_partial(partial)
+        self._reported.discard(name)
+        self._broken.discard(name)

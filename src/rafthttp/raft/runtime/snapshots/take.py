@@ -392,6 +392,7 @@ class Snapshots:
                     self._give_way(taking, progress.index)
                 seen = progress.done
         except asyncio.CancelledError:
+            progress.give_up()  # it may have begun only after `close` looked for it
             forget(writing)
             raise
         return writing.result()

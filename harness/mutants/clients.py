@@ -28,7 +28,7 @@ def clients_leave_during_an_election(patch: Patch) -> None:
 
 def clients_leave_during_a_restart(patch: Patch) -> None:
     """A client trusts a name server that may be behind, as soon as its members are silent."""
-    patch.set(cluster_search, "NAME_CACHE_SECONDS", 0.0)
+    patch.set(cluster_search, "OLD_NAME_SECONDS", 0.0)
 
 
 def old_members_keep_their_clients(patch: Patch) -> None:

@@ -17,6 +17,7 @@ from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import AsyncClient, Client, LockLostError, Node, Outcome
 from rafthttp.client import internals
 from rafthttp.client.known_cluster import KnownCluster, LastCluster, OtherClusterError
+from rafthttp.client.remote import RemoteMember
 from rafthttp.contrib.clients import cluster_for
 from rafthttp.http import Listener
 from rafthttp.http.cluster_view import NAMELESS, ClusterView
@@ -170,3 +171,22 @@ def test_the_first_answer_decides_and_no_earlier_connection_to_a_stranger_stays(
             cluster.note_answer(address)
             first = first or cluster_id
         assert not first or connected <= {first, ""}
+
+
+async def test_a_call_that_is_under_way_during_the_change_gets_a_new_session(monkeypatch):
+    async with two_clusters() as (_, direct, listed), connect_to(listed) as client:
+        await client.call(Tally.add)
+        cluster = client.internals.get_background().sender.cluster
+        attempt = RemoteMember.attempt
+
+        async def attempt_across_a_change(member, body, seconds):
+            response = await attempt(member, body, seconds)
+            if b"session of this request has expired" in response[1]:
+                cluster.moves += 1
+            return response
+
+        monkeypatch.setattr(RemoteMember, "attempt", attempt_across_a_change)
+        for address in listed:
+            await address.lead_to(direct[1])
+        assert await client.call(Tally.add) == 1
+        assert cluster.moves >= 2

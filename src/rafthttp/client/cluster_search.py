@@ -40,7 +40,7 @@ _GREETING_SECONDS: Final = 3.0
 _READ_SECONDS: Final = 2.0
 """Together, a silent member keeps a client for half of a call's default timeout."""
 
-NAME_CACHE_SECONDS: Final = 30.0
+OLD_NAME_SECONDS: Final = 30.0
 """A name server may give out an old address for so long, as that of Kubernetes does."""
 
 _PAUSE_SECONDS: Final = 1.0
@@ -131,7 +131,7 @@ class ClusterSearch:
                 leaderless_since = min(began, now - (view.leaderless_seconds or 0))
                 may_move_at = max(may_move_at, leaderless_since + LEADERLESS_SECONDS)
             if not own and await self._may_be_misled(sightings, strangers):
-                may_move_at = max(may_move_at, began + NAME_CACHE_SECONDS)
+                may_move_at = max(may_move_at, began + OLD_NAME_SECONDS)
             if was_due and now >= may_move_at:
                 self._move(strangers, has_old_members=bool(own))
                 return
@@ -195,7 +195,7 @@ class ClusterSearch:
         _log.warning(
             "%s changes to the cluster %s, which answers at %s. It leaves the cluster %s, because"
             " %s. That is expected after a restore, a recovery or a start without data. The new"
-            " cluster may lack earlier writes, and this client has lost its locks",
+            " cluster may lack earlier writes, and this client has lost all that it held",
             self._tasks.owner,
             cluster_id,
             address,

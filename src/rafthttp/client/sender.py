@@ -597,12 +597,12 @@ class Sender:
             route = self._members[address].attempt
         moves = self.cluster.moves
         response = await route(body, seconds)
+        if address == LOCAL:
+            self._has_local_answer.set()
+        answer = answer_in(address, *response)  # a refusal holds, whichever cluster has sent it
         if self.cluster.moves != moves:
             text = "the client has changed to another cluster meanwhile"
             raise ForwardError(text, outcome=Outcome.UNKNOWN)
-        if address == LOCAL:
-            self._has_local_answer.set()
-        answer = answer_in(address, *response)
         if answer is not None:  # a member that asks for a description has done nothing yet
             self._search.note_answer(address)
         return answer

@@ -62,10 +62,10 @@ class Scene:
         begun = asyncio.Event()
         may_end = asyncio.Event()
 
-        async def slowly(*arguments):
+        async def slowly(*arguments, **options):
             begun.set()
             await may_end.wait()
-            await restore(*arguments)
+            await restore(*arguments, **options)
 
         restorer.restore_state_machine = slowly
         await self.leader.add_nonvoter(name, self.cluster.address(name))

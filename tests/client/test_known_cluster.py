@@ -188,5 +188,6 @@ async def test_a_call_that_is_under_way_during_the_change_gets_a_new_session(mon
         monkeypatch.setattr(RemoteMember, "attempt", attempt_across_a_change)
         for address in listed:
             await address.lead_to(direct[1])
+        assert await client.call(Tally.get) == 0  # a command on a cut connection would be unknown
         assert await client.call(Tally.add) == 1
         assert cluster.moves >= 2

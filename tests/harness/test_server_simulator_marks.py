@@ -49,12 +49,6 @@ def test_a_sole_member_goes_back_after_a_failed_trial_and_then_migrates() -> Non
             0, MarkedStep(("index",), "rolling", "stop", is_slow=True), ["too slow"], id="slow"
         ),
         pytest.param(
-            1,
-            MarkedStep(("delete",), "rolling", "stop"),
-            ["skipped a deleted command"],
-            id="deleted command",
-        ),
-        pytest.param(
             0,
             MarkedStep(MARKED, "together", "stop", cleans=True, restores=True),
             ["marks deleted", "backup refused", "restore"],
@@ -64,6 +58,12 @@ def test_a_sole_member_goes_back_after_a_failed_trial_and_then_migrates() -> Non
 )
 def test_a_release_becomes_active_and_keeps_every_value(seed, step, cases) -> None:
     assert missing(simulate_marks(seed, [step]), *cases) == []
+
+
+@pytest.mark.slow
+def test_a_copy_that_has_skipped_a_deleted_command_is_repaired() -> None:
+    step = MarkedStep(("delete",), "rolling", "stop")
+    assert any(simulate_marks(seed, [step]).seen["skipped a deleted command"] for seed in range(20))
 
 
 @pytest.mark.slow

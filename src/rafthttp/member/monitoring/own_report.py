@@ -26,6 +26,8 @@ from rafthttp.version import VERSION
 SAMPLE_SECONDS: Final = 1.0
 _SAMPLES: Final = 5
 """The load is that of the last five seconds: steady enough to read, and still current."""
+_USUAL_UNAPPLIED_MAX: Final = 100
+"""Any member may have so many entries to apply for a moment. They count once they have waited."""
 
 
 class Times(Struct, frozen=True):
@@ -59,7 +61,7 @@ class ServerReport(Struct, frozen=True):
         backlog_seconds: A committed entry has waited at least this long to be applied.
         lag_seconds: Another voter applied an entry at least this long ago that this server has not
             applied yet. It is None up to release 0.8.
-        is_catching_up: Whether the server has entries to apply, and has not reached the others
+        is_catching_up: Whether the server has a backlog of entries, and has not reached the others
             since it started, or since it last fell behind them.
         obstacle: This says what else keeps the server from serving, and what to do.
     """
@@ -169,6 +171,9 @@ class Reporter:
         leader = raft.leader_with_id()
         stats = raft.stats()
         obstacle = self._obstacle()
+        backlog_seconds = lag.backlog_seconds()
+        unapplied_count = raft.commit_index - raft.applied_index
+        has_backlog = backlog_seconds is not None or unapplied_count > _USUAL_UNAPPLIED_MAX
         fields: dict[str, object] = {
             **stats,  # the fields that have the same name
             "id": raft.id,
@@ -178,9 +183,9 @@ class Reporter:
             "last_index": raft.last_index,
             "snapshot_index": stats["last_snapshot_index"],
             "withheld": copy_control(raft).withheld,
-            "backlog_seconds": lag.backlog_seconds() or 0.0,
+            "backlog_seconds": backlog_seconds or 0.0,
             "lag_seconds": lag.seconds(),
-            "is_catching_up": not lag.has_caught_up and raft.applied_index < raft.commit_index,
+            "is_catching_up": has_backlog and not lag.has_caught_up,
             "obstacle": None if obstacle is None else obstacle.text,
         }
         return convert(fields, ServerReport)

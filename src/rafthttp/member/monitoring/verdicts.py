@@ -188,7 +188,7 @@ def _find_reported_problem(report: ServerReport, leader: str | None) -> str | No
     if report.leader != leader:
         text = f"still takes {report.leader} for the leader, in term {report.term}"
         return report.conflict or text
-    return None if obstacle is None else obstacle.text
+    return None if obstacle is None else report.conflict or obstacle.text
 
 
 def _describe_lag(report: ServerReport) -> str | None:

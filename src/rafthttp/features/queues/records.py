@@ -19,6 +19,8 @@ SCHEDULES_SINCE: Final = 12
 """The version that has `operations.DeclareSchedule` and `operations.SendRun`."""
 FULL_QUEUES_SINCE: Final = 13
 """The version that has `revocations`, `replies`, and `allowances` for delayed messages."""
+BUSY_QUEUES_SINCE: Final = 15
+"""The version in which neither revoked messages nor replies take the room of live messages."""
 
 NAME_LENGTH_MAX: Final = 500
 KEY_LENGTH_MAX: Final = 1024

@@ -168,6 +168,24 @@ class Cluster(ABC):
 
         wait_until(are_ready, f"{members} are ready with {library.name}")
 
+    def check_refusal(self, library: Library, member: str, *causes: str) -> None:
+        """Start a member with a release that cannot read its data, and wait for one of the causes.
+
+        If it learns that only from a leader, its start may be over. An early release then keeps
+        its process, and says in the probe that it has stopped.
+        """
+        server = self.launch(library, member)
+
+        def has_stopped() -> bool:
+            assert self.probe(member, "readyz")[0] != 200, "the member serves"
+            assert server.poll() != 0, server.output()
+            return not server.running or "has stopped" in self.probe(member, "healthz")[1]
+
+        wait_until(has_stopped, "the member stops")
+        wait_until(
+            lambda: any(cause in server.output() for cause in causes), f"it logs one of {causes}"
+        )
+
     def kill(self, member: str) -> None:
         """End a member as a crash does."""
         self.servers[member].close()

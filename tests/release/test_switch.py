@@ -48,24 +48,13 @@ def release():
     return build(LAST_WITH_FORMAT_1)
 
 
-def assert_stops(cluster, library, member, cause):
-    server = cluster.launch(library, member)
-
-    def has_stopped():
-        assert cluster.probe(member, "readyz")[0] != 200, "the member serves"
-        return server.poll() or "has stopped" in cluster.probe(member, "healthz")[1]
-
-    wait_until(has_stopped, "the member stops")
-    server.wait_for(cause)
-
-
 def test_after_the_switch_a_member_with_the_release_stops(release, today, tmp_path):
     with TypedCluster(tmp_path, module="theatre") as cluster:
         first, second, third = cluster.members
 
         def refuses_the_release(cause):
             cluster.write(3)
-            assert_stops(cluster, release, third, cause)
+            cluster.check_refusal(release, third, cause)
             cluster.write(3)
             cluster.start(today, third)
             cluster.check_copies()

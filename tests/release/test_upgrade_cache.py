@@ -44,9 +44,7 @@ def test_calls_are_refused_until_the_last_member_is_upgraded(today, tmp_path, mo
             cluster.check_copies()
             cluster.servers[old].stop()
             shutil.rmtree(cluster.data_dir(old) / "snapshots")  # the release cannot read format 3
-            refused = cluster.launch(release, old)
-            wait_until(lambda: refused.poll() is not None, "the earlier release stops")
-            assert TOO_OLD in refused.output()
+            cluster.check_refusal(release, old, TOO_OLD)
             assert client.cache.incr("visits") == 2
             cluster.start(today, old)
             cluster.check_none_is_reported()

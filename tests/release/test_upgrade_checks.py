@@ -4,7 +4,6 @@ import pytest
 
 from harness.releases.clusters import TOO_OLD, TypedCluster
 from harness.releases.library import LAST_WITH_FORMAT_2, build
-from harness.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 
@@ -28,11 +27,7 @@ def test_status_tells_the_releases_apart_until_nobody_can_go_back(today, tmp_pat
 
         cluster.start(today, old)
         cluster.wait_for_upgrade()
-        refused = cluster.launch(release, old)
-        wait_until(lambda: refused.poll() is not None, "the release stops")
-        assert refused.returncode != 0
-        causes = (TOO_OLD, "none of the snapshots can be restored")
-        assert any(cause in refused.output() for cause in causes)
+        cluster.check_refusal(release, old, TOO_OLD, "none of the snapshots can be restored")
         cluster.start(today, old)
         cluster.write(3)
         cluster.check_copies()

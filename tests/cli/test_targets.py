@@ -138,7 +138,7 @@ def test_a_key_file_in_the_home_of_an_unknown_user_is_left_out(monkeypatch, caps
     def refuse(addresses, key_file, **options):
         raise CommandFailedError(f"asked {addresses} with {key_file}")
 
-    monkeypatch.setattr("rafthttp.cli.commands.queue.Client", refuse)
+    monkeypatch.setattr("rafthttp.cli.clients.Client", refuse)
     cli.run(["queue", "list", "--url", "rafthttp://a:1?key_file=~no-such-user/key"])
     assert "asked ['a:1'] with None" in capsys.readouterr().err
 

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable
-from typing import Any, ClassVar, Final, Protocol, TypeVar
+from typing import Any, ClassVar, Final, Generic, Protocol, TypeVar
 
 from msgspec import Struct, msgpack
 
 from rafthttp.state.sessions.envelope import SessionRequest
-from rafthttp.state.sessions.patience import Patience
+from rafthttp.state.sessions.patience import FAIL_FAST, Patience
 
+_T = TypeVar("_T")
 _T_co = TypeVar("_T_co", covariant=True)
 
 _INDEXED: Final = b"\xc1"
@@ -82,6 +83,25 @@ class Decoding(FeatureCall, Protocol[_T_co]):
 
     def result(self, answer: bytes) -> _T_co:
         """Return the result in an answer, or raise its refusal."""
+
+
+class TypedCall(Generic[_T]):
+    """A `Decoding` whose answer is its result as msgpack. A subclass names its `kind`."""
+
+    kind: ClassVar[type[Use]]
+
+    def __init__(self, operation: Any, result_type: Any) -> None:
+        self.operation = operation
+        self.data = msgpack.encode(operation)
+        self.is_stale = False
+        self.after: int | None = None
+        self.patience = FAIL_FAST
+        self._result_type = result_type
+
+    def result(self, answer: bytes) -> _T:
+        """Return the result in an answer."""
+        result: _T = msgpack.decode(answer, type=self._result_type)
+        return result
 
 
 async def result_of(call: Decoding[_T_co], answer: Awaitable[bytes]) -> _T_co:

@@ -3,23 +3,21 @@
 from __future__ import annotations
 
 import json
-import os
 import sys
 from argparse import Namespace
 from base64 import b64encode
-from collections.abc import Generator, Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Iterable, Iterator
 from difflib import get_close_matches
 from typing import Any, Final
 
 from msgspec.structs import asdict
 
-from rafthttp import Client, ConfigError, Outcome, RaftError, TimedOutError, VersionError
+from rafthttp import Client, VersionError
 from rafthttp.cli.asking import add_member_options
+from rafthttp.cli.clients import open_client
 from rafthttp.cli.options import number, number_between, size_bytes
-from rafthttp.cli.output import CommandFailedError, ExitCode, note, out
+from rafthttp.cli.output import CommandFailedError, note, out
 from rafthttp.cli.parser import Parser
-from rafthttp.cli.targets import read_targets
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.bodies.formats import describe_message
 from rafthttp.features.queues.bodies.masking import text_of
@@ -32,10 +30,9 @@ from rafthttp.features.queues.records import (
 )
 from rafthttp.features.queues.terminal import queue_table
 from rafthttp.features.text import duration_text, size_text, table
-from rafthttp.raft.support.inputs import parse_file_path
-from rafthttp.state.sessions.attempts import NoAccessError
 
 _COLUMNS: Final = ("message", "state", "priority", "attempts", "losses", "age", "size", "error")
+_HINT: Final = "rafthttp queue list"
 _CUT_OFF: Final = (
     "a member of release 0.6 sends only the first 200 bytes of a body. Upgrade all members to see"
     " the rest"
@@ -51,7 +48,7 @@ def list_options(parser: Parser) -> None:
 
 def list(options: Namespace) -> None:  # noqa: A001 - the table finds a command by its name
     """Read the queues by name, page by page."""
-    with _client(options) as client:
+    with open_client(options, _HINT) as client:
         queues = [asdict(queue) for queue in _read_queues(client, options.prefix or "")]
     nothing = "There is no such queue" if options.prefix else "There are no queues"
     _print(options, queues, queue_table(queues), nothing)
@@ -77,7 +74,7 @@ def show_options(parser: Parser) -> None:
 
 def show(options: Namespace) -> None:
     """Print messages with their tasks, arguments and errors. No consumer notices it."""
-    with _client(options) as client:
+    with open_client(options, _HINT) as client:
         _check_exists(client, options.queue)
         if options.message is None:
             found = [*_read_first_messages(client, options)]
@@ -161,7 +158,7 @@ def revive_options(parser: Parser) -> None:
 
 def revive(options: Namespace) -> None:
     """Put dead letters back into their queue."""
-    with _client(options) as client:
+    with open_client(options, _HINT) as client:
         _check_exists(client, options.queue)
         count = client.internals.ask(calls.revive(options.queue, options.message))
     out(f"Revived dead letters of {options.queue}: {count:,}")
@@ -177,7 +174,7 @@ def purge_options(parser: Parser) -> None:
 
 def purge(options: Namespace) -> None:
     """Remove messages for good. Those that consumers hold stay."""
-    with _client(options) as client:
+    with open_client(options, _HINT) as client:
         _check_exists(client, options.queue)
         count = client.internals.ask(calls.purge(options.queue, dead=options.dead))
     out(f"Removed {_kind(options)} of {options.queue}: {count:,}")
@@ -192,7 +189,7 @@ def limit_options(parser: Parser) -> None:
 
 def limit(options: Namespace) -> None:
     """Set a limit. A lower one removes no message."""
-    with _client(options) as client:
+    with open_client(options, _HINT) as client:
         if options.queue and not client.internals.ask(calls.read_stats(options.queue)):
             out(f"There is no queue {options.queue} yet. If the name is wrong, set its limit to 0")
         queues = [] if options.queue else [*_read_queues(client)]
@@ -243,39 +240,3 @@ def _print(options: Namespace, items: Iterable[object], lines: Iterable[str], no
     """Print the items as JSON, or their table without the empty line before it."""
     for line in map(json.dumps, items) if options.json else [*lines][1:] or [nothing]:
         out(line)
-
-
-def _is_readable(file: str) -> bool:
-    try:
-        return os.access(parse_file_path(file), os.R_OK)
-    except ConfigError:  # as for the home of a user whom this machine lacks
-        return False
-
-
-@contextmanager
-def _client(options: Namespace) -> Generator[Client]:
-    """Yield a client of the members at the URL. They take its calls with any of their keys."""
-    targets = read_targets(options)
-    first = targets[0]
-    addresses = [target.url.address for target in targets]
-    key_file = options.secret_file
-    # The URL may come from the settings of another user or machine.
-    if key_file is None and first.key_file and _is_readable(first.key_file):
-        key_file = first.key_file
-    try:
-        with Client(
-            addresses, key_file=key_file, tls=first.tls, path=first.path, timeout=options.timeout
-        ) as client:
-            yield client
-    except RaftError as error:
-        if error.outcome is Outcome.UNKNOWN:
-            text = f"{error}. The change may still be made: see `rafthttp queue list`"
-            raise CommandFailedError(text, ExitCode.OUTCOME_UNKNOWN) from None
-        if type(error) is TimedOutError:  # a refused key has a subclass
-            raise CommandFailedError(
-                f"{error}. See `rafthttp status`", ExitCode.NOT_HEALTHY
-            ) from None
-        if isinstance(error, NoAccessError):
-            text = f"{error}. For this command, give the members' secret with --secret-file FILE"
-            raise CommandFailedError(text) from None
-        raise CommandFailedError(str(error)) from None

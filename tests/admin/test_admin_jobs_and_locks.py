@@ -88,7 +88,9 @@ async def test_names_and_errors_stay_text_and_need_the_token(monkeypatch):
 
     lines = list(describe(overview))
     assert all(line.isprintable() for line in lines)
-    failed, running, lock = (re.split("  +", line) for line in lines if line.startswith(ESCAPED))
+    rows = [re.split("  +", line) for line in lines if line.startswith(ESCAPED)]
+    failed, running, held, lock = rows
+    assert held[:2] == lock[:2]
     outcome = f"failed on n2; failures in a row: 3; secret {ESCAPED}"
     assert failed[1:] == [
         "every 60 s",

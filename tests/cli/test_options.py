@@ -11,6 +11,7 @@ NEEDED = {
     "serve": ["--id", "n1", "--listen", "127.0.0.1:1"],
     "leave": ["--url", "127.0.0.1:1"],
     "repair": ["--url", "127.0.0.1:1", "--from", "n1"],
+    "job run": ["report"],
     "worker": ["shop:node"],
     "reload": ["4321"],
     "recover": ["--data-dir", "d", "--servers", "s"],

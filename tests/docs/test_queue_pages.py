@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+from textwrap import indent
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
@@ -11,7 +12,7 @@ from websockets.asyncio.client import connect
 from harness.pages import Terminal, block, run_python
 from harness.servers.endpoints import uvicorn_server
 from harness.waiting import until, wait_until
-from rafthttp import Node
+from rafthttp import Node, StateMachine, cancel_task, command
 from rafthttp.features.queues import calls, ring
 
 BROADCAST = "docs/how-to/building/broadcast.md"
@@ -45,6 +46,26 @@ async def test_a_message_with_options_is_delayed_and_takes_a_second_one_with_its
         await run_python(block(TASK, "delay=60") * 2, node=node, receipt=receipt)
         (message,) = await node._ask(calls.peek("task/receipt"))
     assert (message.state, message.priority) == ("delayed", 5)
+
+
+async def test_a_task_is_moved_by_a_command_and_cancelled_by_its_key():
+    code = "class Shop(StateMachine):\n" + indent(block(TASK, "def postpone"), "    ")
+    names = {"StateMachine": StateMachine, "command": command, "cancel_task": cancel_task}
+    shop = (await run_python(code, **names)).Shop
+    node = Node(shop)
+
+    @node.task
+    async def receipt(item: str) -> None: ...
+
+    async with node:
+        first = await node.enqueue(receipt, "tea", delay=3600, key="tea")
+        for item in ("tea", "cake"):
+            await node.call(shop.postpone, item, 7200)
+        (message,) = await node._ask(calls.peek("task/receipt"))
+        assert message.number > first
+        page = await run_python(block(TASK, "is_cancelled"), node=node, receipt=receipt)
+        assert page.is_cancelled
+        assert await node._ask(calls.peek("task/receipt")) == []
 
 
 async def test_a_slow_subscriber_is_told_of_its_gap_and_goes_on(monkeypatch):

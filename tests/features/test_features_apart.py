@@ -35,7 +35,7 @@ OTHERS = re.compile(
     re.IGNORECASE,
 )
 TYPED_PROPERTIES = {
-    "client/client.py": {"cache", "lock", "locks", "subscribe", "_find_patience"},
+    "client/client.py": {"cache", "lock", "locks", "lock_holder", "subscribe", "_find_patience"},
     "client/internals.py": {"send_to_cache"},
     "member/monitoring/overview.py": {"cache", "job", "jobs", "lock", "locks", "queues"},
 }

@@ -1,6 +1,7 @@
 """The bytes that the features store and send. Other releases read them."""
 
 import json
+import re
 from io import BytesIO
 from pathlib import Path
 from zlib import crc32
@@ -16,7 +17,9 @@ from rafthttp.features.cache.local.reader import ReadCounts, Tally
 from rafthttp.features.cache.operations import Fetch, UseCache
 from rafthttp.features.cache.requests import CacheRequests
 from rafthttp.features.cluster_state import ClusterState
+from rafthttp.features.jobs import requests as jobs
 from rafthttp.features.locks import requests as locks
+from rafthttp.features.locks.holders import FindHolder, UseLocks
 from rafthttp.features.queues import operations as queues
 from rafthttp.host.copy import worker_parts
 from rafthttp.host.protocol import questions
@@ -52,16 +55,16 @@ def used_state(activation=None):
 
 
 def test_the_schema_has_its_digest_and_its_commands():
-    assert TypedFSM(StateMachine, ClusterState).digest.hex() == "7dda0f0b3dec975077aa9a1c4b73a856"
+    assert TypedFSM(StateMachine, ClusterState).digest.hex() == "7b1a50eec801922cf9656b1be9f2a521"
     names = """acquire activate begin begin_attempt change_cache change_queues compare
         confirm_lease_members consume declare end end_attempt expire expire_all find_holders
-        mark_cache_reads poll_clocks release renew report_clock rewind_cache share_cache trim_cache
-        unshare_cache withdraw"""
+        mark_cache_reads poll_clocks release renew report_clock request_run rewind_cache share_cache
+        trim_cache unshare_cache withdraw"""
     assert sorted(ClusterState._define().commands()) == [f"raft.{one}" for one in names.split()]
 
 
 def test_a_snapshot_has_its_bytes():
-    assert crc32(snapshot_of(used_state())) == 0x62FCA8AB
+    assert crc32(snapshot_of(used_state())) == 0x576E0B80
 
 
 def test_a_snapshot_of_version_6_is_restored():
@@ -92,6 +95,12 @@ def test_a_snapshot_of_version_6_is_restored():
         (locks.RenewAll([7]), ["renewall", [7]]),
         (locks.Wait([7], 0.5), ["wait", [7], 0.5]),
         (locks.Look("a", 7, True), ["look", "a", 7, True]),
+        (UseLocks(b"op", None, False), ["uselocks", b"op", None, False, None]),
+        (FindHolder("a"), ["findholder", "a"]),
+        (jobs.UseJobs(b"op", None, False), ["usejobs", b"op", None, False, None]),
+        (jobs.RequestRun("a"), ["requestrun", "a"]),
+        (jobs.ReadProgress("a"), ["readprogress", "a"]),
+        (queues.Cancel("q", "k"), ["cancel", "q", "k"]),
         (queues.UseQueues(b"op", None, False), ["usequeues", b"op", None, False, None]),
         (
             queues.Put("q", b"b", -1, 2, None, "k", 3, True),
@@ -160,9 +169,11 @@ async def test_a_report_and_an_overview_have_their_fields():
         report = node._runner.running.monitor.answer().body
     assert list(json.loads(report)) == ["report", "health", "clock", "terms", "statuses", "reads"]
     assert report.endswith(b'"reads": {"default": [1, 0]}}')
+    overview = re.sub(rb'"(since|age)":[\d.e-]+', rb'"\1":0', overview)
     assert overview.endswith(
         b'}],"jobs":{"total":0,"failing":0,"overdue":0,"listed":[]},'
-        b'"locks":{"held":1,"awaited":0,"waiters":0,"listed":[]},'
+        b'"locks":{"held":1,"awaited":0,"waiters":0,"listed":[],'
+        b'"holders":[{"name":"a","holder":"n1","since":0,"age":0}]},'
         b'"stale_warning":null,'
         b'"cache":{"total":1,"keys":1,"size_bytes":209,"evictions":0,"listed":[{"name":"default",'
         b'"keys":1,"size_bytes":209,"size_bytes_max":67108864,"hits":1,"misses":0,"evictions":0}],'

@@ -1,6 +1,7 @@
 """Which jobs and locks a summary lists, and that its size is bounded."""
 
 import json
+from unittest.mock import ANY
 
 import msgspec
 
@@ -10,7 +11,7 @@ from rafthttp.features.jobs.feature import lock_names
 from rafthttp.features.jobs.report import summarize_jobs
 from rafthttp.features.jobs.state import Run
 from rafthttp.features.jobs.status import JobStatus
-from rafthttp.features.locks.report import AwaitedLock, LockSummary, summarize_locks
+from rafthttp.features.locks.report import AwaitedLock, HeldLock, LockSummary, summarize_locks
 from rafthttp.features.locks.state import Claim
 from rafthttp.features.locks.terminal import describe
 from rafthttp.http.administrator import PIECE_BYTES
@@ -38,7 +39,7 @@ def test_locks_are_ordered_by_their_first_waiter_and_not_by_their_holder():
         *[("new", "c", 400), ("old", "d", 500), ("new", "e", 600)],
     )
     listed = [AwaitedLock("new", "b", 700, 2, "c", 600), AwaitedLock("old", "a", 900, 1, "d", 500)]
-    assert summarize(state, [], NOW)[1] == LockSummary(3, 2, 3, listed)
+    assert summarize(state, [], NOW)[1] == LockSummary(3, 2, 3, listed, holders=ANY)
 
 
 def test_the_locks_of_jobs_are_left_out_but_not_an_own_lock_with_their_prefix():
@@ -46,7 +47,8 @@ def test_the_locks_of_jobs_are_left_out_but_not_an_own_lock_with_their_prefix():
     state = state_with(*((name, owner, 100) for owner in "ab" for name in names))
     state.runs["job/elsewhere"] = Run(0, is_done=False)
     _, locks = summarize(state, [JobStatus("here", "always")], NOW)
-    assert locks == LockSummary(1, 1, 1, [AwaitedLock("job/17", "a", 900, 1, "b", 900)])
+    listed = [AwaitedLock("job/17", "a", 900, 1, "b", 900)]
+    assert locks == LockSummary(1, 1, 1, listed, holders=(HeldLock("job/17", "a", None, None),))
 
 
 def test_a_wait_is_unknown_without_a_time_and_never_negative():

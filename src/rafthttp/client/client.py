@@ -36,8 +36,9 @@ from rafthttp.client.settings import ClientSettings
 from rafthttp.client.url import read_url
 from rafthttp.features.cache.handles import AsyncCache, Cache
 from rafthttp.features.locks.hold import current_task, watch_enclosing_locks
+from rafthttp.features.locks.holders import HolderCall, LockHolder
 from rafthttp.features.locks.lock import Lock
-from rafthttp.features.queues.arguments import build_enqueue_call
+from rafthttp.features.queues.arguments import build_cancel_call, build_enqueue_call
 from rafthttp.features.queues.signatures import (
     Argument,
     BareContainer,
@@ -215,6 +216,10 @@ class Client(_BaseClient[ClientInternals]):
         """
         return locks.block(self.internals.get_background, self, name, ttl, timeout)
 
+    def lock_holder(self, name: str) -> LockHolder | None:
+        """Return who holds a lock and since when, or None; see `Node.lock_holder`."""
+        return self.internals.ask(HolderCall(name))
+
     @overload
     def enqueue(
         self,
@@ -275,6 +280,10 @@ class Client(_BaseClient[ClientInternals]):
         return self.internals.ask(
             build_enqueue_call(task, args, kwargs, delay, key, priority, expires)
         )
+
+    def cancel_task(self, task: Callable[..., Any] | str, /, *, key: str | int | UUID) -> bool:
+        """Remove a waiting task, and return whether that was in time; see `Node.cancel_task`."""
+        return self.internals.ask(build_cancel_call(task, key))
 
     def publish(self, topic: str, value: object) -> int:
         """Send a value to all subscribers of a topic; see `Node.publish`."""
@@ -369,6 +378,10 @@ class AsyncClient(_BaseClient[AsyncClientInternals]):
             self.internals.get_background, self, current_task(), name, ttl, timeout
         )
 
+    async def lock_holder(self, name: str) -> LockHolder | None:
+        """Return who holds a lock and since when, or None; see `Node.lock_holder`."""
+        return await self.internals.ask(HolderCall(name))
+
     @overload
     async def enqueue(
         self,
@@ -431,6 +444,12 @@ class AsyncClient(_BaseClient[AsyncClientInternals]):
         return await self.internals.ask(
             build_enqueue_call(task, args, kwargs, delay, key, priority, expires)
         )
+
+    async def cancel_task(
+        self, task: Callable[..., Any] | str, /, *, key: str | int | UUID
+    ) -> bool:
+        """Remove a waiting task, and return whether that was in time; see `Node.cancel_task`."""
+        return await self.internals.ask(build_cancel_call(task, key))
 
     async def publish(self, topic: str, value: object) -> int:
         """Send a value to all subscribers of a topic; see `Node.publish`."""

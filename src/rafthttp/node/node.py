@@ -32,8 +32,9 @@ from rafthttp.features.jobs.jobs import Jobs
 from rafthttp.features.locks.block import LockBlock
 from rafthttp.features.locks.feature import LockFeature
 from rafthttp.features.locks.hold import LockHold, watch_enclosing_locks
+from rafthttp.features.locks.holders import HolderCall, LockHolder
 from rafthttp.features.locks.lock import Lock
-from rafthttp.features.queues.arguments import build_enqueue_call
+from rafthttp.features.queues.arguments import build_cancel_call, build_enqueue_call
 from rafthttp.features.queues.feature import QueueFeature
 from rafthttp.features.queues.signatures import (
     Argument,
@@ -541,6 +542,17 @@ class Node(Generic[M]):
             raise TypeError("locks need a StateMachine; an FSM has no place for them in its log")
         return LockBlock(features[LockFeature].keeper, LockHold(name, ttl, timeout))
 
+    async def lock_holder(self, name: str) -> LockHolder | None:
+        """Return who holds a lock and since when, or None if it is free.
+
+        The answer is never stale, but may be outdated when it arrives. So show it to people, and
+        decide with `lock(name, timeout=0)`. A holder that has died is shown until its `ttl` ends.
+
+        Raises:
+            RaftError: no leader could be reached within the node's own timeout.
+        """
+        return await self._ask(HolderCall(name), is_own=False)
+
     @overload
     async def enqueue(
         self,
@@ -624,6 +636,24 @@ class Node(Generic[M]):
         return await self._send_message(
             build_enqueue_call(self.task.find(task), args, kwargs, delay, key, priority, expires)
         )
+
+    async def cancel_task(
+        self, task: Callable[..., Any] | str, /, *, key: str | int | UUID
+    ) -> bool:
+        """Remove the task that waits with this key, and return whether that was in time.
+
+            await node.enqueue(remind, 7, delay=3600, key=7)
+            is_cancelled = await node.cancel_task(remind, key=7)
+
+        After True, that task never runs. False means that none waits: a process has taken it, or
+        it has expired, was cancelled before, or was never enqueued. Either way, the key is free
+        for a new `enqueue`. In a command, use `rafthttp.cancel_task`.
+
+        Raises:
+            RaftError: its `outcome` says whether the task may still be cancelled.
+            TypeError: the key is no text, integer or UUID, and nothing was sent.
+        """
+        return await self._send_message(build_cancel_call(task, key))
 
     async def publish(self, topic: str, value: object) -> int:
         """Send a value to all who subscribe to a topic, on any host, and return its log index.

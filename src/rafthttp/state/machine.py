@@ -193,6 +193,11 @@ def migration(*, version: int, timeout: Duration = 30) -> Callable[[_F], _F]:
     return declare
 
 
+def runs_command(machine: StateMachine) -> bool:
+    """Return whether the caller is a command of this state machine, and no query."""
+    return machine._log is not None and _query_entry.get() is None
+
+
 def _check_plain(function: Callable[..., Any], kind: str) -> None:
     if (
         inspect.iscoroutinefunction(function)
@@ -315,7 +320,7 @@ class StateMachine:
         """The attributes whose removal was logged."""
         self._lent: list[Lent] = []
         self._put: Callable[..., int] | None = None
-        """Takes the arguments of `enqueue`, in a node's copy."""
+        """Takes the arguments of `enqueue`, or a cancellation of a task, in a node's copy."""
         self._enqueued: list[tuple[Any, ...]] = []
         """Those arguments, in a unit test. In a node's copy, what checksums cover of each task."""
         self._definition = self._define()
@@ -366,7 +371,7 @@ class StateMachine:
             ConfigError: an option is out of bounds.
             VersionError: some member has no queues yet.
         """
-        if self._log is None or _query_entry.get() is not None:
+        if not runs_command(self):
             raise RuntimeError("self.enqueue is for commands. Elsewhere, use node.enqueue")
         if self._put is not None:
             return self._put(task, args, kwargs, delay, key, priority, expires)

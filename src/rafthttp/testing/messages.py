@@ -17,7 +17,7 @@ class Enqueued(NamedTuple):
 
 
 def enqueued(machine: StateMachine) -> list[Enqueued]:
-    """Return what the commands of a state machine have enqueued, if no node runs it.
+    """Return what the commands of a state machine have enqueued and not cancelled, without a node.
 
     Raises:
         TypeError: a node would have refused an argument.

@@ -16,6 +16,8 @@ from typing import Any, BinaryIO, Final, TypeAlias
 from zlib import crc32
 
 from rafthttp.features.cluster_state import ClusterState
+from rafthttp.features.queues.arguments import QUEUE_PREFIX
+from rafthttp.features.queues.operations import Cancel
 from rafthttp.raft.errors import ResultUnavailableError
 from rafthttp.raft.fsm import FSM, FSMSnapshot
 from rafthttp.raft.types import Index, Log, LogType
@@ -66,9 +68,10 @@ class Copy(FSM):
         assert fsm.application._put is not None, "the queues have attached themselves"
         fsm.application._put = partial(self._note_task, fsm.application._put)
 
-    def _note_task(self, put: Callable[..., int], task: str, *arguments: Any) -> int:
+    def _note_task(self, put: Callable[..., int], task: str | Cancel, *arguments: Any) -> int:
         number = put(task, *arguments)
-        self._tasks.append((str.__str__(task), crc32(pack(self.fsm.application._enqueued[-1]))))
+        name = task.queue.removeprefix(QUEUE_PREFIX) if isinstance(task, Cancel) else task
+        self._tasks.append((str.__str__(name), crc32(pack(self.fsm.application._enqueued[-1]))))
         return number
 
     def apply(self, log: Log) -> CallResult:

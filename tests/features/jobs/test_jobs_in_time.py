@@ -16,6 +16,8 @@ import pytest
 from harness.server_simulator.application import Host, Hosts
 from harness.server_simulator.runs import simulated
 from harness.servers.typed_nodes import Empty
+from rafthttp.features.jobs.call import SLEEP_SECONDS_MAX
+from rafthttp.features.jobs.requests import JobRequest, RequestRun
 
 pytestmark = pytest.mark.slow
 
@@ -428,3 +430,72 @@ def test_a_new_cluster_starts_1000_standing_jobs_at_once_and_without_a_warning(c
 
     cluster.loop.run(main())
     assert lines(caplog) == []
+
+
+async def request_run(cluster):
+    await cluster.hosts.all[0].spawn(cluster.hosts.all[0].node._ask(JobRequest(RequestRun("job"))))
+
+
+def test_a_requested_run_begins_at_once_and_replaces_no_scheduled_one(cluster):
+    async def main():
+        await cluster.release(every=20)
+        await asyncio.sleep(25 - time.time() % 20)
+        await request_run(cluster)
+        await asyncio.sleep(0.5)
+        assert cluster.dues() == ["30:20", "30:25"]
+        await asyncio.sleep(16)
+
+    cluster.loop.run(main())
+    assert cluster.dues() == ["30:20", "30:25", "30:40"]
+
+
+def test_a_requested_run_follows_the_one_under_way_although_clocks_differ(cluster):
+    async def main():
+        for host, error in zip(cluster.hosts.all, (-20, 0, 20), strict=True):
+            host.date_error = error
+        cluster.work = lambda: asyncio.sleep(5)
+        await cluster.release(cron="0 3 * * *")
+        await asyncio.sleep(1)
+        await request_run(cluster)
+        await cluster.has_attempts(1)
+        await request_run(cluster)
+        await asyncio.sleep(20)
+
+    cluster.loop.run(main())
+    assert cluster.attempts[0].due < cluster.attempts[1].due
+    assert cluster.pauses() == pytest.approx([5.1], abs=0.1)
+
+
+def test_a_request_ends_the_pause_of_a_failed_run_and_adds_no_second_run(cluster):
+    async def main():
+        cluster.work = fail
+        await cluster.release(every=60)
+        await asyncio.sleep(50)
+        await cluster.has_attempts(4)
+        await asyncio.sleep(1)
+        cluster.work = lambda: asyncio.sleep(0)
+        await request_run(cluster)
+        await asyncio.sleep(10)
+        return await cluster.status()
+
+    status = cluster.loop.run(main())
+    assert cluster.dues() == ["31:00"] * 5
+    assert cluster.pauses()[-1] < 2
+    assert (status.outcome, status.failures) == ("done", 0)
+
+
+@pytest.mark.parametrize("retry", [True, False])
+def test_a_requested_run_whose_member_dies_begins_again_like_any_other(cluster, retry):
+    async def main():
+        cluster.work = lambda: asyncio.sleep(2)
+        await cluster.release(cron="0 3 * * *", retry=retry)
+        await asyncio.sleep(1)
+        await request_run(cluster)
+        await cluster.has_attempts(1)
+        cluster.attempts[0].host.crash()
+        await asyncio.sleep(SLEEP_SECONDS_MAX + 10)
+        return await cluster.status()
+
+    status = cluster.loop.run(main())
+    assert [one.due for one in cluster.attempts] == [cluster.attempts[0].due] * (1 + retry)
+    assert status.outcome == ("done" if retry else "interrupted")

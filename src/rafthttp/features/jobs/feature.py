@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import time
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Any, Final
@@ -9,13 +10,21 @@ from typing import Any, Final
 import msgspec
 
 from rafthttp.features.feature import Counts, Family, Feature, Features
+from rafthttp.features.jobs.job import LOCK_PREFIX
 from rafthttp.features.jobs.jobs import Jobs
 from rafthttp.features.jobs.report import job_metrics, summarize_jobs
-from rafthttp.features.jobs.state import Runs
-from rafthttp.features.jobs.status import JobStatus
+from rafthttp.features.jobs.requests import Progress, ReadProgress, RequestRun, UseJobs
+from rafthttp.features.jobs.schedules import has_times
+from rafthttp.features.jobs.state import REQUESTS_SINCE, Runs
+from rafthttp.features.jobs.status import JobStatus, progress_of
 from rafthttp.features.locks.feature import LockFeature
+from rafthttp.raft.errors import RaftError, one_line
 from rafthttp.raft.raft import Raft
+from rafthttp.state.sessions.attempts import urgently
+from rafthttp.state.sessions.envelope import SessionRequest
 from rafthttp.support.supervisor import BackgroundTasks
+
+_log: Final = logging.getLogger("rafthttp.jobs")
 
 _NAMES: Final = "job_names"
 """A worker's question for the jobs that its member has declared itself."""
@@ -27,6 +36,7 @@ _NOTED_SECONDS: Final = 5.0
 class JobFeature(Feature):
     """The role of the process decides whether and when `Node.job` is started."""
 
+    requests = (UseJobs,)
     report_key = "jobs"
 
     def __init__(self, features: Features) -> None:
@@ -44,6 +54,29 @@ class JobFeature(Feature):
         state: Runs = self._features.cluster.state
         self._jobs.attach(tasks, locks.keeper)
         locks.hidden.append(lambda: lock_names(state, [*self._jobs.names, *self._of_workers()]))
+
+    async def answer(
+        self,
+        operation: RequestRun | ReadProgress,
+        seconds: float,
+        number: SessionRequest | None,
+        client: str,
+    ) -> bytes:
+        """Request a run once, or only read how far a job has come (`Feature.answer`)."""
+        cluster = self._features.cluster
+        job = LOCK_PREFIX + operation.name
+        await cluster.wait_for_version(REQUESTS_SINCE, UseJobs.subject, seconds)
+        plan = cluster.state.plans.get(job)
+        if isinstance(operation, RequestRun) and plan is not None and has_times(plan.schedule):
+            _, entry = cluster.fsm.encode(Runs.request_run, (job,), {})
+            with urgently():
+                await cluster.calls.replicate(entry, seconds, number, None)
+            _log.info("%s has asked for a run of the job %s", one_line(client), operation.name)
+            try:
+                await cluster.read_index(timeout=seconds)
+            except RaftError:  # it would say that nothing was done
+                return msgspec.msgpack.encode(Progress(plan.schedule, is_requested=True))
+        return msgspec.msgpack.encode(progress_of(operation.name, cluster.state))
 
     async def worker_report(self, ask: Callable[[str], Awaitable[Any]], member: int) -> list[Any]:
         """Return the status of the jobs that only workers have declared, as in their lifespan."""
@@ -80,7 +113,7 @@ def lock_names(state: Runs, declared: Iterable[str]) -> set[str]:
 
     The prefix alone is no proof: an application may have its own lock "job/17".
     """
-    return {f"job/{name}" for name in declared}.union(state.runs, state.attempts)
+    return {LOCK_PREFIX + name for name in declared}.union(state.runs, state.attempts)
 
 
 FEATURE: Final = JobFeature

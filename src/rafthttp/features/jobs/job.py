@@ -14,6 +14,8 @@ from rafthttp.features.jobs.schedules import Cron, Once, Schedule
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.durations import Duration, seconds_of
 
+LOCK_PREFIX: Final = "job/"
+
 NAME_LENGTH_MAX: Final = 256
 """Characters in the name of a job. Each run writes the name to the log several times."""
 
@@ -68,7 +70,7 @@ class Job(NamedFunction):
     @property
     def lock_name(self) -> str:
         """Name of the job's lock, and of the job in the state."""
-        return f"job/{self.name}"
+        return LOCK_PREFIX + self.name
 
     @property
     def schedule_text(self) -> str:

@@ -118,14 +118,34 @@ class JobRunner:
                 await self._sleep(job.schedule.following(now) - time.time(), was_declared)
 
     async def _sleep(self, seconds: float, was_declared: bool) -> None:
-        """Sleep for at most these seconds, and less if the rules change."""
+        """Sleep for at most these seconds, and less if the rules change or a run is requested."""
         seconds = min(seconds, SLEEP_SECONDS_MAX)
         if was_declared:
-            await asyncio.sleep(seconds)
+            await self._wait_for_request(seconds)
             return
         with suppress(TimeoutError):
             async with asyncio.timeout(seconds):
                 await self._shared.is_declared.wait()
+
+    async def _wait_for_request(self, seconds: float) -> None:
+        """Sleep for these seconds, or until this copy shows that a run is requested."""
+        turns = self._cluster.state.turns
+        woken = asyncio.Event()
+        turns.watch(self.job.lock_name, woken.set)
+        try:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(seconds):
+                    while self._requested(time.time()) is None:
+                        await woken.wait()
+                        woken.clear()
+        finally:
+            turns.unwatch(self.job.lock_name, woken.set)
+
+    def _requested(self, now: float) -> int | None:
+        """Return the run that `rafthttp job run` has asked for, as far as this copy knows."""
+        if not (self.job.has_times and self._shared.is_declared.is_set()):
+            return None
+        return self._cluster.state.requested_run(self.job.lock_name, now)
 
     def _due(self, now: float) -> int | None:
         """Return the run to begin now, as far as this member's copy knows."""
@@ -139,14 +159,18 @@ class JobRunner:
         if is_scheduled and may_begin(job.lock_name, due, now, again=job.retry):
             return due
         left = state.unfinished(job.lock_name, job.schedule_text)
-        if left is None or not (job.retry and job.has_times):
-            return None
-        return left if left <= (now + CLOCK_SECONDS_MAX) * 1000 else None
+        is_repeated = job.retry and job.has_times
+        if left is not None and is_repeated and left <= (now + CLOCK_SECONDS_MAX) * 1000:
+            return left
+        return self._requested(now)
 
     async def _use(self, lock: Lock) -> str:
         """Make an attempt if one is due. Return `Permit.answer`, or "failed"."""
         job, has_paused = self.job, False
         while True:
+            if self._requested(time.time()) is not None:
+                # The last holder of the lock may have fulfilled the request.
+                await self._cluster.read_index(timeout=job.ttl)
             due = None if job.schedule is None else self._due(time.time())
             if job.schedule is not None and due is None:
                 return "done"
@@ -155,7 +179,7 @@ class JobRunner:
                 self._begin(lock, due, has_paused) if is_recorded else self._ask(lock, due)
             )
             if permit.answer == "pause":
-                await asyncio.sleep(permit.seconds)
+                await self._wait_for_request(permit.seconds)
                 has_paused = True
             elif permit.answer != "begun":
                 if permit.answer == "clock":

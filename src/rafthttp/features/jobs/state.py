@@ -15,6 +15,9 @@ of the leader comes from a wrong clock. Servers with NTP are within milliseconds
 STEADY_SECONDS: Final = 60.0
 """A job that runs all the time has overcome its earlier failures when it has run for so long."""
 
+REQUESTS_SINCE: Final = 15
+"""The version of `ClusterState` that has `Runs.request_run`."""
+
 _EARLIER_RUNS_MAX: Final = 16
 """Two runs for each of eight members, if no two of them agree on the date."""
 
@@ -50,11 +53,13 @@ class Plan:
         since: when the job got it, in milliseconds since 1970 by the leader's clock; 0 if the job
             had it under an earlier release.
         once: how far the job has come with `once=True`, whichever schedules it had afterwards.
+        requested: as `Run.due`, for the run that `request_run` has asked for; 0 without one.
     """
 
     schedule: str
     since: int
     once: Literal["not begun", "begun", "done"] = "not begun"
+    requested: int = 0
 
 
 @dataclass(frozen=True)
@@ -216,6 +221,7 @@ class Runs(Locks):
             self.attempts[job] = replace(last, ended=ended, term=self._term())
             return Permit("pause", seconds)
         self._follow(job, schedule, now)
+        self.plans[job] = replace(self.plans[job], requested=0)
         if due == 0:
             self.plans[job] = replace(self.plans[job], once="begun" if again else "done")
         elif run is not None and run.due == due:
@@ -261,6 +267,29 @@ class Runs(Locks):
                 term=self._term(),
                 pause=pause,
             )
+
+    @command
+    def request_run(self, job: str) -> None:
+        """Ask for an attempt of a job now. The next one that begins fulfils the request.
+
+        If no other run is due or unfinished then, it is a new run that was due at this time.
+        """
+        plan = self.plans.get(job)
+        if plan is None:
+            return
+        due = self._now()
+        run = self.runs.get(job)
+        if run is not None and due <= run.due <= due + CLOCK_SECONDS_MAX * 1000:
+            due = run.due + 1  # the member that began it has a clock that is ahead
+        self.plans[job] = replace(plan, requested=due)
+        self.turns.hand_over(job)
+
+    def requested_run(self, job: str, now: float) -> int | None:
+        """Return the run that `request_run` has asked for, if it may begin at `now`, in seconds."""
+        plan = self.plans.get(job)
+        if plan is None or not 0 < plan.requested <= (now + CLOCK_SECONDS_MAX) * 1000:
+            return None
+        return plan.requested if self.may_begin(job, plan.requested, now, again=False) else None
 
     def may_attempt(self, job: str, due: int, now: float, *, again: bool) -> bool:
         """Do the same as `may_begin`, by the rules of `begin_attempt`."""
@@ -316,7 +345,7 @@ class Runs(Locks):
             since = plan.since
         elif (last := self.attempts.get(job)) is not None:
             self.attempts[job] = replace(last, changes=last.changes + 1)
-        self.plans[job] = Plan(schedule, since, self._once(job))
+        self.plans[job] = Plan(schedule, since, self._once(job), plan.requested if plan else 0)
 
     def _pause_left(self, last: Attempt) -> float:
         """Return the seconds until the next attempt. Only times of one leader are compared."""

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import math
+from difflib import get_close_matches
 from typing import Literal
 
 import msgspec
 
-from rafthttp.features.jobs.job import Job
+from rafthttp.features.jobs.job import LOCK_PREFIX, Job
+from rafthttp.features.jobs.requests import Progress
 from rafthttp.features.jobs.state import Runs
 from rafthttp.features.locks.lock import Lock
 
@@ -89,8 +91,30 @@ def status_of(job: Job, state: Runs, now: float, member: str, lock: Lock | None)
     )
 
 
+def progress_of(name: str, state: Runs) -> Progress:
+    """Return how far the cluster has come with a job, which this process need not have declared."""
+    job = LOCK_PREFIX + name
+    plan = state.plans.get(job)
+    if plan is None:
+        names = [known.removeprefix(LOCK_PREFIX) for known in state.plans]
+        return Progress(None, get_close_matches(name, names, 1))
+    last = state.attempts.get(job)
+    if last is None:
+        return Progress(plan.schedule, is_requested=plan.requested > 0)
+    return Progress(
+        plan.schedule,
+        is_requested=plan.requested > 0,
+        member=last.member,
+        began=last.began,
+        outcome=last.ending or ("running" if state.is_held(job, last.fence) else "interrupted"),
+        error=last.error if last.ending else None,
+    )
+
+
 def _next_run(job: Job, state: Runs, now: float) -> float | None:
     name, last = job.lock_name, state.attempts.get(job.lock_name)
+    if job.has_times and (requested := state.requested_run(name, now)) is not None:
+        return requested / 1000
     due = math.inf if job.schedule is None else job.schedule.following(now)
     if last is not None and last.pause:
         if job.has_times:

@@ -6,12 +6,15 @@ import time
 from collections.abc import Callable, Iterable
 from typing import Final, get_args
 
+from msgspec import msgpack
+
 from rafthttp.features.feature import Counts, Family, Feature, Features
 from rafthttp.features.locks.abandoned_claims import remove_abandoned_claims
 from rafthttp.features.locks.client_locks import ClientLocks
+from rafthttp.features.locks.holders import FindHolder, UseLocks
 from rafthttp.features.locks.keeper import LockKeeper
 from rafthttp.features.locks.member_claims import MemberClaims
-from rafthttp.features.locks.report import LockSummary, lock_metrics, summarize_locks
+from rafthttp.features.locks.report import LockSummary, find_holder, lock_metrics, summarize_locks
 from rafthttp.features.locks.requests import LockRequest
 from rafthttp.features.locks.state import Locks
 from rafthttp.raft.raft import Raft
@@ -28,7 +31,7 @@ class LockFeature(Feature):
         hidden: each returns locks that another feature uses, and that operators do not see.
     """
 
-    requests = get_args(LockRequest)
+    requests = (*get_args(LockRequest), UseLocks)
 
     def __init__(self, features: Features) -> None:
         self._cluster: ClusterClient[Locks] = features.cluster
@@ -72,8 +75,13 @@ class LockFeature(Feature):
         """Let all locks count as lost."""
         self.keeper.abandon()
 
-    async def answer(self, asked: LockRequest, seconds: float, _: object, client: str) -> object:
-        """Answer a client (`Feature.answer`)."""
+    async def answer(
+        self, asked: LockRequest | FindHolder, seconds: float, _: object, client: str
+    ) -> object:
+        """Answer a client, or `Node.lock_holder` (`Feature.answer`)."""
+        if isinstance(asked, FindHolder):
+            await self._cluster.read_index(timeout=seconds)
+            return msgpack.encode(find_holder(self._cluster.state, asked.name))
         return await self._of_clients.answer(asked, seconds, client)
 
     def summarize(self, unix_now: float, others: list[Counts]) -> tuple[LockSummary, str]:

@@ -5,11 +5,14 @@ from __future__ import annotations
 import heapq
 import re
 from collections.abc import Iterator
+from datetime import UTC, datetime
+from operator import attrgetter
 from typing import Final
 
 from msgspec import Struct
 
 from rafthttp.features.feature import Family, shortened
+from rafthttp.features.locks.holders import LockHolder
 from rafthttp.features.locks.state import Claim, Locks
 
 LOCKS_MAX: Final = 10
@@ -42,6 +45,21 @@ class AwaitedLock(Struct, frozen=True):
     longest_wait: float | None
 
 
+class HeldLock(Struct, frozen=True):
+    """A lock that is held. The times are None if a member of an earlier release kept them unknown.
+
+    Attributes:
+        holder: the id of the node or client that holds it.
+        since: when it got the lock, in seconds since 1970.
+        age: seconds since then.
+    """
+
+    name: str
+    holder: str
+    since: float | None
+    age: float | None
+
+
 class BeatSender(Struct, frozen=True):
     """The Celery beat that sends an application's periodic tasks.
 
@@ -63,6 +81,7 @@ class LockSummary(Struct, frozen=True, omit_defaults=True):
         waiters: how many requests wait for any of them.
         listed: the 10 with the longest waits, the longest first.
         beats: the holders of the locks of Celery beat, with or without waiters.
+        holders: the 10 that are held longest, the longest first.
     """
 
     held: int
@@ -70,6 +89,17 @@ class LockSummary(Struct, frozen=True, omit_defaults=True):
     waiters: int
     listed: list[AwaitedLock]
     beats: tuple[BeatSender, ...] = ()
+    holders: tuple[HeldLock, ...] = ()
+
+
+def find_holder(state: Locks, name: str) -> LockHolder | None:
+    """Return the holder of a lock in a copy, or None if the lock is free."""
+    queue = state.queues.get(name)
+    claim = state.claims.get(queue[0]) if queue else None
+    if not queue or claim is None:
+        return None
+    since = datetime.fromtimestamp(claim.held_since / 1000, UTC) if claim.held_since else None
+    return LockHolder(claim.owner, since, queue[0], len(queue) - 1)
 
 
 def summarize_locks(state: Locks, hidden: set[str], unix_now: float) -> LockSummary:
@@ -93,7 +123,19 @@ def summarize_locks(state: Locks, hidden: set[str], unix_now: float) -> LockSumm
             )
     held = len(queues) - len(queues.keys() & hidden)
     waiters = sum(map(len, awaited)) - len(awaited)
-    return LockSummary(held, len(awaited), waiters, listed, tuple(_find_beat_senders(state)))
+    beats = tuple(_find_beat_senders(state))
+    holders = tuple(_find_longest_held(state, hidden, unix_now))
+    return LockSummary(held, len(awaited), waiters, listed, beats, holders)
+
+
+def _find_longest_held(state: Locks, hidden: set[str], unix_now: float) -> Iterator[HeldLock]:
+    """Yield the oldest holders. Those without a time got their locks before all others."""
+    claims = state.claims
+    holders = (claims.get(queue[0]) for name, queue in state.queues.items() if name not in hidden)
+    for claim in heapq.nsmallest(LOCKS_MAX, filter(None, holders), key=attrgetter("held_since")):
+        since = claim.held_since / 1000 or None
+        age = None if since is None else max(0.0, unix_now - since)
+        yield HeldLock(shortened(claim.name, 80), shortened(claim.owner, 80), since, age)
 
 
 def _find_beat_senders(state: Locks) -> Iterator[BeatSender]:

@@ -14,6 +14,9 @@ from rafthttp.features.locks.turns import Turns
 from rafthttp.state.builtin.feature_state import FeatureState
 from rafthttp.state.machine import command
 
+HELD_TIMES_SINCE: Final = 15
+"""The version of `ClusterState` that has `Claim.held_since`."""
+
 _WITHDRAWN_MAX: Final = 10_000
 """Enough for a member that is paused for 10 s while clients take 1,000 locks a second."""
 
@@ -30,6 +33,7 @@ class Claim:
         renewed: log index of the last renewal.
         since: when it was asked for, in milliseconds since 1970 by the leader's clock; 0 if the
             cluster had a member of an earlier release then.
+        held_since: when it got the lock, in the same way; 0 while it waits.
     """
 
     name: str
@@ -38,6 +42,7 @@ class Claim:
     ttl: float
     renewed: int
     since: int = 0
+    held_since: int = 0
 
 
 class _Derived:
@@ -87,6 +92,8 @@ class Locks(FeatureState):
         since = round(self.entry.time.timestamp() * 1000) if self.entry.version >= 3 else 0
         self.claims[fence] = Claim(name, owner, request, ttl, fence, since)
         queue.append(fence)
+        if fence == queue[0]:
+            self._note_holder(fence)
         return fence, fence == queue[0]
 
     @command
@@ -172,7 +179,12 @@ class Locks(FeatureState):
             return
         self.turns.wake(fence)
         if place == 0:
+            self._note_holder(queue[0])
             self.turns.hand_over(queue[0])
+
+    def _note_holder(self, fence: int) -> None:
+        if self._active_version >= HELD_TIMES_SINCE:
+            self.claims[fence].held_since = self.entry._time_ns // 10**6
 
     def _derive(self) -> _Derived:
         if not hasattr(self, "_derived"):  # a state machine has no `__init__`

@@ -22,7 +22,7 @@ from msgspec.structs import astuple
 from rafthttp.features.jobs.job import check_name
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.earlier_arguments import EarlierArguments
-from rafthttp.features.queues.operations import Put
+from rafthttp.features.queues.operations import Cancel, Put
 from rafthttp.features.queues.parts import check_parts, drop_shared_defaults, parts_in
 from rafthttp.features.queues.running import claim_room
 from rafthttp.raft.support.durations import Duration
@@ -180,6 +180,19 @@ def build_enqueue_call(
     return calls.put(
         queue, body, priority=priority, delay=delay, expires=expires, key=key, **claim_room(queue)
     )
+
+
+def build_cancel(task: Callable[..., Any] | TaskSignature | str, key: str | int | UUID) -> Cancel:
+    """Return the operation for `cancel_task`, or raise `TypeError` for a bad argument."""
+    queue, _ = _resolve_task(task)
+    return Cancel(queue, calls.normalize_key(key))
+
+
+def build_cancel_call(
+    task: Callable[..., Any] | TaskSignature | str, key: str | int | UUID
+) -> calls.QueueCall[bool]:
+    """Return the call for `cancel_task` of a node or a client."""
+    return calls.QueueCall(build_cancel(task, key), bool)
 
 
 def build_command_put(

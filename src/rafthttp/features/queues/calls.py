@@ -28,6 +28,7 @@ _OUTLASTING_RESTART: Final = (
     operations.Put,
     operations.Publish,
     operations.Revoke,
+    operations.Cancel,
     operations.DeclareReplies,
 )
 
@@ -130,7 +131,7 @@ def build_put(
         check_number(priority, "priority", -records.PRIORITY_MAX, records.PRIORITY_MAX),
         to_nanoseconds(delay, "delay"),
         None if expires is None else to_nanoseconds(expires, "expires"),
-        "" if key is None else _normalize_key(key),
+        "" if key is None else normalize_key(key),
         check_number(length_max, "length_max"),
         bool(is_sequel),
     )
@@ -254,7 +255,7 @@ def to_nanoseconds(duration: Duration, what: str) -> int:
     return round(max(seconds, 0) * _NS_PER_SECOND)
 
 
-def _normalize_key(key: object) -> str:
+def normalize_key(key: object) -> str:
     """Return a message's key as text. An empty, long or unprintable key is hashed.
 
     No text is refused, because a key often comes from a visitor of the application's site.

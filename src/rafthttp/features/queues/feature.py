@@ -120,6 +120,9 @@ class QueueFeature(Feature):
             case operations.DeclareSchedule() | operations.SendRun():
                 if not cluster.has_version(records.SCHEDULES_SINCE):
                     await cluster.wait_for_version(records.SCHEDULES_SINCE, "a scheduler", seconds)
+            case operations.Cancel():
+                if not cluster.has_version(records.BUSY_QUEUES_SINCE):
+                    await cluster.wait_for_version(records.BUSY_QUEUES_SINCE, "a task", seconds)
             case Join() | Work() | Update():
                 if isinstance(operation, Update):
                     await self._check_version(records.ENDINGS_SINCE, "a consumer", seconds)

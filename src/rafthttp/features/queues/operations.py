@@ -100,6 +100,13 @@ class Revoke(_QueueOperation):
     revocation_ids: Annotated[list[_RevocationId], Meta(max_length=REVOKED_MAX)]
 
 
+class Cancel(_QueueOperation):
+    """Remove the undelivered message with a key. The result is whether there is one."""
+
+    queue: _Name
+    key: Annotated[str, Meta(min_length=1, max_length=records.KEY_LENGTH_MAX)]
+
+
 class PutReply(Put):
     """Add a message that is dropped once its queue is unused for a time.
 
@@ -315,7 +322,7 @@ class Received(Struct, array_like=True, frozen=True):
 
 _FullQueuesChange: TypeAlias = PutRevocable | Revoke | PutReply | DeclareReplies
 Change: TypeAlias = (
-    Put | Publish | Purge | Revive | Limit | DeclareSchedule | SendRun | _FullQueuesChange
+    Put | Publish | Cancel | Purge | Revive | Limit | DeclareSchedule | SendRun | _FullQueuesChange
 )
 Operation: TypeAlias = Change | Join | Work | Update | Receive | Listen | Count | Find | Peek
 

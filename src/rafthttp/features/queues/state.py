@@ -27,6 +27,7 @@ from rafthttp.features.queues.calls import stored_key
 from rafthttp.features.queues.endings import Settler
 from rafthttp.features.queues.last_runs import LastRuns
 from rafthttp.features.queues.operations import (
+    Cancel,
     DeclareSchedule,
     Limit,
     Publish,
@@ -126,9 +127,9 @@ class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
         return is_due or bool(self.undated) or super().has_removal(now_ns)
 
     def attach(self, application: StateMachine, table: Callable[[], ClassTable]) -> None:
-        """Take the messages of `StateMachine.enqueue` (`FeatureState.attach`)."""
+        """Take the calls of `StateMachine.enqueue` and `cancel_task` (`FeatureState.attach`)."""
         super().attach(application, table)
-        application._put = partial(self._enqueue_from_command, application, table)
+        application._put = partial(self._change_from_command, application, table)
 
     def declare_task(self, signature: TaskSignature) -> None:
         """Let `find_faults` check the messages of a task that this process has."""
@@ -261,6 +262,8 @@ class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
                 return self._revoke_messages(revocation_ids)
             case operations.DeclareReplies(name, expires_ns):
                 self._declare_replies(name, expires_ns)
+            case Cancel(name, key):
+                return self._cancel_message(name, key)
             case Purge(name, is_dead):
                 return self._purge_queue(name, is_dead)
             case Revive(name, numbers):
@@ -307,6 +310,27 @@ class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
         self.last_broadcast = self.entry.index
         self.turns.wake(ANY_TOPIC)
         self.turns.hand_over((*ANY_TOPIC, topic))
+
+    def _change_from_command(
+        self, application: StateMachine, table: Callable[[], ClassTable], *arguments: Any
+    ) -> int:
+        """Take one `Cancel`, or the arguments of `StateMachine.enqueue`."""
+        if isinstance(arguments[0], Cancel):
+            return self._cancel_from_command(application, arguments[0])
+        return self._enqueue_from_command(application, table, *arguments)
+
+    def _cancel_from_command(self, application: StateMachine, cancel: Cancel) -> bool:
+        """Cancel a task within the entry of an application's command, as that enqueues one."""
+        log = application._log
+        assert log is not None, "`cancel_task` has checked"
+        if self._active_version < records.BUSY_QUEUES_SINCE:
+            raise VersionError(
+                "cancel_task is new, and not all members know it yet. Raise the `version` of the"
+                " state machine, and cancel only where self.entry.version is at least that"
+            )
+        was_waiting: bool = self._run(log, self._cancel_message, (cancel.queue, cancel.key))
+        application._enqueued.append((cancel.queue, stored_key(cancel.key)))
+        return was_waiting
 
     def _enqueue_from_command(
         self,
@@ -392,6 +416,21 @@ class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
             self._add_message(message, now_ns)
         self._dispatch_queues([put.queue])
         return message.number
+
+    def _cancel_message(self, name: str, key: str) -> bool:
+        """Remove the message that has a key, and return whether there is one.
+
+        A message gives up its key when it is first delivered, so this one has never begun.
+        """
+        queue = self.message_queues.get(name)
+        number = None if queue is None else queue.keys.get(stored_key(key))
+        if queue is None or number is None:
+            return False
+        self.undated.pop(number, None)
+        self._discard_message(queue, self._take_message(queue, number))
+        self._compact_lanes(queue)
+        self._dispatch_queues([name])
+        return True
 
     def _purge_queue(self, name: str, is_dead: bool) -> int:
         """Remove a queue's dead letters, or its waiting and delayed messages. Return how many."""

@@ -93,4 +93,4 @@ def _run_migration(machine: StateMachine, migration: Migration, log: Log) -> Non
 
 
 def _refuse_task(*_: Any) -> NoReturn:
-    raise RuntimeError("a migration cannot enqueue a task: use a job with once=True")
+    raise RuntimeError("a migration cannot enqueue or cancel a task: use a job with once=True")

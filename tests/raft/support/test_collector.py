@@ -39,6 +39,22 @@ def test_a_threshold_that_the_application_sets_stays(thresholds):
     assert gc.get_threshold() == (0, *thresholds[1:])
 
 
+def test_the_threshold_returns_if_another_block_ends_while_one_begins(thresholds, monkeypatch):
+    other = without_collections()
+    other.__enter__()
+    gc.set_threshold(*thresholds)  # a third block has ended
+
+    def end_other_first(threshold):
+        monkeypatch.undo()
+        other.__exit__(None, None, None)
+        gc.set_threshold(threshold)
+
+    monkeypatch.setattr(gc, "set_threshold", end_other_first)
+    with without_collections():
+        assert gc.get_threshold() != thresholds
+    assert gc.get_threshold() == thresholds
+
+
 FORK = """
 import gc, os
 from rafthttp.raft.support.collector import without_collections

@@ -2,7 +2,8 @@
 
 With a large state, each stops the process for longer than a leader may be silent. A thread that
 makes many objects and frees them again would start some. Once the objects are freed they count for
-nothing, so no collection has to be made up for.
+nothing, so no collection has to be made up for. A thread that restores a state would start many
+that free nothing. If it collects only between its pieces, far fewer of them are full ones.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ _ORDINARY_SECONDS: Final = 0.1
 """A process without a large state collects within this time."""
 
 _thresholds: Final[list[int]] = []
-"""The application's first threshold, while it is replaced."""
+"""The application's first threshold, as it was when it was last replaced."""
 
 
 class CollectionTimer:
@@ -81,10 +82,9 @@ def without_collections() -> Iterator[None]:
 
 
 def _resume() -> None:
-    with suppress(IndexError):  # nothing is replaced
-        threshold = _thresholds.pop()
-        if gc.get_threshold()[0] == _RAISED:  # or else the application has set another meanwhile
-            gc.set_threshold(threshold)
+    # The value stays in the list: another thread may have saved it, and be about to replace it.
+    if _thresholds and gc.get_threshold()[0] == _RAISED:  # or else the application has set another
+        gc.set_threshold(_thresholds[0])
 
 
 if sys.platform != "win32":

@@ -358,12 +358,33 @@ class ColumnReader(ValueReader):
         if is_active and present.keys() == record.fields and record.takes_setattr:
             for name, column in present.items():
                 _run(map(object.__setattr__, paced(made), repeat(name), column))
+        elif is_active and self._are_plain_models(record, columns):
+            _fill_models(record, made, columns)
         else:
             rows = zip(*columns.values(), strict=True) if columns else repeat(())
             for one, row in zip(paced(made), rows, strict=False):
                 self.fill(record, one, dict(zip(columns, row, strict=True)))
         clear(*columns.values())
         return made
+
+    def _are_plain_models(self, record: Record, columns: dict[str, list[Any]]) -> bool:
+        """Return whether `fill` would give each object just what its columns have."""
+        return (
+            record.is_plain_model
+            and columns.keys() == {*record.fields, GIVEN, EXTRA}
+            and record.kind not in self.table.present_names
+            and not self.table.unknown_fields.get(record.kind)
+        )
+
+
+def _fill_models(record: Record, made: list[Any], columns: dict[str, list[Any]]) -> None:
+    """Do for plain models what `Record.fill` does for one, in loops that are written in C."""
+    names = [name for name in columns if name in record.fields]
+    rows = zip(*[columns[name] for name in names], strict=True)
+    _run(map(record.own_dict.__set__, paced(made), map(dict, map(zip, repeat(names), rows))))
+    _run(map(record.given.__set__, paced(made), map(set, columns[GIVEN])))
+    _run(map(record.extra.__set__, paced(made), columns[EXTRA]))
+    _run(map(record.private.__set__, paced(made), repeat(None)))
 
 
 def _are_scalars(values: list[Any]) -> bool:

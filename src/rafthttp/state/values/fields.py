@@ -145,7 +145,7 @@ class FieldReader:
             data: the piece.
             initial: makes the initial value of its field.
         """
-        if self._referred is None or len(data) < _SMALL_BYTES_MAX:
+        if len(data) < _SMALL_BYTES_MAX:
             return self._read(data, initial)
         with without_collections():
             return self._read(data, initial)

@@ -73,6 +73,7 @@ class Record:
         has_hash: whether attrs caches the hash in an attribute, which is None until then.
         custom: the fields of a model whose types only pydantic knows.
         is_simple: whether all attributes are in `__dict__`.
+        is_plain_model: whether the class is a model with fields, and all its attributes are those.
         takes_setattr: whether `object.__setattr__` of each field makes a whole object.
     """
 
@@ -118,6 +119,11 @@ class Record:
         self.slots = {name: one for name, one in self.slots.items() if name not in self.caches}
         self.is_simple = (
             self.own_dict is not None and not self.slots and not self.has_hash and not self.given
+        )
+        self.is_plain_model = (
+            bool(self.fields)
+            and None not in (self.own_dict, self.given, self.extra, self.private)
+            and not (self.slots or self.private_names or self.allows_extra or self.has_hash)
         )
         self.takes_setattr = not (
             self.given

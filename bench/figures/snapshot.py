@@ -11,6 +11,9 @@ There are two cases. A new member has next to no state. The other follower has a
 but no snapshot. raft-http first saves such a state, to go back to it if the state machine cannot
 read the leader's. Go does not.
 
+Both cases are measured with SHA-256 in software (`bench.sha`), for which the goal is set. A new
+member is also measured with the processor's instructions. Go's snapshots have a CRC instead.
+
 The time is from the call that adds the follower until the follower has applied the snapshot's last
 entry. raft-http and Go run in turn. Extra memory is how far a process's resident memory (the
 kernel's VmHWM) rose above its size at the start. If the term grew, leadership was lost.
@@ -31,6 +34,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final, Protocol
 
+from bench import sha
 from bench.figures.figure import Figure, Line, main, spread, summary
 from bench.peers.base import (
     LineProcess,
@@ -45,7 +49,7 @@ from harness.processes.program import Program
 
 SIZE_BYTES: Final = 256 << 20
 NEW_STATE_BYTES: Final = 1  # with 0, the Go node would use another state machine
-RATE_GOAL: Final = 1.0
+RATE_GOAL: Final = 0.85
 EXTRA_BYTES_GOAL: Final = 64 << 20
 POLL_SECONDS: Final = 0.005
 TRANSFER_SECONDS: Final = 120.0
@@ -196,15 +200,21 @@ class Transfer:
 def measure(quick: bool, directory: Path | None) -> Figure:
     """Measure both cases."""
     rounds = 1 if quick else 5
-    new = _case("a new member", NEW_STATE_BYTES, RATE_GOAL, rounds, directory)
-    large = _case(
-        "a member with as much state and no snapshot", SIZE_BYTES, None, rounds, directory
-    )
+    cases: list[Figure] = []
+    for variant, are_hidden in sha.variants().items():
+        goal = RATE_GOAL if are_hidden else None
+        with sha.instructions(are_hidden=are_hidden):
+            cases.append(
+                _case(f"a new member, {variant}", NEW_STATE_BYTES, goal, rounds, directory)
+            )
+    with sha.instructions(are_hidden=True):
+        follower = "a member with as much state and no snapshot"
+        cases.append(_case(follower, SIZE_BYTES, None, rounds, directory))
     return Figure(
         f"A snapshot of {SIZE_BYTES >> 20} MiB to a follower",
-        [*new.lines, *large.lines],
-        new.missing,
-        [*new.summary, *large.summary],
+        [line for case in cases for line in case.lines],
+        cases[0].missing,
+        [row for case in cases for row in case.summary],
     )
 
 

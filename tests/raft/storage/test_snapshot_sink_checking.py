@@ -3,21 +3,25 @@
 import errno
 import os
 import threading
+from hashlib import sha256
 from random import Random
 
 import pytest
 
 from rafthttp.raft import FileSnapshotStore
-from rafthttp.raft.errors import StorageError
+from rafthttp.raft.errors import CorruptSnapshotError, StorageError
+from rafthttp.raft.runtime.snapshots.copying import SnapshotTarget
 from rafthttp.raft.storage import snapshot_sink, snapshot_state
 from rafthttp.raft.types import Configuration, Server
 
 ONE = Configuration((Server("n1", "a:1"),))
 
 
-@pytest.fixture
-def sink(tmp_path):
+@pytest.fixture(params=["by SHA-256", "by CRC-32"])
+def sink(tmp_path, request):
     sink = FileSnapshotStore(tmp_path).create(5, 1, ONE, 1)
+    if request.param == "by CRC-32":
+        sink.expect_read_back()
     yield sink
     sink.cancel()
 
@@ -64,6 +68,28 @@ def test_a_bit_that_has_changed_before_the_flush_is_found(sink, tmp_path, seed):
     with pytest.raises(StorageError, match="wrong checksum"):
         sink.read_back()
     assert_is_given_up(sink, tmp_path)
+
+
+def test_a_snapshot_that_was_read_back_has_its_sha256_and_later_damage_is_found(sink, tmp_path):
+    state = write_pieces(sink, Random(1))
+    sink.read_back().close()
+    sink.close()
+    (meta,) = tmp_path.rglob("meta.json")
+    assert sha256(state).hexdigest() in meta.read_text()
+    (meta.parent / snapshot_state.STATE_FILE).write_bytes(state[::-1])
+    with pytest.raises(CorruptSnapshotError, match="wrong checksum"):
+        FileSnapshotStore(tmp_path).open(sink.id)
+
+
+@pytest.mark.parametrize("is_read_back", [False, True])
+def test_only_a_snapshot_that_will_be_read_back_gets_a_crc(tmp_path, monkeypatch, is_read_back):
+    sizes = []
+    monkeypatch.setattr(snapshot_state, "crc32", lambda data, _: sizes.append(len(data)) or 0)
+    target = SnapshotTarget(FileSnapshotStore(tmp_path), 5, 1, ONE, 1, is_read_back=is_read_back)
+    target.open()
+    target.write(bytes(100))
+    target.close()
+    assert sum(sizes) == (100 if is_read_back else 0)
 
 
 def test_the_error_of_the_flush_is_reported_if_the_check_fails_too(sink, tmp_path, monkeypatch):

@@ -29,7 +29,7 @@ from rafthttp.raft.storage.snapshot_meta import (
     StoredMeta,
     encode_meta,
 )
-from rafthttp.raft.storage.snapshot_state import STATE_FILE, checking_meanwhile
+from rafthttp.raft.storage.snapshot_state import STATE_FILE, Crc32, checking_meanwhile
 
 _logger = logging.getLogger("rafthttp.raft.storage")
 
@@ -63,6 +63,7 @@ class FileSnapshotSink:
         self._mutex = threading.Lock()
         self._buffer = bytearray()
         self._hash = hashlib.sha256()
+        self._crc: Crc32 | None = None
         self._size = 0
         self._ended = False
         self._failure: str | None = None
@@ -78,6 +79,16 @@ class FileSnapshotSink:
     def id(self) -> str:
         """The id of the snapshot."""
         return self._meta.id
+
+    def expect_read_back(self) -> None:
+        """Before the first `write`, make `read_back` faster and each `write` a little slower.
+
+        The file is then checked by a CRC-32, as the log's rows are. The snapshot has its SHA-256
+        all the same, by which every later reader checks it.
+        """
+        with self._mutex:
+            assert not self._size, "the checksum must cover all bytes"
+            self._crc = Crc32()
 
     def write(self, data: bytes, /) -> int:
         """Append bytes to the state, and return how many.
@@ -111,9 +122,11 @@ class FileSnapshotSink:
                 raise StorageError(self._failure or f"snapshot {self.id} has ended")
             try:
                 self._write_buffer()
+                checksum = (self._crc or self._hash).hexdigest()
+                kind = hashlib.sha256 if self._crc is None else Crc32
                 # The flush waits for the disk, and the check needs a processor. The check reads
                 # the system's cache, as it would after the flush.
-                with checking_meanwhile(self._partial, self._size, self._hash.hexdigest()):
+                with checking_meanwhile(self._partial, self._size, checksum, kind):
                     self._finish_files()
                 return (self._partial / STATE_FILE).open("rb")
             except BaseException as error:  # noqa: BLE001 - raised again
@@ -161,6 +174,8 @@ class FileSnapshotSink:
     def _write(self, data: bytes | bytearray) -> None:
         with memoryview(data) as view, view.cast("B") as left:
             self._hash.update(left)
+            if self._crc is not None:
+                self._crc.update(left)
             self._size += left.nbytes
             at = 0
             while at < left.nbytes:

@@ -12,7 +12,8 @@ import io
 from collections.abc import Callable, Generator
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
-from typing import BinaryIO, Final, cast
+from typing import BinaryIO, Final, Protocol, cast
+from zlib import crc32
 
 from rafthttp.raft.errors import CorruptSnapshotError, StorageError
 from rafthttp.raft.storage.snapshot_meta import StoredMeta
@@ -27,13 +28,41 @@ _DAMAGE: Final = frozenset(
 )
 
 
-def open_whole(directory: Path, size: int, sha256: str) -> BinaryIO:
+class Checksum(Protocol):
+    """What is needed here of a hash of `hashlib`."""
+
+    def update(self, data: memoryview, /) -> None:
+        """Add bytes."""
+
+    def hexdigest(self) -> str:
+        """Return the checksum in hexadecimal."""
+
+
+class Crc32:
+    """A `Checksum` that is never stored, and is several times as fast as SHA-256 in software."""
+
+    def __init__(self) -> None:
+        self._value = 0
+
+    def update(self, data: memoryview, /) -> None:
+        """Add bytes."""
+        self._value = crc32(data, self._value)
+
+    def hexdigest(self) -> str:
+        """Return the checksum in hexadecimal."""
+        return f"{self._value:08x}"
+
+
+def open_whole(
+    directory: Path, size: int, checksum: str, kind: Callable[[], Checksum] = hashlib.sha256
+) -> BinaryIO:
     """Open a state after reading and checking all of it.
 
     Args:
         directory: The directory of the snapshot.
         size: How many bytes the state must have.
-        sha256: Its checksum in hexadecimal.
+        checksum: Its checksum in hexadecimal.
+        kind: Returns a new checksum of that kind.
 
     Raises:
         CorruptSnapshotError: The state is not as it was written.
@@ -41,7 +70,7 @@ def open_whole(directory: Path, size: int, sha256: str) -> BinaryIO:
     """
     file = (directory / STATE_FILE).open("rb")
     try:
-        if _digest(file) != (size, sha256):
+        if _digest(file, kind()) != (size, checksum):
             raise CorruptSnapshotError(_wrong_checksum(directory))
         file.seek(0)
     except BaseException:
@@ -51,7 +80,9 @@ def open_whole(directory: Path, size: int, sha256: str) -> BinaryIO:
 
 
 @contextmanager
-def checking_meanwhile(directory: Path, size: int, sha256: str) -> Generator[None]:
+def checking_meanwhile(
+    directory: Path, size: int, checksum: str, kind: Callable[[], Checksum]
+) -> Generator[None]:
     """Check a state as `open_whole` does, on another thread while the block runs.
 
     The end of the block waits for the check. If both fail, the error of the block is raised.
@@ -65,7 +96,7 @@ def checking_meanwhile(directory: Path, size: int, sha256: str) -> Generator[Non
     def check() -> None:
         nonlocal failure
         try:
-            open_whole(directory, size, sha256).close()
+            open_whole(directory, size, checksum, kind).close()
         except BaseException as error:  # noqa: BLE001 - raised on the caller's thread
             failure = error
 
@@ -157,9 +188,8 @@ def _wrong_checksum(directory: Path) -> str:
     return f"the state of snapshot {directory} has a wrong checksum"
 
 
-def _digest(file: io.BufferedReader) -> tuple[int, str]:
-    """Return the size and SHA-256 of the rest of a file."""
-    digest = hashlib.sha256()
+def _digest(file: io.BufferedReader, digest: Checksum) -> tuple[int, str]:
+    """Return the size and the checksum of the rest of a file."""
     size = 0
     piece = bytearray(_READ_BYTES)
     with memoryview(piece) as view:

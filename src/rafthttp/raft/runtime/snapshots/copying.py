@@ -20,6 +20,7 @@ from rafthttp.raft.fsm import FSM, CaptureLostError, FSMSnapshot
 from rafthttp.raft.runtime.on_disk.fsm import OuterFSM
 from rafthttp.raft.runtime.worker import Worker, forget
 from rafthttp.raft.storage.protocols import SnapshotMeta, SnapshotSink, SnapshotStore
+from rafthttp.raft.storage.snapshot_sink import FileSnapshotSink
 from rafthttp.raft.storage.snapshots import open_checking
 from rafthttp.raft.types import Configuration, Index, Term
 
@@ -133,7 +134,10 @@ def _counted(source: BinaryIO, progress: TransferProgress) -> BinaryIO:
 
 
 class SnapshotTarget:
-    """A snapshot that is being written. It ends with `close` or `cancel`."""
+    """A snapshot that is being written. It ends with `close` or `cancel`.
+
+    `is_read_back` says that `read_back` will usually follow, for which a file can prepare.
+    """
 
     def __init__(
         self,
@@ -142,7 +146,10 @@ class SnapshotTarget:
         term: Term,
         configuration: Configuration,
         configuration_index: Index,
+        *,
+        is_read_back: bool = False,
     ) -> None:
+        self._is_read_back = is_read_back
         self.store = store
         self.index = index
         self._args = (index, term, configuration, configuration_index)
@@ -152,6 +159,8 @@ class SnapshotTarget:
     def open(self) -> SnapshotSink:
         """Create the snapshot in the store."""
         self.sink, self._size = self.store.create(*self._args), 0
+        if self._is_read_back and isinstance(self.sink, FileSnapshotSink):
+            self.sink.expect_read_back()
         return self.sink
 
     def write(self, data: bytes) -> None:

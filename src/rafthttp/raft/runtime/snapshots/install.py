@@ -136,6 +136,7 @@ class Installer:
             request.last_log_term,
             configuration,
             request.configuration_index,
+            is_read_back=True,
         )
         before = self._job
         if before is not None and not before.streaming:

@@ -299,7 +299,9 @@ class StateRestorer:
         core, store = owner.core, owner.snapshots.store
         assert store is not None, "`begin` checked it"
         configuration, configuration_index = core.configuration, core.configuration_index
-        target = SnapshotTarget(store, index, term, configuration, configuration_index)
+        target = SnapshotTarget(
+            store, index, term, configuration, configuration_index, is_read_back=True
+        )
         worker = owner.snapshots.workers.start("rafthttp-restore")
         try:
             try:

@@ -115,6 +115,10 @@ def test_a_snapshot_of_version_6_is_restored():
             queues.SendRun("s", "e", 1, 2, [queues.Publish("t", b"b")]),
             ["sendrun", "s", "e", 1, 2, [["publish", "t", b"b"]]],
         ),
+        (
+            queues.Timely(9, queues.Put("q", b"b", 0, 2, None, "", 0, False)),
+            ["timely", 9, ["put", "q", b"b", 0, 2, None, "", 0, False]],
+        ),
         (queues.Join("c", "n1", 1.0), ["join", "c", "n1", 1.0]),
         (
             queues.Work("c", 1, 2, ({"q": 3}, 4), [(5, 7, "done", 6, "e")], ["r"], False),

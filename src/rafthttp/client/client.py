@@ -53,6 +53,7 @@ from rafthttp.features.queues.subscription import (
     Subscription,
     build_publish_call,
 )
+from rafthttp.features.queues.timely import ask_in_time, await_in_time
 from rafthttp.http.cluster_url import is_cluster_url
 from rafthttp.http.security.access import HeadersFactory
 from rafthttp.http.security.tls_files import TLSFiles
@@ -277,9 +278,8 @@ class Client(_BaseClient[ClientInternals]):
         **kwargs: Any,
     ) -> int:
         """Let a task run, and return the number of its message; see `Node.enqueue`."""
-        return self.internals.ask(
-            build_enqueue_call(task, args, kwargs, delay, key, priority, expires)
-        )
+        call = build_enqueue_call(task, args, kwargs, delay, key, priority, expires)
+        return ask_in_time(self.internals.ask, call)
 
     def cancel_task(self, task: Callable[..., Any] | str, /, *, key: str | int | UUID) -> bool:
         """Remove a waiting task, and return whether that was in time; see `Node.cancel_task`."""
@@ -441,9 +441,8 @@ class AsyncClient(_BaseClient[AsyncClientInternals]):
         **kwargs: Any,
     ) -> int:
         """Let a task run, and return the number of its message; see `Node.enqueue`."""
-        return await self.internals.ask(
-            build_enqueue_call(task, args, kwargs, delay, key, priority, expires)
-        )
+        call = build_enqueue_call(task, args, kwargs, delay, key, priority, expires)
+        return await await_in_time(self.internals.ask, call)
 
     async def cancel_task(
         self, task: Callable[..., Any] | str, /, *, key: str | int | UUID

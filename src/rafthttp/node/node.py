@@ -51,6 +51,7 @@ from rafthttp.features.queues.subscription import (
     build_publish_call,
 )
 from rafthttp.features.queues.tasks import TaskRegistry
+from rafthttp.features.queues.timely import await_in_time
 from rafthttp.features.requests import Decoding, FeatureCall, result_of
 from rafthttp.host.host import Host
 from rafthttp.host.passing import Passer
@@ -108,6 +109,7 @@ if TYPE_CHECKING:
 
     from prometheus_client.registry import Collector
     from typing_extensions import TypeVar as TypeVarWithDefault
+
 
     App = TypeVar("App", bound=Callable[..., Awaitable[None]])
     WsgiApp = TypeVar("WsgiApp", bound=WSGIApplication)
@@ -621,7 +623,7 @@ class Node(Generic[M]):
             task: a function with `@node.task`, or its name. If no process has that name, the
                 message waits for one that has.
             args: the task's positional arguments.
-            delay: the time before which it does not begin.
+            delay: the time before which it does not begin. It counts from this call.
             key: if a message of this task with this key still waits for a consumer, nothing is
                 added. The call returns that message's number, and extends its expiry if needed.
             priority: from -32,767 to 32,767. Higher ones begin first, and then older ones.
@@ -633,9 +635,8 @@ class Node(Generic[M]):
             RaftError: its `outcome` says whether the task may still run.
             TypeError: the arguments do not fit, and nothing was sent.
         """
-        return await self._send_message(
-            build_enqueue_call(self.task.find(task), args, kwargs, delay, key, priority, expires)
-        )
+        call = build_enqueue_call(self.task.find(task), args, kwargs, delay, key, priority, expires)
+        return await await_in_time(self._send_message, call)
 
     async def cancel_task(
         self, task: Callable[..., Any] | str, /, *, key: str | int | UUID

@@ -12,6 +12,7 @@ from kombu.common import Broadcast
 from harness.pages import block
 from harness.queues import celery_results
 from harness.queues.celery_results import app_with
+from harness.queues.slow_sending import record_delays
 from harness.waiting import TIMEOUT_SECONDS
 from rafthttp import ConfigError, Outcome, TimedOutError
 from rafthttp.contrib.celery import Scheduler, SchedulerMixin, beat_lock, scheduler
@@ -185,6 +186,18 @@ def test_after_an_unknown_outcome_a_run_is_sent_and_recorded_once(
     assert "no answer" in caplog.text
     assert beats.recorded == ["work"]
     assert beats.tick(beat, minutes=1) == 2
+
+
+def test_a_run_with_a_countdown_keeps_its_time_while_beat_tries_again(beats, monkeypatch):
+    beat = beats.start(options={"countdown": 1000})
+    beats.now = datetime.now(UTC)
+    delays = record_delays(monkeypatch)
+    fail_once(monkeypatch, operations.Timely, is_applied=False)
+    beat.tick()
+    assert not delays
+    beat._prepared_runs["entry"].prepared_at -= 400
+    beats.tick(beat)
+    assert delays == [pytest.approx(570, abs=30)]
 
 
 def test_an_outage_while_celery_publishes_loses_no_run(beats, monkeypatch, caplog):

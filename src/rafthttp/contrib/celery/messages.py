@@ -12,6 +12,7 @@ from kombu.utils.json import dumps, loads, object_hook
 from rafthttp.contrib.celery.outgoing_tasks import find_task
 from rafthttp.contrib.celery.replies import reply_options
 from rafthttp.contrib.celery.revoking import make_revocation_id
+from rafthttp.features.locks.claims import read_clock
 from rafthttp.features.queues.consumer import Delivery
 from rafthttp.features.queues.records import PRIORITY_MAX, Disposition
 from rafthttp.state.expiring import TTL_SECONDS_MAX
@@ -116,5 +117,6 @@ def put_options(message: dict[str, Any], prefix: str, *, lowest_first: bool) -> 
             due = due.replace(tzinfo=UTC)  # as a worker reads it
         seconds = max((due - datetime.now(UTC)).total_seconds(), 0)
         options["delay"] = min(seconds, TTL_SECONDS_MAX)  # the message keeps its whole ETA
+        options["began_at"] = read_clock()  # it may wait in an outbox
         options["revocation_id"] = make_revocation_id(prefix, task.id)
     return options

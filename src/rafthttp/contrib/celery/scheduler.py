@@ -20,6 +20,7 @@ from celery import beat
 from rafthttp.contrib.celery.any_release import ask_any_release
 from rafthttp.contrib.celery.beat_lock import RETRY_SECONDS, TICK_SECONDS_MAX, BeatLock
 from rafthttp.contrib.celery.collecting import collect_messages
+from rafthttp.features.locks.claims import read_clock
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.operations import Publish, Put
 from rafthttp.raft.errors import EntryTooLargeError, RaftError
@@ -39,11 +40,15 @@ _SKEW_WARNED: Final = timedelta(minutes=1)
 
 @dataclass(slots=True)
 class _PreparedRun:
-    """The messages of a due entry, with the times of its last run and of this one."""
+    """The messages of a due entry, with the times of its last run and of this one.
+
+    Their delays count from `prepared_at`, a time of `read_clock`.
+    """
 
     last_run_us: int
     run_us: int
     messages: list[Put | Publish]
+    prepared_at: float
 
 
 class Scheduler(beat.Scheduler):
@@ -192,13 +197,14 @@ class Scheduler(beat.Scheduler):
         if (error := self._cluster_error) is not None:
             self._cluster_error = None
             raise error
-        return _PreparedRun(last_run_us, run_us, messages)
+        return _PreparedRun(last_run_us, run_us, messages, read_clock())
 
     def _commit_run(self, entry: Any, run: _PreparedRun) -> None:
         """Enqueue a run's messages and advance the last run, unless the run was sent already."""
         send = calls.send_run(
             self._beat_lock.name, _hash_name(entry.name), run.last_run_us, run.run_us, run.messages
         )
+        send.began_at = run.prepared_at
         try:
             is_sent = ask_any_release(self._beat_lock.cluster, send)
         except EntryTooLargeError as error:

@@ -35,6 +35,7 @@ from rafthttp.contrib.options import qualify_name, read_settings, warn_of_ignore
 from rafthttp.contrib.start_checks import check_addresses
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.running import claim_room
+from rafthttp.features.queues.timely import ask_in_time
 from rafthttp.raft.errors import ConfigError, EntryTooLargeError, RaftError
 from rafthttp.raft.support.durations import seconds_of
 from rafthttp.state.expiring import TTL_SECONDS_MAX
@@ -180,9 +181,8 @@ class Tasks(BaseTaskBackend):
         result = build_result(json.loads(body), self.alias)
         delay = max(0.0, run_after.timestamp() - time.time()) if run_after else 0.0
         queue = self.internals.queue_prefix + task.queue_name
-        self.internals.cluster.ask(
-            calls.put(queue, body, priority=record["priority"], delay=delay, **claim_room(queue))
-        )
+        put = calls.put(queue, body, priority=record["priority"], delay=delay, **claim_room(queue))
+        ask_in_time(self.internals.cluster.ask, put)
         try:
             self.internals.results.add_first_record(result.id, body, delay)
         except RaftError as error:  # if this raised, the caller would enqueue the task again

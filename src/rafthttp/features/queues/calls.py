@@ -15,6 +15,7 @@ from uuid import UUID
 from msgspec import msgpack
 from msgspec.structs import astuple
 
+from rafthttp.features.locks.claims import read_clock
 from rafthttp.features.queues import operations, records
 from rafthttp.features.requests import Use
 from rafthttp.raft.errors import ConfigError, EntryTooLargeError, QueueFullError, one_line
@@ -36,13 +37,18 @@ _T = TypeVar("_T")
 
 
 class QueueCall(Generic[_T]):
-    """An encoded operation with the decoder of its result. It implements `FeatureCall`."""
+    """An encoded operation with the decoder of its result. It implements `FeatureCall`.
+
+    Attributes:
+        began_at: The delays of its messages count from this time of `read_clock` (`timely`).
+    """
 
     kind: ClassVar[type[Use]] = operations.UseQueues
 
     def __init__(self, operation: operations.Operation, result_type: Any) -> None:
         self.operation = operation
         self.data = operations.encode(operation)
+        self.began_at = read_clock()
         self.is_stale = False
         self.after: int | None = None
         self.patience = OUTLAST_RESTART if isinstance(operation, _OUTLASTING_RESTART) else FAIL_FAST
@@ -59,7 +65,11 @@ class QueueCall(Generic[_T]):
 
     def with_plain_puts(self) -> QueueCall[_T]:
         """Return this call for members that know neither revocable messages nor replies."""
-        return QueueCall(operations.with_plain_puts(self.operation), self._result_type)
+        return self.with_operation(operations.with_plain_puts(self.operation))
+
+    def with_operation(self, operation: operations.Operation) -> QueueCall[_T]:
+        """Return a new call of another operation, which has the same kind of result."""
+        return QueueCall(operation, self._result_type)
 
 
 Ask: TypeAlias = Callable[[QueueCall[Any]], Awaitable[Any]]
@@ -84,6 +94,7 @@ def put(
     is_sequel: bool = False,
     revocation_id: str | None = None,
     queue_expires: Duration | None = None,
+    began_at: float | None = None,
 ) -> QueueCall[int]:
     """Return the call that adds a message. The result of the call is the message's number.
 
@@ -101,6 +112,7 @@ def put(
         revocation_id: `revoke` finds the message by this id, which other messages may share.
         queue_expires: A message without such an id is a reply. It is dropped once its queue is
             unused for this time, or for that of `declare_replies`. 0 means never.
+        began_at: The delay counts from this time of `read_clock`, and by default from now.
     """
     operation = build_put(
         queue, check_body(body), priority, delay, expires, key, length_max, is_sequel
@@ -111,7 +123,10 @@ def put(
     elif queue_expires is not None:
         fields = (*astuple(operation), to_nanoseconds(queue_expires, "queue_expires"))
         operation = operations.PutReply(*fields)
-    return QueueCall(operation, int)
+    call = QueueCall[int](operation, int)
+    if began_at is not None:
+        call.began_at = began_at
+    return call
 
 
 def build_put(

@@ -99,8 +99,7 @@ class QueueFeature(Feature):
         cluster = self._cluster
         if not cluster.has_version(records.SINCE):
             await cluster.wait_for_version(records.SINCE, operations.UseQueues.subject, seconds)
-        if operations.needs_full_queues(operation):
-            await self._check_version(records.FULL_QUEUES_SINCE, "a producer", seconds)
+        await self._check_producer(operation, seconds)
         match operation:
             case Receive():
                 return operations.answer_with(await self._poll_deliveries(operation, seconds))
@@ -131,6 +130,13 @@ class QueueFeature(Feature):
                         QueueState.consume, operation, seconds, number
                     )
         return await self._replicate_change(QueueState.change_queues, operation, seconds, number)
+
+    async def _check_producer(self, operation: operations.Operation, seconds: float) -> None:
+        """Raise `VersionError` for a producer's operation that not all members know."""
+        if operations.needs_full_queues(operation):
+            await self._check_version(records.FULL_QUEUES_SINCE, "a producer", seconds)
+        if isinstance(operation, operations.Timely):
+            await self._check_version(records.BUSY_QUEUES_SINCE, "a producer", seconds)
 
     async def _check_version(self, version: int, caller: str, seconds: float) -> None:
         """Raise `VersionError` unless all members have a version.

@@ -179,6 +179,16 @@ class SendRun(_QueueOperation):
     messages: list[Put | PutRevocable | PutReply | Publish]
 
 
+class Timely(_QueueOperation):
+    """Make a change, unless its entry is later than `latest_ns` by the leader's time of day.
+
+    The result is that of the change, or else nil. Members know it from `BUSY_QUEUES_SINCE` on.
+    """
+
+    latest_ns: _Time
+    change: Put | PutRevocable | PutReply | SendRun
+
+
 class Join(_QueueOperation):
     """Add a consumer that wants nothing yet, with a claim of its name. The result is the fence."""
 
@@ -324,7 +334,9 @@ _FullQueuesChange: TypeAlias = PutRevocable | Revoke | PutReply | DeclareReplies
 Change: TypeAlias = (
     Put | Publish | Cancel | Purge | Revive | Limit | DeclareSchedule | SendRun | _FullQueuesChange
 )
-Operation: TypeAlias = Change | Join | Work | Update | Receive | Listen | Count | Find | Peek
+Operation: TypeAlias = (
+    Change | Timely | Join | Work | Update | Receive | Listen | Count | Find | Peek
+)
 
 
 class UseQueues(Use, frozen=True):
@@ -335,12 +347,14 @@ class UseQueues(Use, frozen=True):
 
 
 encode: Final = msgpack.Encoder().encode
-decode_change: Final = msgpack.Decoder(Change).decode
+decode_change: Final = msgpack.Decoder(Change | Timely).decode
 decode_work: Final = msgpack.Decoder(Join | Work | Update).decode
 
 
 def needs_full_queues(operation: Operation) -> bool:
     """Return whether members know an operation only from `records.FULL_QUEUES_SINCE` on."""
+    if isinstance(operation, Timely):
+        return needs_full_queues(operation.change)
     if isinstance(operation, SendRun):
         return any(map(needs_full_queues, operation.messages))
     return isinstance(operation, _FullQueuesChange)

@@ -83,6 +83,10 @@ class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
         change = operations.decode_change(operation)
         self.advance_clock(least_ns)
         self._fire_due_timers()
+        if isinstance(change, operations.Timely):
+            if self.entry._time_ns > change.latest_ns:
+                return operations.answer_with(None)
+            change = change.change
         try:
             return operations.answer_with(self._apply_queue_change(change))
         except QueueFullError as error:

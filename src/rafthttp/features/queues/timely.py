@@ -1,0 +1,92 @@
+"""Keep the time of a delayed message, however long its sending waits.
+
+A delay counts from its log entry, so that no sender's clock can make a message early. But a call
+may wait anywhere on its way to the log, even in the socket of a stopped member. So it travels as
+`Timely`, which does nothing if it reaches the log late. The sender then sends what is left of the
+delay, by its own monotonic clock. This module does no I/O.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import suppress
+from typing import Any, Final, TypeVar, cast
+
+from msgspec.structs import replace
+
+from rafthttp.features.locks.claims import read_clock
+from rafthttp.features.queues.calls import QueueCall
+from rafthttp.features.queues.operations import Put, SendRun, Timely
+from rafthttp.raft.errors import VersionError
+
+_TOLERANCE_SECONDS: Final = 1.0
+"""A message may be this late. The time doubles with each repetition, so that even a cluster whose
+writes take longer gets the message."""
+_NOTICED_SECONDS_MIN: Final = 0.1
+"""A shorter wait leaves a delay as its caller has given it."""
+_NS_PER_SECOND: Final = 1e9
+
+_T = TypeVar("_T")
+_Operation = TypeVar("_Operation")
+
+
+def ask_in_time(ask: Callable[[QueueCall[Any]], Any], call: QueueCall[_T]) -> _T:
+    """Return the result of a call, whose delays count from its `began_at`. `ask` sends a call."""
+    with suppress(VersionError):  # some member does not know `Timely`
+        for timely_call in _make_timely_calls(call):
+            if (result := ask(timely_call)) is not None:
+                return cast("_T", result)
+    return cast("_T", ask(_make_remaining_call(call)))
+
+
+async def await_in_time(ask: Callable[[QueueCall[Any]], Awaitable[Any]], call: QueueCall[_T]) -> _T:
+    """Do the same as `ask_in_time` in a coroutine."""
+    with suppress(VersionError):
+        for timely_call in _make_timely_calls(call):
+            if (result := await ask(timely_call)) is not None:
+                return cast("_T", result)
+    return cast("_T", await ask(_make_remaining_call(call)))
+
+
+def shorten_delays(operation: _Operation, began_at: float) -> _Operation:
+    """Return an operation whose delayed messages lack the time since `began_at` (`read_clock`)."""
+    waited_seconds = read_clock() - began_at
+    if waited_seconds < _NOTICED_SECONDS_MIN or not _has_delay(operation):
+        return operation
+    if isinstance(operation, SendRun):
+        messages = [shorten_delays(message, began_at) for message in operation.messages]
+        return replace(operation, messages=messages)
+    assert isinstance(operation, Put), "nothing else has a delay"
+    waited_ns = int(waited_seconds * _NS_PER_SECOND)
+    expires_ns = operation.expires_ns
+    return replace(
+        operation,
+        delay_ns=max(operation.delay_ns - waited_ns, 0),
+        expires_ns=None if expires_ns is None else max(expires_ns - waited_ns, 0),
+    )
+
+
+def _has_delay(operation: object) -> bool:
+    if isinstance(operation, SendRun):
+        return any(map(_has_delay, operation.messages))
+    return isinstance(operation, Put) and operation.delay_ns > 0
+
+
+def _make_timely_calls(call: QueueCall[Any]) -> Iterator[QueueCall[Any]]:
+    """Yield a call to send, and another after each that came late, while a delay is left."""
+    tolerance_seconds = _TOLERANCE_SECONDS
+    while _has_delay(operation := shorten_delays(call.operation, call.began_at)):
+        sent_at = read_clock()
+        latest_ns = time.time_ns() + int(tolerance_seconds * _NS_PER_SECOND)
+        timely_call = call.with_operation(Timely(latest_ns, cast("Put | SendRun", operation)))
+        timely_call.patience = call.patience
+        yield timely_call
+        if read_clock() - sent_at < tolerance_seconds:
+            return  # it only seemed late, because this host's clock is behind the leader's
+        tolerance_seconds *= 2
+
+
+def _make_remaining_call(call: QueueCall[_T]) -> QueueCall[_T]:
+    operation = shorten_delays(call.operation, call.began_at)
+    return call if operation is call.operation else call.with_operation(operation)

@@ -110,6 +110,7 @@ if TYPE_CHECKING:
     from prometheus_client.registry import Collector
     from typing_extensions import TypeVar as TypeVarWithDefault
 
+    from rafthttp.host.copy.worker_parts import WorkerParts
 
     App = TypeVar("App", bound=Callable[..., Awaitable[None]])
     WsgiApp = TypeVar("WsgiApp", bound=WSGIApplication)
@@ -245,7 +246,7 @@ class Node(Generic[M]):
         cluster = None if self._typed is None else self._typed.cluster
         self.job: Final = Jobs(cluster, self._lock_job)
         """Declares a function that runs on one process of the cluster at a time."""
-        self.task: Final = TaskRegistry(cluster, self.job, self._ask)
+        self.task: Final = TaskRegistry(cluster, self.job, self._ask, self._find_worker)
         """Declares a function that runs on some process of the cluster after each `enqueue`."""
         self.cache: Final = AsyncCache(self._use, reader=self._reader)
         """Keys that expire, which all members share. It needs a node without an `FSM`."""
@@ -1019,6 +1020,9 @@ class Node(Generic[M]):
                 f"{subject} needs a StateMachine; an FSM has no place for it in its log"
             )
         return features
+
+    def _find_worker(self) -> WorkerParts | None:
+        return self._runner.worker
 
     def _reader(self) -> TableReader | None:
         if self._runner.serving is None:  # `_use` raises the error

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import mmap
 import threading
 from collections.abc import Callable
 from contextvars import ContextVar, copy_context
@@ -11,6 +12,10 @@ from typing import Any, Final, TypeAlias
 _Start: TypeAlias = tuple[threading.Thread, asyncio.AbstractEventLoop]
 _start: Final[ContextVar[_Start | None]] = ContextVar("rafthttp_thread_call", default=None)
 """The thread is noted, too, because other threads and tasks may inherit its context."""
+
+_RESERVE_BYTES: Final = 32 << 20
+"""No thread starts unless the process may still take so much memory. A limit such as
+`prlimit --data` counts whole stacks, so threads could leave nothing for the event loop."""
 
 
 def find_starting_loop() -> asyncio.AbstractEventLoop | None:
@@ -49,8 +54,9 @@ class ThreadCall:
     async def run(self, thread_name: str) -> Any:
         """Return or raise what the function does. Raise `RuntimeError` if there is no thread."""
         context = copy_context()
+        thread = threading.Thread(target=context.run, args=(self._work,), name=thread_name)
         try:
-            threading.Thread(target=context.run, args=(self._work,), name=thread_name).start()
+            _start_thread(thread)
         except RuntimeError:
             self._on_end()
             raise
@@ -85,3 +91,14 @@ class ThreadCall:
     def _report(self) -> None:
         if self._error is not None:
             self._on_late_error(self._error)
+
+
+def _start_thread(thread: threading.Thread) -> None:
+    """Start a thread. Raise `RuntimeError` if there is none, or if it would take the reserve."""
+    try:
+        # The pages are never touched. So the check costs a few microseconds, and no real memory.
+        mmap.mmap(-1, _RESERVE_BYTES, access=mmap.ACCESS_COPY).close()
+        thread.start()
+    except (OSError, MemoryError) as error:
+        if thread.ident is None:  # else it runs, and only the wait for its start has failed
+            raise RuntimeError("too little memory is left for a further thread") from error

@@ -17,8 +17,9 @@ from django.utils import timezone
 
 from harness.faults.thread_limit import refuse_threads
 from harness.processes.program import Program
+from harness.queues.slow_sending import hold_first_message
 from harness.waiting import TIMEOUT_SECONDS, wait_until
-from rafthttp import EntryTooLargeError, Outcome, QueueFullError, TimedOutError
+from rafthttp import EntryTooLargeError, Outcome, QueueFullError, ShutdownError, TimedOutError
 from rafthttp.client.features.queues import ClientConsumer
 from rafthttp.client.sender import Sender
 from rafthttp.contrib.django import Tasks, tasks_worker
@@ -179,6 +180,47 @@ def test_tasks_run_by_priority_in_their_own_queue_and_not_before_their_time(back
     assert counts(backend) == (0, 1, 0, 0)
     assert backend.get_result(later.id).task.run_after == tomorrow
     assert backend.get_result(mail.id).task.queue_name == "mail"
+
+
+def test_a_task_keeps_its_time_although_its_sending_waits(backend, monkeypatch):
+    echo.enqueue("starts the member")
+    delays = hold_first_message(monkeypatch, 400)
+    echo.using(run_after=timezone.now() + timedelta(seconds=1000)).enqueue()
+    assert delays == [pytest.approx(570, abs=30)]
+
+
+@pytest.mark.parametrize(
+    ("error", "cause"), [(MemoryError, "it lacks memory"), (OSError, "threads has failed .OSError")]
+)
+def test_a_worker_that_cannot_go_on_gives_its_task_back_and_ends(
+    backend, monkeypatch, error, cause
+):
+    def fail(*_):
+        raise error
+
+    result = echo.enqueue("kept")
+    with monkeypatch.context() as patch:
+        patch.setattr(tasks_worker, "_SIGNAL_POLL_SECONDS", 0.01)
+        patch.setattr(DjangoWorker, "_load_current_record", fail)
+        patch.setattr(tasks_worker._log, "exception", fail)
+        with pytest.raises(ShutdownError, match=cause):
+            DjangoWorker(backend, ["default"], 1).run()
+    assert counts(backend)[2:] == (0, 0)
+    with working(backend):
+        reaches(result, "SUCCESSFUL")
+
+
+def test_a_worker_whose_consumer_keeps_failing_ends(backend, monkeypatch):
+    async def fail(*_):
+        raise MemoryError
+
+    monkeypatch.setattr(tasks_worker, "_SIGNAL_POLL_SECONDS", 0.01)
+    monkeypatch.setattr(consumer.QueueConsumer, "run", fail)
+    monkeypatch.setattr(
+        ClientConsumer, "close", lambda self: self._background.post(self._task.cancel)
+    )
+    with pytest.raises(ShutdownError, match=r"consumes queues keeps failing \(MemoryError"):
+        DjangoWorker(backend, ["default"], 1).run()
 
 
 def test_a_failed_task_is_a_dead_letter_that_runs_again_when_it_is_revived(backend, caplog):

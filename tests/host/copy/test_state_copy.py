@@ -201,6 +201,33 @@ async def test_a_copy_of_an_older_program_refuses_all_calls(has_snapshot: bool, 
         assert await copy.call(Notes.add, "c") == 1
 
 
+@pytest.mark.parametrize(
+    ("error", "cause"), [(MemoryError(), "for lack of memory"), (SystemExit(3), "(SystemExit: 3)")]
+)
+async def test_a_copy_that_keeps_failing_is_loaded_again_after_growing_pauses(
+    error: BaseException, cause: str, monkeypatch, caplog
+) -> None:
+    monkeypatch.setattr(state_copy, "_RELOAD_PAUSES", (0.001, 300))
+    monkeypatch.setattr("rafthttp.host.copy.link._ATTACH_PAUSE_SECONDS", 0.005)
+    async with LinkedHost() as host:
+        node = await host.start(Node(Notes))
+        copy = await host.add(Notes)
+        failures = [error] * 3
+        process_message = copy.link._copy._process_message
+
+        def fail_or_process(*arguments: Any) -> bool:
+            if failures:
+                raise failures.pop()
+            return process_message(*arguments)
+
+        monkeypatch.setattr(copy.link._copy, "_process_message", fail_or_process)
+        await node.call(Notes.add, "a")
+        await until(lambda: not failures and copy.link.failure is None, "the copy works again")
+        await host.assert_equal(copy)
+    assert caplog.text.count(f"cannot keep its copy of the state {cause}") == 3
+    assert "loads the state again in 0.004 s" in caplog.text
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "seed",

@@ -68,6 +68,31 @@ async def lifespan(app):
 app = shared.node.mount(FastAPI(lifespan=lifespan))
 broken = FastAPI(lifespan=lambda app: 1 / 0)
 """
+LACKS_MEMORY = """\
+        if node.process.role == "task-worker" and os.path.exists("full"):
+            os.remove("full")
+            raise MemoryError
+"""
+LACKS_THREADS = """
+import faulthandler
+
+@node.task
+async def outlast(_: str) -> None:
+    def refuse(*_, **__):
+        raise RuntimeError("unable to start watchdog thread")
+
+    faulthandler.dump_traceback_later = refuse
+    print("outlasts the copy")
+    while node._runner.worker.failure is None:
+        await asyncio.sleep(0.05)
+"""
+COUNT_HELD = """
+from rafthttp import Client
+from rafthttp.features.queues import calls
+from shared import node
+queues = Client(node).internals.ask(calls.read_stats("task/outlast"))
+print(f"task/outlast has {sum(queue.held + queue.waiting for queue in queues)} held.")
+"""
 WORKER = ("-m", "rafthttp", "worker")
 RUNS = "runs the tasks note, nap, harm"
 WSGI = gunicorn(workers=1)
@@ -170,6 +195,31 @@ def hang(seconds: str) -> None:
     time.sleep(float(seconds))
 
 """
+
+
+def test_a_worker_whose_copy_keeps_failing_settles_its_tasks_and_is_replaced_ever_later(
+    host, start_worker
+):
+    host.edit("shared.py", APPEND, APPEND + LACKS_MEMORY)
+    host.edit("shared.py", "RELEASE = ", LACKS_THREADS + "RELEASE = ")
+    start_site(host)
+    start_worker()
+    host.wait_for_output("runs the tasks")
+    host.write("outlast:copy")
+    host.wait_for_output("outlasts the copy")
+    for pause in 1, 2:
+        host.wait_for_output("runs the tasks", pause)
+        (host.code / "full").touch()
+        host.write("anything")
+        host.wait_for_output(f"or let fewer tasks run at a time. Starting another one in {pause} s")
+        assert not (host.code / "full").exists()
+    host.write("note:later")
+    wait_for_text(host, "later task-worker")
+    output = host.output()
+    assert output.count("outlasts the copy") == 1
+    assert "task/outlast has 0 held." in host.run("-c", COUNT_HELD).stdout
+    assert "cannot keep its copy of the state for lack of memory" in output
+    assert "Restart the web server" not in output
 
 
 def test_a_process_in_which_a_task_hangs_is_replaced_without_harm_to_others(host, start_worker):

@@ -117,6 +117,11 @@ class ClientConsumer(QueueConsumer):
         self._ended = asyncio.Event()
         self._background.post(self._start_consuming, starts=True)
 
+    @property
+    def failure(self) -> str | None:
+        """Why the client cannot go on consuming; None if it can. An outage is no such reason."""
+        return self._background.sender.tasks.failure
+
     def _start_consuming(self) -> None:
         tasks = self._background.sender.tasks
         ask = _get_queues(self._background).ask

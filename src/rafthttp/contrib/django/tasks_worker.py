@@ -26,7 +26,13 @@ from rafthttp.contrib.django.tasks_results import FINAL_STATUSES, Record
 from rafthttp.features.jobs.thread_shortage import THREAD_PAUSE_SECONDS, report_no_thread
 from rafthttp.features.queues.consumer import Delivery
 from rafthttp.features.queues.running import running_task
-from rafthttp.raft.errors import EntryTooLargeError, RaftError, describe_error, one_line
+from rafthttp.raft.errors import (
+    EntryTooLargeError,
+    RaftError,
+    ShutdownError,
+    describe_error,
+    one_line,
+)
 from rafthttp.raft.support.log_limit import BURST_LINES, LogLimit
 
 _log: Final = logging.getLogger("rafthttp.contrib.django")
@@ -79,6 +85,7 @@ class DjangoWorker:
         self._stop_requests: SimpleQueue[None] = SimpleQueue()
         """This queue wakes `run`. Unlike an `Event`, it is safe to use in a signal handler."""
         self._is_stopping = False
+        self._thread_error: BaseException | None = None
         self._consumer = ClientConsumer(
             backend.internals.cluster.client, self._deliveries.put, ttl=ttl, takes_reports=True
         )
@@ -89,41 +96,68 @@ class DjangoWorker:
         self._stop_requests.put(None)
 
     def run(self) -> None:
-        """Run tasks until `stop` is called, and then wait for the running tasks."""
+        """Run tasks until `stop` is called, and then wait for the running tasks.
+
+        Raises:
+            ShutdownError: the worker could not go on, and has given its tasks back.
+        """
         for thread in self._threads:  # a worker that fails here must hold no message
             thread.start()
         self._consumer.set_prefetch(self._queues, len(self._threads))
-        while not self._is_stopping:
+        while not self._is_stopping and self._find_failure() is None:
             with suppress(Empty):  # a signal that reaches another thread does not end this wait
                 self._stop_requests.get(timeout=_SIGNAL_POLL_SECONDS)
-        _log.warning("the worker ends after its running tasks; a second signal interrupts them")
+        if (failure := self._find_failure()) is None:
+            _log.warning("the worker ends after its running tasks; a second signal interrupts them")
+        else:
+            self._is_stopping = True
+            _log.error("the worker gives its tasks back, and ends: %s", failure)
         self._consumer.begin_stop()
         for _ in self._threads:
             self._deliveries.put(None)  # each None ends one thread
         for thread in self._threads:
             thread.join()
         self._consumer.close()
+        if failure is not None:
+            raise ShutdownError(f"the worker cannot go on, and must be started again: {failure}")
+
+    def _find_failure(self) -> str | None:
+        """Return why the worker cannot go on, or None."""
+        if isinstance(self._thread_error, MemoryError):
+            return "it lacks memory. Raise this process's limit, or lower --concurrency"
+        if self._thread_error is not None:
+            return f"one of its threads has failed ({_summarize_error(self._thread_error)})"
+        return self._consumer.failure
 
     def _handle_deliveries(self) -> None:
         """Handle deliveries on one of the worker's threads, until None arrives in place of one.
 
-        A message that cannot be handled at all, such as one that is no JSON, is dead-lettered.
+        An error that ends the thread ends the worker, too, and counts as a loss of its message.
         """
         while (delivery := self._deliveries.get()) is not None:
             try:
-                with running_task(self._make_outage_check()):
-                    if delivery.is_report:
-                        self._handle_dead_letter_report(delivery)
-                    else:
-                        self._handle_task(delivery)
-            except _StoppedInOutageError:
-                _log.warning("the worker stops without a cluster, so its task will run again")
-            except BaseException as error:  # noqa: BLE001 - the thread must go on
-                _log.exception(
-                    "message %d of %r is a dead letter", delivery.message, delivery.queue
-                )
-                self._consumer.dead_letter(delivery.number, error=_summarize_error(error))
+                self._handle_delivery(delivery)
+            except BaseException as error:  # noqa: BLE001 - `run` reports it
+                self._thread_error = error
+                self._consumer.settle(delivery.number, "lost", error=_summarize_error(error))
+                break
         connections.close_all()
+
+    def _handle_delivery(self, delivery: Delivery) -> None:
+        """Handle a delivery. Dead-letter one that is unusable, such as one that is no JSON."""
+        try:
+            with running_task(self._make_outage_check()):
+                if delivery.is_report:
+                    self._handle_dead_letter_report(delivery)
+                else:
+                    self._handle_task(delivery)
+        except _StoppedInOutageError:
+            _log.warning("the worker stops without a cluster, so its task will run again")
+        except MemoryError:  # outside the task's code, so the message may be innocent
+            raise
+        except BaseException as error:  # noqa: BLE001 - the thread must go on
+            _log.exception("message %d of %r is a dead letter", delivery.message, delivery.queue)
+            self._consumer.dead_letter(delivery.number, error=_summarize_error(error))
 
     def _make_outage_check(self) -> Callable[[], bool]:
         """Return the check that a task's calls repeat while they wait out an outage.

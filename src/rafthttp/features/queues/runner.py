@@ -8,17 +8,18 @@ import math
 import time
 from collections.abc import Mapping
 from functools import partial
-from typing import Final, Literal
+from typing import Any, Final, Literal, Protocol
 
 from rafthttp.features.jobs.jobs import Jobs
 from rafthttp.features.jobs.runner import pause_after
 from rafthttp.features.jobs.task_settings import STOP_SECONDS
 from rafthttp.features.queues import calls, records
 from rafthttp.features.queues.consumer import Delivery, QueueConsumer
+from rafthttp.features.queues.operations import Update
 from rafthttp.features.queues.running import running_task
 from rafthttp.features.queues.state import QueueState
 from rafthttp.features.queues.task_call import Task, TaskCall
-from rafthttp.raft.errors import one_line
+from rafthttp.raft.errors import RaftError, ShutdownError, one_line
 from rafthttp.raft.support.log_limit import LogLimit
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.state.builtin_client import ClusterClient
@@ -29,6 +30,18 @@ _log: Final = logging.getLogger("rafthttp.queues")
 
 _LEAVE_SECONDS: Final = 0.6
 """A stop waits this much longer for the cluster. A member process outlasts its tasks by 0.8 s."""
+_WORKER_FAILED: Final = "an error has ended its worker"
+
+
+class WorkerWithCopy(Protocol):
+    """A process that makes its calls through its own copy of the state, which may fail."""
+
+    @property
+    def copy_failure(self) -> str | None:
+        """Why the copy must not be used; None if it may."""
+
+    async def ask_without_copy(self, call: calls.QueueCall[Any]) -> Any:
+        """Let the member carry out a call, which must be safe to repeat."""
 
 
 class TaskRunner:
@@ -39,6 +52,7 @@ class TaskRunner:
         cluster: Its state machine knows the classes in the arguments that commands have enqueued.
         tasks: This supervisor owns the asyncio task of each run.
         jobs: The node's jobs start and stop this runner, and have its settings.
+        worker: This is None in a member.
     """
 
     def __init__(
@@ -47,7 +61,10 @@ class TaskRunner:
         cluster: ClusterClient[QueueState],
         tasks: BackgroundTasks,
         jobs: Jobs,
+        worker: WorkerWithCopy | None,
     ) -> None:
+        self._worker = worker
+        self._copy_failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._tasks_by_queue = tasks_by_queue
         self._fsm = cluster.fsm
         self._tasks = tasks
@@ -70,12 +87,20 @@ class TaskRunner:
         self._refusal_log_limit = LogLimit()
 
     async def run(self, ask: calls.Ask) -> None:
-        """Run tasks until cancelled. Then end the runs, and requeue the unfinished messages."""
+        """Run tasks until cancelled, or until the worker's copy fails.
+
+        Then end the runs, and requeue the unfinished messages.
+        """
         limits = {queue: task.concurrency for queue, task in self._tasks_by_queue.items()}
         self._consumer.set_prefetch(limits, min(sum(limits.values()), records.HELD_MAX))
+        ask = partial(self._ask_or_notice_failure, ask)
         consuming = start_task(self._consumer.run(ask, self._tasks.owner))
         try:
-            await asyncio.shield(consuming)
+            await asyncio.wait([consuming, self._copy_failed], return_when="FIRST_COMPLETED")
+            if consuming.done():
+                consuming.result()
+            _log.warning("%s gives its tasks back, because its copy has failed", self._tasks.owner)
+            await self._stop_consuming(consuming)  # after a cancellation, the next line goes on
         finally:
             try:
                 await self._stop_consuming(consuming)
@@ -96,6 +121,20 @@ class TaskRunner:
         """Begin no further task, and let the running ones go on."""
         self._is_stopping = True
         self._consumer.set_prefetch((), 0)
+
+    async def _ask_or_notice_failure(self, ask: calls.Ask, call: calls.QueueCall[Any]) -> Any:
+        """Make a call of the consumer. If the copy has failed, only its updates get through."""
+        worker = self._worker
+        if worker is None:
+            return await ask(call)
+        if worker.copy_failure is not None and isinstance(call.operation, Update):
+            return await worker.ask_without_copy(call)
+        try:
+            return await ask(call)
+        except RaftError:
+            if worker.copy_failure is not None and not self._copy_failed.done():
+                self._copy_failed.set_result(None)
+            raise
 
     async def _stop_consuming(self, consuming: asyncio.Task[None]) -> None:
         """End the runs, and wait a limited time for the consumer to report them and leave."""
@@ -138,11 +177,19 @@ class TaskRunner:
             return
         task = self._tasks_by_queue[delivery.queue]
         run = self._tasks.start(
-            f"runs the task {task.signature.name}", self._run_attempt(task, delivery)
+            f"runs the task {task.signature.name}", self._run_or_give_back(task, delivery)
         )
         self._runs.add(run)
         run.add_done_callback(self._runs.discard)
         run.add_done_callback(lambda _: self._timed_out_at.pop(delivery.number, None))
+
+    async def _run_or_give_back(self, task: Task, delivery: Delivery) -> None:
+        """Run an attempt. An error outside the task's code must not leave its message held."""
+        try:
+            await self._run_attempt(task, delivery)
+        except Exception:
+            self._consumer.settle(delivery.number, "lost", error=_WORKER_FAILED)
+            raise
 
     async def _run_attempt(self, task: Task, delivery: Delivery) -> None:
         """Call a task once with the arguments in a message, and settle the delivery.
@@ -153,6 +200,8 @@ class TaskRunner:
         rules = self._fsm.rules.of[self._fsm.application._prefix]
         try:
             arguments = task.signature.read(delivery.body, rules.table, fit=rules.fit)
+        except MemoryError:  # the arguments may well fit
+            raise
         except Exception as error:  # noqa: BLE001 - also of the application's annotations
             self._refuse_message(task, delivery, error)
             return
@@ -192,13 +241,18 @@ class TaskRunner:
         """
         if call.ending == "done":
             self._consumer.ack(delivery.number)
-        elif call.ending == "failed":
+        elif call.ending == "failed" and not self._has_failed_with_copy(call):
             self._count_failure(task, delivery, call)
         elif call.ending == "timed out" or self._is_stop_requested or call.lacks_thread:
             # A timeout was counted when it happened, and the other two are no failures.
             self._consumer.requeue(delivery.number)
         else:
-            self._consumer.settle(delivery.number, "lost", error="an error has ended its worker")
+            self._consumer.settle(delivery.number, "lost", error=_WORKER_FAILED)
+
+    def _has_failed_with_copy(self, call: TaskCall) -> bool:
+        """Return whether a call has failed only because the worker's copy refuses all calls."""
+        has_no_copy = self._worker is not None and self._worker.copy_failure is not None
+        return has_no_copy and isinstance(call.error, ShutdownError)
 
     def _count_failure(self, task: Task, delivery: Delivery, call: TaskCall) -> None:
         """Log a failure or timeout. Retry the message, or dead-letter it after the last attempt."""

@@ -13,7 +13,7 @@ from rafthttp.features.jobs.jobs import Jobs
 from rafthttp.features.jobs.task_settings import RUN_TASKS
 from rafthttp.features.queues import calls, records
 from rafthttp.features.queues.arguments import QUEUE_PREFIX, SIGNATURE_ATTRIBUTE, TaskSignature
-from rafthttp.features.queues.runner import TaskRunner
+from rafthttp.features.queues.runner import TaskRunner, WorkerWithCopy
 from rafthttp.features.queues.state import QueueState
 from rafthttp.features.queues.task_call import Task
 from rafthttp.raft.errors import ConfigError
@@ -22,6 +22,9 @@ from rafthttp.state.builtin_client import ClusterClient
 from rafthttp.support.supervisor import BackgroundTasks
 
 _log: Final = logging.getLogger("rafthttp.queues")
+
+_COPY_POLL_SECONDS: Final = 0.2
+"""A worker whose copy has failed checks at this interval whether it can take tasks again."""
 
 _F = TypeVar("_F", bound=Callable[..., Any])
 
@@ -33,17 +36,23 @@ class TaskRegistry:
         cluster: This client reaches the state that has all queues. A node with an `FSM` has None.
         jobs: The node's jobs decide in which processes the tasks run, and from when to when.
         ask: This function carries out a call through the node.
+        find_worker: This returns the node's parts in a worker, and None in a member.
 
     Attributes:
         runner: This process has started this runner last. It is None before the first start.
     """
 
     def __init__(
-        self, cluster: ClusterClient[QueueState] | None, jobs: Jobs, ask: calls.Ask
+        self,
+        cluster: ClusterClient[QueueState] | None,
+        jobs: Jobs,
+        ask: calls.Ask,
+        find_worker: Callable[[], WorkerWithCopy | None],
     ) -> None:
         self._cluster = cluster
         self._jobs = jobs
         self._ask = ask
+        self._find_worker = find_worker
         self._tasks_by_queue: dict[str, Task] = {}
         self.runner: TaskRunner | None = None
 
@@ -153,5 +162,12 @@ class TaskRegistry:
                 RUN_TASKS,
             )
             await asyncio.sleep(pause_seconds)
-        self.runner = TaskRunner(self._tasks_by_queue, self._cluster, supervisor, self._jobs)
-        await self.runner.run(self._ask)
+        worker = self._find_worker()
+        while True:
+            self.runner = TaskRunner(
+                self._tasks_by_queue, self._cluster, supervisor, self._jobs, worker
+            )
+            await self.runner.run(self._ask)
+            assert worker is not None, "a runner returns only if a worker's copy has failed"
+            while worker.copy_failure is not None:  # noqa: ASYNC110 - a rare state needs no event
+                await asyncio.sleep(_COPY_POLL_SECONDS)

@@ -39,6 +39,7 @@ from rafthttp.support.supervisor import BackgroundTasks
 _log: Final = logging.getLogger("rafthttp.workers")
 
 _FOLLOW_TASK: Final = "follows the member process"
+_REATTACH_TASK: Final = "loads a failed copy again"
 _WAITING_BYTES_MAX: Final = 512 << 10
 """The worker stops reading while more than this waits for the copy. The member then stops
 sending."""
@@ -84,7 +85,9 @@ class Link:
         config = config or Config()
         self._config = config
         self._loop = asyncio.get_running_loop()
-        self._copy = StateCopy(given.fsm, typed.fsm, self._on_progress, self._ask_for_reload)
+        self._copy = StateCopy(
+            given.fsm, typed.fsm, self._on_progress, self._ask_for_reload, self._reattach_later
+        )
         self._channel: Channel[ToWorker] | None = None
         self._calls: LinkCalls | None = None
         """The latest connection's requests stay here after its end, until the next attachment."""
@@ -145,7 +148,7 @@ class Link:
             self._calls.give_up_member(ShutdownError, _WORKER_STOPPED)
             self._calls.give_up_copy(ShutdownError, _WORKER_STOPPED)
         self._wake_requests()
-        await self._tasks.stop(_FOLLOW_TASK)
+        await self._tasks.stop(_FOLLOW_TASK, _REATTACH_TASK)
         await self.requests.close()
         if self._channel is not None:
             await self._channel.is_lost.wait()
@@ -305,6 +308,10 @@ class Link:
         if self._channel is not None:
             self._channel.send(ToMember(reload=True))
 
+    def _reattach_later(self, seconds: float) -> None:
+        if self._channel is not None:
+            self._tasks.start(_REATTACH_TASK, _abort_after(self._channel, seconds))
+
 
 class _WorkerRequests(BaseRequests):
     """Makes each attempt through the member. `calls` raises a definite error if there is none."""
@@ -331,6 +338,11 @@ class _WorkerRequests(BaseRequests):
 
     def _attempt_read(self, timeout: float) -> Awaitable[Index]:
         return self._calls().read_index(timeout)
+
+
+async def _abort_after(channel: Channel[ToWorker], seconds: float) -> None:
+    await asyncio.sleep(seconds)
+    channel.transport.abort()
 
 
 def _close_socket(attached: asyncio.Future[socket.socket]) -> None:

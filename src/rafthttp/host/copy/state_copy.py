@@ -17,8 +17,9 @@ from typing import Any, Final
 
 from rafthttp.host.copy.snapshot_load import SnapshotLoad
 from rafthttp.host.protocol.link_format import Begin, CopyStart, ToWorker, mark_of
+from rafthttp.host.role import is_task_worker
 from rafthttp.raft.errors import ReplicaFailedError, describe_error
-from rafthttp.raft.runtime.commands.fsm_calls import apply_entries
+from rafthttp.raft.runtime.commands.fsm_calls import apply_entries, server_error_behind
 from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.types import Index, Log
 from rafthttp.raft.wire.entries import decode_records
@@ -30,8 +31,8 @@ _log: Final = logging.getLogger("rafthttp.workers")
 
 _SLICE_SECONDS: Final = 0.002
 _RELOAD_PAUSES: Final = (2.0, 300.0)
-"""Seconds between two loads of a copy that keeps differing, doubled from the first value to the
-second. Each load costs the member a snapshot, and makes this worker's reads wait."""
+"""Seconds between two loads of a copy that keeps differing or failing, doubled from the first value
+to the second. Each load costs the member a snapshot, and makes this worker's reads wait."""
 
 
 class StateCopy:
@@ -42,6 +43,7 @@ class StateCopy:
         typed: is the state machine inside `fsm`.
         on_progress: called after each slice of work.
         reload: asks the member for its present state.
+        reattach: ends the connection to the member after so many seconds, so that `begin` follows.
 
     Attributes:
         epoch: is 0 until the present member has named one. `link_format.py` defines epochs.
@@ -57,11 +59,13 @@ class StateCopy:
         typed: TypedFSM[Any],
         on_progress: Callable[[], None],
         reload: Callable[[], None],
+        reattach: Callable[[float], None],
     ) -> None:
         self._fsm = fsm
         self._typed = typed
         self._on_progress = on_progress
         self._request_reload = reload
+        self._reattach = reattach
         self._loop = asyncio.get_running_loop()
         self.epoch = 0
         self.index: Index = 0
@@ -70,7 +74,8 @@ class StateCopy:
         self.failure: str | None = None
         self._is_broken = False
         """After a failure, the copy skips all that the present member sends. It tries again with
-        the next member, whose program may fit this worker's."""
+        the next member, whose program may fit this worker's. After any other cause, such as a lack
+        of memory, it also tries again with the same member."""
         self._last_entry: Log | None = None
         """The entry at `index`, unless the copy has it from a snapshot."""
         self._messages: deque[tuple[ToWorker, int]] = deque()
@@ -224,8 +229,7 @@ class StateCopy:
                 self._reload_count = 0
         elif self.epoch != self._differing_epoch and now >= self._next_reload_at:
             self._differing_epoch = self.epoch
-            self._next_reload_at = now + backoff(*_RELOAD_PAUSES, self._reload_count)
-            self._reload_count += 1
+            self._count_reload()
             _log.log(
                 logging.WARNING if has_same_state else logging.ERROR,
                 "%s in worker %d differs from that of its member at log index %d, and the state is"
@@ -237,17 +241,49 @@ class StateCopy:
             )
             self._request_reload()
 
+    def _count_reload(self) -> float:
+        """Return the seconds that must pass until the next load, which grow with each."""
+        pause = backoff(*_RELOAD_PAUSES, self._reload_count)
+        self._next_reload_at = self._loop.time() + pause
+        self._reload_count += 1
+        return pause
+
     def _mark_broken(self, error: BaseException) -> None:
         self.stop()
         self.is_ready = True
         self._is_broken = True
-        is_expected = isinstance(error, ReplicaFailedError)
-        self.failure = (
-            f"worker {os.getpid()} cannot keep its copy of the state"
-            f" ({error if is_expected else describe_error(error)}). Restart the web server of this"
-            " host, so that all workers run the program of their member"
-        )
-        logged_error = None if is_expected else error
-        _log.error(
-            "%s. Until then, this worker refuses all calls", self.failure, exc_info=logged_error
-        )
+        cause = _find_passing_cause(error)
+        explanation = _explain_misfit(error) if cause is None else _explain_cause(cause)
+        self.failure = f"worker {os.getpid()} cannot keep its copy of the state {explanation}"
+        if is_task_worker():
+            next_step = "This worker ends"
+        elif cause is None:
+            next_step = "Until then, this worker refuses all calls"
+        else:
+            pause = self._count_reload()
+            self._reattach(pause)
+            next_step = f"This worker refuses all calls, and loads the state again in {pause:g} s"
+        _log.error("%s. %s", self.failure, next_step, exc_info=cause)
+
+
+def _find_passing_cause(error: BaseException) -> BaseException | None:
+    """Return the cause of a failure, or None if this worker's program does not fit the state."""
+    if not isinstance(error, ReplicaFailedError):
+        return error
+    cause = error.__cause__
+    return server_error_behind(cause, None) if isinstance(cause, Exception) else None
+
+
+def _explain_cause(cause: BaseException) -> str:
+    if isinstance(cause, MemoryError):
+        return "for lack of memory. Raise this process's limit, or let fewer tasks run at a time"
+    return f"({describe_error(cause)})"
+
+
+def _explain_misfit(error: BaseException) -> str:
+    if is_task_worker():
+        return f"({error}). Give `rafthttp worker` the program of its member"
+    return (
+        f"({error}). Restart the web server of this host, so that all workers run the program of"
+        " their member"
+    )

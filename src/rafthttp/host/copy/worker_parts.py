@@ -13,13 +13,14 @@ from collections.abc import Callable
 from contextlib import AsyncExitStack, suppress
 from functools import partial
 from operator import sub
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 import msgspec
 from msgspec.structs import replace
 
 from rafthttp.features.answered import Answered
 from rafthttp.features.feature import Counts, Features
+from rafthttp.features.requests import Decoding
 from rafthttp.host.copy.link import Link
 from rafthttp.host.greeting import connect_feature
 from rafthttp.host.place.place import MemberPlace
@@ -44,6 +45,8 @@ _REPORT_SECONDS: Final = 1.0
 _REPLY_SECONDS: Final = 2.0
 """The worker waits this much longer than the member may work on a question, so that the member's
 own error arrives first."""
+
+_T = TypeVar("_T")
 
 
 class WorkerParts:
@@ -117,6 +120,18 @@ class WorkerParts:
     def failure(self) -> str | None:
         """Why this worker cannot serve even if its member is healthy; None if it can."""
         return self._link.failure or self.tasks.failure
+
+    @property
+    def copy_failure(self) -> str | None:
+        """Why the copy must not be used, and what to do; None if it may."""
+        return self._link.failure
+
+    async def ask_without_copy(self, call: Decoding[_T]) -> _T:
+        """Let the member carry out a call of a feature. It may be applied more than once."""
+        reports = {questions.USE: [call.kind.__name__, call.data.hex()]}
+        question = WorkerQuestion(self._timeout, reports=reports)
+        answer = await self._ask_member(questions.USE, question, self._timeout)
+        return call.result(bytes.fromhex(answer))
 
     @property
     def leader(self) -> Leader | None:

@@ -31,6 +31,9 @@ REPORT: Final = "report"
 METRICS: Final = "metrics"
 RELEASE: Final = "release"
 HOLD_READ: Final = "hold_read"
+USE: Final = "use"
+"""A call of a feature, from a worker whose copy has failed. Under this name, `reports` has the name
+of its `Use` and the operation in hexadecimal. The answer is in hexadecimal, too."""
 
 _T = TypeVar("_T")
 
@@ -63,7 +66,7 @@ class WorkerQuestion(msgspec.Struct, frozen=True):
     """The arguments of all questions, and counts that the member adds to its own metrics.
 
     Attributes:
-        seconds: the timeout of `LEAVE`, `FORCED_LEAVE`, `TRANSFER`, `RELEASE` or `HOLD_READ`.
+        seconds: the timeout of a question on which the member works, such as `LEAVE`.
         to: the next leader, for `TRANSFER`.
         must_be_ready: whether `PROBE` checks readiness, and not only health.
         commands: how many commands the worker has called since its last report.

@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from typing import Final
 
 from rafthttp.features.feature import Feature
+from rafthttp.features.requests import Use
 from rafthttp.host.protocol import questions
 from rafthttp.host.protocol.questions import Reply, WorkerQuestion, decode, encode
 from rafthttp.member.forwarding.format import Failure
@@ -83,6 +84,17 @@ async def _hold_read(parts: NodeParts, question: WorkerQuestion) -> None:
     await parts.agreement.reads.wait(question.seconds or 0.0)
 
 
+async def _use_feature(parts: NodeParts, question: WorkerQuestion) -> str:
+    kind_name, encoded = question.reports[questions.USE]
+    for feature in _list_features(parts):
+        for kind in feature.requests:
+            if kind.__name__ == kind_name and issubclass(kind, Use):
+                operation = kind.decoder.decode(bytes.fromhex(encoded))
+                answer: bytes = await feature.answer(operation, question.seconds or 0.0, None, "")
+                return answer.hex()
+    raise VersionError(f"the member has another release of raft-http, without {kind_name!r}")
+
+
 _ANSWERS: Final[dict[str, Callable[[NodeParts, WorkerQuestion], Awaitable[object]]]] = {
     questions.OVERVIEW: lambda parts, _: parts.overview(),
     questions.STATUS_PAGE: lambda parts, _: parts.status_page(),
@@ -98,5 +110,6 @@ _ANSWERS: Final[dict[str, Callable[[NodeParts, WorkerQuestion], Awaitable[object
     questions.METRICS: _collect_metrics,
     questions.RELEASE: _ask_for_release,
     questions.HOLD_READ: _hold_read,
+    questions.USE: _use_feature,
     OUTAGE: lambda parts, question: parts.monitor.outage(question.reports.get(OUTAGE)),
 }

@@ -110,7 +110,7 @@ class TaskWorker:
         parts = self._node._runner.worker
         assert parts is not None, "its role has a link"
         has_started = False
-        while parts.failure is None:
+        while (failure := parts.failure or self._node.job.failure) is None:
             report = self._control.report
             if not report.is_serving or parts.member_changes != report.member_changes:
                 is_outdated = self._code.changed_at() < math.inf
@@ -127,7 +127,7 @@ class TaskWorker:
             self._retire_if_stuck(parts.name)
             self._warn_of_unserved()
             await asyncio.sleep(_POLL_SECONDS)
-        raise ConfigError(parts.failure)
+        raise ConfigError(failure)
 
     def _warn_of_unserved(self) -> None:
         if time.monotonic() < self._searched_at + _UNSERVED_SECONDS:

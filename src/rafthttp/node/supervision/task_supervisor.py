@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import signal
+import time
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -28,6 +29,8 @@ _log: Final = logging.getLogger("rafthttp.workers")
 
 _END_SECONDS: Final = 15.0
 """By default, a stop waits 5 s for tasks. The rest is for the application's shutdown."""
+_RECOVERED_SECONDS: Final = 60.0
+"""If a task worker gives up sooner after its start, the cause counts as the same as before."""
 
 
 def supervise_tasks(target: str, *, directory: str | None, watchdog: float, **options: Any) -> int:
@@ -72,6 +75,10 @@ class _TaskSupervisor:
         """The inode of the member's working directory shows whether a link has moved."""
         self._changed = asyncio.Event()
         """This event is set when a worker reports or ends, and when a reload is requested."""
+        self._started_at = 0.0
+        """The latest task worker began to serve at this time, by `time.monotonic`."""
+        self._failures = 0
+        """So many task workers in a row have not started, or have given up soon afterwards."""
         self._exit_code = 0
         self._keeper_task = start_task(self._keep_worker())
         loop = asyncio.get_running_loop()
@@ -169,16 +176,19 @@ class _TaskSupervisor:
         """
         reason = worker.end or f"a task hangs in the task worker {worker.child.pid}"
         release = worker.release
-        failures = 0
+        has_served_long = time.monotonic() > self._started_at + _RECOVERED_SECONDS
+        # A crash is no reason for a longer pause: its message soon becomes a dead letter.
+        if worker.report.failure is None or has_served_long:
+            self._failures = 0
         while not self._reload_outcomes:
-            pause = backoff(*RESTART_PAUSES, failures)
+            pause = backoff(*RESTART_PAUSES, self._failures)
+            self._failures += 1
             _log.error("%s. Starting another one in %g s", reason, pause)
             await asyncio.sleep(pause)
             try:
                 return await self._start_worker(release)
             except ConfigError as error:
                 reason = str(error)
-            failures += 1
             release = CodeRelease.in_directory(self._directory)  # the old one may not fit the state
         return worker
 
@@ -194,6 +204,7 @@ class _TaskSupervisor:
         if not worker.report.is_serving:
             raise ConfigError(worker.end)
         self._member_changes = 0
+        self._started_at = time.monotonic()
         return worker
 
     async def _stop_workers(self) -> None:

@@ -11,7 +11,7 @@ from django.core.management import BaseCommand, CommandError, CommandParser
 from rafthttp.contrib.django.tasks_api import task_backends
 from rafthttp.contrib.django.tasks_backend import Tasks
 from rafthttp.contrib.django.tasks_worker import DjangoWorker
-from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.errors import ConfigError, ShutdownError
 
 _STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, getattr(signal, "SIGHUP", signal.SIGTERM))
 """These signals stop the worker. Windows has no SIGHUP."""
@@ -54,7 +54,7 @@ class Command(BaseCommand):
             self.stdout.write(f"Worker {worker.id} runs the tasks of {', '.join(queues)}.")
             self.stdout.flush()
             worker.run()
-        except ConfigError as error:
+        except (ConfigError, ShutdownError) as error:
             raise CommandError(str(error)) from error
 
 

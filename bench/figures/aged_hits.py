@@ -25,7 +25,7 @@ from typing import Final
 from redis import Redis
 
 from bench.figures.figure import Figure, Line, main
-from bench.peers.aged_loads import LIMIT_BYTES, LOADS, Access, select_most_recent
+from bench.peers.aged_loads import LIMIT_BYTES, LOADS, SMALL_SESSIONS, Access, select_most_recent
 from bench.peers.base import MissingPeerError
 from bench.peers.standalone_members import SITES, Member, run_members
 from harness.like_redis.redis_server import run_redis
@@ -112,9 +112,10 @@ def _run_loads(member: Member, periods: int, stack: ExitStack) -> dict[str, list
         port = stack.enter_context(
             run_redis("redis-server", member.data_dir.parent, _REDIS_OPTIONS)
         )
+        kind = "sessions" if name == SMALL_SESSIONS else "values"
         subjects[name] = [
-            _open_namespace(client, member, f"local-{number}", is_local=True),
-            _open_namespace(client, member, f"other-{number}", is_local=False),
+            _open_namespace(client, member, f"local-{kind}-{number}", is_local=True),
+            _open_namespace(client, member, f"other-{kind}-{number}", is_local=False),
             _open_redis(stack.enter_context(Redis("127.0.0.1", port)), list(chain(*load))),
         ]
     for number in range(periods * _PERIOD_STEPS):

@@ -106,10 +106,25 @@ def _robot(rng: random.Random, periods: int) -> Periods:
         yield accesses
 
 
+def _small_sessions(rng: random.Random, periods: int) -> Periods:
+    """Read sessions that take 45 % of the limit, while a crawler gets one for each request."""
+    for period in range(periods):
+        accesses: list[Access] = []
+        for position in range(30_000):
+            if position % 2:
+                user = f"user {rng.randrange(2500)}"
+                accesses.append(Access(user, 1300, is_counted=_is_warm(period, periods)))
+            accesses.append(Access(f"crawler {period}.{position}", 60, is_new=True))
+        yield accesses
+
+
+SMALL_SESSIONS: Final = "active sessions beside a crawler's small ones"
+"""This load needs a namespace of sessions."""
 LOADS: Final[dict[str, Callable[[random.Random, int], Periods]]] = {
     "mixed sizes, by Zipf's law": _mixed_sizes,
     "dead keys of twice the limit, then live ones in 45 % of it": _few_dead_keys,
     "dead keys until the last turnover, then those live ones": _dead_keys,
     "small hot values beside a crawler's pages": _crawler,
     "active sessions beside a robot's new ones": _robot,
+    SMALL_SESSIONS: _small_sessions,
 }

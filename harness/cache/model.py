@@ -20,7 +20,7 @@ class CacheModel:
 
     Args:
         size_max: the limit.
-        holds: "values", "sessions" or "results", which are evicted by different rules.
+        holds: "values", "sessions", "counters" or "results", which are evicted by different rules.
 
     Attributes:
         now: the clock, in seconds.
@@ -55,14 +55,24 @@ class CacheModel:
             and size_of(alive) - _small_size(alive) > self._size_max - spared
         ):
             raise EntryTooLargeError("too large beside the small keys")
+        small_growth = _small_size(kept | alive) - _small_size(self.items)
         self.items = kept
-        while size_of(self.items) + size_of(alive) > self._size_max:
-            del self.items[self._victim(alive)]
+        while (excess := size_of(self.items) + size_of(alive) - self._size_max) > 0:
+            is_fair = self._holds == "sessions" and excess <= small_growth
+            del self.items[self._oldest_of_fullest(alive) if is_fair else self._victim(alive)]
             self.evictions += 1
         for key, item in alive.items():
             size = size_of({key: item})
             self._ages = {other: self._ages[other] + size for other in self.items} | {key: 0}
             self.items[key] = item
+
+    def _oldest_of_fullest(self, coming: Mapping[str, tuple[Any, float]]) -> str:
+        sizes = {_group_of(item): 0 for item in self.items.values()}
+        for key, item in {**self.items, **coming}.items():
+            if _group_of(item) in sizes:
+                sizes[_group_of(item)] += size_of({key: item})
+        fullest = max(sizes, key=lambda group: (sizes[group], group))
+        return next(key for key, item in self.items.items() if _group_of(item) == fullest)
 
     def _victim(self, coming: Mapping[str, tuple[Any, float]]) -> str:
         if self._holds == "results":

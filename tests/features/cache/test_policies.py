@@ -137,6 +137,7 @@ def test_the_upgrade_keeps_all_keys_in_their_order_and_they_age_out(monkeypatch,
         ("a", "values"),
         ("django:1/pages", "values"),
         ("sessions", "sessions"),
+        ("counters", "counters"),
         ("a/tasks", "results"),
     ],
 )

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Final
 
-from rafthttp.features.cache.policies import AGE, FIFO
+from rafthttp.features.cache.policies import AGE, FIFO, SESSIONS
 from rafthttp.features.cache.records import (
     NEVER,
     SIZE_BYTES_DEFAULT,
@@ -64,7 +65,7 @@ class Namespace:
         classes: those above 0 that have keys.
         written_ns: the time of the last change.
         pool: see `pools.py`; empty for none.
-        policy: `AGE`, `SIZE` or `FIFO`. Before `BY_AGE`, it and the fields below are unused.
+        policy: one of `policies.py`. Before `BY_AGE`, it and the fields below are unused.
         written_bytes: the stamp of a key that is used now (`sizes.py`).
         young: the recently used keys among those with the smallest values; None with `FIFO`.
         stored_ns: with `FIFO`, when each key was written, unless that was before `BY_AGE`.
@@ -135,12 +136,16 @@ class Namespace:
         )
         # After a limit was lowered, one command does not remove the whole excess: see `trim`.
         room = max(self.size_bytes_max, self.size_bytes) - size
+        is_fair = self.policy == SESSIONS and self.size_bytes > room
+        small_growth = self._small_growth(items, now_ns) if is_fair else 0
         records = self.records
         for key, _, _ in items:
             if key in records:
                 self.remove(key)
-        while self.size_bytes > room:
+        while self.size_bytes > room + small_growth:
             self._drop_one(now_ns, size - large_size)
+        if small_growth:
+            self._drop_from_fullest(items, room, now_ns)
         for key, value, deadline_ns in items:
             if deadline_ns > now_ns:
                 records[key] = record = record_of(value, deadline_ns, now_ns)
@@ -234,6 +239,14 @@ class Namespace:
             )
         return size
 
+    def _small_growth(self, items: list[tuple[str, bytes, int]], now_ns: int) -> int:
+        """Return how many bytes a write adds to the small keys, or 0 if it adds none."""
+        growth = small_bytes(_sizes_of(items, now_ns))
+        for key, _, _ in items:
+            if (record := self.records.get(key)) and class_of(len(record)) < FIRST_LARGE:
+                growth -= cost_of(key, len(record) - VALUE_AT)
+        return max(growth, 0)
+
     def _add_to_class(self, key: str, cost: int, record: bytes, stamp: int | None) -> None:
         if (size_class := self.classes.get(number := class_of(len(record)))) is None:
             size_class = SizeClass(oldest_stamp=stamp)
@@ -278,12 +291,28 @@ class Namespace:
             self._forget_ages()
         return count
 
-    def _drop_one(self, now_ns: int, coming_small_bytes: int = 0) -> None:
+    def _drop_expired(self, now_ns: int) -> bool:
+        """Remove a key of the earliest slot if it has expired, and return whether it has."""
         earliest = self.deadlines.peek()  # it may have expired before its slot has ended
-        if earliest is not None and self.find(earliest, now_ns) is None:
-            key = self.deadlines.take()
-            self._pop(key)
-            self._report_eviction(key)
+        if earliest is None or self.find(earliest, now_ns) is not None:
+            return False
+        key = self.deadlines.take()
+        self._pop(key)
+        self._report_eviction(key)
+        return True
+
+    def _drop_from_fullest(
+        self, items: list[tuple[str, bytes, int]], room: int, now_ns: int
+    ) -> None:
+        """Shrink to `room` bytes, and spare no class. The coming items count for their classes."""
+        coming = _sizes_of(items, now_ns)
+        while self.size_bytes > room:
+            if not self._drop_expired(now_ns):
+                sizes = {number: size + coming[number] for number, size in self.sizes().items()}
+                self.evict(self.oldest_of(fullest_first(sizes)[0]), now_ns)
+
+    def _drop_one(self, now_ns: int, coming_small_bytes: int = 0) -> None:
+        if self._drop_expired(now_ns):
             return
         if not self.classes:
             self.evict(self.oldest_of(0), now_ns)
@@ -350,3 +379,12 @@ class Namespace:
         else:
             self.stored_ns.pop(key, None)
         return record
+
+
+def _sizes_of(items: list[tuple[str, bytes, int]], now_ns: int) -> Counter[int]:
+    """Return what the keys that a write stores count, for each size class."""
+    sizes: Counter[int] = Counter()
+    for key, value, deadline_ns in items:
+        if deadline_ns > now_ns:
+            sizes[class_of(VALUE_AT + len(value))] += cost_of(key, len(value))
+    return sizes

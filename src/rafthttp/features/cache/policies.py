@@ -12,6 +12,9 @@ AGE: Final = "age"
 """The fullest size class loses its oldest key, unless that key is large and young (`sizes.py`)."""
 SIZE: Final = "size"
 """The fullest size class loses a key, so that a flood displaces no idle session of another size."""
+SESSIONS: Final = "sessions"
+"""As `SIZE`, but small keys take their room from the fullest class, also if that is a small one.
+Under `FAIR_SESSIONS`, it replaces `SIZE` where a namespace `has_only_sessions`."""
 FIFO: Final = "fifo"
 """The key that was written longest ago goes, whatever its size and its reads."""
 
@@ -32,8 +35,13 @@ def has_sessions(name: str) -> bool:
     return bool(_words_of(name) & _SESSIONS)
 
 
+def has_only_sessions(name: str) -> bool:
+    """Return whether the name of a namespace says that it holds sessions, and no counters."""
+    return has_sessions(name) and not _words_of(name) & _COUNTERS
+
+
 def policy_of(name: str) -> str:
-    """Return the policy for the name of a namespace."""
+    """Return the policy with which a namespace of this name begins."""
     if has_celery_results(name) or name.endswith("/tasks"):
         return FIFO
     return SIZE if _words_of(name) & (_SESSIONS | _COUNTERS) else AGE

@@ -12,7 +12,7 @@ from collections.abc import Container
 from typing import Final
 
 from rafthttp.features.cache.namespace import Namespace
-from rafthttp.features.cache.policies import AGE
+from rafthttp.features.cache.policies import AGE, SESSIONS
 from rafthttp.features.cache.sizes import FIRST_LARGE, fullest_first, small_bytes, small_share
 
 _PREFIXED: Final = "django:"
@@ -36,8 +36,18 @@ def highest_full_limit(spaces: list[Namespace]) -> int:
     return max([space.size_bytes_max for space in full], default=0)
 
 
+def fair_bytes(space: Namespace) -> int:
+    """Return what the small keys count in a pool's namespace of sessions, and 0 in any other."""
+    return small_bytes(space.sizes()) if space.pool and space.policy == SESSIONS else 0
+
+
 def make_room(
-    spaces: list[Namespace], writer: Namespace, written: Container[str], growth: int, now_ns: int
+    spaces: list[Namespace],
+    writer: Namespace,
+    written: Container[str],
+    growth: int,
+    fair_growth: int,
+    now_ns: int,
 ) -> int:
     """Evict keys of a pool after a write, and return their bytes.
 
@@ -51,12 +61,17 @@ def make_room(
         writer: the one that has grown.
         written: its keys that must stay.
         growth: in bytes.
+        fair_growth: what the write has added to `fair_bytes`. No class is spared for so many bytes.
         now_ns: the time in the log.
     """
     limit = writer.size_bytes_max
     spaces = [space for space in spaces if space.size_bytes_max <= limit]
     excess = min(sum([space.size_bytes for space in spaces]) - limit, growth + _EXCESS_BYTES_MAX)
     age_min = _half_oldest_age(spaces, writer) if writer.policy == AGE else 0
+    if fair_growth > 0:
+        freed = _evict_from_age(spaces, writer, written, excess - fair_growth, 0, now_ns)
+        rest = min(excess - freed, fair_growth)
+        return freed + _evict_from_age(spaces, writer, written, rest, 0, now_ns, spares_small=False)
     freed = _evict_from_age(spaces, writer, written, excess, age_min, now_ns)
     while freed < excess and age_min:
         # The age must fall even if the oldest key is one that has to stay.
@@ -77,6 +92,8 @@ def _evict_from_age(
     excess: int,
     age_min: int,
     now_ns: int,
+    *,
+    spares_small: bool = True,
 ) -> int:
     """Evict up to `excess` bytes, but no large key below an age, and return the bytes."""
     shares = [(space, space.sizes()) for space in spaces]
@@ -102,7 +119,10 @@ def _evict_from_age(
         return size
 
     small_excess = small_bytes(sizes) - small_share(writer.size_bytes_max)
-    for is_large, goal in ((False, min(excess, small_excess)), (True, excess)):
+    goals: dict[bool | None, int] = {None: excess}
+    if spares_small:
+        goals = {False: min(excess, small_excess), True: excess}
+    for is_large, goal in goals.items():
         if freed >= goal:
             continue
         for number in fullest_first(sizes, is_large):

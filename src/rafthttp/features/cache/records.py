@@ -42,6 +42,8 @@ LOCAL_READS: Final = 9
 """From this version on, namespaces can be shared, and leaders honour host leases."""
 BY_AGE: Final = 13
 """From this version on, each namespace has an eviction policy, and reads count."""
+FAIR_SESSIONS: Final = 15
+"""From this version on, namespaces of sessions have the policy `SESSIONS`."""
 LEAP_NS: Final = 2 * 10**9
 """How far the clock of one leader can move the time in the log ahead (`clock.py`)."""
 CLOCKS_MIN: Final = 3

@@ -8,8 +8,15 @@ from typing import Protocol
 
 from rafthttp.features.cache import operations, pools
 from rafthttp.features.cache.namespace import ON_EVICTION, Namespace
-from rafthttp.features.cache.policies import AGE, FIFO, SIZE, policy_of
-from rafthttp.features.cache.records import BY_AGE, BY_SIZE, CLOCKS_MIN, LEAP_NS, NAMESPACES_MAX
+from rafthttp.features.cache.policies import AGE, FIFO, SESSIONS, SIZE, has_only_sessions, policy_of
+from rafthttp.features.cache.records import (
+    BY_AGE,
+    BY_SIZE,
+    CLOCKS_MIN,
+    FAIR_SESSIONS,
+    LEAP_NS,
+    NAMESPACES_MAX,
+)
 from rafthttp.features.requests import with_index
 from rafthttp.raft.errors import OverloadedError
 from rafthttp.state.builtin.feature_state import FeatureState
@@ -28,6 +35,12 @@ class Watcher(Protocol):
 
     def on_changed(self, namespace: str, keys: Collection[str] | None) -> None:
         """Handle the keys that a change has named, or a namespace that has just become shared."""
+
+
+def _recognize_sessions(name: str, space: Namespace) -> None:
+    """Go on with the rule of `FAIR_SESSIONS`. This looks at no key, and removes none."""
+    if space.policy == SIZE and has_only_sessions(name):
+        space.policy = SESSIONS
 
 
 class CacheState(Expiring, FeatureState):
@@ -58,6 +71,9 @@ class CacheState(Expiring, FeatureState):
         if earlier_version < BY_AGE <= self._active_version:
             for name, space in self.namespaces.items():
                 self._adopt_policy(name, space)
+        if earlier_version < FAIR_SESSIONS <= self._active_version:
+            for name, space in self.namespaces.items():
+                _recognize_sessions(name, space)
 
     def _adopt_policy(self, name: str, space: Namespace) -> None:
         space.adopt_policy(policy_of(name))
@@ -148,6 +164,7 @@ class CacheState(Expiring, FeatureState):
         if entry.version >= BY_AGE:
             self._prepare(space, change)
         size_bytes = space.size_bytes
+        fair_bytes = pools.fair_bytes(space)
         limit = space.size_bytes_max, space.asked_ns
         if change.size_bytes_max:
             space.ask_for_limit(change.size_bytes_max, now_ns)
@@ -170,7 +187,8 @@ class CacheState(Expiring, FeatureState):
             if space.pool and (growth := space.size_bytes - size_bytes):
                 self._count(space, growth)
                 if growth > 0 and self.pool_bytes[space.pool] > space.size_bytes_max:
-                    self._make_room(space, change, growth, now_ns)
+                    fair_growth = pools.fair_bytes(space) - fair_bytes
+                    self._make_room(space, change, growth, fair_growth, now_ns)
         if watcher := self._watcher_of(change.namespace):
             watcher.on_changed(change.namespace, operations.keys_of(change))
         return with_index(answer, entry.index) if is_by_size else answer
@@ -179,7 +197,9 @@ class CacheState(Expiring, FeatureState):
         """Bring the policy and `written_bytes` of a namespace up to date, before a change."""
         if not space.policy:
             self._adopt_policy(change.namespace, space)
-        if type(change) is operations.Hit and space.policy == AGE and not space.pool:
+            if self.entry.version >= FAIR_SESSIONS:
+                _recognize_sessions(change.namespace, space)
+        if type(change) is operations.Hit and space.policy in (AGE, SESSIONS) and not space.pool:
             space.policy = SIZE  # rate limits may have a namespace of any name
         if space.pool:
             space.written_bytes = self._written_bytes(space)
@@ -196,7 +216,7 @@ class CacheState(Expiring, FeatureState):
     def counts_reads(self, name: str) -> bool:
         """Return whether a namespace or its pool is nearly full, and reads can save its keys."""
         space = self.namespaces.get(name)
-        if space is None or space.policy not in (AGE, SIZE):
+        if space is None or space.policy not in (AGE, SIZE, SESSIONS):
             return False
         return space.is_nearly_full(self.pool_bytes.get(space.pool, space.size_bytes))
 
@@ -242,11 +262,16 @@ class CacheState(Expiring, FeatureState):
             self.pool_written_bytes.pop(space.pool, None)
 
     def _make_room(
-        self, space: Namespace, change: operations.Change, growth: int, now_ns: int
+        self,
+        space: Namespace,
+        change: operations.Change,
+        growth: int,
+        fair_growth: int,
+        now_ns: int,
     ) -> None:
         spaces = self._pool_of(space)
         written = operations.keys_of(change)
-        self._count(space, -pools.make_room(spaces, space, written, growth, now_ns))
+        self._count(space, -pools.make_room(spaces, space, written, growth, fair_growth, now_ns))
 
     @command
     def trim_cache(self, least_ns: int) -> None:

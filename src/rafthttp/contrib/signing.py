@@ -9,12 +9,13 @@ from __future__ import annotations
 import hashlib
 import hmac
 import pickle
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from functools import lru_cache
 from typing import Final
 
 from rafthttp.features.cache.arguments import Value, checked_key
 from rafthttp.features.cache.records import INTEGER_MAX, INTEGER_MIN
+from rafthttp.features.cache.remembered import LARGE_BYTES, REMEMBERED
 from rafthttp.raft.errors import ConfigError
 
 _HASHED: Final = "sha256:"
@@ -83,16 +84,26 @@ class Signer:
             )
         signature = stored[len(_MARK) : _PICKLE_AT]
         pickled = memoryview(stored)[_PICKLE_AT:]
-        if hmac.compare_digest(signature, _sign(self._get_secret(), namespace, key, pickled)):
-            return pickled
-        for fallback in self._get_fallbacks():
-            if hmac.compare_digest(signature, _sign(fallback, namespace, key, pickled)):
+        is_large = len(stored) >= LARGE_BYTES
+        if is_large:  # to compare all its bytes takes a small part of the time of an HMAC
+            for secret in self._iterate_secrets():
+                if REMEMBERED.get((namespace, key), (secret, signature)) == stored:
+                    return pickled
+        for secret in self._iterate_secrets():
+            if hmac.compare_digest(signature, _sign(secret, namespace, key, pickled)):
+                if is_large:
+                    REMEMBERED.offer((namespace, key), (secret, signature), stored)
                 return pickled
         raise UntrustedValueError(
             "it was signed with another SECRET_KEY, or was altered. Give all hosts the same"
             " SECRET_KEY, keep an earlier one in SECRET_KEY_FALLBACKS, and give each project its"
             " own KEY_PREFIX"
         )
+
+    def _iterate_secrets(self) -> Iterator[bytes]:
+        """Yield the secrets that are accepted now. Look for the earlier ones only if needed."""
+        yield self._get_secret()
+        yield from self._get_fallbacks()
 
 
 def decode(verified: int | memoryview) -> object:

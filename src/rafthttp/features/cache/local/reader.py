@@ -84,7 +84,7 @@ class TableReader:
 
     def find(self, namespace: str, keys: Sequence[str]) -> list[bytes | None] | None:
         """Return each key's record and count a hit, or return None if the table cannot answer."""
-        records = table.find(self.memory, namespace, keys)
+        records = table.find(self.memory, namespace, keys, remembers=True)
         if records is not None:
             count = len(records)
             missing = records.count(None)

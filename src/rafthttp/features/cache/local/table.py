@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import mmap
 import struct
+import weakref
 from array import array
 from collections.abc import Iterable
 from typing import Final, TypeAlias
@@ -27,6 +28,7 @@ from zlib import crc32
 from rafthttp.features.cache.local.blocks import BLOCK_BYTES, Blocks
 from rafthttp.features.cache.local.memory import SealedMemory
 from rafthttp.features.cache.records import NEVER, deadline_of
+from rafthttp.features.cache.remembered import LARGE_BYTES, REMEMBERED
 from rafthttp.raft.runtime.clock import boot_ns
 
 LAYOUT: Final = 2
@@ -73,11 +75,14 @@ def name_of(namespace: str, key: str) -> bytes:
     return f"{len(namespace)}:{namespace}{len(key)}:{key}".encode()
 
 
-def find(memory: Memory, namespace: str, keys: Iterable[str]) -> list[bytes | None] | None:
+def find(
+    memory: Memory, namespace: str, keys: Iterable[str], *, remembers: bool = False
+) -> list[bytes | None] | None:
     """Return each key's record (None if it does not exist), or None if the table cannot answer.
 
     It cannot answer if the lease has ended, if the member is rewriting the head, if it lacks a key,
     if a key expires by `horizon_ns`, or if the records are too large together.
+    If it `remembers`, it need not copy and check a large record again (`remembered.py`).
     """
     head = memory[:_HEAD_BYTES]
     ends_ns, _, horizon_ns, serial, epochs_at = _HEAD.unpack_from(head)
@@ -87,7 +92,7 @@ def find(memory: Memory, namespace: str, keys: Iterable[str]) -> list[bytes | No
     records: list[bytes | None] = []
     size = 0
     for key in keys:
-        record = _read_record(memory, name_of(namespace, key), epoch, serial)
+        record = _read_record(memory, name_of(namespace, key), epoch, serial, remembers)
         if record is None or (record and deadline_of(record) <= horizon_ns):
             return None
         size += len(record)
@@ -122,7 +127,9 @@ def _look_up(memory: Memory, name: bytes, epoch: int) -> tuple[int, int, tuple[i
     return tag, first_slot, _BUCKET.unpack_from(memory, _TAGS_AT + first_slot * _WORD_BYTES)
 
 
-def _read_record(memory: Memory, name: bytes, epoch: int, serial: bytes) -> bytes | None:
+def _read_record(
+    memory: Memory, name: bytes, epoch: int, serial: bytes, remembers: bool = False
+) -> bytes | None:
     """Return a key's record, no bytes if the key does not exist, or None on a miss.
 
     `serial` comes from the head. A record that was added after the head was read is a miss, so
@@ -133,10 +140,23 @@ def _read_record(memory: Memory, name: bytes, epoch: int, serial: bytes) -> byte
         return None
     slot = first_slot + tags.index(tag)
     offset, size, checksum = _LOCATION.unpack_from(memory, _LOCATIONS_AT + slot * _LOCATION_BYTES)
+    identity = None
+    if size >= LARGE_BYTES and remembers:
+        # No two records of a table have the same serial number, and a record never changes.
+        # The reference is weak, so that the table of a member that has ended is freed.
+        own_serial = memory[offset : offset + _SERIAL_BYTES]
+        identity = weakref.ref(memory), epoch, offset, size, checksum, own_serial
+        if own_serial <= serial and (record := REMEMBERED.get(name, identity)) is not None:
+            return record
     data = memory[offset : offset + size]
     if crc32(data, epoch) != checksum or data[:_SERIAL_BYTES] > serial:
         return None
-    return data[_SERIAL_BYTES + len(name) :] if data.startswith(name, _SERIAL_BYTES) else None
+    if not data.startswith(name, _SERIAL_BYTES):
+        return None
+    record = data[_SERIAL_BYTES + len(name) :]
+    if identity is not None and data.startswith(identity[-1]):
+        REMEMBERED.offer(name, identity, record)
+    return record
 
 
 class SharedTable:

@@ -2,6 +2,8 @@
 
 A member answers both without a quorum. A thread sends the count of errors once a second, so that no
 request waits for that. It ends once it has nothing to send.
+
+The questions load a whole member. So only a process that has a node imports them.
 """
 
 from __future__ import annotations
@@ -11,8 +13,6 @@ import time
 from collections import Counter
 from typing import TYPE_CHECKING, Any, Final
 
-from rafthttp.host.protocol.questions import REPORT, WorkerQuestion, ask_blocking
-from rafthttp.member.monitoring.poll import IGNORED_ERRORS, OUTAGE
 from rafthttp.raft.errors import RaftHttpError
 from rafthttp.raft.support.threads import run_on_thread
 from rafthttp.support.generations import generation
@@ -53,6 +53,9 @@ class _Reports:
 
 def _send(node: Node[Any], count: int) -> bool:
     """Return False if the next member of this worker should get the count."""
+    from rafthttp.host.protocol.questions import REPORT, WorkerQuestion, ask_blocking
+    from rafthttp.member.monitoring.poll import IGNORED_ERRORS
+
     process = node.process
     if (running := process.running) is not None:
         running.monitor.ignored_errors += count
@@ -85,6 +88,9 @@ def host_outage(node: Node[Any] | None, seconds: float | None = None) -> float:
     """
     if node is None or not node.process.is_worker:
         return 0
+    from rafthttp.host.protocol.questions import WorkerQuestion, ask_blocking
+    from rafthttp.member.monitoring.poll import OUTAGE
+
     question = WorkerQuestion(reports={OUTAGE: seconds})
     try:
         reply = ask_blocking(node.process.place(), OUTAGE, question, _OUTAGE_SECONDS)

@@ -10,12 +10,12 @@ from zlib import crc32
 from rafthttp.features import load
 from rafthttp.features.answered import Answered
 from rafthttp.features.requests import TaggedRequest
-from rafthttp.state.builtin_client import ClusterClient
 from rafthttp.state.sessions.envelope import SessionRequest
 from rafthttp.support.supervisor import BackgroundTasks
 
 if TYPE_CHECKING:
     from rafthttp.raft.raft import Raft
+    from rafthttp.state.builtin_client import ClusterClient
 
 Counts: TypeAlias = dict[str, tuple[int, ...]]
 """Numbers that only grow, by a name: for example hits and misses, by namespace."""

@@ -2,6 +2,9 @@
 
 Only the client's own thread opens them. It also closes idle ones that the member has ended, because
 a web server that stops waits for that with TLS and with WebSocket.
+
+Nothing drops a connection to the local socket silently. So the last one stays open, which saves the
+first call after a quiet spell over half of its time. No timer runs for it.
 """
 
 from __future__ import annotations
@@ -34,10 +37,12 @@ class Pool:
 
     Attributes:
         refused_at: the monotonic time at which the member last refused a call on a stream.
+        keeps_one: whether the last connection stays open, however long it is idle.
     """
 
     def __init__(self, tasks: BackgroundTasks) -> None:
         self.refused_at = float("-inf")
+        self.keeps_one = False
         self._tasks = tasks
         self._generation = generation()
         self._idle: list[CallConnection] = []
@@ -70,10 +75,8 @@ class Pool:
             except IndexError:  # another thread was faster
                 break
             # The process may have been suspended, and then nothing has swept.
-            if (
-                time.monotonic() - connection.idle_since < IDLE_SECONDS_MAX
-                and connection.is_quiet()
-            ):
+            is_fresh = time.monotonic() - connection.idle_since < IDLE_SECONDS_MAX
+            if (is_fresh or self.keeps_one) and connection.is_quiet():
                 return connection
             self._discard(connection)
         return None
@@ -151,13 +154,18 @@ class Pool:
             return False
         return True
 
+    def _has_surplus(self) -> bool:
+        return len(self._open) > (1 if self.keeps_one else 0)
+
     async def _sweep(self) -> None:
-        while self._open:
+        while self._has_surplus():
             await asyncio.sleep(_SWEEP_SECONDS)
             self._close_unneeded(time.monotonic())
 
     def _close_unneeded(self, now: float) -> None:
         for connection in self._idle[::-1]:
+            if not self._has_surplus():
+                return
             if now - connection.idle_since < _SWEEP_SECONDS or not self._take_if_idle(connection):
                 continue
             ends_at = min(connection.idle_since + IDLE_SECONDS_MAX, connection.expires_at)

@@ -265,6 +265,18 @@ async def test_many_clients_leave_the_member_descriptors_and_go_on_by_http(start
     assert member.num_fds() < 240
 
 
+def test_idle_clients_give_their_places_to_a_busy_one_and_lose_no_call(start):
+    (address,) = make_addresses(1)
+    (member,) = psutil.Process(start(address, "data").pid).children()
+    member.rlimit(psutil.RLIMIT_NOFILE, (128, 128))  # for 16 places
+    busy, *idle = (cluster_for(address, timeout=60 + number) for number in range(19))
+    for cluster in idle:
+        cluster.blocking.incr("visits")
+    open_pages(busy).set("key", "value")
+    wait_for_local_read(busy, "value")
+    assert [cluster.blocking.incr("visits") for cluster in idle] == list(range(19, 37))
+
+
 def test_the_member_of_another_cluster_at_a_listed_address_gets_no_call_and_no_read(start, caplog):
     first, second = make_addresses(2)
     member = start(first, "own", "shop:node")

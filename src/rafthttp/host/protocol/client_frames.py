@@ -41,11 +41,14 @@ class ClientWelcome(msgspec.Struct, frozen=True):
         memory: random bytes that identify a state which is kept only in memory; otherwise empty.
         refusal: why the member serves no call of this client.
         view: lets the client decide whether to use this member. Up to release 0.8, it is None.
+        closes_idle: whether the member closes idle connections when it needs their places. Only
+            then may a client keep one for good. Up to release 0.8, it is False.
     """
 
     memory: bytes
     refusal: str | None = None
     view: ClusterView | None = None
+    closes_idle: bool = False
 
 
 def greeting(hello: ClientHello) -> bytes:
@@ -55,4 +58,6 @@ def greeting(hello: ClientHello) -> bytes:
 
 def welcome(memory: bytes, refusal: str | None = None, view: ClusterView | None = None) -> bytes:
     """Return the first bytes of the member."""
-    return frame(200, msgspec.msgpack.encode(ClientWelcome(memory, refusal, view)))
+    return frame(
+        200, msgspec.msgpack.encode(ClientWelcome(memory, refusal, view, closes_idle=True))
+    )

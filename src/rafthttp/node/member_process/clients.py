@@ -1,6 +1,7 @@
 """`LocalClients`: answers the calls of this host's clients (`host/protocol/client_frames.py`).
 
 The socket has proven their user, so they sign nothing, and `authorize` is not asked.
+An idle client keeps a connection, until another client needs its place.
 """
 
 from __future__ import annotations
@@ -39,12 +40,12 @@ class LocalClients:
             os.close(descriptor)
         hello = await receive_frame(sock, ClientHello)
         refusal = self._find_refusal(hello)
-        if hello.run_id is not None and not self._has_room_for_url_client():
+        if not refusal and hello.run_id is not None and not self._make_room_for_url_client():
             refusal = "its local socket has too many connections"
         if refusal:
             await asyncio.get_running_loop().sock_sendall(sock, welcome(b"", refusal))
             return
-        if self._calls.is_full:
+        if not self._calls.make_room(STREAMS_MAX):
             return
         _, stream = await asyncio.get_running_loop().connect_accepted_socket(
             TransportStream, socket.socket(fileno=sock.detach())
@@ -75,13 +76,13 @@ class LocalClients:
         running = self._node._runner.running
         return ClusterView(None) if running is None else running.membership.cluster_view()
 
-    def _has_room_for_url_client(self) -> bool:
+    def _make_room_for_url_client(self) -> bool:
         """Return whether to accept a connection of a client that would otherwise use HTTP.
 
         Half of the streams stay free for the node's own workers, which may have no other way.
         The member's port and its files need most of the file descriptors.
         """
-        return self._calls.count < min(STREAMS_MAX // 2, descriptors_max() // 8)
+        return self._calls.make_room(min(STREAMS_MAX // 2, descriptors_max() // 8))
 
     def _find_refusal(self, hello: ClientHello) -> str | None:
         """Return why a client must not use this member, if it means another one."""

@@ -1,0 +1,89 @@
+"""Compare two calls of Django's cache with release 0.8: the first, and one after a quiet spell.
+
+    python -m bench.figures.cold_calls [--quick]
+
+Each version has three members, and its callers run on the host of a follower. The first use loads
+the back end in a new process, and reads and writes a key. Each such process later reads that key
+after pauses. The versions take turns, and each goes first in every other pair. The figures are the
+processor time of the caller, with all its threads. A quick run has three pairs and one pause.
+"""
+
+from __future__ import annotations
+
+import statistics
+import time
+from collections.abc import Sequence
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Final, TypeAlias
+
+from bench.figures.figure import Figure, Line, format_median, main, spread
+from bench.peers.base import LineProcess
+from bench.peers.standalone_members import TODAY, run_members
+from bench.peers.timed_callers import run_caller
+from harness.releases.library import FIRST_WITH_REVOCATIONS, build
+
+_QUIET_SECONDS: Final = 17.0
+"""Release 0.8 closes an idle connection after 15 s."""
+
+_Pair: TypeAlias = dict[str, float]
+"""The milliseconds of the `old` and the `new` version."""
+
+
+def _take_turns(callers: dict[str, LineProcess], call: str, number: int, pause: float) -> _Pair:
+    pair: _Pair = {}
+    for side in ("new", "old") if number % 2 else ("old", "new"):
+        time.sleep(pause)
+        pair[side] = 1000 * callers[side].ask({"call": call})["processor_seconds"]
+    return pair
+
+
+def _line(what: str, pairs: Sequence[_Pair], goal: float) -> Line:
+    ratios = [pair["new"] / pair["old"] for pair in pairs]
+    new_ms = [pair["new"] for pair in pairs]
+    old_ms = [pair["old"] for pair in pairs]
+    measured = (
+        f"{spread(ratios, 'x', 2)}: {format_median(new_ms)} against {format_median(old_ms)} ms"
+    )
+    is_met = statistics.median(ratios) <= goal
+    return Line(what, measured, f"≤ {goal:g}", is_met, {"new_ms": new_ms, "old_ms": old_ms})
+
+
+def measure(quick: bool, directory: Path | None) -> Figure:
+    """Start the callers in turn, and then let them read in turn, evenly spread over each pause."""
+    libraries = {"old": build(FIRST_WITH_REVOCATIONS), "new": TODAY}
+    count = 3 if quick else 8
+    with ExitStack() as stack:
+        followers = {
+            side: stack.enter_context(run_members(3, directory, library))[-1]
+            for side, library in libraries.items()
+        }
+        for side, library in libraries.items():
+            with run_caller(library, followers[side]) as caller:
+                caller.ask({"call": "use_first"})  # this writes the bytecode
+        all_callers: list[dict[str, LineProcess]] = []
+        first_uses: list[_Pair] = []
+        for number in range(count):
+            callers = {
+                side: stack.enter_context(run_caller(library, followers[side]))
+                for side, library in libraries.items()
+            }
+            all_callers.append(callers)
+            first_uses.append(_take_turns(callers, "use_first", number, 0))
+        pause = _QUIET_SECONDS / (2 * count)
+        reads = [
+            _take_turns(callers, "read_value", number, pause)
+            for _ in range(2 if quick else 4)
+            for number, callers in enumerate(all_callers)
+        ]
+    lines = [
+        _line("the first use in a process", first_uses, 0.75),
+        _line("a read after a quiet spell", reads[count:], 0.6),  # the first ones begin the spell
+    ]
+    heads = ("Django's cache", "the caller's processor time, against release 0.8")
+    table = [heads, *((line.what, line.measured) for line in lines)]
+    return Figure("Cold calls of Django's cache, against release 0.8", lines, table=table)
+
+
+if __name__ == "__main__":
+    main(measure)

@@ -107,14 +107,15 @@ def _robot(rng: random.Random, periods: int) -> Periods:
 
 
 def _small_sessions(rng: random.Random, periods: int) -> Periods:
-    """Read sessions that take 45 % of the limit, while a crawler gets one for each request."""
+    """Log users in until they take 43 % of the limit. Then a crawler gets a session a request."""
+    users = [f"user {number}" for number in range(1200)]
     for period in range(periods):
-        accesses: list[Access] = []
-        for position in range(30_000):
+        accesses = [] if period else [Access(user, 2800, is_new=True) for user in users]
+        for position in range(20_000):
             if position % 2:
-                user = f"user {rng.randrange(2500)}"
-                accesses.append(Access(user, 1300, is_counted=_is_warm(period, periods)))
-            accesses.append(Access(f"crawler {period}.{position}", 60, is_new=True))
+                is_counted = _is_warm(period, periods)
+                accesses.append(Access(rng.choice(users), 2800, is_counted=is_counted))
+            accesses.append(Access(f"crawler {period}.{position}", 200, is_new=True))
         yield accesses
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import mmap
 import threading
+import time
 from collections.abc import Callable
 from contextvars import ContextVar, copy_context
 from typing import Any, Final, TypeAlias
@@ -14,8 +15,18 @@ _start: Final[ContextVar[_Start | None]] = ContextVar("rafthttp_thread_call", de
 """The thread is noted, too, because other threads and tasks may inherit its context."""
 
 _RESERVE_BYTES: Final = 32 << 20
-"""No thread starts unless the process may still take so much memory. A limit such as
+"""No second thread starts unless the process may still take so much memory. A limit such as
 `prlimit --data` counts whole stacks, so threads could leave nothing for the event loop."""
+
+_running: Final[set[threading.Thread]] = set()
+_refusal_times: Final[list[float]] = []
+"""The first and the latest time at which not even one thread could start, since one last did."""
+
+
+def seconds_without_threads() -> float:
+    """Return for how long each call has got no thread, although no other call had one."""
+    times = _refusal_times[:]
+    return times[-1] - times[0] if times else 0.0
 
 
 def find_starting_loop() -> asyncio.AbstractEventLoop | None:
@@ -76,6 +87,7 @@ class ThreadCall:
             self._result = self._function()
         except BaseException as error:  # noqa: BLE001 - raised by `run`, or logged
             self._error = error
+        _running.discard(threading.current_thread())
         self._on_end()
         try:
             self._ended.get_loop().call_soon_threadsafe(self._end)
@@ -95,10 +107,19 @@ class ThreadCall:
 
 def _start_thread(thread: threading.Thread) -> None:
     """Start a thread. Raise `RuntimeError` if there is none, or if it would take the reserve."""
+    has_others = bool(_running)
+    _running.add(thread)
     try:
-        # The pages are never touched. So the check costs a few microseconds, and no real memory.
-        mmap.mmap(-1, _RESERVE_BYTES, access=mmap.ACCESS_COPY).close()
+        if has_others:  # the pages are never touched, so this costs only some microseconds
+            mmap.mmap(-1, _RESERVE_BYTES, access=mmap.ACCESS_COPY).close()
         thread.start()
-    except (OSError, MemoryError) as error:
-        if thread.ident is None:  # else it runs, and only the wait for its start has failed
-            raise RuntimeError("too little memory is left for a further thread") from error
+    except (OSError, MemoryError, RuntimeError) as error:
+        if thread.ident is not None:  # it runs, and only the wait for its start has failed
+            return
+        _running.discard(thread)
+        if not has_others:
+            _refusal_times[1:] = [time.monotonic()]
+        if isinstance(error, RuntimeError):
+            raise
+        raise RuntimeError("too little memory is left for a further thread") from error
+    _refusal_times.clear()

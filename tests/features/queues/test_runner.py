@@ -1,7 +1,6 @@
 """A process that cannot go on with its tasks gives them back."""
 
 import asyncio
-import mmap
 import threading
 from contextlib import suppress
 
@@ -81,7 +80,6 @@ async def test_a_web_worker_without_its_copy_settles_its_tasks_and_then_goes_on(
 @pytest.mark.parametrize(
     ("owner", "name", "error"),
     [
-        (mmap, "mmap", OSError),
         (threading.Thread, "start", MemoryError),
         (runner, "TaskCall", MemoryError),
     ],

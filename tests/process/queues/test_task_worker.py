@@ -86,6 +86,38 @@ async def outlast(_: str) -> None:
     while node._runner.worker.failure is None:
         await asyncio.sleep(0.05)
 """
+AT_LIMIT = """
+import threading
+from rafthttp.node.member_process import task_worker
+
+def is_first():
+    if os.path.exists("limited"):
+        return False
+    open("limited", "w").close()
+    return True
+
+@node.task
+async def hog(_: str) -> None:
+    if is_first():
+        print("is at its limit")
+        used = int(open("/proc/self/status").read().split("VmData:")[1].split()[0]) << 10
+        resource.setrlimit(resource.RLIMIT_DATA, (used + (1 << 20), resource.RLIM_INFINITY))
+        asyncio.get_running_loop().call_soon(bytearray, 1 << 30)
+
+@node.task
+async def lose_threads(_: str) -> None:
+    def refuse(_):
+        raise RuntimeError("can't start new thread")
+
+    if is_first():
+        task_worker.STUCK_SECONDS = 0.5
+        threading.Thread.start = refuse
+        print("is at its limit")
+
+@node.task
+def on_thread(text: str) -> None:
+    print(f"has run {text}")
+"""
 COUNT_HELD = """
 from rafthttp import Client
 from rafthttp.features.queues import calls
@@ -220,6 +252,21 @@ def test_a_worker_whose_copy_keeps_failing_settles_its_tasks_and_is_replaced_eve
     assert "task/outlast has 0 held." in host.run("-c", COUNT_HELD).stdout
     assert "cannot keep its copy of the state for lack of memory" in output
     assert "Restart the web server" not in output
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux limits mapped memory")
+@pytest.mark.parametrize(
+    ("task", "cause"), [("hog", "it lacks memory"), ("lose_threads", "it could start no thread")]
+)
+def test_a_worker_at_its_limit_names_the_cause_and_is_replaced(host, start_worker, task, cause):
+    host.edit("shared.py", "RELEASE = ", AT_LIMIT + "RELEASE = ")
+    start_site(host)
+    start_worker()
+    host.write(f"{task}:once")
+    host.wait_for_output("is at its limit")
+    host.write("on_thread:later")
+    host.wait_for_output(f"the task worker has failed: {cause}")
+    host.wait_for_output("has run later")
 
 
 def test_a_process_in_which_a_task_hangs_is_replaced_without_harm_to_others(host, start_worker):

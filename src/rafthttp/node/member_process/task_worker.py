@@ -23,10 +23,12 @@ from rafthttp.host.protocol.messages import ProcessReport
 from rafthttp.node.member_process.control import Control
 from rafthttp.node.member_process.guard_process import GuardProcess
 from rafthttp.node.member_process.loaded_code import LoadedCode
+from rafthttp.node.member_process.memory_reserve import MemoryReserve
 from rafthttp.node.member_process.task_lifespan import running_lifespan
 from rafthttp.node.served import ServedNode
 from rafthttp.raft.errors import ConfigError, one_line
 from rafthttp.raft.support.tasks import start_task
+from rafthttp.support.thread_call import seconds_without_threads
 
 _log: Final = logging.getLogger("rafthttp.workers")
 
@@ -38,7 +40,8 @@ _UNSERVED_SECONDS: Final = 30.0
 _LOGGED_NAMES_LENGTH_MAX: Final = 500
 
 STUCK_SECONDS = 30.0
-"""If a task ignores its timeout for so long, only the end of this process frees its message."""
+"""If a task ignores its timeout for so long, only the end of this process frees its message.
+A process that gets no thread for so long ends, too."""
 
 
 class TaskWorker:
@@ -64,6 +67,7 @@ class TaskWorker:
         self._control.allow_migrations(node._given.typed)
         self._code = LoadedCode(order.hello, self._supervision.began, ())
         self._guard: GuardProcess | None = None
+        self._reserve = MemoryReserve()
         self._is_terminated = asyncio.Event()
         self._unserved_tasks: list[str] = []
         self._searched_at = -math.inf
@@ -85,6 +89,7 @@ class TaskWorker:
             reporting = start_task(self._control.report_until_stop())
             terminated = start_task(self._is_terminated.wait())
             await asyncio.wait([working, reporting, terminated], return_when="FIRST_COMPLETED")
+            self._reserve.free()
             on_stopping(self._settings.extra_stop_seconds)
             self._control.send_report(is_stopping=True)
             for task in (working, reporting, terminated):
@@ -110,7 +115,7 @@ class TaskWorker:
         parts = self._node._runner.worker
         assert parts is not None, "its role has a link"
         has_started = False
-        while (failure := parts.failure or self._node.job.failure) is None:
+        while (failure := self._find_own_failure() or parts.failure) is None:
             report = self._control.report
             if not report.is_serving or parts.member_changes != report.member_changes:
                 is_outdated = self._code.changed_at() < math.inf
@@ -128,6 +133,15 @@ class TaskWorker:
             self._warn_of_unserved()
             await asyncio.sleep(_POLL_SECONDS)
         raise ConfigError(failure)
+
+    def _find_own_failure(self) -> str | None:
+        """Return why this process cannot go on, apart from the failures of its node."""
+        if seconds_without_threads() >= STUCK_SECONDS:
+            return (
+                f"it could start no thread for {STUCK_SECONDS:g} s. Raise its limits for threads"
+                " and memory"
+            )
+        return self._reserve.failure or self._node.job.failure
 
     def _warn_of_unserved(self) -> None:
         if time.monotonic() < self._searched_at + _UNSERVED_SECONDS:

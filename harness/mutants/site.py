@@ -9,7 +9,9 @@ from harness.server_simulator.releases import Step
 from harness.server_simulator.site import Plan
 from rafthttp.features.cache.namespace import Namespace
 from rafthttp.features.queues.allowances import Allowances
-from rafthttp.features.queues.records import Message
+from rafthttp.features.queues.records import Message, Queue
+from rafthttp.features.queues.replies import Replies
+from rafthttp.features.queues.revocations import Revocations
 from rafthttp.member.copies import disputes
 from rafthttp.state.replica.dispute import Dispute
 from rafthttp.state.replica.fsm import TypedFSM
@@ -57,6 +59,27 @@ def delayed_messages_are_checked_as_due(patch: Patch) -> None:
     patch.set(Allowances, "_counts_as_delayed", lambda *_: False)
 
 
+def revoked_messages_take_live_room(patch: Patch) -> None:
+    """A revoked message counts as a due one."""
+    patch.set(Queue, "live_bytes", property(lambda queue: queue.size_bytes - queue.reply_bytes))
+
+
+def revoked_messages_need_a_free_prefetch(patch: Patch) -> None:
+    """A consumer that is full of live messages gets no revoked one."""
+    fill = Revocations._fill_with_revoked
+
+    def fill_if_idle(state: Revocations, owner: str, queue: Queue) -> None:
+        if state.consumers[owner].has_room:
+            fill(state, owner, queue)
+
+    patch.set(Revocations, "_fill_with_revoked", fill_if_idle)
+
+
+def replies_are_never_dropped(patch: Patch) -> None:
+    """Replies grow beyond their room."""
+    patch.set(Replies, "_drop_excess_replies", lambda *_: None)
+
+
 _FULL_MEMBER: Final = Plan(1, ("full stores",), ("snapshot",))
 _CARELESS_CANARY: Final = Step(("limit",), "withdrawn", "stop", is_careless=True)
 _RENAME: Final = Step(("task",), "together", "crash")
@@ -71,4 +94,7 @@ BUGS: Final = (
     (tables_keep_what_pools_evict, ExpectedSite("evicted", _FULL_MEMBER)),
     (reads_renew_only_their_own_copy, ExpectedSite("states", _FULL_MEMBER._replace(members=2))),
     (delayed_messages_are_checked_as_due, ExpectedSite("allowance", _FULL_MEMBER)),
+    (revoked_messages_take_live_room, ExpectedSite("allowance", _FULL_MEMBER)),
+    (revoked_messages_need_a_free_prefetch, ExpectedSite("prefetch", _FULL_MEMBER)),
+    (replies_are_never_dropped, ExpectedSite("reply room", _FULL_MEMBER)),
 )

@@ -52,6 +52,7 @@ def test_each_row_has_the_limit_of_the_code():
         "delayed messages of one queue": queues.SIZE_BYTES_DEFAULT,
         "due messages of all queues": queues.TOTAL_BYTES_DEFAULT,
         "delayed messages of all queues": queues.TOTAL_BYTES_DEFAULT,
+        "replies of `rpc://` in all queues": queues.TOTAL_BYTES_DEFAULT,
         "queues": queues.QUEUES_MAX,
         "a message or broadcast": queues.BODY_SIZE_BYTES_MAX,
         "a task of Django": tasks_backend._MESSAGE_SIZE_BYTES_MAX,

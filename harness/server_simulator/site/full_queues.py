@@ -1,18 +1,21 @@
-"""Keep both allowances of queues full, and the room for dead letters and for broadcasts.
+"""Keep both allowances of queues full, and the rooms for replies, dead letters and broadcasts.
 
 These messages are larger than those of other work, which so still finds room at times.
 
 | name | rule |
 |---|---|
-| allowance | A message is refused just if its own kind has no room, in its queue or in all. |
+| allowance | A message is refused just if live ones of its kind fill its queue or all queues. |
 | lost | An accepted message stays until a consumer gets it, also beside replies that expire. |
 | revoked | A revoked message is due and marked, and no other is marked. |
+| prefetch | A consumer gets live messages up to its limit, and revoked ones beside them. |
+| reply room | Replies stay within their room. Only beyond it, a fullest queue loses its oldest. |
 | replies | With right clocks, replies that nobody fetches are gone in the end. |
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
 from itertools import count
@@ -27,6 +30,7 @@ from rafthttp import Node, QueueFullError
 from rafthttp.features.queues import calls, operations, records, ring
 from rafthttp.features.queues.records import Message
 from rafthttp.features.queues.state import QueueState
+from rafthttp.features.queues.suspects import GROUP_LOSSES
 
 _QUEUES: Final = ("full/first", "full/second")
 _REPLIES: Final = "full/replies"
@@ -46,7 +50,9 @@ EVENTS: Final = (
     *(f"full: {kind} in {scope}" for kind in ("due", "delayed") for scope in ("a queue", "all")),
     "full: dead letters",
     "full: broadcasts",
+    "full: replies",
     "revoked delivery",
+    "revoked beside a full prefetch",
     "expired reply",
 )
 """A run counts these."""
@@ -61,19 +67,56 @@ def _list_messages(state: QueueState, *, is_delayed: bool) -> list[Message]:
     if is_delayed:
         return [message for queue in queues for message in queue.delayed.values()]
     held = [message for consumer in state.consumers.values() for message in consumer.held.values()]
-    return held + [message for queue in queues for message in queue.waiting.values()]
+    waiting = [message for queue in queues for message in queue.waiting.values()]
+    return held + waiting + [message for queue in queues for message in queue.revoked.values()]
+
+
+def _list_discardable(state: QueueState) -> list[Message]:
+    """Return the revoked messages, but no suspect, and none that was revoked while it was held."""
+    held_live = {
+        message.number
+        for consumer in state.consumers.values()
+        for delivery, message in consumer.held.items()
+        if delivery not in consumer.revoked
+    }
+    return [
+        message
+        for message in _list_messages(state, is_delayed=False)
+        if state.is_revoked(message)
+        and message.losses < GROUP_LOSSES
+        and message.number not in held_live
+    ]
+
+
+def _list_replies(state: QueueState) -> dict[str, list[Message]]:
+    """Return the replies of each queue, the oldest first. No consumer fetches them."""
+    replies = defaultdict(list)
+    for message in _list_messages(state, is_delayed=False):
+        if message.is_reply:
+            replies[message.queue].append(message)
+    return replies
+
+
+def _add_costs(messages: list[Message], queue: str | None = None) -> int:
+    return sum(message.cost for message in messages if queue in (None, message.queue))
 
 
 def _find_full_scope(state: QueueState, put: operations.Put) -> str | None:
     """Return where a message has no room. This adds up the messages, and trusts no counter."""
     cost = Message(0, put.queue, put.body).cost
-    same_kind = _list_messages(state, is_delayed=bool(put.delay_ns))
-    other_kind = _list_messages(state, is_delayed=not put.delay_ns)
+    revoked = _list_discardable(state)
+    same_kind, other_kind = (
+        [
+            message
+            for message in _list_messages(state, is_delayed=is_delayed)
+            if not message.is_reply and message not in revoked
+        ]
+        for is_delayed in (bool(put.delay_ns), not put.delay_ns)
+    )
     for scope, name in (("a queue", put.queue), ("all", None)):
         limit = state.usage_of(name).limit
-        same_bytes = sum(message.cost for message in same_kind if name in (None, message.queue))
-        other_bytes = sum(message.cost for message in other_kind if name in (None, message.queue))
-        if cost + same_bytes + max(other_bytes - 2 * limit, 0) > limit:
+        excess = sum(max(_add_costs(kind, name) - 2 * limit, 0) for kind in (other_kind, revoked))
+        if cost + _add_costs(same_kind, name) + excess > limit:
             return scope
     return None
 
@@ -98,8 +141,22 @@ class FullQueues(Work):
     def observe(self) -> Generator[None]:
         """Lower the limits that no user can set, and check each new message."""
         put_message = QueueState._put_message
+        update_consumer = QueueState._update_consumer
+
+        def update_and_check(state: QueueState, update: Any) -> int | None:
+            is_new = update.turn > getattr(state.consumers.get(update.consumer), "turn", 0)
+            last = update_consumer(state, update)
+            if last is not None and is_new and not update.leaves:
+                self._check_prefetch(state, state.consumers[update.consumer])
+            return last
 
         def put_and_check(state: QueueState, put: operations.Put, *args: Any, **kwargs: Any) -> int:
+            if isinstance(put, operations.PutReply):
+                replies = _list_replies(state)
+                number = put_message(state, put, *args, **kwargs)
+                replies[put.queue].append(Message(number, put.queue, put.body))
+                self._check_reply_room(state, replies)
+                return number
             if put.queue not in _QUEUES:
                 return put_message(state, put, *args, **kwargs)
             scope = _find_full_scope(state, put)
@@ -117,10 +174,40 @@ class FullQueues(Work):
 
         with (
             mock.patch.object(QueueState, "_put_message", put_and_check),
+            mock.patch.object(QueueState, "_update_consumer", update_and_check),
             mock.patch.object(records, "DEAD_BYTES_MAX", _DEAD_BYTES),
             mock.patch.object(ring, "SIZE_BYTES_MAX", _HISTORY_BYTES),
         ):
             yield
+
+    def _check_reply_room(self, state: QueueState, replies: dict[str, list[Message]]) -> None:
+        """Compare the state with `replies`, which has the earlier ones and a new one."""
+        while sum(map(_add_costs, replies.values())) > state.queued_bytes_limit:
+            fullest = max(sorted(replies), key=lambda name: _add_costs(replies[name]))
+            del replies[fullest][0]
+            self.hosts.seen["full: replies"] += 1
+        expected, stored = (
+            {reply.number for messages in by_queue.values() for reply in messages}
+            for by_queue in (replies, _list_replies(state))
+        )
+        if stored != expected:
+            self._fail(f"reply room: {sorted(stored)} are stored, and not {sorted(expected)}")
+
+    def _check_prefetch(self, state: QueueState, consumer: records.Consumer) -> None:
+        """Check what a consumer holds after an update, unless suspects restrict that."""
+        for name in set(consumer.queues) & set(_QUEUES):
+            queue = state.message_queues[name]
+            waiting = [*queue.waiting.values(), *queue.revoked.values()]
+            held = list(consumer.held.values())
+            if any(message.losses for message in waiting + held):
+                continue
+            revoked_count = sum(map(state.is_revoked, held))
+            is_full = len(held) - revoked_count >= consumer.limit
+            if not is_full and not all(map(state.is_revoked, waiting)):
+                self._fail(f"prefetch: a live message waits for {revoked_count} revoked ones")
+            if not revoked_count and any(map(state.is_revoked, waiting)):
+                self._fail("prefetch: a revoked message waits for live ones")
+            self.hosts.seen["revoked beside a full prefetch"] += is_full and revoked_count > 0
 
     async def prepare(self) -> None:
         """Fill the stores before the first step."""
@@ -143,13 +230,27 @@ class FullQueues(Work):
         for queue in _QUEUES:
             for delay in (_DISTANT_SECONDS, 0) * 3:
                 await self._put(node, queue, delay)
+        await self._revoke(node, _QUEUES[0])
+        await self._put(node, _QUEUES[0], _DISTANT_SECONDS)
+        await self._prefetch(node, _QUEUES[0])
+        await self._revoke(node, _QUEUES[0])
+        await self._put(node, _QUEUES[0], 0)
+        for _ in range(2 * _TOTAL_BYTES // _BODY_BYTES):
+            await self._reply(node, self._rng.choice(_QUEUES))
         state = cluster_state(node)
         self.hosts.seen["full: dead letters"] += state.message_queues[_QUEUES[0]].expired
         self.hosts.seen["full: broadcasts"] += bool(state.ring._dropped)
 
     async def use(self, host: Host, node: Node) -> None:
         """See `Work`."""
-        steps = {self._add: 6, self._consume: 2, self._revoke: 1, self._reply: 2, self._publish: 1}
+        steps = {
+            self._add: 6,
+            self._consume: 2,
+            self._prefetch: 1,
+            self._revoke: 2,
+            self._reply: 2,
+            self._publish: 1,
+        }
         while True:
             await asyncio.sleep(self._rng.uniform(0, 0.08 * self.hosts.pause_factor))
             if self.is_busy:
@@ -176,18 +277,24 @@ class FullQueues(Work):
         target = self._rng.choice((_REPLIES, f"{queue}/replies"))
         if self._rng.random() < 0.3:
             await node._ask(calls.declare_replies(target, _EXPIRY_SECONDS))
-        await node._ask(calls.put(target, name.encode(), queue_expires=_EXPIRY_SECONDS))
+        body = name.ljust(_BODY_BYTES).encode()
+        await node._ask(calls.put(target, body, queue_expires=_EXPIRY_SECONDS))
         self._replies.add(name)
 
     async def _revoke(self, node: Node, queue: str) -> None:
-        delayed = _list_messages(cluster_state(node), is_delayed=True)
-        names = [_name_of(message.body) for message in delayed if message.queue == queue][:1]
+        """Revoke a message, a delayed one if there is any."""
+        state = cluster_state(node)
+        messages = _list_messages(state, is_delayed=True) + _list_messages(state, is_delayed=False)
+        names = [_name_of(message.body) for message in messages if message.queue == queue][:1]
         self._maybe_revoked.update(names)
         await node._ask(calls.revoke(names))
         self._revoked.update(names)
-        await self._consume(node, queue, 3)
 
-    async def _consume(self, node: Node, queue: str, messages_max: int = 1) -> None:
+    async def _prefetch(self, node: Node, queue: str) -> None:
+        await self._consume(node, queue, fetch_count=0)
+
+    async def _consume(self, node: Node, queue: str, fetch_count: int = 1) -> None:
+        """Fetch messages, or with no fetch prefetch one, and make dead letters of them."""
         consumer = f"{records.CLAIM_PREFIX}full {next(self._numbers)}"
         revoked = set(self._revoked)
 
@@ -195,8 +302,11 @@ class FullQueues(Work):
             return await node._ask(calls.QueueCall(operation, result_type))
 
         fence = await send(operations.Join(consumer, "", _LEASE_SECONDS))
-        fetches = [queue] * messages_max
-        update = operations.Update(consumer, fence, 1, None, [], fetches, False, 1, False, False)
+        fetches = [queue] * fetch_count
+        prefetch = None if fetches else ({queue: 0}, 1)
+        update = operations.Update(
+            consumer, fence, 1, prefetch, [], fetches, False, 1, False, False
+        )
         deliveries = []
         if await send(update):
             receive = operations.Receive(consumer, fence, 0)

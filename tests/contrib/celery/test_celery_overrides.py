@@ -32,7 +32,13 @@ USED_NAMES = {node.attr for _, node in NODES if isinstance(node, ast.Attribute)}
 
 # These methods override nothing. A private one needs no entry if the adapter calls it.
 OWN_METHODS = {
-    "ConsumingChannel": {"declare_worker", "deliver", "deliver_broadcast", "settle_message"},
+    "ConsumingChannel": {
+        "declare_worker",
+        "deliver",
+        "deliver_broadcast",
+        "end_read",
+        "settle_message",
+    },
     "KombuMessage": {"__init__", "is_lost", "requeue_after_error", "settle"},
     "Transport": {"bell", "on_lost"},
     "WorkerStep": {"concurrency", "is_stop_requested", "tasks_in_pool"},

@@ -82,3 +82,25 @@ def test_a_warning_during_an_upgrade_blames_no_consumer_and_hides_no_later_one(c
     copy.put(b"")
     log.look(copy.state)
     assert "Due messages take 400 bytes" in caplog.text
+
+
+def test_dropped_replies_are_logged_with_their_remedy_and_fill_no_allowance(caplog, clock):
+    copy = QueueCopy()
+    log = FullnessWatch("n1")
+    copy.ask(calls.set_limit(None, 800))
+    for expected_lines in (0, 0, 1, 1):
+        copy.wait(1)
+        copy.put(b"", queue_expires=0)
+        log.look(copy.state)
+        assert len(caplog.messages) == expected_lines
+    assert "the queue 'q' has lost its oldest" in caplog.text
+    assert "ignore_result" in caplog.text
+    status = "".join(describe(summary_of(copy)))
+    assert "800 B of replies" in status
+    assert "nearly full" not in status
+    for clock.now in (600, 1200):
+        log.look(copy.state)
+    copy.wait(3600)
+    copy.put(b"", "other")
+    FullnessWatch("n2").look(copy.state)
+    assert len(caplog.messages) == 2

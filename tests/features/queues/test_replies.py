@@ -1,9 +1,11 @@
-"""Replies go once their queue has been unused for a time."""
+"""Replies go once their queue has been unused for a time, or beyond their own room."""
+
+import random
 
 import pytest
 
 from harness.queues.queue_copy import QueueCopy
-from rafthttp.features.queues import calls, records
+from rafthttp.features.queues import calls, records, replies
 from rafthttp.raft.errors import QueueFullError
 
 
@@ -104,3 +106,99 @@ def test_queues_of_replies_leave_room_for_queues_of_tasks(copy, monkeypatch):
     copy.put(b"task", "reports")
     with pytest.raises(QueueFullError, match="2 others"):
         copy.put(b"task", "images")
+
+
+def fill(copy, queues):
+    """Add a reply that costs 500 bytes to each queue. Its body is its position."""
+    for position, queue in enumerate(queues):
+        copy.put(b"%100d" % position, queue, queue_expires=0)
+
+
+def stored(copy):
+    queues = copy.state.message_queues.items()
+    return {name: [int(one.body) for one in queue.waiting.values()] for name, queue in queues}
+
+
+def test_only_beyond_the_room_the_fullest_queue_loses_its_oldest(copy):
+    copy.ask(calls.set_limit(None, 2000))
+    copy.ask(calls.set_limit("b", 500))
+    fill(copy, "abbb")
+    assert stored(copy) == {"a": [0], "b": [1, 2, 3]}
+    assert copy.state.last_dropped_reply is None
+    copy.restart()
+    fill(copy, "c")
+    assert stored(copy) == {"a": [0], "b": [2, 3], "c": [0]}
+    assert copy.figures("b").expired == 1
+
+
+def test_replies_and_tasks_leave_each_other_their_room(copy):
+    copy.ask(calls.set_limit(None, 1000))
+    fill(copy, "qqq")
+    for delay in (0, 0, 60, 60):
+        copy.put(b"9".rjust(100), delay=delay)
+    fill(copy, "qq")
+    assert stored(copy) == {"q": [9, 9, 0, 1]}
+
+
+def test_a_reply_that_is_larger_than_the_room_stays_until_the_next(copy):
+    copy.ask(calls.set_limit(None, 1000))
+    fill(copy, "a")
+    copy.put(b"7".rjust(2000), "large", queue_expires=0)
+    assert stored(copy) == {"a": [0], "large": [7]}
+    fill(copy, "b")
+    assert stored(copy) == {"a": [0], "b": [0]}
+
+
+def test_a_consumer_that_holds_many_replies_costs_other_queues_none(copy):
+    copy.ask(calls.set_limit(None, 1000))
+    copy.start("hoarder", 9)
+    fill(copy, "qqqab")
+    assert len(copy.held("hoarder")) == 3
+    assert stored(copy) == {"q": [], "a": [3], "b": [4]}
+
+
+@pytest.mark.parametrize("version", [records.FULL_QUEUES_SINCE, records.BUSY_QUEUES_SINCE - 1])
+def test_the_activation_drops_no_reply_and_an_excess_goes_in_steps(version, monkeypatch):
+    monkeypatch.setattr(replies, "REMOVALS_MAX", 3)
+    copy = QueueCopy(version=version)
+    copy.start("caller", 1, ["held"])
+    fill(copy, ["held", *"qqqqqq"])
+    copy.put(b"", "delayed", delay=60, queue_expires=0)
+    copy.ask(calls.set_limit(None, 2000))
+    copy.put(b"7".rjust(100), queue_expires=0, is_sequel=True, length_max=records.UNLIMITED)
+    with pytest.raises(QueueFullError):
+        copy.put(b"1", "tasks")
+    copy.restart()
+    copy.upgrade()
+    copy.restart()
+    copy.put(b"1", "tasks")
+    assert (copy.state.reply_bytes, copy.state.delayed_bytes) == (4400, 0)
+    fill(copy, "q")
+    assert stored(copy)["q"] == [4, 5, 6, 7, 0]
+    fill(copy, "q")
+    fill(copy, "q")
+    assert copy.state.reply_bytes == 1900
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_the_bytes_of_replies_add_up(copy, seed):
+    rng = random.Random(seed)
+    copy.ask(calls.set_limit(None, 3000))
+    copy.start("caller", 1)
+    for _ in range(150):
+        match rng.randrange(9):
+            case 0 | 1:
+                copy.settle("caller", rng.choice(["done", "retry", "dead"]), rng.randrange(2))
+            case 2:
+                copy.wait(2)
+            case 3:
+                copy.ask(calls.purge(rng.choice("qrs")))
+            case _:
+                options = {"key": rng.choice([None, "k"]), "expires": rng.choice([None, 3])}
+                copy.put(bytes(rng.randrange(900)), rng.choice("qrs"), queue_expires=3, **options)
+        state = copy.state
+        messages = [one for held in state._list_message_maps() for one in held.values()]
+        assert state.reply_bytes == sum(one.cost - len(one.key) for one in messages)
+        assert state.reply_bytes < 3000 + 1300  # the caller may hold one more
+        assert state.reply_bytes == sum(one.reply_bytes for one in state.message_queues.values())
+        assert state.delayed_bytes == 0

@@ -1,4 +1,4 @@
-"""A revoked message is due at once, and keeps its mark."""
+"""A revoked message is due at once, keeps its mark, and leaves live messages their room."""
 
 import random
 
@@ -6,7 +6,8 @@ import pytest
 
 from harness.queues.queue_copy import QueueCopy
 from rafthttp.features.queues import calls, records, revocations
-from rafthttp.features.queues.records import UNLIMITED
+from rafthttp.features.queues.records import REVOKED_HELD_MAX, UNLIMITED
+from rafthttp.raft.errors import QueueFullError
 
 MONTH = 30 * 86400
 RETRY = {"delay": MONTH, "is_sequel": True, "length_max": UNLIMITED}
@@ -111,8 +112,105 @@ def test_the_marks_and_the_index_follow_a_model(copy, seed):
         state = copy.state
         queue = state.message_queues["q"]
         held = {message.number: message for message in copy.consumer("worker").held.values()}
-        live = queue.waiting | queue.delayed | held | state.dead_letters
+        live = queue.waiting | queue.delayed | queue.revoked | held | state.dead_letters
         assert all(state.is_revoked(live[number]) == (number in revoked) for number in live)
         assert set().union(*state.revocable.values()) == live.keys() - revoked
         assert all(state.revocable.values())
         assert queue.delayed_bytes == sum(message.cost for message in queue.delayed.values())
+        assert not revoked & queue.waiting.keys()
+        worker = copy.consumer("worker")
+        apart = [*queue.revoked.values(), *(worker.held[number] for number in worker.revoked)]
+        assert state.revoked_bytes == queue.revoked_bytes == sum(one.cost for one in apart)
+        assert queue.held_revoked == len(worker.revoked)
+        assert not (queue.waiting and worker.has_room)
+
+
+def send_and_revoke(copy, count, **options):
+    for _ in range(count):
+        copy.put(b"", revocation_id="a", **{"delay": MONTH} | options)
+    assert copy.ask(calls.revoke(["a"])) == count
+
+
+@pytest.mark.parametrize("scope", ["q", None])
+@pytest.mark.parametrize("delay", [0, MONTH])
+def test_revoked_messages_leave_both_allowances_whole(copy, scope, delay):
+    copy.ask(calls.set_limit(scope, 800))
+    send_and_revoke(copy, 2, delay=delay)
+    copy.restart()
+    for live_delay in (0, 0, MONTH, MONTH):
+        copy.put(b"", delay=live_delay, revocation_id="live")
+    figures = copy.figures()
+    assert (figures.waiting, figures.size_bytes, figures.revoked_bytes) == (4, 1600, 800)
+    assert copy.ask(calls.purge("q")) == 6
+    assert copy.state.queued_bytes == copy.state.revoked_bytes == 0
+
+
+@pytest.mark.parametrize("scope", ["q", None])
+def test_revoked_messages_that_nobody_discards_are_bounded_and_stop_no_plain_task(copy, scope):
+    copy.ask(calls.set_limit(scope, 800))
+    for _ in range(3):
+        send_and_revoke(copy, 2)
+    with pytest.raises(QueueFullError, match=r"Revoked messages take 2,400 bytes\. Start consum"):
+        send_and_revoke(copy, 1)
+    for delay in (0, 0, MONTH, MONTH):
+        copy.put(b"", delay=delay)
+
+
+def test_a_live_message_passes_revoked_ones_of_any_priority(copy):
+    copy.join("worker", 1, held_max=1)
+    send_and_revoke(copy, 30, priority=9)
+    copy.put(b"urgent")
+    assert copy.held("worker") == [b""] * REVOKED_HELD_MAX + [b"urgent"]
+
+
+def test_a_fetch_gets_live_messages_first(copy):
+    send_and_revoke(copy, 1)
+    copy.put(b"live")
+    copy.start("reader", 0, ())
+    copy.update("reader", fetches=["q"] * 3)
+    assert copy.held("reader") == [b"live", b""]
+
+
+def test_a_worker_that_is_never_idle_discards_revoked_messages(copy):
+    copy.start("worker", 1)
+    for _ in range(5):
+        copy.put(b"live", priority=9)
+    send_and_revoke(copy, 3 * REVOKED_HELD_MAX)
+    for _ in range(4):
+        copy.settle("worker")
+    assert copy.held("worker") == [b"live"]
+    assert copy.state.revoked_bytes == 0
+
+
+def test_a_new_message_is_no_duplicate_of_a_revoked_one(copy):
+    send_and_revoke(copy, 1, key="key")
+    copy.put(b"new", key="key")
+    copy.start("worker", 1)
+    assert marks(copy) == {b"new": False, b"": True}
+
+
+def test_a_revoked_message_that_kills_its_workers_becomes_a_dead_letter(copy):
+    send_and_revoke(copy, 1)
+    for name in "abcde":
+        copy.start(name, 1)
+        copy.lose(name)
+    assert copy.dead() == [b""]
+    assert copy.state.queued_bytes == copy.state.revoked_bytes == 0
+
+
+@pytest.mark.parametrize("version", [records.FULL_QUEUES_SINCE, records.BUSY_QUEUES_SINCE - 1])
+def test_revoked_messages_wait_among_live_ones_until_the_activation(version):
+    copy = QueueCopy(version=version)
+    copy.ask(calls.set_limit("q", 1200))
+    copy.start("worker", 1)
+    send_and_revoke(copy, 3)
+    with pytest.raises(QueueFullError, match="Due messages take 1,200 bytes"):
+        copy.put(b"urgent")
+    copy.restart()
+    copy.upgrade()
+    copy.restart()
+    copy.put(b"urgent")
+    copy.settle("worker")
+    assert copy.held("worker") == [b"urgent", b"", b""]
+    copy.settle("worker")
+    assert copy.state.queued_bytes == copy.state.revoked_bytes == 0

@@ -58,6 +58,11 @@ def use_the_cache_and_a_queue(cluster: ServeCluster) -> None:
             client.cache.namespace("sessions", size_max=500).set(key, 1)
         client.internals.ask(calls.set_limit("task/mail", 500))
         client.internals.ask(calls.put("task/mail", b"", key="once"))
+        client.internals.ask(calls.set_limit(None, 2000))
+        for _ in range(2):
+            client.internals.ask(calls.put("replies", bytes(1000), queue_expires=0))
+        client.internals.ask(calls.purge("replies"))
+        client.internals.ask(calls.set_limit(None, 0))
 
 
 def installed(program: str) -> str:
@@ -242,6 +247,7 @@ def test_a_bad_night_logs_every_documented_line(servers: ServeCluster) -> None:
             use_the_cache_and_a_queue(servers)
             wait_for_line(servers, "cache_evicts")
             wait_for_line(servers, "queue_nearly_full")
+            wait_for_line(servers, "replies_dropped")
             lose_the_leader_and_its_data(servers)
             pause_and_restart_leaders(servers)
             let_a_follower_leave(servers)

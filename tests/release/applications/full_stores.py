@@ -60,6 +60,17 @@ def call(function, *arguments):
     apply(fsm.encode(function, arguments, {})[1])
 
 
+def overfill_with_revoked_messages_and_replies():
+    call(ClusterState.change_queues, 0, encode(Limit("busy", 4000)))
+    for delay in [0, 86400] * 10:
+        for change in (
+            calls.put("busy", b"revoked", delay=delay, revocation_id="id"),
+            calls.revoke(["id"]),
+            calls.put("busy", b"reply", queue_expires=0),
+        ):
+            call(ClusterState.change_queues, 0, change.data)
+
+
 def overfill(seed):
     rng = random.Random(seed)
     for _ in range(1000):
@@ -69,6 +80,8 @@ def overfill(seed):
         call(ClusterState.change_cache, 0, store.data)
         put = calls.put("mail", b"body", delay=rng.choice([0, 5, 86400]))
         call(ClusterState.change_queues, 0, put.data)
+    if ClusterState.version >= 13:
+        overfill_with_revoked_messages_and_replies()
     divider = StateDivider(fsm.rules)
     while parts := divider.next_parts(fsm.rules):
         call(ClusterState.compare, parts)
@@ -85,7 +98,9 @@ def describe_contents():
     messages = [*queue.waiting.values(), *queue.delayed.values()]
     namespaces = fsm.cluster.namespaces
     assert all(namespace.evictions for namespace in namespaces.values())
+    busy = fsm.cluster.message_queues.get("busy")
     return {
+        "busy": busy and sorted([*busy.waiting, *getattr(busy, "revoked", ())]),
         "keys": {name: list(namespace.records) for name, namespace in namespaces.items()},
         "costs": {name: namespace.size_bytes for name, namespace in namespaces.items()},
         "messages": sorted(message.number for message in messages),

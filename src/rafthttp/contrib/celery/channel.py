@@ -1,4 +1,7 @@
-"""A channel of kombu: it declares, publishes and consumes. Each has one consumer of the cluster."""
+"""A channel of kombu: it declares, publishes and consumes. Each has one consumer of the cluster.
+
+A reply queue of `rpc://` has its own, which exists only while somebody reads.
+"""
 
 from __future__ import annotations
 
@@ -15,6 +18,8 @@ from rafthttp.client.features.queues import ClientConsumer
 from rafthttp.contrib.celery.main_process import find_main_process, settle_after_stores
 from rafthttp.contrib.celery.messages import KombuMessage
 from rafthttp.contrib.celery.publishing import PublishingChannel
+from rafthttp.contrib.celery.replies import is_reply_queue
+from rafthttp.contrib.celery.reply_consumer import ReplyConsumer, release_unread_replies
 from rafthttp.contrib.celery.sequels import read_task_id
 from rafthttp.features.queues.consumer import Delivery
 from rafthttp.features.queues.records import Disposition
@@ -27,6 +32,8 @@ _PREFETCH_MAX: Final = 10_000
 """A channel prefetches at most this many messages, even if kombu sets no limit."""
 _CANCEL_SECONDS: Final = 2.0
 """`basic_cancel` waits this long for the cluster to confirm that it sends no more."""
+_JOIN_SECONDS: Final = 2.0
+"""A read waits this long for a new `ReplyConsumer`, or a rare, short read would get nothing."""
 
 
 class _QueueReader(NamedTuple):
@@ -55,6 +62,9 @@ class ChannelWorker(Protocol):
     def take_report(self, message: KombuMessage) -> None:
         """Fail the task of a dead letter and settle `message`, without blocking the caller."""
 
+    def take_revoked(self, discard: Callable[[], object]) -> None:
+        """Call `discard` on the worker's loop, at a time when it holds up no live task for long."""
+
 
 class ConsumingChannel(PublishingChannel):
     """A channel of kombu. It adds consuming to `PublishingChannel`.
@@ -72,6 +82,8 @@ class ConsumingChannel(PublishingChannel):
         self._readers: dict[str, _QueueReader] = {}
         """This maps the name of each consumed queue to its reader."""
         self._consumer: ClientConsumer | None = None
+        self._reply_consumers: dict[str, ReplyConsumer | None] = {}
+        """This maps each consumed reply queue to its consumer, from the first read on."""
         self._arrived: deque[Delivery] = deque()
         """The client's thread puts deliveries here, until they are passed to kombu."""
         self._unacked: dict[str, KombuMessage] = {}
@@ -84,6 +96,9 @@ class ConsumingChannel(PublishingChannel):
     ) -> str:
         """Pass the messages of a queue to a callback, from `drain_events` or the event loop."""
         self._readers[queue] = _QueueReader(consumer_tag, no_ack, callback)
+        is_own = queue in self._auto_delete and queue not in self._private_queues
+        if no_ack and is_own and self.worker is None and is_reply_queue(queue):
+            self._reply_consumers.setdefault(queue, None)
         self._update_prefetch()
         self.connection.bell.ring()
         return str(consumer_tag)
@@ -93,6 +108,7 @@ class ConsumingChannel(PublishingChannel):
         self._readers = {
             queue: reader for queue, reader in self._readers.items() if reader.tag != consumer_tag
         }
+        self._close_cancelled_reply_consumers()
         self._update_prefetch()
         if self._consumer is not None:
             with suppress(RaftError):  # `close` and `deliver` return those that arrive later
@@ -101,6 +117,11 @@ class ConsumingChannel(PublishingChannel):
                 if self._queue_of(delivery) not in self._readers:
                     self._arrived.remove(delivery)
                     self._consumer.requeue(delivery.number)
+
+    def _close_cancelled_reply_consumers(self) -> None:
+        for queue in self._reply_consumers.keys() - self._readers.keys():
+            if consumer := self._reply_consumers.pop(queue):
+                consumer.close()
 
     def basic_qos(
         self, prefetch_size: int = 0, prefetch_count: int = 0, apply_global: bool = False
@@ -125,7 +146,9 @@ class ConsumingChannel(PublishingChannel):
                 self._consumer.begin_stop()
             return
         queues = [
-            self._prefix + queue for queue in self._readers if queue not in self._private_queues
+            self._prefix + queue
+            for queue in self._readers
+            if queue not in self._private_queues and queue not in self._reply_consumers
         ]
         if queues or self._consumer is not None:
             prefetch = min(self.qos.prefetch_count or _PREFETCH_MAX, _PREFETCH_MAX)
@@ -180,8 +203,44 @@ class ConsumingChannel(PublishingChannel):
             raise NotImplementedError("drain_events takes no callback; pass it to basic_consume")
         if self._consumer is not None and not self._arrived:
             self._consumer.flush()
-        if not (self.deliver_broadcast() or self.deliver()):
-            raise Empty
+        try:
+            for queue in list(self._reply_consumers):
+                if not (consumer := self._resume_replies(queue)).arrived:
+                    consumer.flush()
+            if not (self.deliver_broadcast() or self.deliver()):
+                raise Empty
+        finally:
+            self.end_read()
+
+    def end_read(self) -> None:
+        """Note that nobody waits for `deliver` any more, so that replies stay in their queues."""
+        for consumer in self._reply_consumers.values():
+            if consumer is not None:
+                consumer.rest()
+
+    def _resume_replies(self, queue: str) -> ReplyConsumer:
+        """Return the consumer of a reply queue, which stays until `end_read`."""
+        consumer = self._reply_consumers[queue]
+        if consumer is None or not consumer.resume():
+            name = self._prefix + queue
+            release_unread_replies(name)
+            ring = self.connection.bell.ring
+            consumer = ReplyConsumer(self._cluster.client, name, ring, self._settings.consumer_ttl)
+            self._reply_consumers[queue] = consumer
+            with suppress(RaftError):  # it keeps trying
+                consumer.flush(_JOIN_SECONDS)
+        return consumer
+
+    def _deliver_reply(self, queue: str) -> bool:
+        """Pass one message of a reply queue to its callback, and return whether there was one."""
+        consumer = self._resume_replies(queue)
+        while consumer.arrived:
+            delivery = consumer.arrived.popleft()
+            if message := self._decode_for(consumer, delivery):
+                consumer.ack(delivery.number)
+                self._readers[queue].callback(message)
+                return True
+        return False
 
     def deliver_broadcast(self) -> bool:
         """Pass one broadcast to its callback, and return whether there was one."""
@@ -216,24 +275,39 @@ class ConsumingChannel(PublishingChannel):
     def deliver(self) -> bool:
         """Pass one message of a queue to its callback, and return whether there was one.
 
-        A report asks the worker to fail the task of a dead letter, so it bypasses the callback. A
-        message of a queue that is no longer consumed is requeued.
+        A worker chooses the time for a revoked one. A caller that stops reading calls `end_read`.
         """
         while self._arrived:
             delivery = self._arrived.popleft()
-            reader = self._readers.get(self._queue_of(delivery))
-            if reader is None:
-                self._ensure_consumer().requeue(delivery.number)
-            elif message := self._decode_delivery(delivery, no_ack=reader.no_ack):
-                if self.worker is None:
-                    reader.callback(message)
-                elif delivery.is_report:
-                    self.worker.take_report(message)
-                else:
-                    self._pass_to_worker(reader, message)
-                self._declare_slots(is_urgent=delivery.losses > 0)
+            if delivery.is_revoked and self.worker is not None:
+                self.worker.take_revoked(partial(self._pass_on, delivery))
                 return True
-        return False
+            if self._pass_on(delivery):
+                return True
+        return any(map(self._deliver_reply, list(self._reply_consumers)))
+
+    def _pass_on(self, delivery: Delivery) -> bool:
+        """Pass a delivery to its callback, and return whether that was possible.
+
+        A report asks the worker to fail the task of a dead letter, so it bypasses the callback. A
+        message of a queue that is no longer consumed is requeued.
+        """
+        reader = self._readers.get(self._queue_of(delivery))
+        if reader is None:
+            if self._consumer is not None:  # else `close` has returned it
+                self._consumer.requeue(delivery.number)
+            return False
+        message = self._decode_delivery(delivery, no_ack=reader.no_ack)
+        if message is None:
+            return False
+        if self.worker is None:
+            reader.callback(message)
+        elif delivery.is_report:
+            self.worker.take_report(message)
+        else:
+            self._pass_to_worker(reader, message)
+        self._declare_slots(is_urgent=delivery.losses > 0)
+        return True
 
     def _pass_to_worker(self, reader: _QueueReader, message: KombuMessage) -> None:
         """Pass a message to Celery, and requeue it if Celery raises an error.
@@ -253,33 +327,39 @@ class ConsumingChannel(PublishingChannel):
             )
 
     def _decode_delivery(self, delivery: Delivery, *, no_ack: bool) -> KombuMessage | None:
-        """Return kombu's message for a delivery, and keep it until it is acknowledged.
+        """Return what `_decode_for` does, and keep the message until it is acknowledged."""
+        message = self._decode_for(self._ensure_consumer(), delivery)
+        if message is not None:
+            tag = str(message.delivery_tag)
+            self._unacked[tag] = message
+            if no_ack:
+                self.basic_ack(tag)
+        return message
+
+    def _decode_for(self, consumer: ClientConsumer, delivery: Delivery) -> KombuMessage | None:
+        """Return kombu's message for a delivery of a consumer.
 
         Return None if the cluster has requeued the message meanwhile, or if the message cannot be
         decoded, which makes it a dead letter.
         """
         if delivery.is_lost:
             return None
-        tag = next(self._tags)
         try:
-            message = KombuMessage(delivery.body, self, tag, delivery)
+            return KombuMessage(delivery.body, self, next(self._tags), delivery)
         except ValueError as error:
             if not delivery.is_report:
                 _log_limit.warn(
                     _log, "a message of %r is now a dead letter: %s", delivery.queue, error
                 )
-            self._ensure_consumer().dead_letter(delivery.number, error=str(error))
+            consumer.dead_letter(delivery.number, error=str(error))
             return None
-        self._unacked[tag] = message
-        if no_ack:
-            self.basic_ack(tag)
-        return message
 
     def basic_get(self, queue: str, no_ack: bool = False, **_: Any) -> KombuMessage | None:
         """Return the next message of a queue, if one waits."""
         if queue in self._private_queues:
             return self._pop_broadcast(queue)
         if not any(self._queue_of(delivery) == queue for delivery in self._arrived.copy()):
+            release_unread_replies(self._prefix + queue)
             self._ensure_consumer().fetch(self._prefix + queue)
             self._ensure_consumer().flush()
         for delivery in self._arrived.copy():
@@ -355,6 +435,7 @@ class ConsumingChannel(PublishingChannel):
         consumer = self._consumer
         self._consumer = None
         self._readers = {}
+        self._close_cancelled_reply_consumers()
         self._arrived.clear()
         self._unacked.clear()
         if consumer is not None:

@@ -40,7 +40,7 @@ class ReplyDeclarations:
 
     def declare(self, queue: str, arguments: Mapping[str, Any]) -> None:
         """Note the use of a queue with `auto_delete`, if it is one for replies."""
-        if not _REPLY_QUEUE.fullmatch(queue):
+        if not is_reply_queue(queue):
             return
         expires = _limit_expiry(float(arguments.get("x-expires") or 0) / 1000)
         now = time.monotonic()
@@ -56,6 +56,11 @@ class ReplyDeclarations:
         self._paused_until[queue, expires] = now + pause
 
 
+def is_reply_queue(name: str) -> bool:
+    """Return whether a queue has a name as `rpc://` gives it."""
+    return _REPLY_QUEUE.fullmatch(name) is not None
+
+
 def reply_options(message: Mapping[str, Any]) -> dict[str, Any]:
     """Return the arguments of `calls.put` for a reply, and none for any other message.
 
@@ -66,7 +71,7 @@ def reply_options(message: Mapping[str, Any]) -> dict[str, Any]:
     may_be_task = "task" in message["headers"] or "reply_to" in properties
     if may_be_task or route["exchange"] or "correlation_id" not in properties:
         return {}
-    if not _REPLY_QUEUE.fullmatch(route["routing_key"]):
+    if not is_reply_queue(route["routing_key"]):
         return {}
     return {"queue_expires": _find_own_expiry(properties.get("delivery_mode"))}
 

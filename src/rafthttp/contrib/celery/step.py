@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
-from contextlib import nullcontext
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -22,6 +21,7 @@ from rafthttp.contrib.celery.failures import describe_unknown_task
 from rafthttp.contrib.celery.handlers import run_handler
 from rafthttp.contrib.celery.main_process import find_main_process, is_exit_code
 from rafthttp.contrib.celery.messages import KombuMessage
+from rafthttp.contrib.celery.pacing import RevocationPacer
 from rafthttp.contrib.celery.reporter import DeadLetterReporter
 from rafthttp.contrib.celery.revoking import REVOKING_COMMANDS
 from rafthttp.contrib.celery.sequels import continuing
@@ -38,6 +38,8 @@ _log: Final = logging.getLogger("rafthttp.contrib.celery")
 
 _THREAD_RETRY_SECONDS: Final = 2.0
 """Work for which the system had no thread asks for one again at this interval."""
+_IDS_PER_PART: Final = 5
+"""A part of a `revoke` has this many ids. Celery reads and writes a result for each."""
 
 
 class WorkerStep(StartStopStep):  # type: ignore[misc]
@@ -55,6 +57,8 @@ class WorkerStep(StartStopStep):  # type: ignore[misc]
         self._reporter = DeadLetterReporter(consumer.app)
         self.take_report = self._reporter.take_report
         """The channel calls this with a dead letter whose task must be failed."""
+        self._pacer = RevocationPacer(consumer.timer)
+        self.take_revoked = self._pacer.add_discard
         worker_shutting_down.connect(self._note_stop)
         consumer.on_decode_error = partial(_reject_undecodable, consumer.on_decode_error)
         consumer.on_invalid_task = partial(_reject_invalid, consumer.on_invalid_task)
@@ -74,6 +78,7 @@ class WorkerStep(StartStopStep):  # type: ignore[misc]
         self._thread_retries = consumer.timer.call_repeatedly(
             _THREAD_RETRY_SECONDS, self._ensure_threads
         )
+        self._pacer.resume()
         channel = consumer.task_consumer.channel
         if not isinstance(channel, ConsumingChannel):
             return
@@ -130,19 +135,50 @@ class WorkerStep(StartStopStep):  # type: ignore[misc]
         node.reply = partial(_send_reply, node.reply)
 
     def _dispatch_command(self, dispatch: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
-        """Run a control command, and tell the cluster if it stops the worker or resizes the pool.
-
-        No full queue may refuse the callbacks that a revocation sends.
-        """
-        ends_tasks = kwargs.get("method") in REVOKING_COMMANDS
+        """Run a control command. Tell the cluster if it stops the worker or resizes the pool."""
         try:
-            with continuing() if ends_tasks else nullcontext():
+            if kwargs.get("method") in REVOKING_COMMANDS:
+                reply = self._dispatch_revocation(partial(dispatch, *args), kwargs)
+            else:
                 reply = dispatch(*args, **kwargs)
         except SystemExit:
             self._note_stop()
             raise
         self._update_channel()  # the pool may have a new size
         return reply
+
+    def _dispatch_revocation(self, dispatch: Callable[..., Any], command: dict[str, Any]) -> Any:
+        """Revoke tasks at once, but let Celery store the state of those elsewhere in parts.
+
+        A command that needs a reply runs whole, because the reply says that it is done. No full
+        queue may refuse the callbacks that a revocation sends.
+        """
+
+        def run(**changes: Any) -> Any:
+            with continuing():
+                return dispatch(**command | changes)
+
+        match command.get("arguments"):
+            case {"task_id": str(task_id)}:
+                ids = [task_id]
+            case {"task_id": [*ids]} if all(isinstance(task_id, str) for task_id in ids):
+                pass
+            case _:
+                return run()
+        if command.get("reply_to"):
+            return run()
+
+        def run_for(part: list[str]) -> None:
+            run(arguments=command["arguments"] | {"task_id": part})
+
+        state.revoked.update(ids)
+        absent = [task_id for task_id in ids if task_id not in state.requests]
+        if present := [task_id for task_id in ids if task_id in state.requests]:
+            run_for(present)
+        firsts = range(0, len(absent), _IDS_PER_PART)
+        parts = [absent[first : first + _IDS_PER_PART] for first in firsts]
+        self._pacer.add_command([partial(run_for, part) for part in parts])
+        return None
 
 
 def _check_backend(app: Any) -> None:

@@ -119,15 +119,21 @@ class Transport(virtual.Transport):
         """Let Celery's event loop deliver the messages."""
         self._loop = loop
         loop.add_reader(self.bell.reader, self._deliver_one)
+        self.bell.ring()  # a reply queue has no consumer before the first read
 
     def drain_events(self, connection: Any, timeout: float | None = None, **_: Any) -> None:
         """Deliver one message, or raise `TimeoutError`."""
         deadline = None if timeout is None else time.monotonic() + timeout
-        while not self._deliver_one():
-            seconds_left = None if deadline is None else deadline - time.monotonic()
-            if seconds_left is not None and seconds_left <= 0:
-                raise TimeoutError("no message has arrived")
-            self.bell.wait(seconds_left)
+        try:
+            while not self._deliver_one():
+                seconds_left = None if deadline is None else deadline - time.monotonic()
+                if seconds_left is not None and seconds_left <= 0:
+                    raise TimeoutError("no message has arrived")
+                self.bell.wait(seconds_left)
+        finally:
+            if self._loop is None:  # else that loop goes on reading
+                for channel in self.channels:
+                    channel.end_read()
 
     def _deliver_one(self) -> bool:
         """Pass at most one message to its callback, and return whether there was one.

@@ -5,6 +5,10 @@ messages. Only a new message is checked. An accepted one passes freely between t
 becomes due or is retried. That alone would let a queue grow without end. So what one kind has
 beyond twice the limit counts against the other kind, too.
 
+Replies and revoked messages count against neither. Without a consumer, tasks could be sent and
+revoked without end. So what revoked messages have beyond twice the limit counts against a new
+message that can be revoked, and against no other.
+
 These rules and the texts of refusals are part of the stored format. Before version
 `records.FULL_QUEUES_SINCE`, no bytes count as delayed, so all messages share one allowance.
 """
@@ -29,11 +33,17 @@ _RAISE_LIMIT: Final = "raise the limit with `rafthttp queue limit`"
 
 
 class Usage(NamedTuple):
-    """The bytes of one queue or of all, the part of them that is delayed, and their limit."""
+    """The live bytes of one queue or of all, the part of them that is delayed, and their limit."""
 
     size_bytes: int
     delayed_bytes: int
     limit: int
+    revoked_bytes: int = 0
+
+    @property
+    def revoked_excess_bytes(self) -> int:
+        """The bytes of revoked messages that count against a new message that can be revoked."""
+        return max(self.revoked_bytes - SEQUEL_LIMIT_FACTOR * self.limit, 0)
 
     def bytes_of(self, *, is_delayed: bool) -> int:
         """Return the bytes of the delayed messages, or of the due ones."""
@@ -52,18 +62,15 @@ class Usage(NamedTuple):
 class Allowances(Dispatcher):
     """Checks new messages against the limits. In each method, the name None means all queues."""
 
-    @property
-    def queued_bytes_limit(self) -> int:
-        """The limit of all queues together."""
-        return self.queued_bytes_max or records.TOTAL_BYTES_DEFAULT
-
     def usage_of(self, name: str | None) -> Usage:
         """Return how full a queue is, which need not exist."""
         if name is None:
-            return Usage(self.queued_bytes, self.delayed_bytes, self.queued_bytes_limit)
+            live_bytes = self.queued_bytes - self.revoked_bytes - self.reply_bytes
+            limit = self.queued_bytes_limit
+            return Usage(live_bytes, self.delayed_bytes, limit, self.revoked_bytes)
         queue = self.message_queues.get(name) or Queue()
         limit = queue.size_bytes_max or records.SIZE_BYTES_DEFAULT
-        return Usage(queue.size_bytes, queue.delayed_bytes, limit)
+        return Usage(queue.live_bytes, queue.delayed_bytes, limit, queue.revoked_bytes)
 
     def explain_usage(self, name: str | None, *, is_delayed: bool) -> str:
         """Return what fills an allowance that is not empty, and what an operator can do."""
@@ -78,7 +85,7 @@ class Allowances(Dispatcher):
             raise_limit = "raise the limit of all queues with `rafthttp queue limit`"
         queue = self.message_queues[name]
         text += (
-            f" ({len(queue.waiting):,} waiting, {queue.held:,} running,"
+            f" ({len(queue.waiting):,} waiting, {queue.held_live:,} running,"
             f" {len(queue.delayed):,} delayed)"
         )
         if queue.dead:
@@ -92,7 +99,7 @@ class Allowances(Dispatcher):
         queues = self.message_queues
         if is_delayed:
             return max(queues, key=lambda name: queues[name].delayed_bytes)
-        return max(queues, key=lambda name: queues[name].size_bytes - queues[name].delayed_bytes)
+        return max(queues, key=lambda name: queues[name].live_bytes - queues[name].delayed_bytes)
 
     def _counts_as_delayed(self, put: Put) -> bool:
         return put.delay_ns > 0 and self._has_delayed_allowance
@@ -106,22 +113,31 @@ class Allowances(Dispatcher):
         *,
         is_delayed: bool = False,
         is_reply: bool = False,
+        is_revocable: bool = False,
     ) -> None:
         """Raise `QueueFullError` unless more bytes fit. `factor` multiplies the byte limits.
 
         `name` is the queue's name. A `length_max` above 0 also limits its waiting and delayed
         messages.
         """
-        for scope in (name, None):
+        has_own_room = is_reply and self._has_separate_rooms
+        for scope in () if has_own_room else (name, None):
             usage = self.usage_of(scope)
             others_bytes_max = factor * usage.limit - size_bytes
-            if usage.charged_bytes(is_delayed=is_delayed) <= others_bytes_max:
+            free_bytes = others_bytes_max - usage.charged_bytes(is_delayed=is_delayed)
+            if free_bytes >= (usage.revoked_excess_bytes if is_revocable else 0):
                 continue
             if scope is None:
                 cause = f"all queues would exceed their limit of {usage.limit:,} bytes"
             else:
                 cause = f"{size_bytes:,} more bytes would exceed its limit of {usage.limit:,} bytes"
-            advice = self._advise(scope, others_bytes_max, is_delayed=is_delayed)
+            if free_bytes < 0:
+                advice = self._advise(scope, others_bytes_max, is_delayed=is_delayed)
+            else:
+                advice = (
+                    f"Revoked messages take {usage.revoked_bytes:,} bytes. Start consumers, which"
+                    f" discard them, or {_RAISE_LIMIT}"
+                )
             raise _build_refusal(name, cause, advice)
         queue = self.message_queues.get(name)
         if queue is None:
@@ -159,7 +175,7 @@ def _choose_remedy(queue: Queue, *, is_delayed: bool) -> str:
     """Return what makes room in one allowance of a queue, apart from a higher limit."""
     if is_delayed:
         return "Delay fewer messages"
-    if queue.held > len(queue.waiting):
+    if queue.held_live > len(queue.waiting):
         return "Let the running ones finish"
     return "Start more consumers" if queue.consumers else "Start consumers"
 

@@ -4,9 +4,10 @@ function queueFullness({ size_bytes, delayed_bytes = 0, size_bytes_max }) {
   return delayed_bytes >= 0.8 * size_bytes_max && "nearly full of delayed messages";
 }
 
-function queueSize({ size_bytes, delayed_bytes, size_bytes_max }) {
-  if (!delayed_bytes) return [size(size_bytes), `of ${size(size_bytes_max)}`];
-  return [`${size(size_bytes - delayed_bytes)} due`, `and ${size(delayed_bytes)} delayed, of ${size(size_bytes_max)} each`];
+function queueSize({ size_bytes, delayed_bytes, size_bytes_max, revoked_bytes, reply_bytes }) {
+  const beside = (revoked_bytes ? `; ${size(revoked_bytes)} revoked` : "") + (reply_bytes ? `; ${size(reply_bytes)} of replies` : "");
+  if (!delayed_bytes) return [size(size_bytes), `of ${size(size_bytes_max)}${beside}`];
+  return [`${size(size_bytes - delayed_bytes)} due`, `and ${size(delayed_bytes)} delayed, of ${size(size_bytes_max)} each${beside}`];
 }
 
 addCard({

@@ -71,6 +71,19 @@ class Dispatcher(Locks, CacheState):
     last_delivery: int
     delayed_bytes: int
     """The delayed messages of all queues cost this much together."""
+    revoked_bytes: int
+    reply_bytes: int
+    """These add up the fields of all queues that have the same names."""
+
+    @property
+    def queued_bytes_limit(self) -> int:
+        """The limit of all queues together."""
+        return self.queued_bytes_max or records.TOTAL_BYTES_DEFAULT
+
+    @property
+    def _has_separate_rooms(self) -> bool:
+        """Whether the active version keeps revoked messages and replies apart from live ones."""
+        return self._active_version >= records.BUSY_QUEUES_SINCE
 
     @property
     def _has_side_lanes(self) -> bool:
@@ -111,14 +124,18 @@ class Dispatcher(Locks, CacheState):
     def _delay_message(self, queue: Queue, message: Message) -> None:
         """Store a message as delayed. Its cost must stay the same until `_take_message`."""
         queue.delayed[message.number] = message
-        self._add_delayed_bytes(queue, message.cost)
+        self._add_delayed_bytes(queue, self._count_delayed_bytes(message))
+
+    def _count_delayed_bytes(self, message: Message) -> int:
+        """Return what a delayed message takes of the allowance of delayed messages."""
+        return 0 if message.is_reply and self._has_separate_rooms else message.cost
 
     def _take_message(self, queue: Queue, number: int) -> Message:
         """Take out a waiting or delayed message, which the caller then schedules or discards."""
         if number not in queue.delayed:
             return queue.waiting.pop(number)
         message = queue.delayed.pop(number)
-        self._add_delayed_bytes(queue, -message.cost)
+        self._add_delayed_bytes(queue, -self._count_delayed_bytes(message))
         return message
 
     def _add_message(self, message: Message, now_ns: int | None) -> None:
@@ -368,16 +385,21 @@ class Dispatcher(Locks, CacheState):
             self.message_queues[name].idle.pop(owner, None)
 
     def _deliver_message(self, owner: str, queue: Queue, choice: Choice) -> None:
-        """Move the chosen message to the consumer `owner`, and wake that consumer's request.
-
-        The message gives up its deduplication key, so a later message with that key runs again.
-        """
-        consumer = self.consumers[owner]
+        """Move the chosen message to the consumer `owner`."""
         message = queue.waiting.pop(number_in(heappop(choice.lane)))
+        self._free_key(queue, message)
+        self._add_delivery(owner, queue, message)
+
+    def _free_key(self, queue: Queue, message: Message) -> None:
+        """Take away a message's deduplication key, so that a later message with that key runs."""
         if message.key:
             self._add_queued_bytes(queue, -len(message.key))
             del queue.keys[message.key]
             message.key = ""
+
+    def _add_delivery(self, owner: str, queue: Queue, message: Message) -> None:
+        """Let the consumer `owner` hold a message, and wake that consumer's request."""
+        consumer = self.consumers[owner]
         message.times += 1
         queue.held += 1
         self.last_delivery = max(self.last_delivery + 1, self.entry.index << _DELIVERY_BITS)

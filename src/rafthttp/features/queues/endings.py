@@ -49,9 +49,18 @@ class Settler(Revocations):
         message suspected of crashes. Removing that message lifts the restriction.
         """
         message = consumer.held.pop(delivery)
-        queue.held -= 1
+        self._count_end_of_delivery(queue, consumer, delivery, message)
         if consumer.lane != USUAL and LANE_BY_LOSSES[message.losses] != USUAL:
             consumer.lane = USUAL
+
+    def _count_end_of_delivery(
+        self, queue: Queue, consumer: Consumer, delivery: int, message: Message
+    ) -> None:
+        queue.held -= 1
+        if delivery in consumer.revoked:
+            consumer.revoked.remove(delivery)
+            queue.held_revoked -= 1
+            self._add_revoked_bytes(queue, -message.cost)
 
     def _apply_disposition(
         self, owner: str, queue: Queue, message: Message, settlement: Settlement
@@ -123,7 +132,7 @@ class Settler(Revocations):
         consumer.held = {}
         for delivery, message in held.items():
             queue = self.message_queues[message.queue]
-            queue.held -= 1
+            self._count_end_of_delivery(queue, consumer, delivery, message)
             if delivery in consumer.timeouts:
                 self._end_timeout(queue, message, consumer.timeouts[delivery])
                 continue

@@ -73,7 +73,7 @@ class QueueFeature(Feature):
         self._fullness = FullnessWatch(tasks.owner if raft is None else raft.id)
 
     async def lead(self, members: Mapping[str, bool | None]) -> None:
-        """Warn of queues that are nearly full (`Feature.lead`)."""
+        """Warn of queues that are nearly full, or lose replies (`Feature.lead`)."""
         self._fullness.look(self._state)
 
     def get_listener_loop(self, timeout: float) -> ListenerLoop:
@@ -287,6 +287,7 @@ class QueueFeature(Feature):
         )
         messages = chain(
             (_describe_message(message, "waiting") for message in first_waiting),
+            (_describe_message(message, "waiting") for message in queue.revoked.values()),
             (_describe_message(message, "held") for message in held if message.queue == peek.queue),
             (_describe_message(message, "delayed") for message in queue.delayed.values()),
         )
@@ -298,7 +299,7 @@ class QueueFeature(Feature):
         queue = state.message_queues.get(find.queue, records.Queue())
         held = chain.from_iterable(consumer.held.values() for consumer in state.consumers.values())
         places: dict[records.Place, Message | None] = {
-            "waiting": queue.waiting.get(find.number),
+            "waiting": queue.waiting.get(find.number) or queue.revoked.get(find.number),
             "delayed": queue.delayed.get(find.number),
             "held": next((message for message in held if message.number == find.number), None),
             "dead": state.dead_letters.get(find.number),

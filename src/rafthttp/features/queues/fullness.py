@@ -1,4 +1,7 @@
-"""`FullnessWatch`: warns that a queue, or all queues together, will soon refuse new messages."""
+"""`FullnessWatch`: warns that a queue, or all queues together, will soon refuse new messages.
+
+It also warns when replies are dropped for lack of room.
+"""
 
 from __future__ import annotations
 
@@ -8,6 +11,7 @@ from typing import Final, TypeAlias
 
 from rafthttp.features.queues import records
 from rafthttp.features.queues.allowances import NEARLY_FULL, Allowances
+from rafthttp.features.queues.state import QueueState
 from rafthttp.raft.runtime.reporting.notifier import event
 from rafthttp.raft.support.log_limit import REMINDER_SECONDS, LogLimit
 
@@ -26,9 +30,11 @@ class FullnessWatch:
     def __init__(self, node_id: str) -> None:
         self._node_id = node_id
         self._had_delayed_allowance = False
+        self._logged_drop: tuple[str, int] | None = None
+        self._drop_limit = LogLimit(REMINDER_SECONDS)
         self._reset_limits()
 
-    def look(self, state: Allowances) -> None:
+    def look(self, state: QueueState) -> None:
         """Log the warnings that are due. Call it on the node's event loop."""
         if state._has_delayed_allowance != self._had_delayed_allowance:
             self._had_delayed_allowance = state._has_delayed_allowance
@@ -37,6 +43,25 @@ class FullnessWatch:
             has_room = name is None or self._total_limit.allow()
             if has_room and self._allowance_limit.allow((name, is_delayed)):
                 self._warn(state, name, is_delayed=is_delayed)
+        self._warn_of_dropped_replies(state)
+
+    def _warn_of_dropped_replies(self, state: QueueState) -> None:
+        drop = state.last_dropped_reply
+        if drop is None or drop == self._logged_drop:
+            return
+        name, dropped_ns = drop
+        is_recent = state.clock_ns - dropped_ns <= 2 * REMINDER_SECONDS * 10**9
+        if is_recent and self._drop_limit.allow():  # a new leader repeats no old warning
+            self._logged_drop = drop
+            _log.warning(
+                "%s: unread replies exceed their room of %s bytes, so the queue %r has lost its"
+                " oldest. Send tasks whose results nobody reads with ignore_result, or raise the"
+                " limit of all queues with `rafthttp queue limit`",
+                self._node_id,
+                f"{state.queued_bytes_limit:,}",
+                name,
+                extra=event("replies_dropped", queue=name, size_bytes_max=state.queued_bytes_limit),
+            )
 
     def _reset_limits(self) -> None:
         self._allowance_limit = LogLimit(REMINDER_SECONDS)
@@ -64,7 +89,7 @@ def _find_nearly_full(state: Allowances) -> Iterator[_Allowance]:
     large_queues = [
         name
         for name, queue in state.message_queues.items()
-        if queue.size_bytes >= NEARLY_FULL * (queue.size_bytes_max or records.SIZE_BYTES_DEFAULT)
+        if queue.live_bytes >= NEARLY_FULL * (queue.size_bytes_max or records.SIZE_BYTES_DEFAULT)
     ]
     for name in (None, *large_queues):
         usage = state.usage_of(name)

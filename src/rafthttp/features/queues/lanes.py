@@ -59,7 +59,7 @@ def first_rank(queue: Queue, lane: list[int], now_ns: int) -> int | None:
     """
     while lane and number_in(lane[0]) not in queue.waiting:
         heappop(lane)
-    if not lane or 0 < queue.held_max <= queue.held:
+    if not lane or 0 < queue.held_max <= queue.held_live:
         return None
     # If very many expire at once, the lane waits until the timers have dropped them.
     has_expired = 0 < queue.waiting[number_in(lane[0])].expires_ns <= now_ns
@@ -83,7 +83,7 @@ def choose(
     for choice in sorted(_list_open_choices(queue, owner, consumer, now_ns)):
         message = queue.waiting[number_in(choice.rank)]
         must_wait = not is_fetch and suspects.lacks_slot(consumer, message.losses)
-        if message.losses == suspects.ALONE_LOSSES and consumer.held:
+        if message.losses == suspects.ALONE_LOSSES and consumer.held_live:
             if is_fetch:
                 continue
             reserved_for_ns = suspects.reserve_consumer(queue, message.number, owner, now_ns)

@@ -29,6 +29,9 @@ BODY_SIZE_BYTES_MAX: Final = 8 << 20
 PRIORITY_MAX: Final = 32767
 HELD_MAX: Final = 10_000
 """One consumer may hold at most this many messages."""
+REVOKED_HELD_MAX: Final = 10
+"""A consumer holds this many revoked messages beside its prefetch. A worker that takes them in
+their order discards them in a fraction of a second."""
 LEASE_SECONDS_MAX: Final = 3600
 QUEUES_MAX: Final = 10_000
 LABEL_SIZE_BYTES_MAX: Final = 1024
@@ -164,7 +167,7 @@ class Queue:
         keys: This maps each deduplication key to the number of its message.
         idle: These consumers may have room. The first is served next.
         held_max: All consumers together may hold this many messages. 0 means any number.
-        size_bytes: The waiting, delayed and held messages cost this much together.
+        size_bytes: The waiting, delayed, revoked and held messages cost this much together.
         size_bytes_max: Due and delayed messages may each cost this much. 0 means the default.
         done: This counts acks since the queue was created. `failures` and `expired` count alike.
         side_lanes: Messages with a label or losses have a heap of ranks per `(label, losses)`.
@@ -175,6 +178,11 @@ class Queue:
         delayed_bytes: This part of `size_bytes` is delayed. It is 0 before `FULL_QUEUES_SINCE`.
         replies_expire_ns: Replies are dropped once the queue is unused for this long. 0 means
             never, and None that the next reply sets it.
+        revoked: These messages wait only to be discarded, apart from `waiting`. The oldest comes
+            first. This and the next fields are empty before `BUSY_QUEUES_SINCE`.
+        held_revoked: This part of `held` was delivered from `revoked`.
+        revoked_bytes: This part of `size_bytes` is in `revoked`, or was delivered from there.
+        reply_bytes: This part of `size_bytes` is replies. They are no part of `delayed_bytes`.
     """
 
     waiting: dict[int, Message] = field(default_factory=dict)
@@ -198,6 +206,20 @@ class Queue:
     has_reports: bool = False
     delayed_bytes: int = 0
     replies_expire_ns: int | None = None
+    revoked: OrderedDict[int, Message] = field(default_factory=OrderedDict)
+    held_revoked: int = 0
+    revoked_bytes: int = 0
+    reply_bytes: int = 0
+
+    @property
+    def held_live(self) -> int:
+        """How many held messages count towards `held_max`."""
+        return self.held - self.held_revoked
+
+    @property
+    def live_bytes(self) -> int:
+        """The part of `size_bytes` that counts towards the limits."""
+        return self.size_bytes - self.revoked_bytes - self.reply_bytes
 
     @property
     def dead_share(self) -> float:
@@ -227,6 +249,7 @@ class Consumer:
         suspected_ns: The latest of `suspects` was delivered at this time.
         timeouts: This maps each delivery that has timed out to the pause before the next attempt,
             or to None if it was the last attempt.
+        revoked: These deliveries came from `Queue.revoked`, and do not count towards `limit`.
     """
 
     fence: int
@@ -245,6 +268,12 @@ class Consumer:
     suspects: dict[int, int] = field(default_factory=dict)
     suspected_ns: int = 0
     timeouts: dict[int, int | None] = field(default_factory=dict)
+    revoked: list[int] = field(default_factory=list)
+
+    @property
+    def held_live(self) -> int:
+        """How many held messages count towards `limit`, and need a slot."""
+        return len(self.held) - len(self.revoked)
 
     @property
     def slots(self) -> int:
@@ -254,7 +283,7 @@ class Consumer:
     @property
     def has_room(self) -> bool:
         """Whether the consumer may get another message."""
-        return len(self.held) < self.limit and self.lane != ALONE
+        return self.held_live < self.limit and self.lane != ALONE
 
     @property
     def open_lanes(self) -> range:
@@ -279,7 +308,10 @@ class Figures(Struct, frozen=True):
         waiting: This many messages are due, and held by no consumer.
         oldest_age: The oldest waiting message has waited for this many seconds.
         failures: This many deliveries have failed, or have lost their consumer.
+        size_bytes: The messages count this much towards the limit.
         delayed_bytes: This part of `size_bytes` counts against the allowance of delayed messages.
+        revoked_bytes: Revoked messages cost this much, beside `size_bytes`.
+        reply_bytes: Replies cost this much, beside `size_bytes`.
     """
 
     name: str
@@ -295,6 +327,8 @@ class Figures(Struct, frozen=True):
     failures: int
     expired: int
     delayed_bytes: int = 0
+    revoked_bytes: int = 0
+    reply_bytes: int = 0
 
 
 class Peeked(Struct, frozen=True):

@@ -1,20 +1,26 @@
-"""`Replies`: drops the replies in a queue that nobody has used for a time.
+"""`Replies`: drops the replies in a queue that nobody has used for a time, or that have no room.
 
 As with RabbitMQ's `x-expires`, a consumer, a fetch and a declaration use a queue, and a further
 message does not. The time begins no sooner than a message waits. Only replies are dropped.
 
-These rules are part of the stored format, from version `records.FULL_QUEUES_SINCE` on.
+All replies together have a room of their own, as large as the limit of all queues. To refuse a
+reply would fail a task that has run, so beyond that room the fullest queue loses its oldest.
+
+These rules are part of the stored format, from version `records.FULL_QUEUES_SINCE` on. Before
+`records.BUSY_QUEUES_SINCE`, replies count like other messages, and only expire.
 """
 
 from __future__ import annotations
 
 from collections import OrderedDict
-from heapq import heappop, heappush
+from collections.abc import Iterable
+from heapq import heapify, heappop, heappush
+from itertools import chain
 
 from rafthttp.features.queues import records
 from rafthttp.features.queues.dispatch import HEAP_SLACK, Dispatcher
 from rafthttp.features.queues.operations import PutReply
-from rafthttp.features.queues.records import Message
+from rafthttp.features.queues.records import Message, Queue
 from rafthttp.state.expiring import REMOVALS_MAX
 
 
@@ -27,6 +33,8 @@ class Replies(Dispatcher):
     """These queues lose their replies at these times, unless they are used before."""
     reply_timers: list[tuple[int, str]]
     """This heap has those deadlines. Its top is never obsolete, so no entry is written in vain."""
+    last_dropped_reply: tuple[str, int] | None = None
+    """This queue was the last to lose a reply for lack of room, at this time of the log's clock."""
 
     def _declare_replies(self, name: str, expires_ns: int) -> None:
         """Store for how long a queue may be unused. The declaration counts as a use."""
@@ -45,6 +53,74 @@ class Replies(Dispatcher):
         queue = self._ensure_queue(put.queue)
         if queue.replies_expire_ns is None:
             queue.replies_expire_ns = self.declared_expiries_ns.get(put.queue, put.queue_expires_ns)
+
+    def _add_message(self, message: Message, now_ns: int | None) -> None:
+        """Also count a reply."""
+        if message.is_reply:
+            self._count_reply(self._ensure_queue(message.queue), message, 1)
+        super()._add_message(message, now_ns)
+
+    def _discard_message(self, queue: Queue, message: Message) -> None:
+        """Also free the room of a reply."""
+        super()._discard_message(queue, message)
+        if message.is_reply:
+            self._count_reply(queue, message, -1)
+
+    def _count_reply(self, queue: Queue, reply: Message, sign: int) -> None:
+        """Add or subtract a reply's cost, without the key, which a delivery takes away."""
+        if self._has_separate_rooms:
+            growth = sign * (reply.cost - len(reply.key))
+            queue.reply_bytes += growth
+            self.reply_bytes += growth
+
+    def _drop_excess_replies(self, added_bytes: int) -> None:
+        """Make room after a reply of this cost was added, and offered to the consumers.
+
+        A reply that is larger than the whole room stays until the next one. An excess from before,
+        as after the limit was lowered, goes in steps of `REMOVALS_MAX`.
+        """
+        excess_bytes = self.reply_bytes - self.queued_bytes_limit
+        if added_bytes > self.queued_bytes_limit:
+            excess_bytes -= added_bytes
+        if excess_bytes <= 0:
+            return
+        queues = self.message_queues
+        fullest = [(-queue.reply_bytes, name) for name, queue in queues.items()]
+        heapify(fullest)
+        earlier_excess_bytes = excess_bytes - added_bytes
+        dropped_count = 0
+        while excess_bytes > (0 if dropped_count < REMOVALS_MAX else max(earlier_excess_bytes, 0)):
+            _, name = heappop(fullest)
+            queue = queues[name]
+            excess_bytes -= queue.reply_bytes
+            # Held replies cannot be dropped, and other queues must not pay for them.
+            if self._drop_oldest_reply(name):
+                dropped_count += 1
+                excess_bytes += queue.reply_bytes
+                heappush(fullest, (-queue.reply_bytes, name))
+
+    def _drop_oldest_reply(self, name: str) -> bool:
+        """Drop the reply that has waited longest in a queue. Return False if all are held."""
+        queue = self.message_queues[name]
+        messages = chain(queue.waiting.values(), queue.delayed.values())
+        reply = next((message for message in messages if message.is_reply), None)
+        if reply is None:
+            return False
+        self._discard_message(queue, self._take_message(queue, reply.number))
+        queue.expired += 1
+        self.last_dropped_reply = (name, self.clock_ns)
+        self._compact_lanes(queue)
+        self._delete_queue_if_unused(name)
+        return True
+
+    def _upgrade_replies(self, messages: Iterable[Message]) -> None:
+        """Move the replies among all stored messages to their own room. None is dropped."""
+        for message in messages:
+            if message.is_reply:
+                queue = self.message_queues[message.queue]
+                self._count_reply(queue, message, 1)
+                if message.number in queue.delayed:
+                    self._add_delayed_bytes(queue, -message.cost)
 
     def _note_use(self, name: str) -> None:
         """Let the time for which a queue is unused begin again."""

@@ -33,11 +33,13 @@ class QueueSummary(Struct, frozen=True, omit_defaults=True):
         waiting: This many messages wait for a consumer, in all queues.
         dead: All queues together have this many dead letters.
         unserved: This many queues have waiting messages and no consumer.
-        size_bytes: The messages of all queues cost this much.
+        size_bytes: The messages of all queues count this much towards the limit.
         size_bytes_max: This limits all queues together.
         listed: The first 50 queues are listed: the nearly full ones, the unserved ones, those with
             dead letters, and the rest. Within each group, the oldest message decides.
         delayed_bytes: This part of `size_bytes` counts against the allowance of delayed messages.
+        revoked_bytes: Revoked messages cost this much, beside `size_bytes`.
+        reply_bytes: Replies cost this much, beside `size_bytes`.
     """
 
     total: int
@@ -48,6 +50,8 @@ class QueueSummary(Struct, frozen=True, omit_defaults=True):
     size_bytes_max: int
     listed: list[Figures]
     delayed_bytes: int = 0
+    revoked_bytes: int = 0
+    reply_bytes: int = 0
 
 
 def summarize_queues(
@@ -61,10 +65,12 @@ def summarize_queues(
         sum(queue.waiting for queue in queues),
         sum(queue.dead for queue in queues),
         sum(map(_is_unserved, queues)),
-        state.queued_bytes,
+        state.usage_of(None).size_bytes,
         state.queued_bytes_limit,
         [replace(queue, name=shortened(queue.name)) for queue in first],
         state.delayed_bytes,
+        state.revoked_bytes,
+        state.reply_bytes,
     )
 
 
@@ -86,6 +92,8 @@ def queue_metrics(state: QueueState, unix_now: float) -> Iterator[Family]:
         ("queues", "Queues that the cluster has.", summary.total),
         ("queues_size_bytes", "The messages of all queues together.", summary.size_bytes),
         ("queues_delayed_bytes", "The delayed part of all queues.", summary.delayed_bytes),
+        ("queues_revoked_bytes", "Revoked messages, beside the size.", summary.revoked_bytes),
+        ("queues_reply_bytes", "Replies, beside the size.", summary.reply_bytes),
         ("queues_limit_bytes", "The limit for all queues together.", summary.size_bytes_max),
     ):
         yield Family(name, text, [[total]])

@@ -3,17 +3,25 @@
 A revoked message is still delivered, so that its consumer can end what depends on it. The mark is
 its absence from the index, so nobody has to search for a message that a consumer holds.
 
-These rules are part of the stored format, from version `records.FULL_QUEUES_SINCE` on.
+Revoked messages wait apart from the live ones, and each consumer holds a few beside its prefetch.
+So neither kind waits for the other. A consumer with a full prefetch gets them when it next writes.
+Only a refused message and a suspect stay in their lanes, whose rules protect the consumers. A
+message that is revoked while it is held may be running, so it stays live until it returns.
+
+These rules are part of the stored format, from version `records.FULL_QUEUES_SINCE` on. Before
+`records.BUSY_QUEUES_SINCE`, a revoked message waits and counts like any due one.
 """
 
 from __future__ import annotations
 
 from collections import OrderedDict
+from collections.abc import Iterable
 from typing import Final
 
 from rafthttp.features.queues.dispatch import Dispatcher
 from rafthttp.features.queues.operations import PutRevocable
-from rafthttp.features.queues.records import UNLIMITED, Message, Queue
+from rafthttp.features.queues.records import REVOKED_HELD_MAX, UNLIMITED, Message, Queue
+from rafthttp.features.queues.suspects import GROUP_LOSSES
 
 RECENT_MAX = 50_000
 _RECENT_NS: Final = 3 * 3600 * 10**9
@@ -64,8 +72,86 @@ class Revocations(Dispatcher):
                     message = self._take_message(queue, number)
                     message.due_ns = 0
                     self._schedule_message(queue, message)
+                elif number in queue.waiting and self._waits_apart(queue.waiting[number]):
+                    self._set_aside(queue, self._take_message(queue, number))
+                    self._compact_lanes(queue)
         self._dispatch_queues(dict.fromkeys(names))
         return len(names)
+
+    def _waits_apart(self, message: Message) -> bool:
+        """Return whether a message belongs in `Queue.revoked` once it is due."""
+        if not (self.is_revoked(message) and self._has_separate_rooms):
+            return False
+        return not message.label and message.losses < GROUP_LOSSES
+
+    def _schedule_message(self, queue: Queue, message: Message) -> None:
+        """Also set a revoked message aside."""
+        if message.due_ns <= self.clock_ns and self._waits_apart(message):
+            message.since_ms = self.entry._time_ns // 10**6
+            self._set_aside(queue, message)
+        else:
+            super()._schedule_message(queue, message)
+
+    def _set_aside(self, queue: Queue, message: Message) -> None:
+        """Let a message wait in `Queue.revoked`. It neither expires there, nor has duplicates."""
+        self._free_key(queue, message)
+        queue.revoked[message.number] = message
+        self._add_revoked_bytes(queue, message.cost)
+
+    def _add_revoked_bytes(self, queue: Queue, growth: int) -> None:
+        queue.revoked_bytes += growth
+        self.revoked_bytes += growth
+
+    def _take_revoked(self, queue: Queue) -> list[Message]:
+        """Take out all of `Queue.revoked`, which the caller then discards."""
+        messages = list(queue.revoked.values())
+        queue.revoked.clear()
+        self._add_revoked_bytes(queue, -sum(message.cost for message in messages))
+        return messages
+
+    def _dispatch_queues(self, names: Iterable[str]) -> None:
+        """Also hand revoked messages to the idle consumers."""
+        for name in names:
+            super()._dispatch_queues([name])
+            queue = self.message_queues.get(name)
+            if queue is not None and queue.revoked:
+                for owner in queue.idle:
+                    self._fill_with_revoked(owner, queue)
+
+    def _fill_prefetch(self, owner: str) -> None:
+        """Also give the consumer revoked messages, however many live ones it holds."""
+        super()._fill_prefetch(owner)
+        if self.revoked_bytes:
+            for name in self.consumers[owner].queues:
+                self._fill_with_revoked(owner, self.message_queues[name])
+
+    def _fill_with_revoked(self, owner: str, queue: Queue) -> None:
+        consumer = self.consumers[owner]
+        while queue.revoked and consumer.limit and len(consumer.revoked) < REVOKED_HELD_MAX:
+            self._deliver_revoked(owner, queue)
+
+    def _deliver_next(self, owner: str, queue: Queue, *, is_fetch: bool = False) -> bool:
+        """Also answer a fetch with a revoked message, if no live one is there for it."""
+        if super()._deliver_next(owner, queue, is_fetch=is_fetch):
+            return True
+        if not (is_fetch and queue.revoked):
+            return False
+        self._deliver_revoked(owner, queue)
+        return True
+
+    def _deliver_revoked(self, owner: str, queue: Queue) -> None:
+        _, message = queue.revoked.popitem(last=False)
+        self._add_delivery(owner, queue, message)
+        consumer = self.consumers[owner]
+        consumer.revoked.append(consumer.last)
+        queue.held_revoked += 1
+
+    def _upgrade_revoked(self) -> None:
+        """Set aside the revoked messages that wait among live ones."""
+        for queue in self.message_queues.values():
+            for message in list(filter(self._waits_apart, queue.waiting.values())):
+                self._set_aside(queue, self._take_message(queue, message.number))
+            self._compact_lanes(queue)
 
     def _remember_revocation(self, revocation_id: bytes) -> None:
         """Add an id to the recent ones, and forget those that are too old or too many."""

@@ -150,10 +150,10 @@ class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
         return [*faults, *find_unfit_tasks(messages, signatures, fit)]
 
     def _list_message_maps(self) -> list[dict[int, Message]]:
-        """Return the dictionaries of all messages that are held, wait or are delayed."""
+        """Return the dictionaries of all messages but the dead letters."""
         message_maps = [consumer.held for consumer in self.consumers.values()]
         for queue in self.message_queues.values():
-            message_maps += (queue.waiting, queue.delayed)
+            message_maps += (queue.waiting, queue.delayed, queue.revoked)
         return message_maps
 
     def upgrade(self, earlier_version: int) -> None:
@@ -165,6 +165,10 @@ class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
             self._upgrade_lanes()
         if earlier_version < records.FULL_QUEUES_SINCE <= self._active_version:
             self._upgrade_allowances()
+        if earlier_version < records.BUSY_QUEUES_SINCE <= self._active_version:
+            self._upgrade_revoked()
+            for messages in self._list_message_maps():
+                self._upgrade_replies(messages.values())
 
     def _upgrade_measures(self) -> None:
         """Stop counting the bodies that commands wrote, whose bytes may differ between copies."""
@@ -219,21 +223,23 @@ class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
     def figures_of(self, name: str, unix_now: float) -> Figures:
         """Return the figures of a queue that exists."""
         queue = self.message_queues[name]
-        oldest = next(iter(queue.waiting.values()), None)
+        oldest = next(iter((queue.waiting or queue.revoked).values()), None)
         return Figures(
             name,
-            len(queue.waiting),
+            len(queue.waiting) + len(queue.revoked),
             len(queue.delayed),
             queue.held,
             queue.dead,
             queue.consumers,
-            queue.size_bytes,
+            queue.live_bytes,
             queue.size_bytes_max or records.SIZE_BYTES_DEFAULT,
             None if oldest is None else max(unix_now - oldest.since_ms / 1000, 0.0),
             queue.done,
             queue.failures,
             queue.expired,
             queue.delayed_bytes,
+            queue.revoked_bytes,
+            queue.reply_bytes,
         )
 
     def dead_letters_of(self, name: str) -> list[Message]:
@@ -298,7 +304,11 @@ class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
                 allowance = (put.queue, is_delayed)
                 added_bytes[allowance] += Message(0, put.queue, put.body, key=put.key).cost
                 self._check_room(
-                    put.queue, added_bytes[allowance], put.length_max, is_delayed=is_delayed
+                    put.queue,
+                    added_bytes[allowance],
+                    put.length_max,
+                    is_delayed=is_delayed,
+                    is_revocable=isinstance(put, operations.PutRevocable),
                 )
         self.last_runs_us[key] = run.run_us
         for message in run.messages:
@@ -404,6 +414,7 @@ class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
                 factor,
                 is_delayed=is_delayed,
                 is_reply=isinstance(put, operations.PutReply),
+                is_revocable=isinstance(put, operations.PutRevocable),
             )
         self.last_message = message.number
         if isinstance(put, operations.PutRevocable):
@@ -419,6 +430,8 @@ class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
         else:
             self._add_message(message, now_ns)
         self._dispatch_queues([put.queue])
+        if message.is_reply:
+            self._drop_excess_replies(message.cost)
         return message.number
 
     def _cancel_message(self, name: str, key: str) -> bool:
@@ -446,7 +459,11 @@ class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
             for message in messages:
                 self._free_revocation_id(message)
         else:
-            messages = [*queue.waiting.values(), *queue.delayed.values()]
+            messages = [
+                *queue.waiting.values(),
+                *queue.delayed.values(),
+                *self._take_revoked(queue),
+            ]
             queue.waiting = {}
             queue.delayed = {}
             self._add_delayed_bytes(queue, -queue.delayed_bytes)

@@ -61,7 +61,7 @@ def lacks_slot(consumer: Consumer, losses: int) -> bool:
     suspects. A crash would otherwise count against a message that never began.
     """
     needs_slot = losses > 0 or bool(consumer.suspects)
-    return needs_slot and len(consumer.held) >= consumer.slots
+    return needs_slot and consumer.held_live >= consumer.slots
 
 
 def reserve_consumer(queue: Queue, number: int, owner: str, now_ns: int) -> int | None:
@@ -88,7 +88,7 @@ def needs_last_place(queue: Queue, now_ns: int) -> bool:
     `queue.drain` names a consumer that finishes its tasks so that a message can run there alone.
     After `DRAIN_NS`, the message starts anyway, so other consumers must not use up `held_max`.
     """
-    if queue.drain is None or queue.held + 1 != queue.held_max:
+    if queue.drain is None or queue.held_live + 1 != queue.held_max:
         return False
     _, _, since_ns = queue.drain
     return now_ns - since_ns >= DRAIN_NS

@@ -59,6 +59,10 @@ def _format_size(figures: dict[str, Any]) -> str:
     usage = _read_usage(figures)
     due = size_text(usage.bytes_of(is_delayed=False))
     limit = size_text(usage.limit)
+    parts = [f"{due} of {limit}"]
     if usage.delayed_bytes:
-        return f"{due} due, {size_text(usage.delayed_bytes)} delayed, of {limit} each"
-    return f"{due} of {limit}"
+        parts = [f"{due} due, {size_text(usage.delayed_bytes)} delayed, of {limit} each"]
+    for field, kind in (("revoked_bytes", "revoked"), ("reply_bytes", "of replies")):
+        if figures.get(field):
+            parts.append(f"{size_text(figures[field])} {kind}")
+    return "; ".join(parts)

@@ -7,6 +7,8 @@ from unittest.mock import Mock
 import pytest
 from celery.utils.collections import LimitedSet
 from celery.worker import state
+from celery.worker.control import Panel
+from kombu.pidbox import Node
 
 from rafthttp.contrib.celery import pacing
 from rafthttp.contrib.celery.pacing import RevocationPacer
@@ -86,3 +88,20 @@ def test_a_large_command_holds_at_once_and_is_stored_in_parts(loop, monkeypatch,
     while loop.pause:
         loop.end_pause()
     assert sorted(task_id for part in loop.done for task_id in part) == sorted(ids)
+
+
+@pytest.mark.parametrize("terminate", [False, True])
+def test_a_large_command_gets_the_reply_of_celery_before_its_parts(loop, monkeypatch, terminate):
+    monkeypatch.setattr(state, "revoked", LimitedSet())
+    backend = Mock(get_state=lambda task_id: loop.run(task_id) or "PENDING")
+    backend.mark_as_revoked = lambda task_id, **_: loop.run(task_id)
+    panel = SimpleNamespace(app=SimpleNamespace(backend=backend))
+    arguments = {"task_id": list(map(str, range(100))), "terminate": terminate}
+    node = Node("worker", state=panel, handlers=Panel.data, mailbox=Mock())
+    node.reply = send_reply = Mock()
+    WorkerStep(Mock(timer=loop))._adapt_commands(node)
+    route = {"exchange": "replies", "routing_key": "caller"}
+    node.dispatch(method="revoke", arguments=arguments, reply_to=route, ticket="ticket")
+    assert len(set(loop.done)) <= 5
+    expected = Panel.data["revoke"](panel, **arguments)
+    send_reply.assert_called_once_with({"worker": expected}, ticket="ticket", **route)

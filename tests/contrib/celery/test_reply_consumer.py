@@ -71,3 +71,14 @@ def test_a_join_gets_more_replies_than_one_prefetch(app, monkeypatch):
     monkeypatch.setattr(reply_consumer, "_PREFETCH", 2)
     results = app.ResultSet([answered(app, task_id) for task_id in "abcde"])
     assert results.get(timeout=TIMEOUT_SECONDS) == list("abcde")
+
+
+@pytest.mark.slow
+def test_polling_a_running_task_makes_no_dead_letter_of_its_state(member):
+    options = {"broker_url": "rafthttp://", "broker_transport_options": {"deliveries_max": 2}}
+    with app_with("rpc://", **options) as app:
+        request = Context(reply_to=app.thread_oid, correlation_id="id")
+        app.backend.store_result("id", None, "STARTED", request=request)
+        assert [app.AsyncResult("id").state for _ in range(4)] == ["STARTED"] * 4
+        wait_until(lambda: figures(app) == [(1, 0, 0)])
+    pools.reset()

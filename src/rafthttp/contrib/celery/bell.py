@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+import weakref
 from contextlib import suppress
 
 
@@ -12,6 +13,8 @@ class Bell:
     def __init__(self) -> None:
         self.reader, self._writer = socket.socketpair()
         self._writer.setblocking(False)
+        for end in (self.reader, self._writer):  # `rpc://` closes no connection of an ended thread
+            weakref.finalize(self, end.close).atexit = False
         self._is_rung = False
         """While this is true, further calls of `ring` need not write to the socket."""
 

@@ -96,12 +96,16 @@ class ConsumingChannel(PublishingChannel):
     ) -> str:
         """Pass the messages of a queue to a callback, from `drain_events` or the event loop."""
         self._readers[queue] = _QueueReader(consumer_tag, no_ack, callback)
-        is_own = queue in self._auto_delete and queue not in self._private_queues
-        if no_ack and is_own and self.worker is None and is_reply_queue(queue):
+        if no_ack and self._is_for_replies(queue):
             self._reply_consumers.setdefault(queue, None)
         self._update_prefetch()
         self.connection.bell.ring()
         return str(consumer_tag)
+
+    def _is_for_replies(self, queue: str) -> bool:
+        """Return whether a caller has declared a queue on this channel, as `rpc://` does."""
+        is_declared = queue in self._auto_delete and queue not in self._private_queues
+        return is_declared and self.worker is None and is_reply_queue(queue)
 
     def basic_cancel(self, consumer_tag: str) -> None:
         """Undo `basic_consume`, and return the messages that the callback has not got yet."""
@@ -376,8 +380,16 @@ class ConsumingChannel(PublishingChannel):
         self.settle_message(delivery_tag, "done")
 
     def basic_reject(self, delivery_tag: str, requeue: bool = False) -> None:
-        """Return a message to its place in the queue, or make it a dead letter."""
-        self.settle_message(delivery_tag, "retry" if requeue else "dead")
+        """Return a message to its place in the queue, or make it a dead letter.
+
+        Each poll of `rpc://` requeues the state of a running task, which is no failed attempt.
+        """
+        message = self._unacked.get(delivery_tag)
+        delivery = None if message is None else message.delivery
+        if requeue and delivery is not None and self._is_for_replies(self._queue_of(delivery)):
+            self.settle_message(delivery_tag, "return")
+        else:
+            self.settle_message(delivery_tag, "retry" if requeue else "dead")
 
     def basic_recover(self, requeue: bool = False) -> None:
         """Return all unacknowledged messages to their queues."""

@@ -40,6 +40,8 @@ _THREAD_RETRY_SECONDS: Final = 2.0
 """Work for which the system had no thread asks for one again at this interval."""
 _IDS_PER_PART: Final = 5
 """A part of a `revoke` has this many ids. Celery reads and writes a result for each."""
+_IDS_BEFORE_REPLY_MAX: Final = 20
+"""A `revoke` that needs a reply runs whole, if it has at most this many ids."""
 
 
 class WorkerStep(StartStopStep):  # type: ignore[misc]
@@ -52,6 +54,8 @@ class WorkerStep(StartStopStep):  # type: ignore[misc]
         _check_backend(consumer.app)
         self._consumer = consumer
         self._channel: ConsumingChannel | None = None
+        self._node: Any = None
+        """This is kombu's mailbox for the worker's control commands."""
         self._was_asked_to_stop = False
         self._thread_retries: Any = None
         self._reporter = DeadLetterReporter(consumer.app)
@@ -131,6 +135,7 @@ class WorkerStep(StartStopStep):  # type: ignore[misc]
 
     def _adapt_commands(self, node: Any) -> None:
         """Wrap the methods with which kombu's mailbox `node` runs and answers control commands."""
+        self._node = node
         node.dispatch = partial(self._dispatch_command, node.dispatch)
         node.reply = partial(_send_reply, node.reply)
 
@@ -150,8 +155,7 @@ class WorkerStep(StartStopStep):  # type: ignore[misc]
     def _dispatch_revocation(self, dispatch: Callable[..., Any], command: dict[str, Any]) -> Any:
         """Revoke tasks at once, but let Celery store the state of those elsewhere in parts.
 
-        A command that needs a reply runs whole, because the reply says that it is done. No full
-        queue may refuse the callbacks that a revocation sends.
+        No full queue may refuse the callbacks that a revocation sends.
         """
 
         def run(**changes: Any) -> Any:
@@ -165,20 +169,29 @@ class WorkerStep(StartStopStep):  # type: ignore[misc]
                 pass
             case _:
                 return run()
-        if command.get("reply_to"):
+        reply_to = command.get("reply_to")
+        if reply_to and len(ids) <= _IDS_BEFORE_REPLY_MAX:
             return run()
 
-        def run_for(part: list[str]) -> None:
-            run(arguments=command["arguments"] | {"task_id": part})
+        def run_for(part: list[str]) -> Any:
+            return run(arguments=command["arguments"] | {"task_id": part}, reply_to=None)
 
         state.revoked.update(ids)
         absent = [task_id for task_id in ids if task_id not in state.requests]
-        if present := [task_id for task_id in ids if task_id in state.requests]:
-            run_for(present)
+        present = [task_id for task_id in ids if task_id in state.requests]
+        reply: Any = run_for(present) if present or reply_to else None
+        if reply_to:
+            is_terminating = command["method"] == "terminate" or command["arguments"].get(
+                "terminate"
+            )
+            if not is_terminating and "error" not in reply:  # Celery would name only `present`
+                reply = {"ok": f"tasks {set(ids)} flagged as revoked"}
+            route = {name: reply_to[name] for name in ("exchange", "routing_key")}
+            self._node.reply({self._node.hostname: reply}, ticket=command.get("ticket"), **route)
         firsts = range(0, len(absent), _IDS_PER_PART)
         parts = [absent[first : first + _IDS_PER_PART] for first in firsts]
         self._pacer.add_command([partial(run_for, part) for part in parts])
-        return None
+        return reply
 
 
 def _check_backend(app: Any) -> None:

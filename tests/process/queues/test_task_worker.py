@@ -110,7 +110,7 @@ async def lose_threads(_: str) -> None:
         raise RuntimeError("can't start new thread")
 
     if is_first():
-        task_worker.STUCK_SECONDS = 0.5
+        task_worker._NO_THREAD_SECONDS = 0.5
         threading.Thread.start = refuse
         print("is at its limit")
 

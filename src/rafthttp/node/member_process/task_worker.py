@@ -40,8 +40,9 @@ _UNSERVED_SECONDS: Final = 30.0
 _LOGGED_NAMES_LENGTH_MAX: Final = 500
 
 STUCK_SECONDS = 30.0
-"""If a task ignores its timeout for so long, only the end of this process frees its message.
-A process that gets no thread for so long ends, too."""
+"""If a task ignores its timeout for so long, only the end of this process frees its message."""
+_NO_THREAD_SECONDS = 30.0
+"""If the process can start no thread at all for so long, a new process may do better."""
 
 
 class TaskWorker:
@@ -136,9 +137,9 @@ class TaskWorker:
 
     def _find_own_failure(self) -> str | None:
         """Return why this process cannot go on, apart from the failures of its node."""
-        if seconds_without_threads() >= STUCK_SECONDS:
+        if seconds_without_threads() >= _NO_THREAD_SECONDS:
             return (
-                f"it could start no thread for {STUCK_SECONDS:g} s. Raise its limits for threads"
+                f"it could start no thread for {_NO_THREAD_SECONDS:g} s. Raise its limits for threads"
                 " and memory"
             )
         return self._reserve.failure or self._node.job.failure

@@ -139,8 +139,8 @@ class TaskWorker:
         """Return why this process cannot go on, apart from the failures of its node."""
         if seconds_without_threads() >= _NO_THREAD_SECONDS:
             return (
-                f"it could start no thread for {_NO_THREAD_SECONDS:g} s. Raise its limits for threads"
-                " and memory"
+                f"it could start no thread for {_NO_THREAD_SECONDS:g} s. Raise its limits for"
+                " threads and memory"
             )
         return self._reserve.failure or self._node.job.failure
 

@@ -106,6 +106,10 @@ def test_a_snapshot_of_version_6_is_restored():
             queues.Put("q", b"b", -1, 2, None, "k", 3, True),
             ["put", "q", b"b", -1, 2, None, "k", 3, True],
         ),
+        (
+            queues.PutBatch([queues.Put("q", b"b", -1, 2, None, "k", 3, True)]),
+            ["putbatch", [["put", "q", b"b", -1, 2, None, "k", 3, True]]],
+        ),
         (queues.Publish("t", b"b"), ["publish", "t", b"b"]),
         (queues.Purge("q", True), ["purge", "q", True]),
         (queues.Revive("q", [1]), ["revive", "q", [1]]),

@@ -10,7 +10,7 @@ import pkgutil
 from inspect import Parameter
 
 import pytest
-from celery import Task
+from celery import Task, group
 from celery.concurrency.base import BasePool
 from celery.worker import WorkController
 from celery.worker.consumer import Consumer
@@ -47,6 +47,7 @@ OWN_PARAMETERS = {"Backend.set": {"expires"}}
 # The adapter replaces methods of the variables with these names.
 OWNERS = {
     "consumer": Consumer,
+    "group": group,
     "node": pidbox.Node,
     "pool": BasePool,
     "task": Task,

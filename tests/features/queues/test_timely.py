@@ -12,7 +12,7 @@ from rafthttp import AsyncClient, Client, Node, StateMachine, VersionError, comm
 from rafthttp.features.locks.claims import read_clock
 from rafthttp.features.queues import calls, operations
 from rafthttp.features.queues.feature import QueueFeature
-from rafthttp.features.queues.timely import await_in_time
+from rafthttp.features.queues.timely import await_in_time, join_puts
 
 SECOND_NS = 10**9
 
@@ -56,6 +56,20 @@ async def test_a_message_is_never_early_and_late_by_at_most_one_write(waits, lea
     lateness_max = 3.1 if len(waits) == 9 else 1
     assert 60 <= log.seconds_to(message.due_ns) <= 60 + lateness_max
     assert 90 <= log.seconds_to(message.expires_ns) <= 90 + lateness_max
+
+
+@pytest.mark.parametrize("waits", [(), (20,)])
+@in_virtual_time
+async def test_the_messages_of_a_batch_keep_their_times_and_so_their_order(waits):
+    log = Log(*waits)
+    puts = []
+    for delay in (60, 59.999, 60):
+        puts.append(calls.put("q", b"", delay=delay))
+        await asyncio.sleep(0.01)
+    assert await await_in_time(log.ask, join_puts(puts)) == 3
+    messages = log.copy.state.message_queues["q"].delayed.values()
+    due_seconds = [log.seconds_to(message.due_ns) for message in messages]
+    assert due_seconds == pytest.approx([60.01, 60.019, 60.03], abs=0.001)
 
 
 @in_virtual_time

@@ -13,6 +13,7 @@ from kombu.transport.base import to_rabbitmq_queue_arguments  # type: ignore[att
 
 from rafthttp.contrib.celery.any_release import ask_any_release
 from rafthttp.contrib.celery.collecting import offer_to_collector
+from rafthttp.contrib.celery.groups import offer_to_group
 from rafthttp.contrib.celery.main_process import find_main_process, store_in_background
 from rafthttp.contrib.celery.messages import encode, put_options
 from rafthttp.contrib.celery.revoking import revoke_delayed
@@ -157,6 +158,7 @@ class PublishingChannel(virtual.Channel):
     def basic_publish(self, message: Any, exchange: str, routing_key: str, **_: Any) -> None:
         """Put a message into its queues, and return once a quorum has stored it.
 
+        The task of a group may wait for the next ones instead, and is stored with them (`groups`).
         A task waits out an outage here. The loop of a worker leaves that to background threads.
 
         Raises:
@@ -210,17 +212,19 @@ class PublishingChannel(virtual.Channel):
                 requests.append(calls.put(self._prefix + queue, body, **options, **limits))
         if offer_to_collector(self._cluster, exchange, requests):
             return
-        for sent_count, request in enumerate(requests):
-            try:
+        sent_count = 0
+        try:
+            if offer_to_group(self._cluster, message, requests):
+                return
+            for request in requests:
                 ask_any_release(self._cluster, request)
-            except RaftError as error:
-                if sent_count:
-                    raise OperationalError(
-                        f"only {queues[:sent_count]} have it: {error}"
-                    ) from error
-                if error.outcome is Outcome.UNKNOWN or isinstance(error, QueueFullError):
-                    raise OperationalError(str(error)) from error
-                raise
+                sent_count += 1
+        except RaftError as error:
+            if sent_count:
+                raise OperationalError(f"only {queues[:sent_count]} have it: {error}") from error
+            if error.outcome is Outcome.UNKNOWN or isinstance(error, QueueFullError):
+                raise OperationalError(str(error)) from error
+            raise
 
     def _find_queues(self, message: Any, exchange: str, key: str, *, is_fanout: bool) -> list[str]:
         """Return the queues bound to a routing key, and warn if a persistent message has none.

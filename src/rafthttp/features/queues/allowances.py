@@ -104,6 +104,14 @@ class Allowances(Dispatcher):
     def _counts_as_delayed(self, put: Put) -> bool:
         return put.delay_ns > 0 and self._has_delayed_allowance
 
+    def _is_half_full(self, put: Put) -> bool:
+        """Return whether half of a message's allowance is used, in its queue or in all."""
+        is_delayed = self._counts_as_delayed(put)
+        usages = (self.usage_of(put.queue), self.usage_of(None))
+        return any(
+            2 * usage.charged_bytes(is_delayed=is_delayed) >= usage.limit for usage in usages
+        )
+
     def _check_room(
         self,
         name: str,

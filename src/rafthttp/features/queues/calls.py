@@ -27,6 +27,7 @@ _INT64_MAX: Final = (1 << 63) - 1
 _NS_PER_SECOND: Final = 1e9
 _OUTLASTING_RESTART: Final = (
     operations.Put,
+    operations.PutBatch,
     operations.Publish,
     operations.Revoke,
     operations.Cancel,

@@ -122,6 +122,8 @@ class QueueFeature(Feature):
             case operations.Cancel():
                 if not cluster.has_version(records.BUSY_QUEUES_SINCE):
                     await cluster.wait_for_version(records.BUSY_QUEUES_SINCE, "a task", seconds)
+            case operations.PutBatch():
+                await self._check_version(records.BUSY_QUEUES_SINCE, "a producer", seconds)
             case Join() | Work() | Update():
                 if isinstance(operation, Update):
                     await self._check_version(records.ENDINGS_SINCE, "a consumer", seconds)

@@ -24,6 +24,8 @@ TOPICS_MAX: Final = 64
 REVOKED_MAX: Final = 1000
 """One `Revoke` has at most this many ids, so that it holds up no other command for long."""
 REVOCATION_ID_BYTES: Final = 16
+BATCH_LENGTH_MAX: Final = 100
+"""One `PutBatch` has at most this many messages, so that it holds up no other command for long."""
 
 _Name: TypeAlias = Annotated[str, Meta(min_length=1, max_length=records.NAME_LENGTH_MAX)]
 _Text: TypeAlias = Annotated[str, Meta(max_length=records.NAME_LENGTH_MAX)]
@@ -117,6 +119,16 @@ class PutReply(Put):
     queue_expires_ns: _Ns
 
 
+class PutBatch(_QueueOperation):
+    """Add messages in their order, and stop before one whose queue is half full or would refuse it.
+
+    The result is the number of added messages. The sender adds the others one by one. Consumers
+    then make room between two messages, so a burst fills no queue that single messages would not.
+    """
+
+    messages: Annotated[list[Put | PutRevocable | PutReply], Meta(max_length=BATCH_LENGTH_MAX)]
+
+
 class DeclareReplies(_QueueOperation):
     """Use a queue, and set for how long it may be unused and keep its replies. 0 means for ever."""
 
@@ -186,7 +198,7 @@ class Timely(_QueueOperation):
     """
 
     latest_ns: _Time
-    change: Put | PutRevocable | PutReply | SendRun
+    change: Put | PutRevocable | PutReply | PutBatch | SendRun
 
 
 class Join(_QueueOperation):
@@ -332,7 +344,16 @@ class Received(Struct, array_like=True, frozen=True):
 
 _FullQueuesChange: TypeAlias = PutRevocable | Revoke | PutReply | DeclareReplies
 Change: TypeAlias = (
-    Put | Publish | Cancel | Purge | Revive | Limit | DeclareSchedule | SendRun | _FullQueuesChange
+    Put
+    | Publish
+    | Cancel
+    | Purge
+    | Revive
+    | Limit
+    | DeclareSchedule
+    | SendRun
+    | PutBatch
+    | _FullQueuesChange
 )
 Operation: TypeAlias = (
     Change | Timely | Join | Work | Update | Receive | Listen | Count | Find | Peek

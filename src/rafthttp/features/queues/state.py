@@ -261,6 +261,8 @@ class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
                 is_unlimited = change.is_sequel and change.length_max == records.UNLIMITED
                 may_refuse = not (is_unlimited and self._active_version >= records.ENDINGS_SINCE)
                 return self._put_message(change, self.clock_ns, may_refuse=may_refuse)
+            case operations.PutBatch(messages):
+                return self._put_batch(messages)
             case Publish(topic, body):
                 self._broadcast(topic, body)
                 return self.entry.index
@@ -278,14 +280,30 @@ class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
                 return self._purge_queue(name, is_dead)
             case Revive(name, numbers):
                 return self._revive_dead_letters(name, numbers)
-            case Limit("", size_bytes):
-                self.queued_bytes_max = size_bytes
             case Limit(name, size_bytes):
-                self._ensure_queue(name).size_bytes_max = size_bytes
-                self._delete_queue_if_unused(name)
-                if self._active_version >= records.FULL_QUEUES_SINCE:
-                    return self.queued_bytes_limit
+                return self._set_limit(name, size_bytes)
         return None
+
+    def _set_limit(self, name: str, size_bytes: int) -> int | None:
+        """Apply a `Limit`, and return its result."""
+        if not name:
+            self.queued_bytes_max = size_bytes
+            return None
+        self._ensure_queue(name).size_bytes_max = size_bytes
+        self._delete_queue_if_unused(name)
+        has_result = self._active_version >= records.FULL_QUEUES_SINCE
+        return self.queued_bytes_limit if has_result else None
+
+    def _put_batch(self, messages: Sequence[Put]) -> int:
+        """Add the first messages, while their queues have plenty of room. Return how many."""
+        for added_count, put in enumerate(messages):
+            if self._is_half_full(put):
+                return added_count
+            try:
+                self._apply_queue_change(put)
+            except QueueFullError:
+                return added_count
+        return len(messages)
 
     def _send_run(self, run: SendRun) -> bool:
         """Advance an entry's last run and add its messages. Return False if the run was sent.

@@ -9,15 +9,15 @@ delay, by its own monotonic clock. This module does no I/O.
 from __future__ import annotations
 
 import time
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import suppress
 from typing import Any, Final, TypeVar, cast
 
 from msgspec.structs import replace
 
 from rafthttp.features.locks.claims import read_clock
-from rafthttp.features.queues.calls import QueueCall
-from rafthttp.features.queues.operations import Put, SendRun, Timely
+from rafthttp.features.queues.calls import QueueCall, check_number
+from rafthttp.features.queues.operations import BATCH_LENGTH_MAX, Put, PutBatch, SendRun, Timely
 from rafthttp.raft.errors import VersionError
 
 _TOLERANCE_SECONDS: Final = 1.0
@@ -52,10 +52,28 @@ async def await_in_time(ask: Callable[[QueueCall[Any]], Awaitable[Any]], call: Q
 def shorten_delays(operation: _Operation, began_at: float) -> _Operation:
     """Return an operation whose delayed messages lack the time since `began_at` (`read_clock`)."""
     waited_seconds = read_clock() - began_at
-    if waited_seconds < _NOTICED_SECONDS_MIN or not _has_delay(operation):
+    if waited_seconds < _NOTICED_SECONDS_MIN:
         return operation
-    if isinstance(operation, SendRun):
-        messages = [shorten_delays(message, began_at) for message in operation.messages]
+    return _subtract_wait(operation, waited_seconds)
+
+
+def join_puts(puts: Sequence[QueueCall[int]]) -> QueueCall[int]:
+    """Return the call that makes some calls of `calls.put` in one entry (`PutBatch`).
+
+    All delays count from that entry. So each loses even the shortest wait, or the messages would
+    become due in another order.
+    """
+    check_number(len(puts), "the count of messages", most=BATCH_LENGTH_MAX)
+    now = read_clock()
+    messages: list[Any] = [_subtract_wait(put.operation, now - put.began_at) for put in puts]
+    return QueueCall(PutBatch(messages), int)
+
+
+def _subtract_wait(operation: _Operation, waited_seconds: float) -> _Operation:
+    if not _has_delay(operation):
+        return operation
+    if isinstance(operation, SendRun | PutBatch):
+        messages = [_subtract_wait(message, waited_seconds) for message in operation.messages]
         return replace(operation, messages=messages)
     assert isinstance(operation, Put), "nothing else has a delay"
     waited_ns = int(waited_seconds * _NS_PER_SECOND)
@@ -68,7 +86,7 @@ def shorten_delays(operation: _Operation, began_at: float) -> _Operation:
 
 
 def _has_delay(operation: object) -> bool:
-    if isinstance(operation, SendRun):
+    if isinstance(operation, SendRun | PutBatch):
         return any(map(_has_delay, operation.messages))
     return isinstance(operation, Put) and operation.delay_ns > 0
 
@@ -79,7 +97,8 @@ def _make_timely_calls(call: QueueCall[Any]) -> Iterator[QueueCall[Any]]:
     while _has_delay(operation := shorten_delays(call.operation, call.began_at)):
         sent_at = read_clock()
         latest_ns = time.time_ns() + int(tolerance_seconds * _NS_PER_SECOND)
-        timely_call = call.with_operation(Timely(latest_ns, cast("Put | SendRun", operation)))
+        change = cast("Put | PutBatch | SendRun", operation)
+        timely_call = call.with_operation(Timely(latest_ns, change))
         timely_call.patience = call.patience
         yield timely_call
         if read_clock() - sent_at < tolerance_seconds:

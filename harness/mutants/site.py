@@ -12,6 +12,7 @@ from rafthttp.features.queues.allowances import Allowances
 from rafthttp.features.queues.records import Message, Queue
 from rafthttp.features.queues.replies import Replies
 from rafthttp.features.queues.revocations import Revocations
+from rafthttp.features.queues.state import QueueState
 from rafthttp.member.copies import disputes
 from rafthttp.state.replica.dispute import Dispute
 from rafthttp.state.replica.fsm import TypedFSM
@@ -80,6 +81,12 @@ def replies_are_never_dropped(patch: Patch) -> None:
     patch.set(Replies, "_drop_excess_replies", lambda *_: None)
 
 
+def batches_count_what_they_leave_out(patch: Patch) -> None:
+    """A batch that stops at a queue with little room reports all its messages as added."""
+    put_batch = QueueState._put_batch
+    patch.set(QueueState, "_put_batch", lambda state, puts: put_batch(state, puts) and len(puts))
+
+
 _FULL_MEMBER: Final = Plan(1, ("full stores",), ("snapshot",))
 _CARELESS_CANARY: Final = Step(("limit",), "withdrawn", "stop", is_careless=True)
 _RENAME: Final = Step(("task",), "together", "crash")
@@ -97,4 +104,5 @@ BUGS: Final = (
     (revoked_messages_take_live_room, ExpectedSite("allowance", _FULL_MEMBER)),
     (revoked_messages_need_a_free_prefetch, ExpectedSite("prefetch", _FULL_MEMBER)),
     (replies_are_never_dropped, ExpectedSite("reply room", _FULL_MEMBER)),
+    (batches_count_what_they_leave_out, ExpectedSite("batch", Plan(1, ("batches",), ("restart",)))),
 )

@@ -15,7 +15,7 @@ from harness.server_simulator.clock_limit import ClockLimit
 from harness.server_simulator.overload import Numbers
 from harness.server_simulator.pools.worker import EXITS
 from harness.server_simulator.releases import Step
-from harness.server_simulator.site import Plan, full_cache, full_queues, simulate_site
+from harness.server_simulator.site import Plan, batches, full_cache, full_queues, simulate_site
 from harness.server_simulator.site.plan import OPERATIONS, POOL_STEPS, WORK, draw_plan
 from harness.simulate import main
 from harness.simulator.faults import Faults
@@ -47,6 +47,7 @@ def test_seeds_combine_each_kind_of_work_with_each_operation():
     assert pairs >= {(work, step) for work in WORK for step in ("release", *OPERATIONS)}
     assert pairs >= {("pools", step) for step in ("release", *OPERATIONS, *POOL_STEPS)}
     assert pairs >= {("full stores", step) for step in ("release", *OPERATIONS)}
+    assert pairs >= {("batches", step) for step in ("release", *OPERATIONS)}
     assert {plan.members for plan in plans} == {1, 2, 3, 4, 5}
 
 
@@ -62,6 +63,12 @@ def test_a_site_keeps_all_promises_while_every_store_is_full():
     exercised = (*full_cache.EVENTS, *full_queues.EVENTS, "members: 3", "operation: restore")
     assert [name for name in exercised if not report.seen[name]] == []
     assert report.acknowledged > 10
+
+
+@pytest.mark.slow
+def test_batches_stay_whole_and_in_order_through_restarts_and_outages():
+    report = simulate_site(1, Plan(3, ("batches",), ("restart", "outage")))
+    assert [name for name in batches.EVENTS if not report.seen[name]] == []
 
 
 @pytest.mark.slow

@@ -16,6 +16,7 @@ the shop and of each kind of work hold throughout, and these:
 | members | While a copy is outvoted, no member with a usable copy can leave. |
 
 The work `full stores` lowers the limits of the whole site (`full_cache`, `full_queues`).
+The work `batches` adds messages as a Celery group does.
 """
 
 from harness.server_simulator.site.plan import Plan

@@ -38,6 +38,7 @@ _STEPS_NEEDING_ROOM: Final = (*POOL_STEPS, "disturbed_tasks")
 """They expect the queues to accept their messages."""
 
 _ROOM_CHANCE: Final = 0.5
+_BATCHES_CHANCE: Final = 0.3
 _POOLS_CHANCE: Final = 0.7
 _POOL_STEP_CHANCE: Final = 0.3
 _DISTURBANCE_CHANCE: Final = 0.15
@@ -52,7 +53,7 @@ class Plan(NamedTuple):
 
     Attributes:
         members: how many there are at first.
-        work: of `WORK`, and `pools`. `full stores` takes the place of `local reads`.
+        work: of `WORK`, `pools` and `batches`. `full stores` takes the place of `local reads`.
         steps: releases, `OPERATIONS`, `POOL_STEPS`, `disturbed_tasks`, which needs `tasks`, and at
             most one `poison`, which needs `enqueue`.
         faults: what happens during the steps.
@@ -87,7 +88,11 @@ def draw_plan(rng: random.Random) -> Plan:
     if "tasks" in work:
         plan = _add_task_trials(rng, plan)
     needs_room = any(step in _STEPS_NEEDING_ROOM for step in plan.steps)
-    return plan if needs_room or rng.random() < _ROOM_CHANCE else _with_full_stores(plan)
+    if not needs_room and rng.random() >= _ROOM_CHANCE:
+        plan = _with_full_stores(plan)
+    if rng.random() < _BATCHES_CHANCE:
+        plan = plan._replace(work=(*plan.work, "batches"))
+    return plan
 
 
 def _with_full_stores(plan: Plan) -> Plan:

@@ -26,6 +26,7 @@ from harness.server_simulator.pools import Pools
 from harness.server_simulator.releases.shop import Call, Effect, shop_class
 from harness.server_simulator.releases.shops import ShopHost, Shops
 from harness.server_simulator.run import draw_config, stop_all
+from harness.server_simulator.site.batches import Batches
 from harness.server_simulator.site.full_cache import FullCache
 from harness.server_simulator.site.full_queues import FullQueues
 from harness.server_simulator.site.plan import MEMBERS_MAX, Plan
@@ -49,6 +50,7 @@ _WORK: Final[dict[str, Callable[[Shops], Work]]] = {
     "local reads": LocalReads,
     "full stores": FullCache,
     "broadcasts": Broadcasts,
+    "batches": Batches,
 }
 _TASK_KINDS: Final = {"enqueue": "order", "tasks": "task"}
 # Nothing sets the dates right during a run, and expiry needs most of them to be right.

@@ -102,6 +102,10 @@ class Broker:
         print(json.dumps(order), file=self._producer.stdin, flush=True)
         return dict(json.loads(self._producer.stdout.readline()))
 
+    def group_seconds(self, count: int) -> float:
+        """Return how long it takes to enqueue tasks as one group."""
+        return self.produce(count, as_group=True)["seconds"]
+
     def begun(self, sent: dict[str, float], after: float = 0) -> dict[str, float]:
         """Wait until all these tasks have begun after a time, and return when."""
         ends = time.monotonic() + _WAIT_SECONDS
@@ -156,7 +160,8 @@ def _rate(times: dict[str, float]) -> float:
     return (len(times) - 1) / (max(times.values()) - min(times.values()))
 
 
-def _start_members(stack: ExitStack, directory: Path) -> dict[str, Broker]:
+def start_members(stack: ExitStack, directory: Path) -> dict[str, Broker]:
+    """Start three members, and return a broker through the leader and one through a follower."""
     members = stack.enter_context(run_members(3, directory))
     brokers = {}
     for role, order in zip(_ROLES, (members, members[::-1]), strict=True):
@@ -176,7 +181,8 @@ def _start_rabbitmq(stack: ExitStack, directory: Path) -> dict[str, Broker]:
     }
 
 
-def _start_redis(stack: ExitStack, directory: Path) -> dict[str, Broker]:
+def start_redis_broker(stack: ExitStack, directory: Path) -> dict[str, Broker]:
+    """Start a Redis that flushes each write, and return its broker as the leader's."""
     url = f"redis://127.0.0.1:{start_redis(stack, directory)}"
     return {"leader": Broker(stack, directory / "redis.runs", {"QUEUE_BROKER": url})}
 
@@ -310,8 +316,8 @@ def measure(quick: bool, directory: Path | None) -> Figure:
     rounds, tasks, waiting = (1, 200, 10_000) if quick else (3, 800, 100_000)
     missing = []
     with tempfile.TemporaryDirectory(dir=directory, prefix="bench-") as name, ExitStack() as stack:
-        brokers = {OURS: _start_members(stack, Path(name))}
-        for peer, start in (("RabbitMQ", _start_rabbitmq), ("Redis", _start_redis)):
+        brokers = {OURS: start_members(stack, Path(name))}
+        for peer, start in (("RabbitMQ", _start_rabbitmq), ("Redis", start_redis_broker)):
             try:
                 brokers[peer] = start(stack, Path(name))
             except MissingPeerError as error:

@@ -11,7 +11,7 @@ import os
 import sys
 import time
 
-from celery import Celery
+from celery import Celery, group
 
 _URL = os.environ["QUEUE_BROKER"]
 
@@ -46,6 +46,19 @@ def produce(prefix: str, count: int, pause: float = 0, seconds: float = 0) -> di
     return sent
 
 
+def produce_group(prefix: str, count: int) -> dict[str, float]:
+    """Enqueue tasks as one group, and return the seconds of that call. Then remove them."""
+    tasks = group([mark.s(f"{prefix}{number}", 0) for number in range(count)])
+    began = time.monotonic()
+    tasks.apply_async()
+    seconds = time.monotonic() - began
+    if (stored_count := app.control.purge()) != count:
+        raise AssertionError(f"the broker had {stored_count} of {count} tasks")
+    return {"seconds": seconds}
+
+
 if __name__ == "__main__":
     for line in sys.stdin:
-        print(json.dumps(produce(**json.loads(line))), flush=True)
+        order = json.loads(line)
+        send = produce_group if order.pop("as_group", False) else produce
+        print(json.dumps(send(**order)), flush=True)

@@ -1,11 +1,13 @@
 """Replies go once their queue has been unused for a time, or beyond their own room."""
 
 import random
+from io import BytesIO
+from unittest import mock
 
 import pytest
 
 from harness.queues.queue_copy import QueueCopy
-from rafthttp.features.queues import calls, records, replies
+from rafthttp.features.queues import calls, fullest, records, replies
 from rafthttp.raft.errors import QueueFullError
 
 
@@ -202,3 +204,43 @@ def test_the_bytes_of_replies_add_up(copy, seed):
         assert state.reply_bytes < 3000 + 1300  # the caller may hold one more
         assert state.reply_bytes == sum(one.reply_bytes for one in state.message_queues.values())
         assert state.delayed_bytes == 0
+
+
+def test_a_reply_to_a_full_room_does_not_look_at_every_queue(copy):
+    copy.ask(calls.set_limit(None, 100 * 500))
+    names = [f"caller-{number}" for number in range(100)]
+    fill(copy, [*names, "first"])
+    with mock.patch.object(fullest, "heapify", wraps=fullest.heapify) as heapify:
+        fill(copy, names * 2)
+    assert copy.state.reply_bytes == 100 * 500
+    assert 1 <= heapify.call_count <= 10
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(2))
+def test_a_copy_drops_the_same_replies_after_a_snapshot(seed, monkeypatch):
+    monkeypatch.setattr(fullest, "HEAP_SLACK", 2)
+    monkeypatch.setattr(replies, "_DROPS_PER_COPY", 3)
+    rng = random.Random(seed)
+    steady = QueueCopy()
+    restored = QueueCopy()
+    for copy in (steady, restored):
+        copy.ask(calls.set_limit(None, 5000))
+        copy.start("caller", 3)
+    for number in range(80):
+        choice = rng.randrange(10)
+        queue = rng.choice("qqrstu")
+        body = (b"%d" % number).rjust(rng.choice([100, 100, 1500]))
+        for copy in (steady, restored):
+            if choice == 0:
+                copy.settle("caller")
+            elif choice == 1:
+                copy.ask(calls.purge(queue))
+            else:
+                copy.put(body, queue, queue_expires=0)
+        assert stored(steady) == stored(restored)
+        if number % 7 == 0:
+            sink = BytesIO()
+            restored.fsm.snapshot().persist(sink)
+            restored.fsm.restore(BytesIO(sink.getvalue()))
+    assert steady.state.last_dropped_reply is not None

@@ -14,18 +14,25 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Iterable
-from heapq import heapify, heappop, heappush
+from heapq import heappop, heappush
 from itertools import chain
+from typing import Final
 
 from rafthttp.features.queues import records
 from rafthttp.features.queues.dispatch import HEAP_SLACK, Dispatcher
+from rafthttp.features.queues.fullest import FullestQueues
 from rafthttp.features.queues.operations import PutReply
 from rafthttp.features.queues.records import Message, Queue
 from rafthttp.state.expiring import REMOVALS_MAX
 
+_DROPS_PER_COPY: Final = 10_000
+"""To find its first item, a dictionary passes all that were removed before it. A copy has none."""
+
 
 class Replies(Dispatcher):
     """The fields of `QueueState` for replies. Each key is the name of a queue."""
+
+    __slots__ = ("_fullest",)
 
     declared_expiries_ns: OrderedDict[str, int]
     """The expiries that callers have declared, the oldest first. Their queues need not exist."""
@@ -35,6 +42,11 @@ class Replies(Dispatcher):
     """This heap has those deadlines. Its top is never obsolete, so no entry is written in vain."""
     last_dropped_reply: tuple[str, int] | None = None
     """This queue was the last to lose a reply for lack of room, at this time of the log's clock."""
+
+    def wake_all(self) -> None:
+        """Also let go of the queues that a snapshot has replaced (`FeatureState.wake_all`)."""
+        super().wake_all()
+        self._fullest: FullestQueues | None = None
 
     def _declare_replies(self, name: str, expires_ns: int) -> None:
         """Store for how long a queue may be unused. The declaration counts as a use."""
@@ -72,6 +84,13 @@ class Replies(Dispatcher):
             growth = sign * (reply.cost - len(reply.key))
             queue.reply_bytes += growth
             self.reply_bytes += growth
+            if (fullest := self._get_fullest()) is not None:
+                fullest.add(reply.queue)
+
+    def _get_fullest(self) -> FullestQueues | None:
+        """Return the index of the queues, once the room of this state has been full."""
+        fullest: FullestQueues | None = getattr(self, "_fullest", None)
+        return fullest if fullest is not None and fullest.queues is self.message_queues else None
 
     def _drop_excess_replies(self, added_bytes: int) -> None:
         """Make room after a reply of this cost was added, and offered to the consumers.
@@ -84,20 +103,25 @@ class Replies(Dispatcher):
             excess_bytes -= added_bytes
         if excess_bytes <= 0:
             return
-        queues = self.message_queues
-        fullest = [(-queue.reply_bytes, name) for name, queue in queues.items()]
-        heapify(fullest)
+        fullest = self._get_fullest() or FullestQueues(self.message_queues)
+        self._fullest = fullest
         earlier_excess_bytes = excess_bytes - added_bytes
         dropped_count = 0
+        all_held: set[str] = set()
         while excess_bytes > (0 if dropped_count < REMOVALS_MAX else max(earlier_excess_bytes, 0)):
-            _, name = heappop(fullest)
-            queue = queues[name]
+            name = fullest.pop()
+            if name in all_held:
+                continue
+            queue = self.message_queues[name]
             excess_bytes -= queue.reply_bytes
-            # Held replies cannot be dropped, and other queues must not pay for them.
             if self._drop_oldest_reply(name):
                 dropped_count += 1
                 excess_bytes += queue.reply_bytes
-                heappush(fullest, (-queue.reply_bytes, name))
+                fullest.add(name)  # `wake_all` may have taken the index from `_count_reply`
+            else:  # held replies cannot be dropped, and other queues must not pay for them
+                all_held.add(name)
+        for name in all_held:
+            fullest.add(name)
 
     def _drop_oldest_reply(self, name: str) -> bool:
         """Drop the reply that has waited longest in a queue. Return False if all are held."""
@@ -108,6 +132,8 @@ class Replies(Dispatcher):
             return False
         self._discard_message(queue, self._take_message(queue, reply.number))
         queue.expired += 1
+        if queue.expired % _DROPS_PER_COPY == 0:
+            queue.waiting = dict(queue.waiting)
         self.last_dropped_reply = (name, self.clock_ns)
         self._compact_lanes(queue)
         self._delete_queue_if_unused(name)

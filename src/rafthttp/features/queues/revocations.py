@@ -18,9 +18,9 @@ from collections import OrderedDict
 from collections.abc import Iterable
 from typing import Final
 
-from rafthttp.features.queues.dispatch import Dispatcher
 from rafthttp.features.queues.operations import PutRevocable
 from rafthttp.features.queues.records import REVOKED_HELD_MAX, UNLIMITED, Message, Queue
+from rafthttp.features.queues.replies import Replies
 from rafthttp.features.queues.suspects import GROUP_LOSSES
 
 RECENT_MAX = 50_000
@@ -30,7 +30,7 @@ _SENDER_NS: Final = 10**9
 """A revoked retry waits this long, because its sender stores the state RETRY after sending it."""
 
 
-class Revocations(Dispatcher):
+class Revocations(Replies):
     """The fields of `QueueState` for messages with a `revocation_id`."""
 
     revocable: dict[bytes, dict[int, str]]

@@ -13,7 +13,7 @@ from rafthttp.support.thread_call import ThreadCall, seconds_without_threads
 
 
 def run(function):
-    return ThreadCall(function, lambda: None, pytest.fail).run("a test's call")
+    return ThreadCall(function, lambda: None, pytest.fail).run("a test's call", takes_turns=True)
 
 
 def refuse(*_, **__):

@@ -15,16 +15,17 @@ _start: Final[ContextVar[_Start | None]] = ContextVar("rafthttp_thread_call", de
 """The thread is noted, too, because other threads and tasks may inherit its context."""
 
 _RESERVE_BYTES: Final = 32 << 20
-"""No second thread starts unless the process may still take so much memory. A limit such as
-`prlimit --data` counts whole stacks, so threads could leave nothing for the event loop."""
+"""No second call that takes turns starts unless the process may still take so much memory. A limit
+such as `prlimit --data` counts whole stacks, so threads could leave nothing for the event loop."""
 
 _running: Final[set[threading.Thread]] = set()
+"""The threads of the calls that take turns."""
 _refusal_times: Final[list[float]] = []
 """The first and the latest time at which not even one thread could start, since one last did."""
 
 
 def seconds_without_threads() -> float:
-    """Return for how long each call has got no thread, although no other call had one."""
+    """Return for how long each call that takes turns has got no thread, while none had one."""
     times = _refusal_times[:]
     return times[-1] - times[0] if times else 0.0
 
@@ -62,12 +63,19 @@ class ThreadCall:
         self._result: Any = None
         self._error: BaseException | None = None
 
-    async def run(self, thread_name: str) -> Any:
-        """Return or raise what the function does. Raise `RuntimeError` if there is no thread."""
+    async def run(self, thread_name: str, *, takes_turns: bool = False) -> Any:
+        """Return or raise what the function does. Raise `RuntimeError` if there is no thread.
+
+        Args:
+            thread_name: The thread has this name.
+            takes_turns: With little memory, only one such call runs at a time. So the function
+                must end by itself, and the caller must try again if it gets no thread.
+        """
         context = copy_context()
         thread = threading.Thread(target=context.run, args=(self._work,), name=thread_name)
+        start = _start_in_turn if takes_turns else _start_thread
         try:
-            _start_thread(thread)
+            start(thread)
         except RuntimeError:
             self._on_end()
             raise
@@ -105,21 +113,29 @@ class ThreadCall:
             self._on_late_error(self._error)
 
 
-def _start_thread(thread: threading.Thread) -> None:
+def _start_in_turn(thread: threading.Thread) -> None:
     """Start a thread. Raise `RuntimeError` if there is none, or if it would take the reserve."""
     has_others = bool(_running)
     _running.add(thread)
     try:
-        if has_others:  # the pages are never touched, so this costs only some microseconds
+        _start_thread(thread, needs_reserve=has_others)
+    except RuntimeError:
+        _running.discard(thread)
+        if not has_others:
+            _refusal_times[1:] = [time.monotonic()]
+        raise
+    _refusal_times.clear()
+
+
+def _start_thread(thread: threading.Thread, *, needs_reserve: bool = False) -> None:
+    """Start a thread, or raise `RuntimeError`."""
+    try:
+        if needs_reserve:  # the pages are never touched, so this costs only some microseconds
             mmap.mmap(-1, _RESERVE_BYTES, access=mmap.ACCESS_COPY).close()
         thread.start()
     except (OSError, MemoryError, RuntimeError) as error:
         if thread.ident is not None:  # it runs, and only the wait for its start has failed
             return
-        _running.discard(thread)
-        if not has_others:
-            _refusal_times[1:] = [time.monotonic()]
         if isinstance(error, RuntimeError):
             raise
         raise RuntimeError("too little memory is left for a further thread") from error
-    _refusal_times.clear()

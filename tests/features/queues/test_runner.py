@@ -1,18 +1,20 @@
 """A process that cannot go on with its tasks gives them back."""
 
 import asyncio
+import sys
 import threading
 from contextlib import suppress
 
 import pytest
 
 from harness.servers.worker_nodes import WorkerNode
-from harness.waiting import until
+from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import Node, ShutdownError, StateMachine, command
 from rafthttp.features.jobs import call
 from rafthttp.features.jobs.task_settings import TaskSettings
 from rafthttp.features.queues import runner
 from rafthttp.host.copy import state_copy
+from rafthttp.support import thread_call
 
 
 class Fragile(StateMachine):
@@ -108,3 +110,34 @@ async def test_a_lack_of_memory_before_a_task_begins_uses_up_no_attempt(
         await node.enqueue(work)
         await until(lambda: len(runs) == 3, "the second run")
     assert runs == ["ran", "refused", "ran"]
+
+
+@pytest.mark.slow
+async def test_with_little_memory_only_tasks_wait_and_only_for_other_tasks(monkeypatch):
+    monkeypatch.setattr(thread_call, "_running", set())
+    monkeypatch.setattr(thread_call, "_RESERVE_BYTES", sys.maxsize)
+    node = Node(Fragile)
+    began = []
+    may_end = threading.Event()
+
+    def stay(name):
+        began.append(name)
+        may_end.wait(TIMEOUT_SECONDS)
+
+    @node.task()
+    def work() -> None:
+        stay("task")
+
+    async with node, node.lock("report") as lock:
+        lasting = asyncio.create_task(lock.to_thread(stay, "lock"))  # a job's thread is like this
+        try:
+            await until(lambda: began, "the lock's thread runs")
+            await node.enqueue(work)
+            await until(lambda: "task" in began, "the task runs beside it")
+            assert not lasting.done()
+            assert await lock.to_thread(int) == 0
+            with pytest.raises(RuntimeError, match="too little memory"):
+                await thread_call.ThreadCall(int, int, pytest.fail).run("task", takes_turns=True)
+        finally:
+            may_end.set()
+            await lasting

@@ -99,7 +99,8 @@ class TaskCall(FunctionCall):
             post(loop, self._thread_ended.set)
 
         self._is_thread_running = True
-        return await ThreadCall(function, note_end, self._log_late_error).run(self._thread_name)
+        call = ThreadCall(function, note_end, self._log_late_error)
+        return await call.run(self._thread_name, takes_turns=True)
 
     def _log_late_error(self, error: BaseException) -> None:
         text = "the thread of the task %s failed after its caller was cancelled"

@@ -17,6 +17,9 @@ _start: Final[ContextVar[_Start | None]] = ContextVar("rafthttp_thread_call", de
 _RESERVE_BYTES: Final = 32 << 20
 """No second call that takes turns starts unless the process may still take so much memory. A limit
 such as `prlimit --data` counts whole stacks, so threads could leave nothing for the event loop."""
+_START_BYTES: Final = 256 << 10
+"""Every other thread needs this much. It may get the stack of an ended thread, and then fail before
+it reports its start, for which `Thread.start` would wait for ever."""
 
 _running: Final[set[threading.Thread]] = set()
 """The threads of the calls that take turns."""
@@ -118,7 +121,7 @@ def _start_in_turn(thread: threading.Thread) -> None:
     has_others = bool(_running)
     _running.add(thread)
     try:
-        _start_thread(thread, needs_reserve=has_others)
+        _start_thread(thread, _RESERVE_BYTES if has_others else _START_BYTES)
     except RuntimeError:
         _running.discard(thread)
         if not has_others:
@@ -127,11 +130,11 @@ def _start_in_turn(thread: threading.Thread) -> None:
     _refusal_times.clear()
 
 
-def _start_thread(thread: threading.Thread, *, needs_reserve: bool = False) -> None:
-    """Start a thread, or raise `RuntimeError`."""
+def _start_thread(thread: threading.Thread, spare_bytes: int = _START_BYTES) -> None:
+    """Start a thread if the process may still take so much memory, or raise `RuntimeError`."""
     try:
-        if needs_reserve:  # the pages are never touched, so this costs only some microseconds
-            mmap.mmap(-1, _RESERVE_BYTES, access=mmap.ACCESS_COPY).close()
+        # The pages are never touched, so this costs only some microseconds.
+        mmap.mmap(-1, spare_bytes, access=mmap.ACCESS_COPY).close()
         thread.start()
     except (OSError, MemoryError, RuntimeError) as error:
         if thread.ident is not None:  # it runs, and only the wait for its start has failed

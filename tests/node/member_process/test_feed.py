@@ -87,6 +87,7 @@ async def test_a_new_member_gives_old_workers_time_to_come_back(
             await old.call(Notes.add, "a")
         node = await host.start(Node(MoreNotes, data_dir=tmp_path), is_successor=is_successor)
         await until(lambda: "has a worker that runs another program" in caplog.text)
+        assert "restart its web server and any `rafthttp worker`" in caplog.text
         assert not is_active(node)
         monkeypatch.setattr(feed, "_RETURN_SECONDS", 0.0)
         await until(lambda: is_active(node))

@@ -250,7 +250,10 @@ class Activator:
         digest = self._fsm.digest
         cause_by_digest = {
             None: "does not answer",
-            digest + MIXED: "has a worker that runs another program (restart its web server)",
+            digest + MIXED: (
+                "has a worker that runs another program"
+                " (restart its web server and any `rafthttp worker`)"
+            ),
             digest + UNCHECKED: "has not yet checked its state for format 2",
             digest + UNFIT: "has a state that format 2 cannot keep (its log names the field)",
         }

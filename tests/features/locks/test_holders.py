@@ -5,6 +5,7 @@ from datetime import UTC, datetime
 
 import msgspec
 import pytest
+from fastapi.encoders import jsonable_encoder
 
 from harness.pages import block, run_python
 from harness.queues.queue_copy import QueueCopy
@@ -86,6 +87,17 @@ async def test_the_guide_prints_the_holder_of_a_held_lock_only(capsys):
         async with node.lock("invoice/7", ttl=60):
             page = await run_python(code, node=node)
     assert capsys.readouterr().out == f"n1 has held it since {page.holder.since} and 0 wait\n"
+
+
+async def test_a_view_can_return_the_holder():
+    async with Node() as node, node.lock("invoice/7", ttl=60) as lock:
+        holder = await node.lock_holder("invoice/7")
+    assert jsonable_encoder(holder) == {
+        "owner": "n1",
+        "since": holder.since.isoformat(),
+        "fence": lock.fence,
+        "waiters": 0,
+    }
 
 
 @pytest.mark.slow

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from datetime import datetime
 from typing import Annotated, Any, ClassVar
 
@@ -11,8 +12,9 @@ from rafthttp.features.locks.claims import NAME_LENGTH_MAX, check_name
 from rafthttp.features.requests import TypedCall, Use
 
 
-class LockHolder(Struct, frozen=True):
-    """The holder of a lock, as `Node.lock_holder` returns it.
+@dataclass(frozen=True, slots=True)
+class LockHolder:
+    """The holder of a lock, as `Node.lock_holder` returns it. A view of FastAPI can return it.
 
     Attributes:
         owner: The id of a node, or that of a client, which has its process id and its host.

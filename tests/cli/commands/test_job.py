@@ -85,7 +85,8 @@ async def test_requests_during_a_run_are_one_run_after_it(tmp_path, capsys):
         assert re.fullmatch(BEGAN, began)
         for _ in range(2):
             lines = await site.run("job", "run", "report")
-            assert lines == [f"{began}. The new run begins when that one has ended"]
+            running = began.replace("report", "report is still running: it", 1)
+            assert lines == [f"{running}. The new run begins when that one has ended"]
         assert len(site.dues) == 1
         site.may_end.set()
         await until(lambda: len(site.dues) == 2 and site.node.job.status()[0].outcome == "done")
@@ -100,6 +101,7 @@ async def test_a_run_that_no_process_can_begin_stays_requested(tmp_path, capsys,
         async with site.node.lock("job/report", ttl=60):
             (line,) = await site.run("job", "run", "report", code=4)
             assert "no process has begun report within 60 s. It stays requested" in line
+            assert "the lock job/report may be held" in line
         await until(lambda: site.dues)
 
 
@@ -107,6 +109,7 @@ async def test_a_run_that_no_process_can_begin_stays_requested(tmp_path, capsys,
     ("name", "text"),
     [
         ("reprot", "there is no job 'reprot'. Did you mean 'report'?"),
+        ("REPORT", "Did you mean 'report'?"),
         ("job/report", "Did you mean 'report'?"),
         ("seed", "seed runs once. Only a job with cron= or every= can be run now"),
     ],

@@ -13,7 +13,7 @@ from rafthttp.cli.asking import add_member_options
 from rafthttp.cli.clients import open_client
 from rafthttp.cli.output import CommandFailedError, ExitCode, out
 from rafthttp.cli.parser import Parser
-from rafthttp.features.jobs.job import check_name
+from rafthttp.features.jobs.job import LOCK_PREFIX, check_name
 from rafthttp.features.jobs.requests import JobRequest, Progress, ReadProgress, RequestRun
 from rafthttp.features.jobs.schedules import has_times
 from rafthttp.features.text import time_text
@@ -37,7 +37,10 @@ def run(options: Namespace) -> None:
         progress = client.internals.ask(JobRequest(RequestRun(name)))
         _check_scheduled(name, progress)
         if progress.is_requested and progress.outcome == "running":
-            out(f"{name} {_describe_attempt(progress)}. The new run begins when that one has ended")
+            out(
+                f"{name} is still running: it {_describe_attempt(progress)}. The new run begins"
+                " when that one has ended"
+            )
             if not options.wait:
                 return
         progress = _wait_for_beginning(client, name, progress, options.timeout)
@@ -72,7 +75,9 @@ def _wait_for_beginning(client: Client, name: str, progress: Progress, seconds: 
         if progress.is_requested and progress.outcome != "running":
             raise CommandFailedError(
                 f"no process has begun {name} within {seconds:g} s. It stays requested, and runs"
-                " as soon as a process with this job can take it. See `rafthttp status`",
+                " as soon as a process with this job can take it. The job may have been removed"
+                f" from the code, its processes may be down, or the lock {LOCK_PREFIX}{name} may be"
+                " held. See `rafthttp status`",
                 ExitCode.OUTCOME_UNKNOWN,
             )
     return progress

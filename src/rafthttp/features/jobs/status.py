@@ -97,7 +97,9 @@ def progress_of(name: str, state: Runs) -> Progress:
     plan = state.plans.get(job)
     if plan is None:
         names = [known.removeprefix(LOCK_PREFIX) for known in state.plans]
-        return Progress(None, get_close_matches(name, names, 1))
+        names_by_folded = {known.casefold(): known for known in names}
+        matches = get_close_matches(name.casefold(), names_by_folded, 1)
+        return Progress(None, [names_by_folded[match] for match in matches])
     last = state.attempts.get(job)
     if last is None:
         return Progress(plan.schedule, is_requested=plan.requested > 0)

@@ -115,7 +115,8 @@ def _find_full_scope(state: QueueState, put: operations.Put) -> str | None:
     )
     for scope, name in (("a queue", put.queue), ("all", None)):
         limit = state.usage_of(name).limit
-        excess = sum(max(_add_costs(kind, name) - 2 * limit, 0) for kind in (other_kind, revoked))
+        excess = max(_add_costs(other_kind, name) - 2 * limit, 0)
+        excess += max(_add_costs(revoked, name) - (2 if put.delay_ns else 3) * limit, 0)
         if cost + _add_costs(same_kind, name) + excess > limit:
             return scope
     return None

@@ -71,7 +71,7 @@ def test_a_new_connection_sends_replies_events_and_callbacks_later(app, recovery
         app.send_task("errback")
     assert not sent
     recovery.set()
-    wait_until(lambda: sorted(sent) == ["Publish", "Publish", "Put"])
+    wait_until(lambda: sorted(sent) == ["Publish", "Publish", "PutRevocable"])
 
 
 def test_events_wait_in_order_up_to_a_limit_and_heartbeats_do_not(app, recovery, monkeypatch):

@@ -1,4 +1,4 @@
-"""Celery's ways to revoke a task reach its delayed message, without any worker."""
+"""Celery's ways to revoke a task reach its message, without any worker."""
 
 from datetime import UTC, datetime
 from uuid import UUID
@@ -52,6 +52,15 @@ def test_each_way_to_revoke_marks_the_message(app, protocol, serializer):
         app.send_task("work", task_id=ID, countdown=MONTH)
         revoke(app)
         assert due_messages(app) == [(ID, True)], name
+
+
+@pytest.mark.parametrize("protocol", [1, 2])
+def test_a_revoked_task_without_an_eta_gives_up_its_place(app, protocol):
+    app.conf.task_protocol = protocol
+    revoked = app.send_task("work")
+    urgent = app.send_task("work")
+    revoked.revoke()
+    assert due_messages(app) == [(urgent.id, False), (revoked.id, True)]
 
 
 @pytest.mark.parametrize("protocol", [1, 2])

@@ -156,6 +156,16 @@ def test_revoked_messages_that_nobody_discards_are_bounded_and_stop_no_plain_tas
         copy.put(b"", delay=delay)
 
 
+@pytest.mark.parametrize("scope", ["q", None])
+def test_revoked_reminders_stop_no_due_task_and_revoked_due_ones_are_bounded(copy, scope):
+    copy.ask(calls.set_limit(scope, 800))
+    for _ in range(3):
+        send_and_revoke(copy, 2)
+    send_and_revoke(copy, 2, delay=0)
+    with pytest.raises(QueueFullError, match="Revoked messages take 3,200 bytes"):
+        send_and_revoke(copy, 1, delay=0)
+
+
 def test_a_live_message_passes_revoked_ones_of_any_priority(copy):
     copy.join("worker", 1, held_max=1)
     send_and_revoke(copy, 30, priority=9)

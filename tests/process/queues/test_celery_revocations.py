@@ -1,4 +1,6 @@
-"""Real workers discard the delayed tasks whose revocation they have not heard."""
+"""Real workers discard the tasks whose revocation they have not heard."""
+
+from unittest import mock
 
 import celery
 import pytest
@@ -6,6 +8,7 @@ import pytest
 from harness.queues import celery_sites
 from harness.queues.celery_sites import POOLS, failure
 from harness.waiting import wait_until
+from rafthttp.contrib.celery import messages
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 
@@ -29,8 +32,11 @@ def test_a_revoked_task_never_runs_and_its_workflow_follows(open_site, pool, pro
     chain = (delayed("step") | site.step("work", "next")).delay()
     header = [delayed("part"), site.step("clock")]
     chord = celery.chord(header, site.step("work", "body"), app=app).delay()
-    site.send("postpone", "running", task_id="running")  # it is revoked before it sends its retry
-    ids = ["alone", "step", "part", "running"]
+    site.send("work", "due", task_id="due")
+    # Release 0.8 gives a due task no id. So this one runs, and only its retry is revoked.
+    with mock.patch.object(messages, "make_revocation_id", return_value=None):
+        site.send("postpone", "running", task_id="running")
+    ids = ["alone", "step", "part", "due", "running"]
     app.control.revoke(ids)
 
     site.worker(pool, task_protocol=protocol)

@@ -110,13 +110,14 @@ def put_options(message: dict[str, Any], prefix: str, *, lowest_first: bool) -> 
         options |= reply_options(message)
         if (milliseconds := properties.get("expiration")) is not None:
             options["expires"] = min(max(int(milliseconds), 1) / 1000, TTL_SECONDS_MAX)
+        return options
+    options["revocation_id"] = make_revocation_id(prefix, task.id)
     # A worker discards an expired task. If the queue did, its result would be pending for ever.
-    elif eta := task.eta:
+    if eta := task.eta:
         due = datetime.fromisoformat(eta) if isinstance(eta, str) else eta
         if due.tzinfo is None:
             due = due.replace(tzinfo=UTC)  # as a worker reads it
         seconds = max((due - datetime.now(UTC)).total_seconds(), 0)
         options["delay"] = min(seconds, TTL_SECONDS_MAX)  # the message keeps its whole ETA
         options["began_at"] = read_clock()  # it may wait in an outbox
-        options["revocation_id"] = make_revocation_id(prefix, task.id)
     return options

@@ -1,4 +1,4 @@
-"""Pass the ids of a `revoke` command to the cluster, which marks their delayed messages.
+"""Pass the ids of a `revoke` command to the cluster, which marks their messages.
 
 Celery only broadcasts the ids. A worker forgets them after three hours, or when it stops.
 """

@@ -7,7 +7,8 @@ beyond twice the limit counts against the other kind, too.
 
 Replies and revoked messages count against neither. Without a consumer, tasks could be sent and
 revoked without end. So what revoked messages have beyond twice the limit counts against a new
-message that can be revoked, and against no other.
+delayed message, and what they have beyond three times against a due one. So revoked reminders alone
+never stop a task for now. They count against no message that cannot be revoked.
 
 These rules and the texts of refusals are part of the stored format. Before version
 `records.FULL_QUEUES_SINCE`, no bytes count as delayed, so all messages share one allowance.
@@ -40,10 +41,10 @@ class Usage(NamedTuple):
     limit: int
     revoked_bytes: int = 0
 
-    @property
-    def revoked_excess_bytes(self) -> int:
+    def revoked_excess_bytes(self, *, is_delayed: bool) -> int:
         """The bytes of revoked messages that count against a new message that can be revoked."""
-        return max(self.revoked_bytes - SEQUEL_LIMIT_FACTOR * self.limit, 0)
+        factor = SEQUEL_LIMIT_FACTOR if is_delayed else SEQUEL_LIMIT_FACTOR + 1
+        return max(self.revoked_bytes - factor * self.limit, 0)
 
     def bytes_of(self, *, is_delayed: bool) -> int:
         """Return the bytes of the delayed messages, or of the due ones."""
@@ -133,7 +134,8 @@ class Allowances(Dispatcher):
             usage = self.usage_of(scope)
             others_bytes_max = factor * usage.limit - size_bytes
             free_bytes = others_bytes_max - usage.charged_bytes(is_delayed=is_delayed)
-            if free_bytes >= (usage.revoked_excess_bytes if is_revocable else 0):
+            revoked_bytes = usage.revoked_excess_bytes(is_delayed=is_delayed) if is_revocable else 0
+            if free_bytes >= revoked_bytes:
                 continue
             if scope is None:
                 cause = f"all queues would exceed their limit of {usage.limit:,} bytes"

@@ -1,5 +1,6 @@
 from rafthttp.client.client import AsyncClient as AsyncClient
 from rafthttp.client.client import Client as Client
+from rafthttp.features.locks.holders import LockHolder as LockHolder
 from rafthttp.features.locks.lock import Lock as Lock
 from rafthttp.features.queues.cancelling import cancel_task as cancel_task
 from rafthttp.member.membership.autopilot import AutopilotConfig as AutopilotConfig

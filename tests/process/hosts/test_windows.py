@@ -1,4 +1,4 @@
-"""A node that runs alone needs nothing that Python lacks on Windows.
+"""A node that runs alone, and the adapters, need nothing that Python lacks on Windows.
 
 This only hides those modules and functions. `tools/try_windows.py` runs on Windows itself.
 """
@@ -7,7 +7,7 @@ import sys
 
 from harness.processes.program import Program
 
-PROGRAM = """
+WITHOUT_POSIX = """
 import asyncio, multiprocessing, os, shutil, signal, socket, sqlite3, ssl, sys, tempfile, time, uuid
 import select, starlette.applications, uvicorn, zoneinfo
 
@@ -23,14 +23,35 @@ for module, names in {
 }.items():
     for name in names.split():
         vars(module).pop(name, None)
+"""
 
+NODE = """
 from rafthttp.http import raft_protocol
 from tools.try_windows import in_memory
 
 loop.run_until_complete(in_memory())
 """
 
+# These libraries would load the parts of Python that only Windows has.
+LIBRARIES = "import celery.beat, celery.concurrency.prefork, celery.worker.consumer, flask, limits"
+
+ADAPTERS = """
+import importlib, pkgutil
+import rafthttp.contrib
+
+for module in pkgutil.walk_packages(rafthttp.contrib.__path__, "rafthttp.contrib."):
+    if not module.name.endswith(".database_scheduler"):  # it needs a site of Django
+        importlib.import_module(module.name)
+assert "rafthttp.contrib.celery.worker" in sys.modules
+"""
+
 
 def test_without_posix_a_node_runs_alone_and_a_member_is_refused() -> None:
-    done = Program.run([sys.executable, "-c", PROGRAM], capture_output=True, text=True)
+    done = Program.run([sys.executable, "-c", WITHOUT_POSIX + NODE], capture_output=True, text=True)
+    assert done.returncode == 0, done.stderr
+
+
+def test_without_posix_every_adapter_can_be_imported() -> None:
+    program = LIBRARIES + WITHOUT_POSIX + ADAPTERS
+    done = Program.run([sys.executable, "-c", program], capture_output=True, text=True)
     assert done.returncode == 0, done.stderr

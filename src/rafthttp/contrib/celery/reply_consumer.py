@@ -27,7 +27,8 @@ _PREFETCH: Final = 32
 
 _consumers: Final[dict[str, tuple[ReplyConsumer, ...]]] = {}
 """This maps a queue to the consumers of this process that have not ended."""
-os.register_at_fork(after_in_child=_consumers.clear)
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_consumers.clear)
 
 
 class ReplyConsumer(ClientConsumer):

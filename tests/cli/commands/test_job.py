@@ -19,7 +19,7 @@ BEGAN = r"report began on \S+ at 2\S+Z"
 
 
 class Site:
-    """A node with a job that is due once a year, and the operator who runs it."""
+    """A node with a job that is due only on leap days, and the operator who runs it."""
 
     def __init__(self, capsys):
         self.dues = []

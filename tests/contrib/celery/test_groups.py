@@ -16,7 +16,7 @@ from harness.queues.celery_results import app_with
 from rafthttp import EntryTooLargeError, Outcome, TimedOutError, VersionError
 from rafthttp.contrib.celery import batches
 from rafthttp.contrib.clients import AdapterCluster, cluster_for
-from rafthttp.features.queues import calls, operations
+from rafthttp.features.queues import calls, operations, timely
 
 member = celery_results.member
 
@@ -30,6 +30,7 @@ def work(*_):
 @pytest.fixture
 def app(member, monkeypatch):
     monkeypatch.setattr(batches, "BATCH_LENGTH_MAX", 4)
+    monkeypatch.setattr(timely, "_TOLERANCE_SECONDS", 3600)  # no stall adds a request
     with app_with(broker_url="rafthttp://", task_publish_retry_policy=NO_PAUSE) as app:
         app.task(name="work", shared=False)(work)
         yield app

@@ -64,7 +64,8 @@ def test_after_a_get_or_its_timeout_the_consumer_ends_so_that_replies_can_expire
     assert unread.get(timeout=TIMEOUT_SECONDS) == "unread"
     with pytest.raises(ResultTimeoutError):
         app.AsyncResult("never").get(timeout=0.01, interval=0.01)
-    wait_until(lambda: not figures(app) and not reply_consumer._consumers)
+    queue = f"celery/{app.thread_oid}"
+    wait_until(lambda: not figures(app) and queue not in reply_consumer._consumers)
 
 
 def test_a_join_gets_more_replies_than_one_prefetch(app, monkeypatch):

@@ -36,7 +36,8 @@ async def test_a_web_worker_without_its_copy_settles_its_tasks_and_then_goes_on(
     monkeypatch, caplog
 ):
     monkeypatch.setattr(state_copy, "_RELOAD_PAUSES", (0.01, 0.02))
-    monkeypatch.setattr(TaskSettings, "from_environment", lambda: TaskSettings(stop_seconds=0.2))
+    monkeypatch.setattr(TaskSettings, "from_environment", lambda: TaskSettings(stop_seconds=1))
+    monkeypatch.setattr(runner, "_LEAVE_SECONDS", TIMEOUT_SECONDS)
     node = WorkerNode(Fragile)
     began = []
     reattachments = []

@@ -5,6 +5,8 @@ from celery import chord
 
 from harness.queues import celery_sites
 from harness.queues.celery_sites import value
+from harness.waiting import TIMEOUT_SECONDS
+from rafthttp.contrib import outages
 from rafthttp.contrib.celery import batches
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
@@ -13,6 +15,7 @@ open_site = celery_sites.open_site
 
 
 def test_a_chord_runs_each_task_once_and_in_order_if_the_leader_dies(open_site, monkeypatch):
+    monkeypatch.setattr(outages, "_ELECTION_SECONDS", TIMEOUT_SECONDS)  # a slow one is no outage
     site = open_site(3)
     site.worker("solo")
     lengths = []

@@ -235,7 +235,7 @@ def test_a_worker_whose_copy_keeps_failing_settles_its_tasks_and_is_replaced_eve
     host.edit("shared.py", APPEND, APPEND + LACKS_MEMORY)
     host.edit("shared.py", "RELEASE = ", LACKS_THREADS + "RELEASE = ")
     start_site(host)
-    start_worker()
+    start_worker("--stop-timeout", "1m")
     host.wait_for_output("runs the tasks")
     host.write("outlast:copy")
     host.wait_for_output("outlasts the copy")

@@ -71,6 +71,9 @@ class CacheModel:
         for key, item in {**self.items, **coming}.items():
             if _group_of(item) in sizes:
                 sizes[_group_of(item)] += size_of({key: item})
+        small = {group: size for group, size in sizes.items() if group <= 512}
+        if all(sum(small.values()) > size for group, size in sizes.items() if group > 512):
+            sizes = small
         fullest = max(sizes, key=lambda group: (sizes[group], group))
         return next(key for key, item in self.items.items() if _group_of(item) == fullest)
 

@@ -45,6 +45,15 @@ def test_small_sessions_of_a_crawler_evict_their_own_kind(of_users, of_crawler, 
 
 
 @pytest.mark.parametrize(("of_users", "of_crawler"), PLACES)
+def test_a_crawler_gets_no_more_room_with_sessions_of_several_sizes(of_users, of_crawler):
+    copies = Copies()
+    users = write(copies, of_users, "user", 9, LARGE)
+    for number, size in enumerate([100, 200, 300] * 30):
+        write(copies, of_crawler, f"visit{number}", 1, size)
+    assert count_kept(copies, of_users, users) == 9
+
+
+@pytest.mark.parametrize(("of_users", "of_crawler"), PLACES)
 def test_a_small_session_takes_room_from_large_ones_that_take_the_most(of_users, of_crawler):
     copies = Copies()
     users = write(copies, of_users, "user", 19, LARGE)

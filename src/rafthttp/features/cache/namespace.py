@@ -24,6 +24,7 @@ from rafthttp.features.cache.sizes import (
     SizeClass,
     YoungKeys,
     class_of,
+    fairly_fullest_first,
     fullest_first,
     list_oldest,
     peek_oldest,
@@ -309,7 +310,7 @@ class Namespace:
         while self.size_bytes > room:
             if not self._drop_expired(now_ns):
                 sizes = {number: size + coming[number] for number, size in self.sizes().items()}
-                self.evict(self.oldest_of(fullest_first(sizes)[0]), now_ns)
+                self.evict(self.oldest_of(fairly_fullest_first(sizes)[0]), now_ns)
 
     def _drop_one(self, now_ns: int, coming_small_bytes: int = 0) -> None:
         if self._drop_expired(now_ns):

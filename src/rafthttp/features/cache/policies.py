@@ -13,7 +13,7 @@ AGE: Final = "age"
 SIZE: Final = "size"
 """The fullest size class loses a key, so that a flood displaces no idle session of another size."""
 SESSIONS: Final = "sessions"
-"""As `SIZE`, but small keys take their room from the fullest class, also if that is a small one.
+"""As `SIZE`, but small keys take their room from small ones, if those take the most.
 Under `FAIR_SESSIONS`, it replaces `SIZE` where a namespace `has_only_sessions`."""
 FIFO: Final = "fifo"
 """The key that was written longest ago goes, whatever its size and its reads."""

@@ -13,7 +13,13 @@ from typing import Final
 
 from rafthttp.features.cache.namespace import Namespace
 from rafthttp.features.cache.policies import AGE, SESSIONS
-from rafthttp.features.cache.sizes import FIRST_LARGE, fullest_first, small_bytes, small_share
+from rafthttp.features.cache.sizes import (
+    FIRST_LARGE,
+    fairly_fullest_first,
+    fullest_first,
+    small_bytes,
+    small_share,
+)
 
 _PREFIXED: Final = "django:"
 _EXCESS_BYTES_MAX: Final = 64 << 10
@@ -125,7 +131,8 @@ def _evict_from_age(
     for is_large, goal in goals.items():
         if freed >= goal:
             continue
-        for number in fullest_first(sizes, is_large):
+        order = fairly_fullest_first(sizes) if is_large is None else fullest_first(sizes, is_large)
+        for number in order:
             if freed >= goal:
                 break
             others = [

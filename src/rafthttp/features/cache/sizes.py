@@ -3,7 +3,7 @@
 Each class has values of up to twice the size of the one before. The fullest class loses its oldest
 key, so a flood of values displaces its own kind. Small keys, such as counters, lockouts and
 one-time codes, yield only while they take more than three quarters of the limit. With the policy
-`SESSIONS`, they also yield to other small keys while their class is the fullest.
+`SESSIONS`, they also yield to other small keys while they take more than any large class.
 
 Under `BY_AGE`, a key above class 0 has a *stamp*: how many bytes had been written to its namespace
 or pool at its last write or reported read. Its *age* is the bytes that were written since. With the
@@ -116,7 +116,19 @@ def small_bytes(sizes: dict[int, int]) -> int:
     return sum([sizes.get(one, 0) for one in range(FIRST_LARGE)])
 
 
-def fullest_first(sizes: dict[int, int], is_large: bool | None = None) -> list[int]:
-    """Return the large, the small or all classes, in the order in which they lose keys."""
-    found = [(size, one) for one, size in sizes.items() if is_large in (None, one >= FIRST_LARGE)]
+def fullest_first(sizes: dict[int, int], is_large: bool) -> list[int]:
+    """Return the large or the small classes, in the order in which they lose keys."""
+    found = [(size, one) for one, size in sizes.items() if is_large == (one >= FIRST_LARGE)]
     return [one for _, one in sorted(found, reverse=True)]
+
+
+def fairly_fullest_first(sizes: dict[int, int]) -> list[int]:
+    """Return all classes in the order of the policy `SESSIONS`, where the small ones count as one.
+
+    Otherwise a crawler whose sessions vary in size would get a share for each small class.
+    """
+    small = fullest_first(sizes, is_large=False)
+    large = fullest_first(sizes, is_large=True)
+    if large and sizes[large[0]] >= small_bytes(sizes):
+        return large + small
+    return small + large

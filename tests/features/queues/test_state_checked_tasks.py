@@ -231,7 +231,7 @@ def test_a_key_is_the_same_whether_or_not_python_knows_its_characters(monkeypatc
     members = shops(9)
     number = members.call(Shop.check_out, 0, "é")
     with monkeypatch.context() as older_python:
-        older_python.setattr(calls, "_normalize_key", calls._hash_key)
+        older_python.setattr(calls, "normalize_key", calls._hash_key)
         assert members.call(Shop.check_out, 0, "é") != number
         members.apply(members.first.fsm.activation())
         assert members.call(Shop.check_out, 0, "é") == number

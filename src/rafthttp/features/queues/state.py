@@ -7,23 +7,20 @@ cache, so `LogClock` writes an entry when a message is due.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
-from functools import partial
+from collections.abc import Callable, Sequence
 from itertools import islice
 from typing import Any, ClassVar, Final
 
-from rafthttp.features.cache.records import LEAP_NS
 from rafthttp.features.locks.claims import CLAIMS_MAX, too_many_claims
 from rafthttp.features.queues import operations, records
 from rafthttp.features.queues.allowances import SEQUEL_LIMIT_FACTOR, Allowances
 from rafthttp.features.queues.arguments import (
     QUEUE_PREFIX,
     TaskSignature,
-    build_command_put,
     is_written_by_command,
-    measure_arguments,
 )
 from rafthttp.features.queues.calls import stored_key
+from rafthttp.features.queues.command_tasks import CommandTasks
 from rafthttp.features.queues.endings import Settler
 from rafthttp.features.queues.last_runs import LastRuns
 from rafthttp.features.queues.operations import (
@@ -44,7 +41,7 @@ from rafthttp.features.queues.replies import Replies
 from rafthttp.features.queues.revocations import Revocations
 from rafthttp.features.queues.ring import Ring
 from rafthttp.features.queues.waiting_tasks import find_unfit_tasks
-from rafthttp.raft.errors import QueueFullError, VersionError
+from rafthttp.raft.errors import QueueFullError
 from rafthttp.state.builtin.feature_state import CHECKED_TASKS
 from rafthttp.state.machine import StateMachine, command
 from rafthttp.state.marks.fit import Fit
@@ -133,7 +130,7 @@ class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
     def attach(self, application: StateMachine, table: Callable[[], ClassTable]) -> None:
         """Take the calls of `StateMachine.enqueue` and `cancel_task` (`FeatureState.attach`)."""
         super().attach(application, table)
-        application._put = partial(self._change_from_command, application, table)
+        application._put = CommandTasks(self, application, table)
 
     def declare_task(self, signature: TaskSignature) -> None:
         """Let `find_faults` check the messages of a task that this process has."""
@@ -342,66 +339,6 @@ class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
         self.last_broadcast = self.entry.index
         self.turns.wake(ANY_TOPIC)
         self.turns.hand_over((*ANY_TOPIC, topic))
-
-    def _change_from_command(
-        self, application: StateMachine, table: Callable[[], ClassTable], *arguments: Any
-    ) -> int:
-        """Take one `Cancel`, or the arguments of `StateMachine.enqueue`."""
-        if isinstance(arguments[0], Cancel):
-            return self._cancel_from_command(application, arguments[0])
-        return self._enqueue_from_command(application, table, *arguments)
-
-    def _cancel_from_command(self, application: StateMachine, cancel: Cancel) -> bool:
-        """Cancel a task within the entry of an application's command, as that enqueues one."""
-        log = application._log
-        assert log is not None, "`cancel_task` has checked"
-        if self._active_version < records.BUSY_QUEUES_SINCE:
-            raise VersionError(
-                "cancel_task is new, and not all members know it yet. Raise the `version` of the"
-                " state machine, and cancel only where self.entry.version is at least that"
-            )
-        was_waiting: bool = self._run(log, self._cancel_message, (cancel.queue, cancel.key))
-        application._enqueued.append((cancel.queue, stored_key(cancel.key)))
-        return was_waiting
-
-    def _enqueue_from_command(
-        self,
-        application: StateMachine,
-        table: Callable[[], ClassTable],
-        task: str,
-        args: Sequence[Any],
-        kwargs: Mapping[str, Any],
-        *options: Any,
-    ) -> int:
-        """Add the task that an application's command enqueues, and return the message's number.
-
-        The message is part of the command's own log entry, and no limit refuses it. Its description
-        goes to `application._enqueued`, by which copies and replays are compared.
-        """
-        log = application._log
-        assert log is not None, "`StateMachine.enqueue` has checked"
-        if self._active_version < records.SINCE:
-            raise VersionError(
-                "self.enqueue is new, and not all members know it yet. Raise the `version` of the"
-                " state machine, and enqueue only where self.entry.version is at least that"
-            )
-        class_table = table()
-        is_checked = self._active_version >= CHECKED_TASKS
-        is_tolerant = is_checked and class_table.is_tolerant
-        put = build_command_put(class_table, task, args, kwargs, *options, is_tolerant=is_tolerant)
-        measure = None
-        description: tuple[Any, ...] = (put.queue,)
-        if is_checked:
-            put.key = stored_key(put.key)
-            measure = measure_arguments(class_table, args, kwargs)
-            description += (measure.checksum, put.delay_ns, put.key, put.priority, put.expires_ns)
-        # There is no `least_ns` of a sender. The log's clock may be old, and the leader's wrong.
-        ahead_ns = (log.appended_at_ns or 0) - self.clock_ns
-        now_ns = self.clock_ns + ahead_ns if 0 <= ahead_ns <= LEAP_NS else None
-        put_message = partial(self._put_message, may_refuse=False, measure=measure)
-        number: int = self._run(log, put_message, (put, now_ns))
-        application._enqueued.append(description)
-        return number
 
     def _put_message(
         self, put: Put, now_ns: int | None, *, may_refuse: bool, measure: Measure | None = None

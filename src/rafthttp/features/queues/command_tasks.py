@@ -1,0 +1,103 @@
+"""`CommandTasks`: enqueues and cancels tasks within the log entry of an application's command.
+
+No limit refuses such a message. A description of each call goes to `StateMachine._enqueued`, by
+which copies and replays are compared.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import Any, Protocol
+
+from rafthttp.features.cache.records import LEAP_NS
+from rafthttp.features.queues import records
+from rafthttp.features.queues.arguments import build_command_put, measure_arguments
+from rafthttp.features.queues.calls import stored_key
+from rafthttp.features.queues.operations import Cancel, Put
+from rafthttp.raft.errors import VersionError
+from rafthttp.raft.types import Log
+from rafthttp.state.builtin.feature_state import CHECKED_TASKS
+from rafthttp.state.machine import StateMachine
+from rafthttp.state.values.measures import Measure
+from rafthttp.state.values.table import ClassTable
+
+
+class _Queues(Protocol):
+    """What is needed here of `QueueState`."""
+
+    clock_ns: int
+    _active_version: int
+
+    def _run(self, log: Log, function: Callable[..., Any], args: tuple[Any, ...]) -> Any: ...
+
+    def _put_message(
+        self, put: Put, now_ns: int | None, *, may_refuse: bool, measure: Measure | None = None
+    ) -> int: ...
+
+    def _cancel_message(self, name: str, key: str) -> bool: ...
+
+
+class CommandTasks:
+    """Takes the calls of `StateMachine.enqueue` and `cancel_task` in a node's copy.
+
+    Args:
+        queues: the library's state in that copy.
+        application: the application's state in it.
+        table: returns the one with which all copies write and compare values.
+    """
+
+    def __init__(
+        self, queues: _Queues, application: StateMachine, table: Callable[[], ClassTable]
+    ) -> None:
+        self._queues = queues
+        self._application = application
+        self._table = table
+
+    def __call__(self, task: str | Cancel, *arguments: Any) -> int:
+        """Take one `Cancel`, or the arguments of `StateMachine.enqueue`."""
+        log = self._application._log
+        assert log is not None, "both callers have checked"
+        if isinstance(task, Cancel):
+            return self._cancel(log, task)
+        return self._enqueue(log, task, *arguments)
+
+    def _cancel(self, log: Log, cancel: Cancel) -> bool:
+        """Remove the task that waits with a key, and return whether there is one."""
+        queues = self._queues
+        if queues._active_version < records.BUSY_QUEUES_SINCE:
+            raise VersionError(
+                "cancel_task is new, and not all members know it yet. Raise the `version` of the"
+                " state machine, and cancel only where self.entry.version is at least that"
+            )
+        was_waiting: bool = queues._run(log, queues._cancel_message, (cancel.queue, cancel.key))
+        self._application._enqueued.append((cancel.queue, stored_key(cancel.key)))
+        return was_waiting
+
+    def _enqueue(
+        self, log: Log, task: str, args: Sequence[Any], kwargs: Mapping[str, Any], *options: Any
+    ) -> int:
+        """Add a task, and return the number of its message."""
+        queues = self._queues
+        if queues._active_version < records.SINCE:
+            raise VersionError(
+                "self.enqueue is new, and not all members know it yet. Raise the `version` of the"
+                " state machine, and enqueue only where self.entry.version is at least that"
+            )
+        class_table = self._table()
+        is_checked = queues._active_version >= CHECKED_TASKS
+        is_tolerant = is_checked and class_table.is_tolerant
+        put = build_command_put(class_table, task, args, kwargs, *options, is_tolerant=is_tolerant)
+        measure = None
+        description: tuple[Any, ...] = (put.queue,)
+        if is_checked:
+            put.key = stored_key(put.key)
+            measure = measure_arguments(class_table, args, kwargs)
+            description += (measure.checksum, put.delay_ns, put.key, put.priority, put.expires_ns)
+        # There is no `least_ns` of a sender. The log's clock may be old, and the leader's wrong.
+        ahead_ns = (log.appended_at_ns or 0) - queues.clock_ns
+        now_ns = queues.clock_ns + ahead_ns if 0 <= ahead_ns <= LEAP_NS else None
+        put_message = partial(queues._put_message, may_refuse=False, measure=measure)
+        number: int = queues._run(log, put_message, (put, now_ns))
+        self._application._enqueued.append(description)
+        return number

@@ -20,6 +20,7 @@ from rafthttp.contrib.celery.messages import KombuMessage
 from rafthttp.contrib.celery.publishing import PublishingChannel
 from rafthttp.contrib.celery.replies import is_reply_queue
 from rafthttp.contrib.celery.reply_consumer import ReplyConsumer, release_unread_replies
+from rafthttp.contrib.celery.reply_readers import ReplyReaders
 from rafthttp.contrib.celery.sequels import read_task_id
 from rafthttp.features.queues.consumer import Delivery
 from rafthttp.features.queues.records import Disposition
@@ -32,8 +33,6 @@ _PREFETCH_MAX: Final = 10_000
 """A channel prefetches at most this many messages, even if kombu sets no limit."""
 _CANCEL_SECONDS: Final = 2.0
 """`basic_cancel` waits this long for the cluster to confirm that it sends no more."""
-_JOIN_SECONDS: Final = 2.0
-"""A read waits this long for a new `ReplyConsumer`, or a rare, short read would get nothing."""
 
 
 class _QueueReader(NamedTuple):
@@ -82,8 +81,7 @@ class ConsumingChannel(PublishingChannel):
         self._readers: dict[str, _QueueReader] = {}
         """This maps the name of each consumed queue to its reader."""
         self._consumer: ClientConsumer | None = None
-        self._reply_consumers: dict[str, ReplyConsumer | None] = {}
-        """This maps each consumed reply queue to its consumer, from the first read on."""
+        self._replies = ReplyReaders(self._open_reply_consumer)
         self._arrived: deque[Delivery] = deque()
         """The client's thread puts deliveries here, until they are passed to kombu."""
         self._unacked: dict[str, KombuMessage] = {}
@@ -97,7 +95,7 @@ class ConsumingChannel(PublishingChannel):
         """Pass the messages of a queue to a callback, from `drain_events` or the event loop."""
         self._readers[queue] = _QueueReader(consumer_tag, no_ack, callback)
         if no_ack and self._is_for_replies(queue):
-            self._reply_consumers.setdefault(queue, None)
+            self._replies.add(queue)
         self._update_prefetch()
         self.connection.bell.ring()
         return str(consumer_tag)
@@ -112,7 +110,7 @@ class ConsumingChannel(PublishingChannel):
         self._readers = {
             queue: reader for queue, reader in self._readers.items() if reader.tag != consumer_tag
         }
-        self._close_cancelled_reply_consumers()
+        self._replies.keep_only(self._readers)
         self._update_prefetch()
         if self._consumer is not None:
             with suppress(RaftError):  # `close` and `deliver` return those that arrive later
@@ -121,11 +119,6 @@ class ConsumingChannel(PublishingChannel):
                 if self._queue_of(delivery) not in self._readers:
                     self._arrived.remove(delivery)
                     self._consumer.requeue(delivery.number)
-
-    def _close_cancelled_reply_consumers(self) -> None:
-        for queue in self._reply_consumers.keys() - self._readers.keys():
-            if consumer := self._reply_consumers.pop(queue):
-                consumer.close()
 
     def basic_qos(
         self, prefetch_size: int = 0, prefetch_count: int = 0, apply_global: bool = False
@@ -152,7 +145,7 @@ class ConsumingChannel(PublishingChannel):
         queues = [
             self._prefix + queue
             for queue in self._readers
-            if queue not in self._private_queues and queue not in self._reply_consumers
+            if queue not in self._private_queues and queue not in self._replies
         ]
         if queues or self._consumer is not None:
             prefetch = min(self.qos.prefetch_count or _PREFETCH_MAX, _PREFETCH_MAX)
@@ -208,8 +201,8 @@ class ConsumingChannel(PublishingChannel):
         if self._consumer is not None and not self._arrived:
             self._consumer.flush()
         try:
-            for queue in list(self._reply_consumers):
-                if not (consumer := self._resume_replies(queue)).arrived:
+            for queue in self._replies:
+                if not (consumer := self._replies.resume(queue)).arrived:
                     consumer.flush()
             if not (self.deliver_broadcast() or self.deliver()):
                 raise Empty
@@ -218,26 +211,17 @@ class ConsumingChannel(PublishingChannel):
 
     def end_read(self) -> None:
         """Note that nobody waits for `deliver` any more, so that replies stay in their queues."""
-        for consumer in self._reply_consumers.values():
-            if consumer is not None:
-                consumer.rest()
+        self._replies.rest()
 
-    def _resume_replies(self, queue: str) -> ReplyConsumer:
-        """Return the consumer of a reply queue, which stays until `end_read`."""
-        consumer = self._reply_consumers[queue]
-        if consumer is None or not consumer.resume():
-            name = self._prefix + queue
-            release_unread_replies(name)
-            ring = self.connection.bell.ring
-            consumer = ReplyConsumer(self._cluster.client, name, ring, self._settings.consumer_ttl)
-            self._reply_consumers[queue] = consumer
-            with suppress(RaftError):  # it keeps trying
-                consumer.flush(_JOIN_SECONDS)
-        return consumer
+    def _open_reply_consumer(self, queue: str) -> ReplyConsumer:
+        name = self._prefix + queue
+        release_unread_replies(name)
+        ring = self.connection.bell.ring
+        return ReplyConsumer(self._cluster.client, name, ring, self._settings.consumer_ttl)
 
     def _deliver_reply(self, queue: str) -> bool:
         """Pass one message of a reply queue to its callback, and return whether there was one."""
-        consumer = self._resume_replies(queue)
+        consumer = self._replies.resume(queue)
         while consumer.arrived:
             delivery = consumer.arrived.popleft()
             if message := self._decode_for(consumer, delivery):
@@ -288,7 +272,7 @@ class ConsumingChannel(PublishingChannel):
                 return True
             if self._pass_on(delivery):
                 return True
-        return any(map(self._deliver_reply, list(self._reply_consumers)))
+        return any(map(self._deliver_reply, self._replies))
 
     def _pass_on(self, delivery: Delivery) -> bool:
         """Pass a delivery to its callback, and return whether that was possible.
@@ -447,7 +431,7 @@ class ConsumingChannel(PublishingChannel):
         consumer = self._consumer
         self._consumer = None
         self._readers = {}
-        self._close_cancelled_reply_consumers()
+        self._replies.keep_only(self._readers)
         self._arrived.clear()
         self._unacked.clear()
         if consumer is not None:

@@ -159,6 +159,8 @@ async def test_a_node_lets_the_event_loop_run_before_it_refuses() -> None:
         node.leave,
         node.leadership_transfer,
         lambda: Node().enqueue("task"),
+        lambda: Node().cancel_task("task", key=1),
+        lambda: Node().lock_holder("name"),
         lambda: Node().publish("topic", 1),
     ]
     # `call` and `call_once` use `apply`; the others do not refuse.

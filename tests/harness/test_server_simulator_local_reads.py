@@ -132,7 +132,7 @@ def overlook_polls_of_the_clocks(patch):
 )
 def test_a_planted_bug_of_local_reads_is_found(monkeypatch, plant, event, rule):
     def simulate():
-        for seed in range(5):
+        for seed in range(30):  # the first that finds it ends the search
             simulate_local_reads(seed, "right", (event,) * 3)
 
     plant(monkeypatch)

@@ -106,6 +106,8 @@ class Hosts:
         self.seen: Counter[str] = Counter()
         self.network = VirtualNetwork(loop, rng, self.record)
         self.all = [self._host(number) for number in range(count)]
+        self._servers = list(self.all)
+        """Also those that a subclass takes out of `all`."""
         for host in self.all:
             host.members = tuple(one.address for one in self.all)
             host.program, host.work = program, work
@@ -123,6 +125,12 @@ class Hosts:
         host = self.host_class(self, number, config, Disk(self.loop, self.rng, self.seen), rate)
         host.date_error = round(self.loop.now * (1 - rate))  # its date is right when the run begins
         return host
+
+    def skew_seconds(self) -> float:
+        """Return how far the dates are apart. A server that has left may have dated an entry."""
+        started = [host for host in self._servers if host.starts]
+        dates = [self.loop.now * host._rate + host.date_error for host in started]
+        return max(dates) - min(dates)
 
     def on_applied(self, member: Member, machine: Registers, log: Log) -> None:
         """Do nothing: an application has no registers (`World`)."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+import time
 from collections import Counter
 from datetime import datetime
 from typing import Final, NamedTuple
@@ -21,6 +22,7 @@ from harness.server_simulator.task_faults import TaskFaults
 from harness.server_simulator.work import CALL_ERRORS, Work
 from harness.simulator.faults import Faults
 from rafthttp import Lock, Node, StateMachine, command
+from rafthttp.features.jobs.state import CLOCK_SECONDS_MAX
 
 _TTL_SECONDS: Final = 1.0
 _USE_SECONDS: Final = 0.01
@@ -127,7 +129,12 @@ class Jobs(_Holding):
     async def check_end(self) -> None:
         """See `Work`."""
         acknowledged = set(self._written)
-        await self.hosts.until(lambda: self._written - acknowledged, "the scheduled job runs again")
+
+        def has_run_again() -> bool:
+            return not self._written <= acknowledged
+
+        await self.hosts.wait(self._seconds_run_ahead(), has_run_again)
+        await self.hosts.until(has_run_again, "the scheduled job runs again")
         state = await self.hosts.equal_state()
         if not acknowledged <= set(state.written) or set(state.written.values()) != {1}:
             raise InvariantError(f"jobs: not each run had its effect once: {state.written}")
@@ -135,6 +142,12 @@ class Jobs(_Holding):
             raise InvariantError(f"jobs: a job with once=True ran {self._imports} times")
         if any(count > 1 for count in self._reminders.values()):
             raise InvariantError(f"jobs: a run with retry=False was repeated: {self._reminders}")
+
+    def _seconds_run_ahead(self) -> float:
+        """Return for how long no run is due, because a clock that was ahead has begun them all."""
+        now = time.time()
+        ahead = (datetime.fromisoformat(due).timestamp() - now for due in self._written)
+        return max((seconds for seconds in ahead if seconds <= CLOCK_SECONDS_MAX), default=0.0)
 
 
 class Locks(_Holding):

@@ -236,9 +236,8 @@ class Tasks(Work):
 
     def _skew(self) -> float:
         """Return how far the times of day may have been apart. Even right ones differ a little."""
-        dates = [self._loop.now * one._rate + one.date_error for one in self.hosts.all]
         drift = 2 * self.hosts.rate_error_max * (self._loop.now - self._began)
-        return max(dates) - min(dates) + drift + 0.001
+        return self.hosts.skew_seconds() + drift + 0.001
 
     async def _pass(self, seconds: float) -> None:
         await asyncio.sleep(seconds)

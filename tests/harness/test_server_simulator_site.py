@@ -57,6 +57,18 @@ def test_a_site_keeps_all_promises(seed):
     assert simulate_site(seed).acknowledged > 10
 
 
+@pytest.mark.soak
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(20819000007, id="a clock that was ahead has run the next jobs"),
+        pytest.param(20819000008, id="a member that has left has dated a task"),
+    ],
+)
+def test_an_earlier_clock_causes_no_false_alarm(seed):
+    assert simulate_site(seed).acknowledged > 10
+
+
 @pytest.mark.slow
 def test_a_site_keeps_all_promises_while_every_store_is_full():
     report = simulate_site(1000)

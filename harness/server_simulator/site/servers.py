@@ -79,7 +79,6 @@ class Site(Shops):
         self.rate_error_max = min(plan.faults.skew_ppm_max / 1e6, limit)
         super().__init__(loop, rng, MEMBERS_MAX)
         self.network.seen = self.seen
-        self._servers = list(self.all)
         for number, host in enumerate(self._servers):
             config = draw_config(number, rng, plan.faults, self.timeout)
             host.config = replace(config, commit_timeout=self.commit_timeout)

@@ -116,6 +116,21 @@ def test_the_pauses_hold_for_the_whole_cluster_although_clocks_differ(cluster, o
     ]
 
 
+def test_no_run_is_repeated_after_a_clock_that_was_ahead_is_corrected(cluster):
+    async def main():
+        ahead = cluster.hosts.all[0]
+        ahead.date_error = 10
+        await cluster.release(every=2)
+        await asyncio.sleep(4)
+        ahead.set_date_error(0)
+        await cluster.has_attempts(len(cluster.attempts) + 1)
+
+    cluster.loop.run(main())
+    early, timely = cluster.attempts[-2:]
+    assert timely.due - early.due == timedelta(seconds=2)
+    assert timely.began - early.began == pytest.approx(12, abs=0.1)
+
+
 def test_a_pause_is_not_cut_short_by_a_restart_of_all_servers(cluster):
     async def main():
         cluster.work = fail

@@ -300,8 +300,8 @@ def test_only_hosts_with_readers_renew_their_leases(run):
 
 @pytest.mark.slow
 def test_sharing_ends_after_an_unused_period_and_comes_back(run, monkeypatch):
-    async def scenario(site, leader, follower):
-        state = cluster_state(leader.node)
+    async def scenario(site, _leader, follower):
+        state = cluster_state(follower.node)  # it asks for sharing only once it knows of the end
         site.reading = [follower]
         for _ in range(50):
             await asyncio.sleep(0.1)

@@ -35,6 +35,9 @@ from harness.simulator import shrink_seed, simulate_seeds
 
 _PROGRESS_SECONDS: Final = 2.0
 _SEEDS_DEFAULT: Final = 1000
+# A fifth of a second of work. One seed of whole servers takes longer than that, and batches of them
+# would go on for minutes after the time is up.
+_CORE_BATCH_LENGTH: Final = 10
 # Shrinking one takes about ten seconds.
 _SHRUNK_MAX: Final = 3
 # A seed takes a few seconds at most.
@@ -81,11 +84,13 @@ def _simulate(given: argparse.Namespace, folder: Path) -> int:
     next_line = began + _PROGRESS_SECONDS
     report = Report()
     has_died = False
+    has_servers = given.servers or given.releases or given.marks or given.site
     try:
         for part in run_many(
             partial(_run_batch, given, folder),
             given.first,
             given.seeds,
+            batch_length=1 if has_servers else _CORE_BATCH_LENGTH,
             jobs=given.jobs,
             seconds_max=None if given.minutes is None else given.minutes * 60,
         ):

@@ -11,12 +11,8 @@ from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wai
 from dataclasses import dataclass, field
 from itertools import count, islice
 from multiprocessing import get_context
-from typing import Final, NamedTuple
+from typing import NamedTuple
 from unittest import mock
-
-# The seeds of one batch: a fifth of a second of work for the core, and a few seconds for whole
-# servers.
-_BATCH: Final = 10
 
 
 class Failure(NamedTuple):
@@ -66,6 +62,7 @@ def run_many(
     first: int,
     seeds: int | None,
     *,
+    batch_length: int,
     jobs: int = 1,
     seconds_max: float | None = None,
     clock: Callable[[], float] = time.monotonic,
@@ -76,12 +73,13 @@ def run_many(
         run: runs one batch. It must be picklable, because other processes call it.
         first: the first seed.
         seeds: how many; None for as many as the time allows.
+        batch_length: how many seeds a batch has.
         jobs: processes; 1 runs everything in this one.
         seconds_max: no batch starts after this time.
         clock: returns seconds.
     """
     end = None if seconds_max is None else clock() + seconds_max
-    batches = _batches(first, seeds)
+    batches = _batches(first, seeds, batch_length)
     if jobs == 1:
         for seeds_of_batch in batches:
             if end is not None and clock() >= end:
@@ -112,8 +110,8 @@ def run_many(
                 future.cancel()
 
 
-def _batches(first: int, seeds: int | None) -> Iterator[range]:
-    starts = count(first, _BATCH) if seeds is None else range(first, first + seeds, _BATCH)
+def _batches(first: int, seeds: int | None, length: int) -> Iterator[range]:
+    starts = count(first, length) if seeds is None else range(first, first + seeds, length)
     for start in starts:
-        end = start + _BATCH
+        end = start + length
         yield range(start, end if seeds is None else min(end, first + seeds))

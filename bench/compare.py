@@ -35,6 +35,7 @@ FIGURES = (
     "typed_calls",
     "exact_values",
     "releases",
+    "previous_release",
     "migration",
     "locks_and_jobs",
     "local_reads",
@@ -87,7 +88,7 @@ MAIN_FIGURES = (
     "aged_costs",
     "aged_rates",
 )
-NOT_QUICK = ("growth", "locks_and_jobs")
+NOT_QUICK = ("growth", "locks_and_jobs", "previous_release")
 _PAIRS = 3
 """More samples of each row would make the main run too long."""
 

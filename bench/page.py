@@ -15,6 +15,8 @@ from itertools import groupby
 from pathlib import Path
 from typing import Any, Final, TypeAlias
 
+from bench import sha
+
 Row: TypeAlias = Mapping[str, Any]
 """A `Comparison` as JSON."""
 Table: TypeAlias = Sequence[Sequence[str]]
@@ -55,7 +57,8 @@ def markdown(sections: Mapping[str, Mapping[str, Any]]) -> str:
     for heads, *rows in tables:
         rows_by_heads.setdefault(tuple(heads), []).extend(rows)
     date, python = time.strftime("%B %Y"), platform.python_version()
-    parts = [f"Measured in {date} on {machine()}, with CPython {python} and uvloop.\n"]
+    method = f"Measured in {date} on {machine()}, with CPython {python} and uvloop."
+    parts = [f"{method} {sha.describe_processor()}\n"]
     parts += (_table(heads, rows) for heads, rows in rows_by_heads.items() if rows)
     for title, data in sections.items():
         if "why" in data:

@@ -22,6 +22,7 @@ from bench.peers.base import FailedSampleError, LineProcess
 from bench.peers.seats import redis_program, start_redis
 from bench.peers.standalone_members import TODAY, Member, run_members
 from harness.like_redis.redis_server import run_redis
+from harness.releases.library import Library
 
 OURS: Final = "raft-http"
 FLUSHING: Final = "a Redis that flushes"
@@ -65,16 +66,22 @@ ROWS: Final = (
 )
 
 
-def _start_caller(stack: ExitStack, member: Member, row: Row) -> LineProcess:
-    environment = TODAY.environment(member.data_dir.parent)
+def start_callers(
+    stack: ExitStack, member: Member, row: Row, library: Library = TODAY
+) -> list[LineProcess]:
+    """Start the clients of a row, which end with `stack`."""
+    environment = library.environment(member.data_dir.parent)
     environment["RAFTHTTP_CLIENT_KEY_FILE"] = str(member.key_file)
     options = ["--tcp"] if row.is_over_tcp else []
-    caller = LineProcess(TODAY.command("bench.peers.cache_caller", *options), environment)
-    stack.callback(caller.stop)
-    return caller
+    callers: list[LineProcess] = []
+    for _ in range(row.clients):
+        caller = LineProcess(library.command("bench.peers.cache_caller", *options), environment)
+        stack.callback(caller.stop)
+        callers.append(caller)
+    return callers
 
 
-def _measure_rate(callers: list[LineProcess], url: str, call: str) -> float:
+def measure_rate(callers: list[LineProcess], url: str, call: str) -> float:
     """Let all callers call during the same time, and return their calls a second."""
     begins_at = time.monotonic() + _NOTICE_SECONDS
     ends_at = begins_at + _SAMPLE_SECONDS
@@ -99,13 +106,13 @@ def measure_row(row: Row, rounds: int, directory: Path | None) -> dict[str, list
             FLUSHING: f"redis://127.0.0.1:{start_redis(stack, home)}",
             NOT_PERSISTENT: f"redis://127.0.0.1:{plain_port}",
         }
-        callers = [_start_caller(stack, member, row) for _ in range(row.clients)]
+        callers = start_callers(stack, member, row)
         for url in urls.values():
-            _measure_rate(callers, url, row.call)  # the callers start and connect
+            measure_rate(callers, url, row.call)  # the callers start and connect
         rates: dict[str, list[float]] = {server: [] for server in urls}
         for _ in range(rounds):
             for server, url in urls.items():
-                rates[server].append(_measure_rate(callers, url, row.call))
+                rates[server].append(measure_rate(callers, url, row.call))
         local_reads = _count_local_reads(member)
         should_read_locally = row.call == "get" and not row.is_over_tcp
         if bool(local_reads) != should_read_locally:

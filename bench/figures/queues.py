@@ -34,8 +34,9 @@ from bench.figures.figure import Figure, Line, call_row, main, spread, times_lin
 from bench.peers.base import MissingPeerError
 from bench.peers.rabbitmq import RabbitMQ
 from bench.peers.seats import start_redis
-from bench.peers.standalone_members import run_members
+from bench.peers.standalone_members import TODAY, run_members
 from harness.processes.program import Program
+from harness.releases.library import Library
 from rafthttp import Log, StateMachine
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.features.queues import calls
@@ -160,13 +161,17 @@ def _rate(times: dict[str, float]) -> float:
     return (len(times) - 1) / (max(times.values()) - min(times.values()))
 
 
-def start_members(stack: ExitStack, directory: Path) -> dict[str, Broker]:
+def start_members(stack: ExitStack, directory: Path, library: Library = TODAY) -> dict[str, Broker]:
     """Start three members, and return a broker through the leader and one through a follower."""
-    members = stack.enter_context(run_members(3, directory))
+    members = stack.enter_context(run_members(3, directory, library))
     brokers = {}
     for role, order in zip(_ROLES, (members, members[::-1]), strict=True):
         url = "rafthttp://" + ",".join(member.address for member in order)
-        variables = {"QUEUE_BROKER": url, "RAFTHTTP_CLIENT_KEY_FILE": str(order[0].key_file)}
+        variables = {
+            "QUEUE_BROKER": url,
+            "RAFTHTTP_CLIENT_KEY_FILE": str(order[0].key_file),
+            "PYTHONPATH": library.environment(directory)["PYTHONPATH"],
+        }
         brokers[role] = Broker(stack, directory / f"{role}.runs", variables)
     return brokers
 

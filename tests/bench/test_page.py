@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from bench import compare, page, report
+import pytest
+
+from bench import compare, page, report, sha
 from bench.figures.figure import Figure, summary
 from bench.pairs import Comparison, Run
 from bench.peers.base import Load, Sample
@@ -30,6 +32,14 @@ def test_plain_python_stands_beside_the_compiled_package() -> None:
     assert page.machine() in text
     assert "| both | 1 / 64 | 0.50 / 2.00 | 1.00 / 3.00 |\n| one | 1 | 4.00 | not built |\n" in text
     assert "| killed | 0.50 ms | Go 1,700 ms |\n" in text
+
+
+@pytest.mark.parametrize(("flags", "verb"), [("avx2 sha_ni", "has"), ("avx2", "does not report")])
+def test_the_page_says_whether_the_processor_computes_sha_256(flags, verb, tmp_path, monkeypatch):
+    cpu_info = tmp_path / "cpuinfo"
+    cpu_info.write_text(f"flags : {flags}\n")
+    monkeypatch.setattr(sha, "_CPU_INFO", cpu_info)
+    assert f"The processor {verb} the x86 instructions for SHA-256." in page.markdown({})
 
 
 def test_a_follower_stands_beside_the_leader_and_a_missing_peer_is_named() -> None:

@@ -1,0 +1,25 @@
+"""The comparison with the previous release favours no version, and marks only a steady loss."""
+
+from itertools import count
+
+from bench.figures.previous_release import PAIRS, judge, take_turns
+
+LOSS = ({"rate": 100}, {"rate": 90})
+GAIN = ({"rate": 100}, {"rate": 105})
+
+
+def test_each_version_goes_first_in_every_other_pair():
+    turns = count()
+    pairs = take_turns([lambda: {"old": next(turns)}, lambda: {"new": next(turns)}], 2)
+    assert pairs == [({"old": 0}, {"new": 1}), ({"old": 3}, {"new": 2})]
+
+
+def test_only_a_loss_in_every_pair_is_marked():
+    steady = judge("a load", [LOSS] * PAIRS)
+    assert steady.measured.startswith("0.90 x")
+    assert steady.met is False
+    assert judge("a load", [LOSS] * PAIRS + [GAIN]).met is True
+
+
+def test_a_single_pair_gets_no_verdict():
+    assert judge("a load", [LOSS]).met is None

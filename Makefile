@@ -42,9 +42,13 @@ NEWEST := .venv-newest
 QUICK_MARKS := (not slow$(if $(ALSO), or $(ALSO))) and not soak
 # All tests of these directories are slow (tests/conftest.py), and some import what only $(STAMP) installs.
 QUICK_TESTS := -m '$(QUICK_MARKS)' $(addprefix --ignore tests/,process proxy interop)
+SOAK_SIMULATORS := $(addprefix soak-,core servers releases marks site)
+SOAK_PARTS := soak-tests soak-hypothesis $(SOAK_SIMULATORS) soak-explorer
+# The days since 1970, so that `make soak` tries other seeds every day.
+DAY = $(shell echo $$(($$(date +%s) / 86400)))
 
 .DEFAULT_GOAL := help
-.PHONY: help run test test-all test-part coverage test-oldest test-newest pins test-types test-compiled test-deploy test-kubernetes test-kubelet compiled dist site test-site docs pictures interop soak mutants fuzz bench verify fix clean
+.PHONY: help run test test-all test-part coverage test-oldest test-newest pins test-types test-compiled test-deploy test-kubernetes test-kubelet compiled dist site test-site docs pictures interop soak $(SOAK_PARTS) mutants fuzz bench verify fix clean
 
 help:  ## list the commands
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -176,17 +180,21 @@ interop:  ## build the member in Go (hashicorp/raft), for tests of mixed cluster
 	cd interop/go && $(GO) build -mod=readonly -buildvcs=false -trimpath -o ../../$(INTEROP) . \
 		|| { rm -f ../../$(INTEROP); exit 1; }
 
-soak: $(STAMP)  ## run the long tests, then 30 minutes of each simulator (MINUTES=30) and an hour of the explorer
+soak:  ## run the long tests, then 30 minutes of each simulator (MINUTES=30) and an hour of the explorer (EXPLORE=60)
+	@$(MAKE) --no-print-directory --keep-going $(SOAK_PARTS)
+
+soak-tests: $(STAMP)
 	@if command -v $(GO) >/dev/null; then $(MAKE) --no-print-directory interop || true; fi
-	$(BIN)/python -m pytest -m soak --timeout 3600
-	$(BIN)/python -m pytest -m 'hypothesis and not soak' --hypothesis-seed $$(($$(date +%s) / 86400))
-	@# The first seed is the number of days since 1970, times a million: other seeds every day.
-	$(BIN)/python -m harness.simulate --minutes $(or $(MINUTES),30) --first $$(($$(date +%s) / 86400 * 1000000))
-	$(BIN)/python -m harness.simulate --servers --minutes $(or $(MINUTES),30) --first $$(($$(date +%s) / 86400 * 1000000))
-	$(BIN)/python -m harness.simulate --releases --minutes $(or $(MINUTES),30) --first $$(($$(date +%s) / 86400 * 1000000))
-	$(BIN)/python -m harness.simulate --marks --minutes $(or $(MINUTES),30) --first $$(($$(date +%s) / 86400 * 1000000))
-	$(BIN)/python -m harness.simulate --site --minutes $(or $(MINUTES),30) --first $$(($$(date +%s) / 86400 * 1000000))
-	$(BIN)/python -m harness.explorer --minutes $(or $(EXPLORE),60) --first $$(($$(date +%s) / 86400 * 1000))
+	$(BIN)/python -m pytest -m soak --timeout 3600 $(RUN_OPTIONS) --dist worksteal $(TESTS)
+
+soak-hypothesis: $(STAMP)
+	$(BIN)/python -m pytest -m 'hypothesis and not soak' --hypothesis-seed $(DAY) $(RUN_OPTIONS)
+
+$(SOAK_SIMULATORS): soak-%: $(STAMP)
+	$(BIN)/python -m harness.simulate $(filter-out --core,--$*) --minutes $(or $(MINUTES),30) --first $(DAY)000000
+
+soak-explorer: $(STAMP)
+	$(BIN)/python -m harness.explorer --minutes $(or $(EXPLORE),60) --first $(DAY)000
 
 fuzz: $(STAMP)  ## search for inputs that cause errors, with atheris (MINUTES=5 FUZZERS=1 TARGETS="endpoint")
 	$(PIP_INSTALL) --editable '.[fuzz]'

@@ -184,6 +184,8 @@ soak:  ## run the long tests, then 30 minutes of each simulator (MINUTES=30) and
 	@$(MAKE) --no-print-directory --keep-going $(SOAK_PARTS)
 
 soak-tests: $(STAMP)
+	@# Some of them run benchmarks.
+	$(PIP_INSTALL) --editable '.[bench]'
 	@if command -v $(GO) >/dev/null; then $(MAKE) --no-print-directory interop || true; fi
 	$(BIN)/python -m pytest -m soak --timeout 3600 $(RUN_OPTIONS) --dist worksteal $(TESTS)
 

@@ -20,7 +20,6 @@ from django.core.cache import cache
 from shared import node
 
 from rafthttp import Client, RaftError
-from rafthttp.contrib.cachelib import Cache
 
 SECRET_KEY = "only for tests"
 SWITCH = {"local_reads": False} if os.environ.get("LOCAL_READS") == "0" else {}
@@ -44,9 +43,17 @@ settings.configure(
     SESSION_SAVE_EVERY_REQUEST=bool(REFRESH),
 )
 
+
+def open_cachelib():
+    """Import this adapter only when it is used, because release 0.3 lacks it."""
+    from rafthttp.contrib.cachelib import Cache
+
+    return Cache(SECRET_KEY, **ARGUMENTS)
+
+
 CACHES = {
     "django": lambda: cache,
-    "cachelib": functools.cache(lambda: Cache(SECRET_KEY, **ARGUMENTS)),
+    "cachelib": functools.cache(open_cachelib),
     "client": functools.cache(
         lambda: Client(node).cache.namespace("own", local_reads=True, **REFRESH)
     ),

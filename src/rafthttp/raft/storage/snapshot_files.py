@@ -79,6 +79,7 @@ class FileSnapshotStore:
         self._broken: set[str] = set()  # snapshots whose state was found broken
         try:
             self._make_directory()
+            self._directory = self._directory.resolve()  # a deployment may move a link in the path
             names = [path.name for path in self._directory.iterdir()]
             own = [n for n in names if _ID.fullmatch(n.removesuffix(PARTIAL_SUFFIX))]
             self._created = max((int(name[42:52]) for name in own), default=0)

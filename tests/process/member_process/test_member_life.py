@@ -66,7 +66,9 @@ def shorten_limit(host, seconds):
     "server",
     [
         pytest.param(gunicorn(workers=2), id="gunicorn"),
-        pytest.param(uvicorn(workers=2), id="uvicorn", marks=soak),
+        pytest.param(
+            uvicorn("--timeout-worker-healthcheck", "60", workers=2), id="uvicorn", marks=soak
+        ),
     ],
 )
 def test_a_reload_replaces_the_member_only_if_new_code_can_be_imported(tmp_path, server):

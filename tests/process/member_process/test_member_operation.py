@@ -79,7 +79,10 @@ def test_a_mistyped_setting_leaves_the_member_and_reaches_the_error_log(tmp_path
         host.send(signal.SIGHUP)
         wait_until(lambda: host.request("GET", "/process") and "mistyped" in errors.read_text())
         host.wait_ready()
-        if setting != "TLS_CA":  # a client needs that file itself
+        if setting == "ID":  # the worker now means another member
+            assert host.try_call("write", "a").status == 503
+            wait_until(lambda: "This node has the id mistyped" in errors.read_text())
+        elif setting != "TLS_CA":  # a client needs that file itself
             assert host.write("a") == 0
         assert host.member() == member
         for text in ("the member runs in process", "the member keeps its old code"):

@@ -98,6 +98,7 @@ class Ledger(FSM):
 
     def __init__(self, directory: Path) -> None:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        directory = directory.resolve()  # readers must find this file after a link is moved
         self.path = directory / "ledger.sqlite"
         self.scratch = directory / "ledger.scratch"
         shutil.rmtree(self.scratch, ignore_errors=True)  # the copies of a process that was killed

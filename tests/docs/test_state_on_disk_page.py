@@ -42,6 +42,19 @@ def accounts(ledger, table="entries"):
     return [row["account"] for row in ledger.select(f"SELECT account FROM {table}")]
 
 
+async def test_the_example_reads_its_own_file_after_a_link_is_moved(load, tmp_path):
+    link = tmp_path / "data"
+    (tmp_path / "one").mkdir()
+    link.symlink_to("one")
+    async with load() as example:
+        shutil.copytree(tmp_path / "one", tmp_path / "two")
+        link.unlink()
+        link.symlink_to("two")
+        book(example.ledger, ann=5)
+        example.ledger.end_batch()
+        assert accounts(example.ledger) == ["ann"]
+
+
 def test_the_methods_of_the_page_are_those_of_the_example():
     for method in block(PAGE, "def store_position").split("\n\n\n"):
         assert indent(method, "    ") in EXAMPLE.read_text("utf-8")

@@ -6,8 +6,26 @@ import pytest
 
 from harness.servers.streaming_clients import Tally
 from rafthttp import Config, Node
+from rafthttp.member import assembly
+from rafthttp.member.releases.hold_file import store_hold
+from rafthttp.member.stores import open_stores
 from rafthttp.raft import FileSnapshotStore, SqliteStore
 from rafthttp.raft.errors import DataDirectoryError
+
+
+@pytest.fixture
+def current(tmp_path, monkeypatch):
+    """A link to the first of two releases."""
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+    for release in ("one", "two"):
+        (tmp_path / release).mkdir()
+    (tmp_path / "current").symlink_to("one")
+    return tmp_path / "current"
+
+
+def deploy(current):
+    current.unlink()
+    current.symlink_to("two")
 
 
 def with_data_dir(directory):
@@ -28,26 +46,50 @@ def make_node(storage):
 @pytest.mark.parametrize("storage_in", [with_data_dir, with_own_stores])
 @pytest.mark.parametrize("new_release", ["empty", "a copy"])
 async def test_writes_and_snapshots_stay_in_the_directory_of_the_start(
-    tmp_path, storage_in, new_release
+    tmp_path, current, storage_in, new_release
 ):
     old = tmp_path / "one"
     new = tmp_path / "two"
-    current = tmp_path / "current"
-    old.mkdir()
-    new.mkdir()
-    current.symlink_to(old)
     async with make_node(storage_in(current / "data")) as node:
         await node.call(Tally.add)
         if new_release == "a copy":
             shutil.copytree(old / "data/snapshots", new / "data/snapshots")
         files = set(new.rglob("*"))
-        current.unlink()
-        current.symlink_to(new)
+        deploy(current)
         await node.call(Tally.add, bytes(1 << 19))
         await node.raft.snapshot()
     async with make_node(storage_in(old / "data")) as node:
         assert await node.call(Tally.add) == 3
     assert set(new.rglob("*")) == files
+
+
+async def test_a_hold_stays_if_the_link_is_moved_during_the_start(tmp_path, current, monkeypatch):
+    async def open_and_deploy(*arguments):
+        opened = await open_stores(*arguments)
+        store_hold(tmp_path / "one/data", is_held=True)
+        deploy(current)
+        return opened
+
+    monkeypatch.setattr(assembly, "open_stores", open_and_deploy)
+    async with make_node(with_data_dir(current / "data")) as node:
+        assert node.process.running.agreement.hold.is_held
+
+
+@pytest.mark.parametrize("is_left_behind", [True, False])
+async def test_the_next_start_warns_only_of_data_that_is_left_behind(
+    tmp_path, current, caplog, is_left_behind
+):
+    async def start_and_add():
+        async with make_node(with_data_dir(current / "data")) as node:
+            return await node.call(Tally.add)
+
+    assert [await start_and_add(), await start_and_add()] == [1, 2]
+    assert "a link was moved" not in caplog.text
+    if not is_left_behind:
+        (tmp_path / "one/data").rename(tmp_path / "two/data")
+    deploy(current)
+    assert await start_and_add() == (1 if is_left_behind else 3)
+    assert (f"has written to {tmp_path}/one/data" in caplog.text) == is_left_behind
 
 
 @pytest.mark.parametrize("open_store", [FileSnapshotStore, with_own_stores])

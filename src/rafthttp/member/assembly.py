@@ -11,6 +11,7 @@ import logging
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, replace
 from functools import partial
+from pathlib import Path
 from typing import Final, NamedTuple, Protocol
 
 from rafthttp.features.feature import Features
@@ -21,7 +22,7 @@ from rafthttp.http.security.secret_files import new_secret
 from rafthttp.member.agreement import Agreement
 from rafthttp.member.connections import Connections
 from rafthttp.member.copies.own_copy import OwnCopy
-from rafthttp.member.data_dirs import check_relative
+from rafthttp.member.data_dirs import check_linked, check_relative
 from rafthttp.member.forwarding.batches import BATCH_SIZE_BYTES_MAX
 from rafthttp.member.forwarding.requests import LeaderClient, MemberRequests
 from rafthttp.member.given_state import GivenState, SavedInitialState, TypedState
@@ -180,6 +181,7 @@ class Assembly:
         self._backups = Backups(node, None)
         self._is_starting = False
         self._starting_raft: Raft | None = None
+        self._data_dir: Path | None = None
 
     def progress(self) -> ReplayProgress | None:
         """Return how far a start is, or None if none is under way."""
@@ -211,6 +213,7 @@ class Assembly:
             stack.enter_context(as_only_process())
         elif self._owner.arguments.stores is None and not IS_WINDOWS:
             check_relative(settings, connections.path)
+            check_linked(settings.data_dir)
         address = settings.address or NO_ADDRESS
         stack.push_async_callback(tasks.close)
         if settings.tls is not None:
@@ -218,6 +221,7 @@ class Assembly:
         async with AsyncExitStack() as on_failure:
             stores, server_id = await self._open_stores(settings)
             on_failure.callback(stores.close)
+            self._data_dir = stores.directory or settings.data_dir
             if self._state.fsm.position_fsm is not None:  # before a cluster is formed
                 await asyncio.to_thread(check_storage, self._state.fsm.position_fsm, stores.log)
             if self._typed and settings.data_dir and stores.snapshots:
@@ -313,7 +317,6 @@ class Assembly:
     ) -> OwnCopy:
         """Create the copy's guard. Shut the server down if this program does not fit the log."""
         typed = self._typed
-        data_dir = self._owner.settings.data_dir
         assert typed is not None, "nothing is read for an FSM"
         try:
             _check_program(raft, typed, stored)
@@ -323,7 +326,7 @@ class Assembly:
                 layer,
                 transport.address_of,
                 stored.checkpoints,
-                data_dir,
+                self._data_dir,
                 keeps_data=self._owner.keeps_data,
             )
             stack.callback(copy.guard.close)
@@ -384,9 +387,7 @@ class Assembly:
         typed = self._typed
         agreement = None
         if typed is not None and copy is not None and self._features is not None:
-            hold = ReleaseHold(
-                raft, layer, transport.address_of, typed.fsm, self._owner.settings.data_dir
-            )
+            hold = ReleaseHold(raft, layer, transport.address_of, typed.fsm, self._data_dir)
             typed.calls.ask_for_release = hold.ask_for_release
             agreement = Agreement(
                 raft,
@@ -396,7 +397,7 @@ class Assembly:
                 copy.guard,
                 self._features,
                 hold,
-                self._owner.settings.data_dir,
+                self._data_dir,
                 self._owner.arguments.call_timeout,
             )
             typed.calls.hold_read = agreement.reads.wait
@@ -405,7 +406,7 @@ class Assembly:
             self._get_contacts,
             self._get_obstacle,
             handler.conflict,
-            self._owner.settings.data_dir,
+            self._data_dir,
             lambda: typed is not None and typed.fsm.rules.is_format_1,
             None if agreement is None else agreement.hold,
         )

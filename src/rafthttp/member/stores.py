@@ -66,11 +66,13 @@ class Stores:
         log: This store also has the term, the vote, and the node's notes about its membership.
         snapshots: None if the node keeps no snapshots.
         location: Error messages use these words to say where the data is.
+        directory: This is the data directory without links, if the stores were opened in one.
     """
 
     log: LogStore
     snapshots: SnapshotStore | None
     location: str
+    directory: Path | None = None
 
     def close(self) -> None:
         """Close the stores of a node whose start failed. A running `Raft` closes them itself."""
@@ -136,12 +138,13 @@ def _open_directory(
         raise DirectoryInUseError(
             f"{error}. {REMEDY}. Another node needs a directory of its own"
         ) from error
+    directory = store._path.parent  # a link in `data_dir` may have been moved since
     try:
-        snapshots = FileSnapshotStore(data_dir / SNAPSHOTS)
+        snapshots = FileSnapshotStore(directory / SNAPSHOTS)
     except BaseException:
         store.close()
         raise
-    return Stores(store, snapshots, f"data directory {data_dir}"), store.node_id
+    return Stores(store, snapshots, f"data directory {data_dir}", directory), store.node_id
 
 
 @contextmanager

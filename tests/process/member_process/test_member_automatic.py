@@ -20,7 +20,7 @@ def one_host(tmp_path, server, **options):
     return Hosts(tmp_path, server, size=1, starts=False, **options)
 
 
-@pytest.mark.parametrize("name", ["data", pytest.param("{current}/data", marks=soak)])
+@pytest.mark.parametrize("name", ["data", "{current}/data"])
 def test_a_release_behind_a_link_keeps_the_data_directory(tmp_path, name):
     with one_host(tmp_path, gunicorn(workers=1), is_formed=False) as (host,):
         for release in ("one", "two"):

@@ -281,6 +281,17 @@ def test_a_reload_that_is_refused_before_the_command_begins_leaves_its_directory
     host.wait_for_output("a worker has release two")
 
 
+def test_a_reload_warns_that_the_data_directory_is_in_the_old_release(host, link, tmp_path):
+    (link / "data").symlink_to(host.data_dir)
+    host.variables["RAFTHTTP_DATA_DIR"] = str(link / "data")
+    host.variables["XDG_STATE_HOME"] = str(tmp_path)
+    start_and_write(host, supervised(gunicorn(workers=1), "--chdir", str(link)))
+    move(link, "two")
+    assert reload(host).returncode == 0
+    host.wait_for_output(f"the member keeps its data directory {host.data_dir}, although")
+    assert host.read() == ["a long text"]
+
+
 def test_the_reload_of_another_process_is_refused(host):
     refused = host.run("-m", "rafthttp", "reload", str(os.getpid()))
     assert (refused.returncode, "is no `rafthttp member`" in refused.stderr) == (1, True)

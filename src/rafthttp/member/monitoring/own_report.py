@@ -136,7 +136,7 @@ class Reporter:
         self._raft = raft
         self._hold = hold
         self._conflict = conflict
-        self._data_dir = None if data_dir is None else data_dir.resolve()
+        self._data_dir = data_dir
         self._is_format_1 = is_format_1
         self._samples = deque([self._read_counts()], _SAMPLES)
 

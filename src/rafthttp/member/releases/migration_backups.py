@@ -27,7 +27,7 @@ class MigrationBackups:
     ) -> None:
         self._control = copy_control(raft)
         self._cluster_id = cluster_id
-        self._directory = None if data_dir is None else data_dir.resolve() / MIGRATIONS
+        self._directory = None if data_dir is None else data_dir.absolute() / MIGRATIONS
 
     async def write(self, version: int) -> Path | None:
         """Write the present state, which has a version of the class, and return the file.

@@ -33,7 +33,7 @@ from rafthttp.host.trial import try_code
 from rafthttp.http.security.identity import Identity
 from rafthttp.http.security.secret_files import read_lines, shared_secret_file
 from rafthttp.http.validation import split_address
-from rafthttp.member.data_dirs import write_link
+from rafthttp.member.data_dirs import warn_of_kept_directory, write_link
 from rafthttp.member.parts import HAND_OVER_SECONDS
 from rafthttp.node.member_process.calls import serve_question
 from rafthttp.node.member_process.clients import LocalClients
@@ -328,13 +328,7 @@ class HostMember(ABC):
         if pinned_dir != configured_dir:
             settings = replace(runner.arguments.settings, data_dir=pinned_dir)
             runner.arguments = replace(runner.arguments, settings=settings)
-            _log.warning(
-                "the member keeps its data directory %s, although its settings now lead to %s."
-                " Before the next restart, set RAFTHTTP_DATA_DIR or data_dir= to the absolute path"
-                " of the one that you mean",
-                pinned_dir,
-                configured_dir,
-            )
+            warn_of_kept_directory(pinned_dir, configured_dir)
 
     def _report_start(self, predecessor: Welcome | None) -> None:
         name = self._name

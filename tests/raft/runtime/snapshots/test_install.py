@@ -109,8 +109,7 @@ async def follower(
         fast_config("n1"),
         heartbeat_timeout=5.0,
         election_timeout=5.0,
-        trailing_logs=100,
-        **settings,
+        **{"trailing_logs": 100, **settings},
     )
     here = Follower(config, fsm or Recorder(), tmp_path / "snapshots")
     await here.start()
@@ -411,6 +410,68 @@ async def test_a_follower_whose_state_machine_refuses_a_snapshot_keeps_its_log_a
         assert (await leader.install(4000, 999, state_of(b"x"))).success
         assert fsm.data == [b"x"]
     assert "was not installed: this is no state. This server keeps its log" in caplog.text
+
+
+class Paced(Careless):
+    """Writes a snapshot, and applies a command, only while the test allows it."""
+
+    blocking = True
+
+    def __init__(self):
+        super().__init__()
+        self.has_captured = threading.Event()
+        self.may_persist = threading.Event()
+        self.may_apply = threading.Event()
+        self.may_persist.set()
+        self.may_apply.set()
+
+    def apply(self, log):
+        assert self.may_apply.wait(30)
+        return super().apply(log)
+
+    def snapshot(self):
+        snapshot = super().snapshot()
+        persist = snapshot.persist
+
+        def persist_later(sink):
+            self.has_captured.set()
+            assert self.may_persist.wait(30)
+            persist(sink)
+
+        snapshot.persist = persist_later
+        return snapshot
+
+
+@pytest.mark.slow
+async def test_a_snapshot_from_before_a_failed_restore_cuts_no_entry_of_the_replay(
+    tmp_path, caplog
+):
+    fsm = Paced()
+    caplog.set_level("INFO", "rafthttp.raft.snapshots")
+    commands = [b"%d" % number for number in range(6000)]
+    last = 1 + len(commands)
+    async with follower(tmp_path, fsm, trailing_logs=0) as (here, leader, _):
+        assert (await leader.append(1, 1, commands[:1], 2)).success
+        await until(lambda: here.raft.applied_index == 2)
+        await here.raft.snapshot()
+        for first in range(1, len(commands), 500):
+            assert (await leader.append(first + 1, 2, commands[first : first + 500], last)).success
+        await until(lambda: here.raft.applied_index == last)
+        for event in (fsm.has_captured, fsm.may_persist, fsm.may_apply):
+            event.clear()
+        taking = asyncio.create_task(here.raft.snapshot())
+        await until(fsm.has_captured.is_set)
+        leader.term = 1000
+        assert not (await leader.install(9000, 999, b"garbage")).success
+        fsm.may_persist.set()
+        await until(lambda: f"up to index {last}" in caplog.text)
+        assert (await leader.heartbeat()).success
+        first_during_replay = here.store.first_index()
+        fsm.may_apply.set()
+        await taking
+        await until(lambda: fsm.data == commands or here.raft.state is State.SHUTDOWN)
+        assert (here.raft.state, first_during_replay) == (State.FOLLOWER, 3)
+        assert here.store.first_index() != first_during_replay
 
 
 class Stored(Recorder):

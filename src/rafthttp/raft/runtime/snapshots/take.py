@@ -17,6 +17,7 @@ from rafthttp.raft.core.ready import InitialState
 from rafthttp.raft.errors import (
     NothingNewToSnapshotError,
     RaftError,
+    RaftHttpError,
     ShutdownError,
     SnapshotError,
 )
@@ -352,6 +353,11 @@ class Snapshots:
             meta.size,
             extra=event("snapshot_taken", index=meta.index, size_bytes=meta.size),
         )
+        try:
+            # A failed `FSM.restore` may have put the state back, and its replay needs the log.
+            await self._owner.applier.wait(meta.index)
+        except RaftHttpError:  # the server stops, and its next start finds the snapshot
+            return meta
         if meta.index >= self.last_index:
             self.last_index, self.last_term = meta.index, meta.term
             too_large_to = self._log_size.taken(meta.index, meta.size)

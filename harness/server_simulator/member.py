@@ -75,6 +75,7 @@ class Member(abc.ABC):
         disk: its storage, which survives crashes.
         process: its running process; None while the server is down.
         starts: how often it was started.
+        starting: the task of its latest start.
         raft: None until it runs.
         machine: the state machine of the running process.
         is_separate: it lost its disk, was started again without its list of members, and now leads
@@ -114,7 +115,7 @@ class Member(abc.ABC):
             lambda: self.disk.seen.update(lost_state=1),
         )
         world.network.health.mark_faulty(self.host, _BEGIN_SECONDS)
-        self.spawn(self._begin(process))
+        self.starting = self.spawn(self._begin(process))
 
     def _compute(self) -> None:
         """Let applying a command take time."""

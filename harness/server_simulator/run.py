@@ -67,6 +67,10 @@ def draw_config(number: int, rng: random.Random, faults: Faults, timeout: float)
 
 async def stop_all(loop: VirtualLoop, members: Sequence[Member]) -> None:
     """Stop every server gracefully, and check that none leaves a task behind."""
+    # The cluster is complete without a server that has not joined, which may still be starting.
+    starts = [member.starting for member in members if member.process]
+    if not all(start.done() for start in starts):
+        await asyncio.wait(starts, timeout=_STOP_SECONDS)
     processes = [member.process for member in members]
     stopping = [member.spawn(member.stop()) for member in members if member.process]
     await asyncio.wait(stopping, timeout=_STOP_SECONDS)

@@ -40,6 +40,11 @@ def test_no_seed_breaks_an_invariant(seeds: range) -> None:
     assert EXPECTED_EVENTS - report.seen.keys() == set()
 
 
+@pytest.mark.slow
+def test_a_run_may_end_while_a_server_that_has_not_joined_is_starting():
+    assert not simulate_server_seeds([20820000443]).failures
+
+
 @pytest.mark.soak
 @pytest.mark.parametrize("batch", range(20))
 def test_no_seed_of_many_breaks_an_invariant(batch: int) -> None:

@@ -1,16 +1,18 @@
 """A running member keeps all its files together when a link in their path is moved."""
 
 import shutil
+from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from harness.servers.streaming_clients import Tally
-from rafthttp import Config, Node
+from rafthttp import FSM, Config, Node
 from rafthttp.member import assembly
 from rafthttp.member.releases.hold_file import store_hold
 from rafthttp.member.stores import open_stores
 from rafthttp.raft import FileSnapshotStore, SqliteStore
-from rafthttp.raft.errors import DataDirectoryError
+from rafthttp.raft.errors import DataDirectoryError, SnapshotError
 
 
 @pytest.fixture
@@ -23,9 +25,9 @@ def current(tmp_path, monkeypatch):
     return tmp_path / "current"
 
 
-def deploy(current):
+def deploy(current, release="two"):
     current.unlink()
-    current.symlink_to("two")
+    current.symlink_to(release)
 
 
 def with_data_dir(directory):
@@ -61,6 +63,52 @@ async def test_writes_and_snapshots_stay_in_the_directory_of_the_start(
     async with make_node(storage_in(old / "data")) as node:
         assert await node.call(Tally.add) == 3
     assert set(new.rglob("*")) == files
+
+
+class Journal(FSM):
+    """Keeps its writer open, and reads its file by name for a snapshot."""
+
+    def __init__(self, writer):
+        self.writer = writer
+        self.before_reading = lambda: None
+
+    def apply(self, log):
+        self.writer.write(log.data)
+
+    def snapshot(self):
+        return SimpleNamespace(persist=self.persist, release=lambda: None)
+
+    def persist(self, sink):
+        self.before_reading()
+        sink.write(Path(self.writer.name).read_bytes())
+
+    def restore(self, source):
+        raise AssertionError("a single member receives no snapshot")
+
+
+@pytest.mark.parametrize("storage_in", [with_data_dir, with_own_stores])
+@pytest.mark.parametrize("moved", ["before the snapshot", "during the snapshot"])
+async def test_a_state_on_disk_is_not_saved_from_a_stale_copy(tmp_path, current, storage_in, moved):
+    config = Config("n1", trailing_logs=0, no_snapshot_restore_on_start=True)
+    with (current / "journal").open("wb", buffering=0) as writer:
+        journal = Journal(writer)
+        async with Node(journal, id="n1", config=config, **storage_in(current / "data")) as node:
+            await node.apply(b"copied,")
+            shutil.copy(current / "journal", tmp_path / "two")
+            await node.apply(b"later")
+            if moved == "before the snapshot":
+                deploy(current)
+            else:
+                journal.before_reading = lambda: deploy(current)
+            with pytest.raises(SnapshotError, match=r"leads to \S+/two/data, but .* \S+/one/data"):
+                await node.raft.snapshot()
+            journal.before_reading = lambda: None
+            deploy(current, "one")
+            await node.raft.snapshot()
+    store = FileSnapshotStore(tmp_path / "one/data/snapshots")
+    (only,) = store.list()
+    with store.open(only.id)[1] as state:
+        assert state.read().endswith(b"copied,later")
 
 
 async def test_a_hold_stays_if_the_link_is_moved_during_the_start(tmp_path, current, monkeypatch):

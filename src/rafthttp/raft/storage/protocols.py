@@ -129,6 +129,15 @@ class ReservingStore(Protocol):
 
 
 @runtime_checkable
+class LinkedStore(Protocol):
+    """A log store whose path may have a link that a deployment moves. Optional."""
+
+    def describe_moved_link(self) -> str | None:
+        """Say where the path now leads, if that has changed. Any thread may call this."""
+        ...
+
+
+@runtime_checkable
 class MaintainedStore(Protocol):
     """A log store that also has work to do while no write waits. Optional."""
 

@@ -22,6 +22,7 @@ from rafthttp.raft.errors import (
     SnapshotError,
 )
 from rafthttp.raft.fsm import FSM, CaptureLostError, FSMSnapshot
+from rafthttp.raft.runtime.on_disk.fsm import is_on_disk
 from rafthttp.raft.runtime.reporting.notifier import event
 from rafthttp.raft.runtime.snapshots import copying as snapshot_bytes
 from rafthttp.raft.runtime.snapshots.capture import Capture
@@ -102,6 +103,7 @@ class Snapshots:
         self.workers = Workers()
         self.requested = RequestedSnapshots(self, owner)
         self._fsm = fsm
+        self._store_beside_state = log_store if is_on_disk(fsm, config) else None
         self._owner = owner
         self._taking: _Taking | None = None
         self._hanging: _Taking | None = None
@@ -446,7 +448,7 @@ class Snapshots:
                 )
                 if applier.applied >= goal:
                     target = self._next_target(store, is_copy)
-                    capture = Capture(self._fsm, worker)
+                    capture = Capture(self._fsm, worker, self._store_beside_state)
                     try:
                         return target, await self._captured(worker.begin(capture.take))
                     except Exception as error:

@@ -24,6 +24,7 @@ from rafthttp.raft.runtime.log import stored_state
 from rafthttp.raft.runtime.on_disk.fsm import OuterFSM, PositionFSM, position_fsm_of
 from rafthttp.raft.runtime.on_disk.position import SAVED_STATE
 from rafthttp.raft.runtime.snapshots import copying as snapshot_bytes
+from rafthttp.raft.runtime.snapshots.capture import Capture
 from rafthttp.raft.runtime.snapshots.copying import SnapshotTarget, TransferProgress
 from rafthttp.raft.runtime.snapshots.new_members import FIRST_ENTRIES
 from rafthttp.raft.runtime.snapshots.owner import SnapshotOwner
@@ -89,8 +90,9 @@ class PreviousState:
         copy = self._copy = incoming.another()
         progress = TransferProgress(self._owner.applier.applied)
         self._on_progress(progress)
+        capture = Capture(self._fsm, self._worker, self._log_store)
         try:
-            await self._worker.call(snapshot_bytes.write_copy, self._fsm.snapshot, copy, progress)
+            await self._worker.call(snapshot_bytes.write_copy, capture.take, copy, progress)
             if self._storage is not None and progress.done <= _SAVED_SIZE_BYTES_MAX:
                 assert self._log_store is not None, "the state machine stores its state itself"
                 saved = await self._worker.call(self._storage.save)

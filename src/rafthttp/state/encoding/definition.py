@@ -88,6 +88,7 @@ class Definition:
         table: those that fields and commands name, which the log and snapshots may have.
         whole_table: also those that queries name.
         factories: of the `defaultdict` fields that have no default, as their items' type implies.
+        old_fields: the fields in format 1, once `old_fields` has been asked for them.
 
     Raises:
         TypeError: a type cannot be sent, or a field needs a default.
@@ -105,6 +106,7 @@ class Definition:
                 self._add_field(name, annotation)
         check_renames({name: one.marks for name, one in self.fields.items()}, self.name)
         self.migrations = find_migrations(machine)
+        self.old_fields: Any = None
         self.methods: dict[str, Method] = {}
         self.by_function: dict[str, Method] = {}
         # The classes of queries come last, so that they change no stored name.

@@ -45,6 +45,7 @@ class Fit:
         self.definition = definition
         self.active = active
         self._version = version
+        self._description: Description | None = None
         binding = Binding(definition.types, definition.table, active.classes, active.names)
         binding.add(definition.fields, active.fields, definition.name)
         commands = definition.commands()
@@ -187,7 +188,12 @@ class Fit:
         return None
 
     def describe(self) -> Description:
-        """Return what the activation of this program has."""
+        """Return what the activation of this program has. Callers must not change it."""
+        if self._description is None:
+            self._description = self._describe()
+        return self._description
+
+    def _describe(self) -> Description:
         own = self.definition.describe(self._version, self.table, self.parts)
         described = {
             FIELDS: own.fields,

@@ -28,6 +28,14 @@ _ITEM_SIZE_BYTES_MAX: Final = 64 << 10
 """Of bytes in a dictionary. Eight whole values of 16 MiB would hold up heartbeats."""
 
 
+def old_fields(definition: Definition) -> OldFields:
+    """Return the fields of a class in format 1. Each start and restore in it needs them."""
+    if definition.old_fields is None:
+        definition.old_fields = OldFields(definition)
+    fields: OldFields = definition.old_fields
+    return fields
+
+
 class OldFields:
     """The fields of one class.
 

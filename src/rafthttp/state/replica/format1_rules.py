@@ -21,7 +21,7 @@ from rafthttp.state.format1.methods import RESULT, old_method
 from rafthttp.state.format1.shapes import aligned, changed_defaults, reduced, why_unfit
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.replica.capture import Captured
-from rafthttp.state.replica.format1_fields import OldFields
+from rafthttp.state.replica.format1_fields import old_fields
 from rafthttp.state.replica.rules import (
     ACTIVATE,
     UNTIL,
@@ -71,7 +71,7 @@ class OldRules(OldCallRules):
         super().__init__(machine)
         definition = machine._definition
         self.version, self.commands = active.version, active.commands
-        self._fields = OldFields(definition)
+        self._fields = old_fields(definition)
         own = old_schema(definition, machine.version)
         commands = {
             name: aligned(shape, active.commands.get(name, shape))
@@ -199,4 +199,4 @@ def old_schema(definition: Definition, version: int) -> Schema:
     """Return what format 1 can describe of a program with a class and a version."""
     olds = {name: old_method(one) for name, one in definition.commands().items()}
     commands = {name: old.shape for name, old in olds.items() if old is not None}
-    return Schema(version, OldFields(definition).shape, commands)
+    return Schema(version, old_fields(definition).shape, commands)

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from rafthttp.state.encoding.schema import Schema
-from rafthttp.state.replica.format1_fields import OldFields
+from rafthttp.state.replica.format1_fields import old_fields
 from rafthttp.state.replica.rules import ExactRules, Rules
 from rafthttp.state.values.resets import NewAttributes, filled_attributes, resettable, with_defaults
 from rafthttp.state.values.table import ClassTable
@@ -93,7 +93,7 @@ def _active_and_new(rules: Rules, schema: Schema) -> tuple[list[str], NewAttribu
         }
     else:
         active = list(schema.fields["object"])
-        parts = OldFields(rules.machine._definition).new_parts(schema.fields)
+        parts = old_fields(rules.machine._definition).new_parts(schema.fields)
     return active, resettable(table, parts)
 
 

@@ -28,6 +28,7 @@ from rafthttp.state.marks.removed import RemovedParts
 from rafthttp.state.marks.retyped import RetypedParts
 from rafthttp.state.marks.writes import WriteCheck
 from rafthttp.state.replica.capture import Captured, capture, check_unused
+from rafthttp.state.replica.library_fit import describe_machine, fit_machine
 from rafthttp.state.replica.refusals import list_faults
 from rafthttp.state.values.annotations.admission import ShapeCheck
 from rafthttp.state.values.annotations.names import FIELDS
@@ -90,7 +91,7 @@ class Rules:
 
     def description(self) -> Description:
         """Return what this program knows, as an activation has it."""
-        return self.machine._definition.describe(self.machine.version, self.table)
+        return copy.copy(describe_machine(self.machine))
 
     def encode(
         self, method: Method, args: Sequence[Any], kwargs: Mapping[str, Any], is_exact: bool
@@ -212,7 +213,7 @@ class ExactRules(Rules):
     def __init__(self, machine: StateMachine, active: Description, was_format_1: bool) -> None:
         super().__init__(machine)
         definition = machine._definition
-        fit = Fit(definition, machine.version, active)
+        fit = fit_machine(machine, active)
         self.fit = fit
         self.version = active.version
         self.commands = active.commands

@@ -23,12 +23,19 @@ from harness.waiting import wait_until
 def working_in(directory: Path) -> dict[int, str]:
     """Return the command lines of the running processes in a directory or below it, by pid."""
     found: dict[int, str] = {}
+    prefix = f"{directory}/"
     for pid in psutil.pids():
         with suppress(psutil.Error, OSError):
-            process = psutil.Process(pid)
-            if pid != os.getpid() and Path(process.cwd()).is_relative_to(directory):
-                found[pid] = " ".join(process.cmdline())
+            if pid != os.getpid() and f"{_working_directory(pid)}/".startswith(prefix):
+                found[pid] = " ".join(psutil.Process(pid).cmdline())
     return found
+
+
+def _working_directory(pid: int) -> str:
+    if sys.platform != "linux":
+        return psutil.Process(pid).cwd()
+    # Tests ask this of every process many times a second, and psutil would read another file first.
+    return os.readlink(f"/proc/{pid}/cwd").removesuffix(" (deleted)")
 
 
 def is_running(pid: int) -> bool:

@@ -1,4 +1,7 @@
-"""A FastAPI application whose event loop slowapi blocks. LIMIT and STRATEGY are its settings."""
+"""A FastAPI application whose event loop slowapi blocks.
+
+LIMIT, STRATEGY and STORAGE_URI are its settings.
+"""
 
 import os
 
@@ -11,7 +14,9 @@ from rafthttp import Node
 node = Node()
 app = node.mount(FastAPI())
 app.state.limiter = limiter = Limiter(
-    lambda: "all", storage_uri="rafthttp://", strategy=os.environ.get("STRATEGY")
+    lambda: "all",
+    storage_uri=os.environ.get("STORAGE_URI", "rafthttp://"),
+    strategy=os.environ.get("STRATEGY"),
 )
 
 

@@ -92,8 +92,18 @@ def test_slowapi_needs_no_setting_under_uvicorn_and_under_the_test_client(tmp_pa
         assert host.request("GET", "/visits").value() == 1
         tested = host.run("-c", WITH_TEST_CLIENT)
         assert tested.stdout == "200 200 200 429 1\n", tested.stderr
-        kill(host.member())  # the blocked loop must get free to start the next one
-        assert host.request("GET", "/limited", timeout=8).status in (200, 503, 504)
+
+
+def test_a_loop_that_slowapi_blocks_gets_free_to_start_the_next_member(tmp_path):
+    # A call that waited for this timeout would outlast the request, however busy the machine is.
+    variables = {"LIMIT": "3/hour", "STORAGE_URI": "rafthttp://?timeout=600"}
+    server = replace(SLOWAPI, variables=variables)
+    with Hosts(tmp_path, server, size=1, has_settings=False, starts=False) as (host,):
+        host.start()
+        host.wait_for_output("Uvicorn running")
+        assert host.request("GET", "/limited").status == 200
+        kill(host.member())
+        assert host.request("GET", "/limited").status in (200, 503, 504)
         wait_until(lambda: host.request("GET", "/limited").status == 200)
 
 

@@ -65,13 +65,23 @@ def use_the_cache_and_a_queue(cluster: ServeCluster) -> None:
         client.internals.ask(calls.set_limit(None, 0))
 
 
+def evict_until_it_is_logged(cluster: ServeCluster) -> None:
+    """A member passes over the evictions of its first second, which may be those of a replay."""
+    with Client([node.address for node in cluster.nodes], key_file=cluster.secret_file) as client:
+
+        def is_logged() -> bool:
+            for key in "abc":
+                client.cache.namespace("sessions", size_max=500).set(key, 1)
+            return "cache_evicts" in cluster.logs()
+
+        wait_until(is_logged, "a server logs an eviction")
+
+
 def installed(program: str) -> str:
     return shutil.which(program) or pytest.skip(f"{program} is not installed")
 
 
-@pytest.fixture(scope="module")
-def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServeCluster]:
-    directory = tmp_path_factory.mktemp("night")
+def run_servers(directory: Path) -> Iterator[ServeCluster]:
     (directory / "token").touch(0o600)
     (directory / "token").write_text(TOKEN)
     options = ["--log-format=json", f"--token-file={directory}/token", "--trailing-logs=5"]
@@ -80,6 +90,16 @@ def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServeCluster]:
     with serve_cluster(directory, 3, options, {"Authorization": f"Bearer {TOKEN}"}) as cluster:
         cluster.start_all()
         yield cluster
+
+
+@pytest.fixture(scope="module")
+def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServeCluster]:
+    yield from run_servers(tmp_path_factory.mktemp("day"))
+
+
+@pytest.fixture
+def servers_to_ruin(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServeCluster]:
+    yield from run_servers(tmp_path_factory.mktemp("night"))
 
 
 def test_the_leader_has_exactly_the_documented_metrics(servers: ServeCluster) -> None:
@@ -236,8 +256,8 @@ def test_the_error_that_ends_a_server_is_json_too(
     assert text in line["message"]
 
 
-def test_a_bad_night_logs_every_documented_line(servers: ServeCluster) -> None:
-    """This is the last test of the file, because it ruins a server."""
+def test_a_bad_night_logs_every_documented_line(servers_to_ruin: ServeCluster) -> None:
+    servers = servers_to_ruin
     try:
         with writing(servers, 0.1):
             wait_for_line(
@@ -245,7 +265,7 @@ def test_a_bad_night_logs_every_documented_line(servers: ServeCluster) -> None:
                 "(?s)" + ".*".join(f'"{n.id}", "event": "snapshot_taken' for n in servers.nodes),
             )
             use_the_cache_and_a_queue(servers)
-            wait_for_line(servers, "cache_evicts")
+            evict_until_it_is_logged(servers)
             wait_for_line(servers, "queue_nearly_full")
             wait_for_line(servers, "replies_dropped")
             lose_the_leader_and_its_data(servers)

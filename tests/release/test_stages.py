@@ -85,7 +85,7 @@ def test_without_an_argument_all_stages_run(ci_run):
     ("fault", "failed"),
     [
         ({"FAILING": "make verify"}, "verify"),
-        ({"FAILING": "make site compiled"}, "rest of the builds"),
+        ({"FAILING": "make compiled"}, "rest of the builds"),
         ({"OUTPUT": "Exception ignored in a thread"}, "quick"),
     ],
 )

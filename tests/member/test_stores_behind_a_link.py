@@ -111,6 +111,48 @@ async def test_a_state_on_disk_is_not_saved_from_a_stale_copy(tmp_path, current,
         assert state.read().endswith(b"copied,later")
 
 
+def rename_the_release(current):
+    (current.parent / "one").rename(current.parent / "two")
+    deploy(current)
+
+
+def leave_a_link_behind(current):
+    (current / "data").rename(current.parent / "two/data")
+    (current / "data").symlink_to(current.parent / "two/data")
+
+
+@pytest.mark.parametrize("storage_in", [with_data_dir, with_own_stores])
+@pytest.mark.parametrize("move", [rename_the_release, leave_a_link_behind])
+async def test_snapshots_follow_a_renamed_directory(tmp_path, current, storage_in, move):
+    config = Config("n1", no_snapshot_restore_on_start=True)
+    with (current / "journal").open("wb", buffering=0) as writer:
+        storage = storage_in(current / "data")
+        async with Node(Journal(writer), id="n1", config=config, **storage) as node:
+            move(current)
+            await node.apply(b"later")
+            await node.raft.snapshot()
+    assert len(FileSnapshotStore(tmp_path / "two/data/snapshots").list()) == 1
+
+
+async def test_a_hold_follows_a_renamed_directory(current):
+    async with make_node(with_data_dir(current / "data")) as node:
+        store_hold(current / "data", is_held=True)
+        rename_the_release(current)
+        assert node.process.running.agreement.hold.is_held
+
+
+async def test_a_state_on_disk_is_not_saved_from_a_copy_with_the_same_path(tmp_path, current):
+    config = Config("n1", no_snapshot_restore_on_start=True)
+    with (current / "journal").open("wb", buffering=0) as writer:
+        async with Node(Journal(writer), id="n1", config=config, data_dir=current / "data") as node:
+            (tmp_path / "one").rename(tmp_path / "old")
+            (tmp_path / "one/data/snapshots").mkdir(parents=True)
+            shutil.copy(tmp_path / "old/journal", tmp_path / "one")
+            await node.apply(b"later")
+            with pytest.raises(SnapshotError, match="was replaced"):
+                await node.raft.snapshot()
+
+
 async def test_a_hold_stays_if_the_link_is_moved_during_the_start(tmp_path, current, monkeypatch):
     async def open_and_deploy(*arguments):
         opened = await open_stores(*arguments)

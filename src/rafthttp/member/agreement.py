@@ -15,7 +15,7 @@ import logging
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from pathlib import Path
+from os import PathLike
 from typing import Any, Final
 
 import msgspec
@@ -104,7 +104,7 @@ class Agreement:
         guard: CopyGuard,
         features: Features,
         hold: ReleaseHold,
-        data_dir: Path | None,
+        data_dir: PathLike[str] | None,
         call_seconds: float,
     ) -> None:
         self.hold = hold

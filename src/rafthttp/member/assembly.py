@@ -11,7 +11,7 @@ import logging
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, replace
 from functools import partial
-from pathlib import Path
+from os import PathLike
 from typing import Final, NamedTuple, Protocol
 
 from rafthttp.features.feature import Features
@@ -181,7 +181,7 @@ class Assembly:
         self._backups = Backups(node, None)
         self._is_starting = False
         self._starting_raft: Raft | None = None
-        self._data_dir: Path | None = None
+        self._data_dir: PathLike[str] | None = None
 
     def progress(self) -> ReplayProgress | None:
         """Return how far a start is, or None if none is under way."""
@@ -221,7 +221,7 @@ class Assembly:
         async with AsyncExitStack() as on_failure:
             stores, server_id = await self._open_stores(settings)
             on_failure.callback(stores.close)
-            self._data_dir = stores.directory or settings.data_dir
+            self._data_dir = stores.directory or (settings.data_dir and settings.data_dir.resolve())
             if self._state.fsm.position_fsm is not None:  # before a cluster is formed
                 await asyncio.to_thread(check_storage, self._state.fsm.position_fsm, stores.log)
             if self._typed and settings.data_dir and stores.snapshots:

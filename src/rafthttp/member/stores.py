@@ -29,6 +29,7 @@ from rafthttp.http.descriptors.listening_socket import ServedSocket, served_sock
 from rafthttp.raft.errors import ConfigError, DataDirectoryError, DirectoryInUseError
 from rafthttp.raft.storage.lock import DirectoryLock
 from rafthttp.raft.storage.memory import MemorySnapshotStore, MemoryStore
+from rafthttp.raft.storage.opened_directory import OpenedDirectory
 from rafthttp.raft.storage.protocols import LogStore, SnapshotStore
 from rafthttp.raft.storage.snapshot_files import FileSnapshotStore
 from rafthttp.raft.storage.sqlite import SqliteStore
@@ -66,13 +67,13 @@ class Stores:
         log: This store also has the term, the vote, and the node's notes about its membership.
         snapshots: None if the node keeps no snapshots.
         location: Error messages use these words to say where the data is.
-        directory: This is the data directory without links, if the stores were opened in one.
+        directory: This is the data directory, if the stores were opened in one.
     """
 
     log: LogStore
     snapshots: SnapshotStore | None
     location: str
-    directory: Path | None = None
+    directory: OpenedDirectory | None = None
 
     def close(self) -> None:
         """Close the stores of a node whose start failed. A running `Raft` closes them itself."""
@@ -138,9 +139,10 @@ def _open_directory(
         raise DirectoryInUseError(
             f"{error}. {REMEDY}. Another node needs a directory of its own"
         ) from error
-    directory = store._path.parent  # a link in `data_dir` may have been moved since
+    directory = store._directory  # a link in `data_dir` may have been moved since
     try:
-        snapshots = FileSnapshotStore(directory / SNAPSHOTS)
+        snapshots = FileSnapshotStore(directory.path / SNAPSHOTS)
+        snapshots._opened.given = directory.given / SNAPSHOTS
     except BaseException:
         store.close()
         raise

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from pathlib import Path
+from os import PathLike
 
 from rafthttp.http.layer import Layer
 from rafthttp.http.messages import ForwardResponse
@@ -33,7 +33,7 @@ class OwnCopy:
         layer: Layer,
         address_of: Callable[[Leader], ServerAddress],
         stored: bytes | None,
-        data_dir: Path | None,
+        data_dir: PathLike[str] | None,
         *,
         keeps_data: bool,
     ) -> OwnCopy:

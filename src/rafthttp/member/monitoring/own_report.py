@@ -7,7 +7,7 @@ import shutil
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
-from pathlib import Path
+from os import PathLike
 from typing import Final, NamedTuple
 
 from msgspec import Struct, convert
@@ -124,7 +124,7 @@ class Reporter:
         health: Callable[[], ClusterHealth | None],
         obstacle: Callable[[], Obstacle | None],
         conflict: Conflict,
-        data_dir: Path | None,
+        data_dir: PathLike[str] | None,
         is_format_1: Callable[[], bool],
         hold: ReleaseHold | None,
     ) -> None:

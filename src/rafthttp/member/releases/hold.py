@@ -12,7 +12,7 @@ import logging
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from enum import StrEnum
-from pathlib import Path
+from os import PathLike
 from typing import Any, Final
 
 import msgspec
@@ -101,13 +101,13 @@ class ReleaseHold:
         layer: Layer,
         address_of: Callable[[Leader], ServerAddress],
         fsm: TypedFSM[Any],
-        data_dir: Path | None,
+        data_dir: PathLike[str] | None,
     ) -> None:
         self._raft = raft
         self._layer = layer
         self._address_of = address_of
         self._fsm = fsm
-        self._data_dir = None if data_dir is None else data_dir.resolve()
+        self._data_dir = data_dir
         self._is_held_in_memory = False
         self._logged_suffix = b""
         self._spread_at = 0.0

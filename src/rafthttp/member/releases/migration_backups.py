@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from contextlib import closing, suppress
+from os import PathLike
 from pathlib import Path
 from typing import Final
 
@@ -23,11 +24,15 @@ class MigrationBackups:
     """Writes and removes the backups of one member. Without `data_dir` it keeps none."""
 
     def __init__(
-        self, raft: Raft, cluster_id: Callable[[], str | None], data_dir: Path | None
+        self, raft: Raft, cluster_id: Callable[[], str | None], data_dir: PathLike[str] | None
     ) -> None:
         self._control = copy_control(raft)
         self._cluster_id = cluster_id
-        self._directory = None if data_dir is None else data_dir.absolute() / MIGRATIONS
+        self._data_dir = data_dir
+
+    @property
+    def _directory(self) -> Path | None:
+        return None if self._data_dir is None else Path(self._data_dir, MIGRATIONS)
 
     async def write(self, version: int) -> Path | None:
         """Write the present state, which has a version of the class, and return the file.

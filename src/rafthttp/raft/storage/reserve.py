@@ -39,9 +39,13 @@ _NOT_SUPPORTED: Final = frozenset({errno.EOPNOTSUPP, errno.ENOTSUP, errno.ENOSYS
 class Reserve:
     """The reserved space in one data directory. `hold` creates it."""
 
-    def __init__(self, data_dir: Path) -> None:
-        self._path = data_dir / RESERVE_FILE
+    def __init__(self, data_dir: os.PathLike[str]) -> None:
+        self._data_dir = data_dir
         self._held = False
+
+    @property
+    def _path(self) -> Path:
+        return Path(self._data_dir, RESERVE_FILE)
 
     def hold(self) -> None:
         """Create the reserve if it does not exist. Costs nothing if it does.

@@ -22,6 +22,7 @@ from typing import BinaryIO, Final, cast
 
 from rafthttp.disk_flush import flush
 from rafthttp.raft.errors import CorruptSnapshotError, DataDirectoryError, StorageError
+from rafthttp.raft.storage.opened_directory import OpenedDirectory
 from rafthttp.raft.storage.private_files import make_directory, open_file, sync_directory
 from rafthttp.raft.storage.protocols import SnapshotMeta
 from rafthttp.raft.storage.snapshot_meta import (
@@ -72,14 +73,14 @@ class FileSnapshotStore:
     def __init__(self, directory: str | Path, retain: int = 2) -> None:
         if retain < 1:
             raise ValueError(f"retain is {retain}; it must be at least 1")
-        self._directory = parse_file_path(directory).absolute()  # the process may call chdir
+        given = parse_file_path(directory).absolute()  # the process may call chdir
         self._retain = retain
         self._mutex = threading.Lock()  # held while snapshots appear and disappear
         self._reported: set[str] = set()  # broken snapshots that were logged
         self._broken: set[str] = set()  # snapshots whose state was found broken
         try:
-            self._make_directory()
-            self._directory = self._directory.resolve()  # a deployment may move a link in the path
+            self._make_directory(given)
+            self._opened = OpenedDirectory(given)
             names = [path.name for path in self._directory.iterdir()]
             own = [n for n in names if _ID.fullmatch(n.removesuffix(PARTIAL_SUFFIX))]
             self._created = max((int(name[42:52]) for name in own), default=0)
@@ -249,9 +250,13 @@ class FileSnapshotStore:
                     error,
                 )
 
-    def _make_directory(self) -> None:
-        make_directory(self._directory)
-        if not os.access(self._directory, os.R_OK | os.W_OK | os.X_OK):
+    @property
+    def _directory(self) -> Path:
+        return self._opened.path
+
+    def _make_directory(self, directory: Path) -> None:
+        make_directory(directory)
+        if not os.access(directory, os.R_OK | os.W_OK | os.X_OK):
             raise PermissionError(0, "it is not writable")
 
     def _names(self) -> Sequence[str]:

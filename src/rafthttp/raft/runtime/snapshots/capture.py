@@ -50,8 +50,8 @@ class Capture:
         store: object = self._log_store
         if isinstance(store, LinkedStore) and (move := store.describe_moved_link()):
             raise StorageError(
-                f"{move}. The state machine might save another copy of its files. Move the link"
-                " back, or restart the member with the directory of its log"
+                f"the data directory {move}. The state machine might save another copy of its"
+                " files. Undo the move, or restart the member with the directory of its log"
             )
 
     def release(self) -> None:

@@ -1,8 +1,11 @@
 """The versions of the package that these tests run: each release, and today's code."""
 
 import os
+import shutil
 import zipfile
+from compileall import compile_dir
 from pathlib import Path
+from py_compile import PycInvalidationMode
 
 import pytest
 
@@ -25,3 +28,17 @@ def today(tmp_path_factory):
     with zipfile.ZipFile(wheel) as archive:
         archive.extractall(target)
     return Library("today", target)
+
+
+@pytest.fixture(scope="session")
+def install_today(today, tmp_path_factory):
+    """Returns what replaces an installation, as pip does: with bytecode and new times."""
+    files = tmp_path_factory.mktemp("installed") / "src"
+    shutil.copytree(today.source, files, ignore=shutil.ignore_patterns("__pycache__"))
+    assert compile_dir(files, quiet=1, invalidation_mode=PycInvalidationMode.CHECKED_HASH)
+
+    def install(directory):
+        shutil.rmtree(directory)
+        shutil.copytree(files, directory, copy_function=shutil.copy)
+
+    return install

@@ -8,6 +8,7 @@ import json
 
 import pytest
 
+from harness.processes import preloads
 from harness.releases.clusters import KeyValueCluster, TypedCluster
 from harness.releases.library import (
     FIRST_WITH_BEAT,
@@ -28,7 +29,8 @@ def use_client(library, cluster):
     """Repeats all earlier writes through a client, makes two more, and returns its fences."""
     numbers = map(str, range(len(cluster.acknowledged) + 2))
     environment = cluster.environment(library, cluster.members[0])
-    writes, fences = json.loads(library.run(environment, "shop_client", *numbers)).values()
+    output = library.run(environment, "shop_client", *numbers, preloaded=preloads.FASTAPI)
+    writes, fences = json.loads(output).values()
     assert writes[:-2] == cluster.acknowledged
     cluster.acknowledged += writes[-2:]
     return fences

@@ -23,7 +23,7 @@ from harness.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.usefixtures("real_starts")]
 
-# uvicorn gives up a reload if a new worker needs over 5 s, as on a busy machine without bytecode.
+# uvicorn gives up a reload if a new worker needs over 5 s, as on a busy machine.
 UVICORN = uvicorn("--timeout-worker-healthcheck", "60", workers=2)
 SERVERS = {
     "supervised gunicorn": supervised(gunicorn(workers=1)),
@@ -47,7 +47,7 @@ def list_cases():
 
 
 @pytest.fixture(params=list(list_cases()))
-def host(request, today, tmp_path):
+def host(request, install_today, tmp_path):
     """A host with one write, whose processes are of a release and whose files are today's."""
     commit, server = request.param
     release = build(commit)
@@ -64,9 +64,7 @@ def host(request, today, tmp_path):
         host.wait_for_workers()
         host.write("before")
         assert has_library(host, host.member(), release.name)
-        shutil.rmtree(installation)
-        # As with pip, the files get the time of their installation.
-        shutil.copytree(today.source, installation, copy_function=shutil.copy)
+        install_today(installation)
         yield host
 
 

@@ -11,6 +11,7 @@ from itertools import count, pairwise
 
 import pytest
 
+from harness.processes import preloads
 from harness.processes.program import Program
 from harness.releases.clusters import TypedCluster
 from harness.releases.library import FORMATS
@@ -37,6 +38,7 @@ class Depot(TypedCluster):
             cwd=self.directory,
             env=self.environment(library, self.members[0]) | {"RAFTHTTP_ADDRESS": address},
             log=log,
+            preloaded=preloads.FASTAPI,
         )
         self._started.append(self.clients[address])
         return address

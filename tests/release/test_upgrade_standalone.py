@@ -162,14 +162,15 @@ def test_tasks_wait_through_a_rolling_upgrade_and_the_way_back(release, today, s
         assert (VERSION in site.status()) == (new is today)
 
 
-def test_a_running_command_of_the_release_starts_todays_member(release, today, site, tmp_path):
+def test_a_running_command_of_the_release_starts_todays_member(
+    release, today, install_today, site, tmp_path
+):
     installed = Library("installed", tmp_path / "site-packages")
     shutil.copytree(release.source, installed.source)
     site.start(installed, FIRST)
     site.work(release)
     assert VERSION not in site.status()
-    shutil.rmtree(installed.source)
-    shutil.copytree(today.source, installed.source, copy_function=shutil.copy)
+    install_today(installed.source)
     site.run(today, f"rafthttp reload {site.members[FIRST].pid}")
     site.work(today)
     assert VERSION in site.status()

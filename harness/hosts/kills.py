@@ -36,7 +36,7 @@ _WEIGHTS: Final = (4, 1, 4, 1)
 def kill_at_random(hosts: Hosts, count: int, seed: int) -> Counter[str]:
     """Kill so many times, and check the history. Return how often each thing happened."""
     chance, kills = random.Random(seed), Counter[str]()  # noqa: S311 - no secret
-    with Load(hosts, with_locks=True) as load:
+    with Load(hosts, with_locks=True, gives_way=False) as load:
         while kills.total() < count:
             host = hosts.leader()
             for _ in range(min(chance.randint(1, _BURST_MAX), count - kills.total())):

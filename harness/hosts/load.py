@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import itertools
-import threading
 import time
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Final, NamedTuple, Self
 
+from harness.clocks.pace import Pace
 from harness.hosts.host import Host, Reply
 from harness.waiting import wait_until
 
@@ -19,7 +19,6 @@ HOLD: Final = "hold"
 LASTING_LOCKS: Final = {"LOCK_TTL_SECONDS": "10"}
 """The variables of hosts at which no `HOLD` may fail. An election can outlast their usual ttl."""
 
-# Leaves the processor to the workers and members that start meanwhile.
 _PAUSE_SECONDS: Final = 0.03
 # The search for a linearization takes a time that grows with the square of a register's history.
 _WRITES_PER_REGISTER: Final = 50
@@ -51,17 +50,21 @@ class Load:
     Args:
         hosts: get the requests.
         with_locks: whether a second thread for each host takes the lock again and again.
+        gives_way: see `Pace`. Turn it off where the load itself must provoke a fault.
 
     Attributes:
         calls: all that have ended.
     """
 
-    def __init__(self, hosts: Iterable[Host], *, with_locks: bool = False) -> None:
+    def __init__(
+        self, hosts: Iterable[Host], *, with_locks: bool = False, gives_way: bool = True
+    ) -> None:
+        self._gives_way = gives_way
         self.calls: list[Call] = []
         self._name = f"load {next(_numbers)}"
         self._hosts = list(hosts)
         self._steps = [self._write_and_read, *([self._hold] if with_locks else [])]
-        self._ended = threading.Event()
+        self._pace = Pace(_PAUSE_SECONDS)
         self._pool = ThreadPoolExecutor(len(self._hosts) * len(self._steps))
         self._threads: list[Future[None]] = []
 
@@ -76,7 +79,7 @@ class Load:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._ended.set()
+        self._pace.end()
         self._pool.shutdown()
         for thread in self._threads:
             thread.result()
@@ -90,7 +93,8 @@ class Load:
             succeeded = [one.host for one in new if one.reply.status == 200]
             return all(succeeded.count(host.id) >= count for host in self._hosts)
 
-        wait_until(are_enough, f"{count} more calls of {name} succeed at each of {self._hosts}")
+        with self._pace.awaited():
+            wait_until(are_enough, f"{count} more calls of {name} succeed at each of {self._hosts}")
 
     def failures(self, but_at: Host | None = None) -> list[Call]:
         """Return the calls that did not succeed, perhaps without those at one host."""
@@ -98,8 +102,8 @@ class Load:
         return [one for one in self.calls if one.reply.status != 200 and one.host != left_out]
 
     def _repeat(self, step: Callable[[Host], None], host: Host) -> None:
-        while not self._ended.wait(_PAUSE_SECONDS):
-            step(host)
+        # Hosts must go on competing for the lock, and waiting for it needs no processor.
+        self._pace.repeat(lambda: step(host), gives_way=self._gives_way and step != self._hold)
 
     def _write_and_read(self, host: Host) -> None:
         number = next(_numbers)

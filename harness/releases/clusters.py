@@ -11,7 +11,6 @@ import asyncio
 import gzip
 import io
 import itertools
-import threading
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Generator, Sequence
@@ -22,6 +21,7 @@ from typing import Any, Final, Self, TypeVar
 
 import httpx
 
+from harness.clocks.pace import Pace
 from harness.processes import preloads
 from harness.processes.program import Program
 from harness.releases.library import ROOT, STATE_VERSIONS, Library
@@ -264,24 +264,21 @@ class Cluster(ABC):
     @contextmanager
     def writing(self) -> Generator[Callable[[], None]]:
         """Write all the time. The block gets a function that waits for five more writes."""
-        ended = threading.Event()
-
-        def write() -> None:
-            while not ended.wait(0.05):  # leaves the processor to a member that starts
-                self.write()
+        pace = Pace(0.05)
 
         def more_writes() -> None:
             enough = len(self.acknowledged) + 5
-            wait_until(lambda: writer.done() or len(self.acknowledged) > enough, "more writes")
+            with pace.awaited():
+                wait_until(lambda: writer.done() or len(self.acknowledged) > enough, "more writes")
             if writer.done():
                 writer.result()
 
         with ThreadPoolExecutor(1) as pool:
-            writer = pool.submit(write)
+            writer = pool.submit(pace.repeat, self.write)
             try:
                 yield more_writes
             finally:
-                ended.set()
+                pace.end()
         writer.result()
 
     def check_copies(self) -> Any:

@@ -66,7 +66,7 @@ def test_no_write_fails_while_writers_occupy_all_sync_workers(tmp_path, end_lead
         leader, term = hosts.leader(), hosts.term()
         others = hosts.others(leader)
         stalls_before = stalls(others)
-        with Load(others * WRITERS) as load:
+        with Load(others * WRITERS, gives_way=False) as load:
             end_leader(leader)
             load.wait_for_more(2 * WRITERS)
         leader.wait_ready()

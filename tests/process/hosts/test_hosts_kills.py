@@ -60,7 +60,7 @@ def test_the_checks_find_bugs_that_are_planted_in_an_application(tmp_path: Path)
         )
         host.edit("fastapi_app.py", 'lock("one"', "lock(str(time.monotonic())")
         hosts.start()
-        with Load([host, host], with_locks=True) as load:
+        with Load([host, host], with_locks=True, gives_way=False) as load:
             wait_until(
                 lambda: fails(lambda: check_reads(load.calls[:]), NotLinearizableError, "register")
             )

@@ -95,7 +95,7 @@ def lose_quorum(hosts, load):
 )
 def test_saturated_hosts_recover(tmp_path, server, fault):
     with Hosts(tmp_path, server) as hosts:
-        with Load([*hosts] * WRITERS) as load:
+        with Load([*hosts] * WRITERS, gives_way=False) as load:
             fault(hosts, load)
         # The search for a linearization of so many concurrent writers can take minutes.
         check_statuses(load.calls)

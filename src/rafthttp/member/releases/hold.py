@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from enum import StrEnum
 from os import PathLike
+from pathlib import Path
 from typing import Any, Final
 
 import msgspec
@@ -118,7 +119,9 @@ class ReleaseHold:
     @property
     def is_held(self) -> bool:
         """Whether this member has an operator's hold. Another process may write the file."""
-        return self._is_held_in_memory if self._data_dir is None else has_hold(self._data_dir)
+        if self._data_dir is None:
+            return self._is_held_in_memory
+        return has_hold(Path(self._data_dir))
 
     @property
     def _is_alone(self) -> bool:
@@ -226,7 +229,9 @@ class ReleaseHold:
             self._is_held_in_memory = step is Step.BEGIN
         else:
             try:
-                await asyncio.to_thread(store_hold, self._data_dir, is_held=step is Step.BEGIN)
+                await asyncio.to_thread(
+                    store_hold, Path(self._data_dir), is_held=step is Step.BEGIN
+                )
             except OSError as error:
                 text = f"cannot write to its data directory: {error.strerror}"
                 return ForwardResponse(507, text.encode())

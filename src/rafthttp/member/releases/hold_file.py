@@ -15,20 +15,20 @@ from rafthttp.raft.storage.private_files import open_file, sync_directory
 HOLD_FILE: Final = "release.hold"
 
 
-def has_hold(data_dir: os.PathLike[str]) -> bool:
+def has_hold(data_dir: Path) -> bool:
     """Return whether a directory has the file. If that cannot be found out, return True."""
     try:
-        Path(data_dir, HOLD_FILE).lstat()
+        (data_dir / HOLD_FILE).lstat()
     except OSError as error:
         return not isinstance(error, FileNotFoundError)
     return True
 
 
-def store_hold(data_dir: os.PathLike[str], *, is_held: bool) -> None:
+def store_hold(data_dir: Path, *, is_held: bool) -> None:
     """Create or remove the file, so that this survives a power loss, or raise `OSError`."""
-    path = Path(data_dir, HOLD_FILE)
+    path = data_dir / HOLD_FILE
     if not is_held:
         path.unlink(missing_ok=True)
     elif not os.path.lexists(path):  # another user may own it
         os.close(open_file(path, os.O_WRONLY | os.O_CREAT))
-    sync_directory(path.parent)
+    sync_directory(data_dir)

@@ -16,16 +16,17 @@ from harness.clocks.pace import Pace
 def test_the_pauses_after_a_quick_a_slow_and_a_hanging_call(
     monkeypatch, gives_way, is_awaited, expected
 ):
-    times = [0, 0.001, 1, 1.05, 2, 12]
+    durations = [0.001, 0.05, 10]
+    elapsed = []
     pauses = []
 
     def wait(seconds):
         pauses.append(seconds)
-        return not times
+        return not durations
 
     pace = Pace(0.03)
-    monkeypatch.setattr(pace_module, "time", SimpleNamespace(monotonic=lambda: times.pop(0)))
+    monkeypatch.setattr(pace_module, "time", SimpleNamespace(monotonic=lambda: sum(elapsed)))
     monkeypatch.setattr(pace._ended, "wait", wait)
     with pace.awaited() if is_awaited else nullcontext():
-        pace.repeat(lambda: None, gives_way=gives_way)
+        pace.repeat(lambda: elapsed.append(durations.pop(0)), gives_way=gives_way)
     assert pauses[1:] == pytest.approx(expected)

@@ -32,7 +32,7 @@ def today(tmp_path_factory):
 
 @pytest.fixture(scope="session")
 def install_today(today, tmp_path_factory):
-    """Returns what replaces an installation, as pip does: with bytecode and new times."""
+    """Returns a function that installs today's files as pip does: compiled, and with new times."""
     files = tmp_path_factory.mktemp("installed") / "src"
     shutil.copytree(today.source, files, ignore=shutil.ignore_patterns("__pycache__"))
     assert compile_dir(files, quiet=1, invalidation_mode=PycInvalidationMode.CHECKED_HASH)

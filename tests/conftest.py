@@ -59,7 +59,15 @@ _DOWNLOADING: Final = (
     "tests/release/check_dist.py",
 )
 """They call pip, apt or Go, which may fetch packages."""
-_LONGEST: Final = (*CLUSTERS, "tests/docs/", "tests/harness/", "tests/release/")
+_LONGEST: Final = (
+    *CLUSTERS,
+    "tests/docs/",
+    "tests/harness/",
+    "tests/release/",
+    "tests/state/replica/test_new_parts.py",
+    "tests/state/values/",
+    "tests/testing/",
+)
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -45,7 +45,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        stage: [quick, verify, types, oldest, pythons, slow, site, compiled]
+        stage: [quick, verify, types, site, oldest, pythons, slow, compiled]
     runs-on: ubuntu-24.04
     container:
       image: python:3.11-bookworm  # the script installs Debian's packages

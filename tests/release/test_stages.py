@@ -15,10 +15,10 @@ CALLS = {
     "quick": "make test",
     "verify": "make verify",
     "types": "make test-types",
+    "site": "make test-site",
     "oldest": "make test-oldest",
     "pythons": "make test PYTHON=python3.11",
     "slow": "make test-all",
-    "site": "make test-site",
     "compiled": "make test-compiled",
 }
 _RECORDER = """#!/bin/sh

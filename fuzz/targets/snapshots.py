@@ -7,6 +7,7 @@ an error, and that a restored state can be written and restored again.
 from __future__ import annotations
 
 import io
+from functools import cache
 from typing import Any, BinaryIO, Final, cast
 
 from fuzz.targets.target import HEAD_SIZE_BYTES, Target, choices
@@ -122,6 +123,7 @@ def check_meta(data: bytes) -> None:
     assert encode_meta(stored) == data, "encoding changes the file"
 
 
+@cache
 def _snapshots() -> list[bytes]:
     fsm = populated()
     inner = fsm.inner

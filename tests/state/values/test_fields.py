@@ -2,6 +2,7 @@
 
 import gc
 import io
+import json
 import random
 import sys
 import tracemalloc
@@ -14,6 +15,7 @@ from typing import Any
 import pytest
 from pydantic import BaseModel
 
+from harness.processes.program import Program
 from harness.state.portraits import assert_same
 from harness.state.typed_members import Members
 from harness.state.value_classes import Link, Store
@@ -22,6 +24,7 @@ from rafthttp import StateMachine
 from rafthttp.state.values import large_trees
 from rafthttp.state.values.fields import FieldReader, FieldWriter
 from rafthttp.support import object_graphs, steps
+from tools.pythons import ROOT
 
 
 def set_steps(monkeypatch, values, run_bytes):
@@ -102,12 +105,7 @@ LARGE = {
 }
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    "name",
-    [*list(LARGE)[:3], *(pytest.param(one, marks=pytest.mark.slow) for one in list(LARGE)[3:])],
-)
-def test_no_step_makes_frees_packs_or_unpacks_much_of_a_nested_field(monkeypatch, name):
+def measure_steps(monkeypatch, name):
     member = Members(Nested).first
     member.state.field = LARGE[name]()
     table = member.fsm.rules.of[""].table
@@ -143,6 +141,28 @@ def test_no_step_makes_frees_packs_or_unpacks_much_of_a_nested_field(monkeypatch
         steps._pause()
     finally:
         gc.enable()
+    return blocks, sizes
+
+
+def print_measured_steps():
+    measured = {}
+    for name in LARGE:
+        with pytest.MonkeyPatch.context() as monkeypatch:
+            measured[name] = measure_steps(monkeypatch, name)
+    print(json.dumps(measured))
+
+
+@pytest.fixture(scope="module")
+def measured_steps():
+    """Measures in a new process: each count walks all memory, and pytest has a lot of it."""
+    command = [sys.executable, "-W", "error", "-m", __name__]
+    return json.loads(Program.check_output(command, cwd=ROOT))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", LARGE)
+def test_no_step_makes_frees_packs_or_unpacks_much_of_a_nested_field(measured_steps, name):
+    blocks, sizes = measured_steps[name]
     assert max(blocks) - min(blocks) > SIZE
     assert max(abs(after - before) for before, after in pairwise(blocks)) < SIZE // 3
     assert 0 < max(sizes) <= 600
@@ -186,3 +206,7 @@ def test_checking_a_large_piece_starts_no_collections(request):
     reader.read(data, list)
     # One may be due before it, and one after it.
     assert sum(one["collections"] for one in gc.get_stats()) - before <= 2
+
+
+if __name__ == "__main__":
+    print_measured_steps()

@@ -33,7 +33,7 @@ _HASH_SEEDS: Final = 2
 """Forks of one server share its hash seed. Servers take turns, so that not all members of a
 cluster have the same order of a `set`. An earlier release, which cannot change, needs only one."""
 
-_SERVERS_MAX: Final = 12
+_SERVERS_MAX: Final = 20
 """Each holds its imports in memory. Beyond this number, the one that was unused longest ends."""
 
 _OWN_SOURCE: Final = str(Path(__file__).parents[2] / "src")

@@ -11,6 +11,7 @@ from functools import partial
 
 import pytest
 
+from harness.processes import preloads
 from harness.releases.clusters import APPLICATIONS, TypedCluster
 from harness.releases.library import FIRST_WITH_QUEUES, build
 from harness.waiting import TIMEOUT_SECONDS, wait_until
@@ -56,12 +57,13 @@ class ParcelOffice(TypedCluster):
         super().__exit__(*error)
 
     def start_workers(self, library, queue):
-        arguments = json.dumps({"queue": queue})
-        return self.spawn(library, self.members[0], "parcels_client", "work", arguments)
+        words = ("parcels_client", "work", json.dumps({"queue": queue}))
+        return self.spawn(library, self.members[0], *words, preloaded=preloads.CELERY)
 
     def run_client(self, library, action, **arguments):
         environment = self.environment(library, self.members[0])
-        return json.loads(library.run(environment, "parcels_client", action, json.dumps(arguments)))
+        words = ("parcels_client", action, json.dumps(arguments))
+        return json.loads(library.run(environment, *words, preloaded=preloads.CELERY))
 
     def send(self, library, queue, *texts, **delays):
         delays = dict.fromkeys(texts, 0) | delays

@@ -10,6 +10,7 @@ import pytest
 
 from harness.hosts import is_running
 from harness.pages import Terminal, block
+from harness.processes import preloads
 from harness.releases.clusters import APPLICATIONS, DIFFERS
 from harness.releases.library import (
     FIRST_WITH_BEAT,
@@ -48,13 +49,13 @@ class Site:
         terminal.environment["BROKER"] = terminal.local(f"rafthttp://{FIRST}/shop")
         terminal.environment.pop("PYTHONDONTWRITEBYTECODE", None)
 
-    def spawn(self, library, command, variables=""):
+    def spawn(self, library, command):
         path = shlex.quote(f"{library.source}:{APPLICATIONS}")
         words = shlex.join(library.command(*command.split()))
-        return self.terminal.start(f"{variables} PYTHONPATH={path} {words}")
+        return self.terminal.start(f"PYTHONPATH={path} {words}")
 
-    def run(self, library, command, variables=""):
-        program = self.spawn(library, command, variables)
+    def run(self, library, command):
+        program = self.spawn(library, command)
         assert program.wait(2 * TIMEOUT_SECONDS) == 0, program.output()
         return program.output()
 
@@ -82,8 +83,12 @@ class Site:
     def work(self, library):
         """Runs the waiting tasks, checks all earlier results and keys, and leaves more of each."""
         earlier_runs = next(self.runs)
+        environment = self.terminal.environment | {
+            "PYTHONPATH": f"{library.source}:{APPLICATIONS}",
+            "RAFTHTTP_MEMBERS": self.terminal.local(FIRST),
+        }
         for client in ("celery_client", "cache_client"):
-            self.run(library, f"{client} {earlier_runs}", f"RAFTHTTP_MEMBERS={FIRST}")
+            library.run(environment, client, str(earlier_runs), preloaded=preloads.CELERY)
 
     def hold(self, library):
         self.run(library, "rafthttp release hold")

@@ -9,6 +9,7 @@ import shutil
 
 import pytest
 
+from harness.processes import preloads
 from harness.releases.clusters import TypedCluster
 from harness.releases.library import (
     FIRST_WITH_BEAT,
@@ -34,7 +35,7 @@ class PostOffice(TypedCluster):
 
     def use_celery(self, library, member, earlier_runs):
         environment = self.environment(library, member) | {"RAFTHTTP_MEMBERS": member}
-        library.run(environment, "celery_client", str(earlier_runs))
+        library.run(environment, "celery_client", str(earlier_runs), preloaded=preloads.CELERY)
 
     def wait_for_queue(self, library, member, name, **expected):
         def has_figures():

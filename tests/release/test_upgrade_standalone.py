@@ -87,8 +87,8 @@ class Site:
             "PYTHONPATH": f"{library.source}:{APPLICATIONS}",
             "RAFTHTTP_MEMBERS": self.terminal.local(FIRST),
         }
-        for client in ("celery_client", "cache_client"):
-            library.run(environment, client, str(earlier_runs), preloaded=preloads.CELERY)
+        library.run(environment, "celery_client", str(earlier_runs), preloaded=preloads.CELERY)
+        library.run(environment, "cache_client", str(earlier_runs))
 
     def hold(self, library):
         self.run(library, "rafthttp release hold")

@@ -147,6 +147,7 @@ def measure_steps(monkeypatch, name):
 def print_measured_steps():
     measured = {}
     for name in LARGE:
+        print(name, file=sys.stderr)  # pytest shows it on a failure
         with pytest.MonkeyPatch.context() as monkeypatch:
             measured[name] = measure_steps(monkeypatch, name)
     print(json.dumps(measured))

@@ -5,7 +5,7 @@
 Each load of `bench.peers.aged_loads` has a Redis and two namespaces, of which one has local reads.
 The limit of Redis is the memory that it needs for the values that fill a namespace.
 
-Both systems note reads by the second. So a turnover takes six seconds, and all caches take each
+Both systems note reads by the second. So a turnover takes at least 6 s, and all caches take each
 step together: they read some keys, and write the missing ones. Among three members, a follower is
 called. A quick run has two turnovers, and only one member.
 """

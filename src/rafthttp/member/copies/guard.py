@@ -1,7 +1,8 @@
 """`CopyGuard`: decides whether this member may use its copy of the state (ADR 21).
 
 It stores checkpoints, checks the replay of a start against them, and follows the leader's verdicts.
-A copy that is not usable is *withheld*: it gives no read, no result and no snapshot.
+A copy that is not usable is *withheld*: it gives no read, no result and no snapshot. One that has
+only skipped an entry still sends its earlier snapshots: the member that can repair it may need one.
 """
 
 from __future__ import annotations
@@ -283,6 +284,7 @@ class CopyGuard:
         previous_condition = self.condition
         previous_text = self._control.withheld
         previous_since = self._since
+        had_skipped = self.has_nothing_of_its_own
         text = previous_text
         if not text:
             text = f"{self._raft.id} answers no reads while it takes the state of {source}"
@@ -292,7 +294,9 @@ class CopyGuard:
             yield
         finally:
             if self.condition is CopyCondition.REPAIRING:  # not replaced, and not refuted meanwhile
-                self._set_condition(previous_condition, previous_text, previous_since)
+                self._set_condition(
+                    previous_condition, previous_text, previous_since, has_skipped=had_skipped
+                )
             self._control.store_soon()
 
     def _follow_verdict(self, verdict: Verdict, *, knows_disputes: bool) -> None:
@@ -385,8 +389,8 @@ class CopyGuard:
                 f" apply its log: {cause}. If no member can, start the earlier release on one"
             )
             _log.error("%s", text)
-            self._set_condition(CopyCondition.REPLAY_DIFFERS, text, index)
-            self._has_skipped = index > self._replay_check.until
+            is_new = index > self._replay_check.until
+            self._set_condition(CopyCondition.REPLAY_DIFFERS, text, index, has_skipped=is_new)
             self._fsm.cluster_waiters.wake()
         return True
 
@@ -409,15 +413,18 @@ class CopyGuard:
         self._set_condition(CopyCondition.REPLAY_DIFFERS, text, since)
         self._fsm.cluster_waiters.wake()
 
-    def _set_condition(self, condition: CopyCondition, text: str | None, since: Index) -> None:
+    def _set_condition(
+        self, condition: CopyCondition, text: str | None, since: Index, *, has_skipped: bool = False
+    ) -> None:
         """Record the condition. Refuse reads with `text` as the reason, or allow them if None.
 
         `since` is the first log index at which the copy may differ, or 0 for a usable copy.
+        `has_skipped` says that its only fault is an entry that its program cannot apply.
         """
         self._condition = condition
         self._since = since
-        self._has_skipped = False
-        self._control.withhold(text)
+        self._has_skipped = has_skipped
+        self._control.withhold(text, has_sound_snapshots=has_skipped)
         if text is not None:
             self._typed.end_reads()
 

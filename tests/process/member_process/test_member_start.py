@@ -146,13 +146,13 @@ def test_an_asgi_server_does_not_start_without_its_member(tmp_path, code, reason
     ["__init__", "_greet_predecessor", "_occupy", "_start_node", "_report_start", "_welcome"],
 )
 def test_a_kill_at_any_step_of_a_start_ends_with_one_member(tmp_path, step, victim, is_replacement):
-    code = f"""from rafthttp.node.member_process.member import HostMember
-    def step(*arguments, original=HostMember.{step}):
+    code = f"""from rafthttp.node.member_process.automatic import AutomaticMember
+    def step(*arguments, original=AutomaticMember.{step}, **keywords):
         if os.path.exists("armed"):
             os.remove("armed")
             os.kill({victim}, 9)
-        return original(*arguments)
-    HostMember.{step} = step"""
+        return original(*arguments, **keywords)
+    AutomaticMember.{step} = step"""
     with one_host(tmp_path, gunicorn(workers=2)) as (host,):
         if is_replacement:
             host.start()

@@ -87,6 +87,8 @@ class _Run:
             for host in cluster:
                 host.members = tuple(member.address for member in cluster)
         self._names: dict[str, str] = {"service.test": _SERVICE_IP}
+        self._stale_names: dict[str, str] = {}
+        """Only the clients get these answers."""
         self._behind_service = list(self._own)
         self._connect = self._hosts.network.connect
         self._process = Process("clients", "10.0.1.1")
@@ -108,7 +110,9 @@ class _Run:
 
     def _look_up(self, name: str) -> Future[list[str]]:
         lookup: Future[list[str]] = Future()
-        if name in self._names:
+        if name in self._stale_names and self._loop.running_process is self._process:
+            lookup.set_result([self._stale_names[name]])
+        elif name in self._names:
             lookup.set_result([self._names[name]])
         else:
             lookup.set_exception(socket.gaierror(socket.EAI_NONAME, "Name or service not known"))
@@ -192,9 +196,9 @@ class _Run:
         old_ip = victim.host
         await self._give_addresses_away([victim])
         await self._start(victim)
-        self._names[_name_of(victim)] = old_ip
+        self._stale_names[_name_of(victim)] = old_ip
         await self._write_with_all()
-        self._names[_name_of(victim)] = victim.host
+        self._stale_names.clear()
 
     async def _lose_names(self, count: int) -> None:
         victims = self._choose_victims(count)

@@ -29,15 +29,13 @@ class CopyControl:
         """Why the copy must not be used, or None. It ends when the whole state is replaced."""
         return self._applier.withheld
 
-    def withhold(self, reason: str | None, *, has_sound_snapshots: bool = False) -> None:
+    def withhold(self, reason: str | None) -> None:
         """Refuse reads, commands and snapshots with this reason; or with None, no longer.
 
         `FSM.apply` may call this. No client gets the result of that entry, or of a later one.
-        With `has_sound_snapshots`, a leader still sends the snapshots that it has stored before.
         """
         driver = self._driver
         self._applier.withheld = reason
-        self._applier.has_sound_snapshots = has_sound_snapshots
         if reason is not None:
             self._applier.doubt()
             driver.pending.refuse_queued(ShutdownError(reason))

@@ -1,7 +1,8 @@
 """A release that deletes a command without the mark costs no member its log or its vote."""
 
+import asyncio
+import itertools
 import logging
-import re
 from contextlib import suppress
 from dataclasses import replace
 
@@ -10,7 +11,8 @@ import pytest
 from harness.servers.deployments import deploy
 from harness.servers.typed_nodes import TypedNodes
 from harness.waiting import until
-from rafthttp import RaftError, StateMachine, VersionError, command
+from rafthttp import Outcome, RaftError, StateMachine, VersionError, command
+from rafthttp.member.copies import repair
 from rafthttp.member.releases.lacking_commands import LackingCommands
 from rafthttp.raft.errors import NothingNewToSnapshotError
 from rafthttp.state.sessions.envelope import plain
@@ -33,6 +35,12 @@ class Long(Short):
     @command
     def double(self) -> None:
         self.count *= 2
+
+
+class ShortInTens(Short):
+    @command
+    def add(self) -> None:
+        self.count += 10
 
 
 async def lead(nodes, number):
@@ -76,68 +84,108 @@ async def test_copies_that_meet_a_call_are_withheld_and_repaired(tmp_path, caplo
 
         assert [(await node.read()).count for node in nodes.running.values()] == [3] * 3
         assert old.raft.current_term == term
+        assert len(list(tmp_path.glob("*/replaced/state-*"))) == 2
         await deploy(nodes, Short)
         assert (await nodes.running[0].read()).count == 3
     assert "answers no reads until it has the state of a member that can apply" in caplog.text
     caplog.clear()
 
 
-async def leave_behind(nodes):
-    """Stop n3, which alone has the old release, and delete the entries that it lacks."""
-    await deploy(nodes, Short, 0, 1)
+def guard_of(node):
+    return node._runner.parts().copy.guard
+
+
+async def leave_n3_behind(nodes, release):
+    """Give n1 and n2 a release, and stop n3. Return a call of `double` that n3 has encoded."""
+    await nodes.running[2].call(Long.add)
+    _, entry = nodes.running[2]._typed.fsm.encode(Long.double, (), {})
+    await deploy(nodes, release, 0, 1)
     await nodes.running[1].read()
-    await lead(nodes, 0)
     await nodes.stop(2)
-    await nodes.running[0].call(Short.add)
-    for node in nodes.running.values():
-        await node.read()
-        node.raft.reload_config(replace(node.raft.reloadable_config(), trailing_logs=0))
-    await nodes.running[0].call(Short.add)
-    for node in nodes.running.values():
-        await node.read()
-        with suppress(NothingNewToSnapshotError):
-            await node.raft.snapshot()
+    return entry
 
 
-@pytest.mark.parametrize("fails_a_repair", [False, True])
-async def test_an_old_member_that_needs_a_snapshot_repairs_the_others(
-    tmp_path, caplog, monkeypatch, fails_a_repair
-):
-    caplog.set_level(logging.INFO)
+async def let_all_skip(nodes, entry):
+    guards = [guard_of(node) for node in nodes.running.values()]
+    for node in itertools.cycle(nodes.running.values()):
+        try:
+            await node.raft.apply(plain(entry))
+        except RaftError as error:
+            if error.outcome is Outcome.UNKNOWN:  # the leader has logged it, and gives no result
+                break
+        await asyncio.sleep(0.01)
+    await until(lambda: all(guard.withheld() for guard in guards), "all copies are withheld")
+
+
+async def test_a_member_that_needs_a_snapshot_is_not_asked_to_lead(tmp_path, caplog, monkeypatch):
     monkeypatch.setattr(LackingCommands, "note", lambda *_: None)
+    monkeypatch.setattr(repair, "_STEP_SECONDS", 1.0)
     async with TypedNodes(tmp_path, Long) as nodes:
-        await nodes.running[2].call(Long.add)
-        _, entry = nodes.running[2]._typed.fsm.encode(Long.double, (), {})
-        await leave_behind(nodes)
-        with pytest.raises(RaftError, match="can apply its log"):
-            await nodes.running[nodes.leader].raft.apply(plain(entry))
+        entry = await leave_n3_behind(nodes, Short)
         for node in nodes.running.values():
-            guard = node._runner.parts().copy.guard
-            await until(guard.withheld, "the copy is withheld")
-            if fails_a_repair:
-                with guard.repairing("another"):
-                    pass
-        caplog.clear()
+            node.raft.reload_config(replace(node.raft.reloadable_config(), trailing_logs=0))
+            await node.call(Short.add)
+        for node in nodes.running.values():
+            await node.read()
+            with suppress(NothingNewToSnapshotError):
+                await node.raft.snapshot()
+        await let_all_skip(nodes, entry)
 
-        await nodes.start(2)
-        await until(lambda: caplog.text.count("has taken the state of") == 2, "the repairs")
+        guard = guard_of(await nodes.start(2))
+        polls = []
+        report = guard.report
 
-        assert "Receiving the snapshot" in caplog.text
-        assert [(await node.read()).count for node in nodes.running.values()] == [6] * 3
+        def count_poll(digest, question):
+            polls.append(question.knows_marks)  # only the leader's questions say so
+            return report(digest, question)
+
+        monkeypatch.setattr(guard, "report", count_poll)
+        await until(lambda: sum(polls) >= 3, "rounds of the leader")
+        assert "transferring leadership to n3" not in caplog.text
+        assert "start the earlier release on n1" in caplog.text
+
+        await deploy(nodes, Long, 0)
+        await until(lambda: not guard_of(nodes.running[1]).withheld(), "the repair")
+        await until(lambda: all(node.state.count == 6 for node in nodes.running.values()))
     caplog.clear()
 
 
-async def test_a_copy_that_is_withheld_for_another_reason_sends_no_snapshot(tmp_path, caplog):
+async def test_a_late_member_with_another_outcome_repairs_no_copy(tmp_path, caplog, monkeypatch):
+    monkeypatch.setattr(LackingCommands, "note", lambda *_: None)
+    monkeypatch.setattr(repair, "_FIRST_REMINDER_SECONDS", 0.0)
+    monkeypatch.setattr(repair, "_REMINDER_SECONDS", 0.1)
     async with TypedNodes(tmp_path, Long) as nodes:
-        await nodes.running[2].call(Long.add)
-        await leave_behind(nodes)
-        for node in nodes.running.values():
-            node._runner.parts().copy.guard._withhold_until_repair(1, "its replay differs")
+        entry = await leave_n3_behind(nodes, ShortInTens)
+        await asyncio.sleep(1.0)  # the checksum then covers a new sample of the state
+        await nodes.running[0].call(ShortInTens.add)
+        await asyncio.sleep(1.0)
+        await nodes.running[0].call(ShortInTens.add)
+        await let_all_skip(nodes, entry)
 
-        old = await nodes.start(2)
-        caplog.clear()
-        refusal = re.compile(r"No snapshot could be sent to n3: .* its replay differs")
-        await until(lambda: refusal.search(caplog.text), "the refusal")
+        await nodes.start(2)
+        await until(lambda: "another outcome there" in caplog.text or "has taken" in caplog.text)
 
-        assert old.state.count == 1
+        counts = [nodes.running[number]._typed.fsm.application.count for number in (0, 1)]
+        assert counts == [21, 21]
+    caplog.clear()
+
+
+async def test_a_skip_during_a_repair_that_fails_is_remembered(tmp_path, caplog, monkeypatch):
+    monkeypatch.setattr(LackingCommands, "note", lambda *_: None)
+    async with TypedNodes(tmp_path, Long) as nodes:
+        old = nodes.running[2]
+        await old.call(Long.add)
+        await deploy(nodes, Short, 0)
+        new = nodes.running[0]
+        await new.read()
+
+        with guard_of(new).repairing("n2"):
+            await old.call(Long.double)
+            await old.read()
+            index = old.raft.applied_index
+            await until(lambda: new.raft.applied_index >= index, "the skip")
+
+        assert guard_of(new).withheld()
+        await until(lambda: not guard_of(new).withheld(), "the repair")
+        assert (await new.read()).count == 2
     caplog.clear()

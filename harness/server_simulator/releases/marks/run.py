@@ -13,7 +13,7 @@ from harness.invariants import InvariantError
 from harness.runs.seeds import Report
 from harness.server_simulator.releases.healing import KNOWN_SECONDS, administer
 from harness.server_simulator.releases.marks.programs import MIGRATED, Program
-from harness.server_simulator.releases.marks.shops import SKIPPED, MarkedShops
+from harness.server_simulator.releases.marks.shops import SKIPPED, MarkedHost, MarkedShops
 from harness.server_simulator.releases.marks.steps import MarkedStep, draw_count, draw_steps
 from harness.server_simulator.releases.marks.strikes import Strike
 from harness.server_simulator.releases.marks.trials import simulated_trials
@@ -25,7 +25,7 @@ from rafthttp.raft.raft import copy_control
 
 ALL_SKIPPED: Final = "limit: every copy has skipped a deleted command"
 """The last member with the command has ended before it stored the call's effect. The operator must
-start the earlier release on one member."""
+start the earlier release on one withheld member. A member that needs a snapshot is no help."""
 
 _SETTLE_SECONDS: Final = 30.0
 """Without faults, the cluster does what is due within this time, even if a trial is repeated."""
@@ -94,9 +94,9 @@ class MarksOperator(Operator):
             )
             refusing = [host for host in shops.all if host.needs_snapshot]
             shops.seen["start refused until a snapshot"] += bool(refusing)
-            if not refusing and await self._have_all_skipped(new):
+            if not refusing and (stranded := await self._list_stranded(new)):
                 shops.seen[ALL_SKIPPED] += 1
-                refusing = [self._rng.choice(shops.all)]
+                refusing = [self._rng.choice(stranded)]
             if not refusing:
                 return
             for host in refusing:
@@ -107,14 +107,21 @@ class MarksOperator(Operator):
             await self._roll(refusing, new, Step((), "rolling", "stop"))
         raise InvariantError("healed: a clean stop does not let a member start")
 
-    async def _have_all_skipped(self, program: Program) -> bool:
-        """Return whether every copy has skipped a deleted command, so that none can repair."""
+    async def _list_stranded(self, program: Program) -> list[MarkedHost]:
+        """Return the servers that have skipped a deleted command, if no other can repair them."""
         shops = self.shops
         if "delete" not in program.between(shops.ledger.version, program.version):
-            return False
+            return []
         await shops.answering(shops.all, KNOWN_SECONDS)
-        texts = [host.raft and copy_control(host.raft).withheld for host in shops.all]
-        return all(text and SKIPPED in text for text in texts)
+        leader = shops.leading()
+        snapshot_index = copy_control(leader.raft).snapshot_index if leader and leader.raft else 0
+        stranded = []
+        for host in shops.all:
+            if host.raft and SKIPPED in (copy_control(host.raft).withheld or ""):
+                stranded.append(host)
+            elif not host.raft or host.raft.last_index >= snapshot_index:
+                return []
+        return stranded
 
     async def _fail_trial(self, step: MarkedStep, old: Program, flawed: Program) -> None:
         """Deploy a release whose trial must fail. Go back, or leave it for the corrected one."""

@@ -1,8 +1,7 @@
 """`CopyGuard`: decides whether this member may use its copy of the state (ADR 21).
 
 It stores checkpoints, checks the replay of a start against them, and follows the leader's verdicts.
-A copy that is not usable is *withheld*: it gives no read, no result and no snapshot. One that has
-only skipped an entry still sends its earlier snapshots: the member that can repair it may need one.
+A copy that is not usable is *withheld*: it gives no read, no result and no snapshot.
 """
 
 from __future__ import annotations
@@ -10,7 +9,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -36,6 +35,22 @@ REPAIR_ADVICE: Final = (
     " majority may lack an acknowledged write. Give that state to each other member, with"
     " `rafthttp repair --url MEMBER --from ID`"
 )
+
+
+class _Skip(NamedTuple):
+    """The first entry that a copy has left out, because only other programs can apply it.
+
+    Attributes:
+        previous_index: The command before the entry has this index.
+        previous_checksum: The copy had this checksum at that command.
+        replacements: The copy had been replaced this often. The next replacement ends the skip.
+    """
+
+    log_index: Index
+    cause: str
+    previous_index: Index
+    previous_checksum: int
+    replacements: int
 
 
 class CopyGuard:
@@ -86,8 +101,7 @@ class CopyGuard:
         """A withheld copy may differ from this log index on."""
         self._difference: Difference | None = None
         """This says where the replay has departed from the stored checkpoints, if it has."""
-        self._has_skipped = False
-        """Whether the copy was usable until it met an entry that only other programs can apply."""
+        self._last_skip: _Skip | None = None
         self.needs_backup = False
         self.keeps_data = keeps_data
         self._is_confirmed = len(raft.get_configuration().configuration.servers) <= 1
@@ -145,6 +159,7 @@ class CopyGuard:
     def accept(self) -> None:
         """Serve reads from the only voter's withheld copy again, as an operator has decided."""
         _log.warning("%s answers reads: an operator has accepted its state", self._raft.id)
+        self._last_skip = None
         self._is_confirmed = True
         self._set_condition(CopyCondition.USABLE, None, 0)
         self._control.store_soon()
@@ -156,9 +171,10 @@ class CopyGuard:
         return self.condition is CopyCondition.REPLAY_DIFFERS and not self._has_stored_own_answers
 
     @property
-    def has_nothing_of_its_own(self) -> bool:
-        """Whether the copy is withheld only because it has skipped an entry."""
-        return self._has_skipped and self.condition is CopyCondition.REPLAY_DIFFERS
+    def _skip(self) -> _Skip | None:
+        """The first entry that the present copy has skipped, if any."""
+        skip = self._last_skip
+        return skip if skip and skip.replacements == self._reader.replacements else None
 
     @property
     def _has_stored_own_answers(self) -> bool:
@@ -209,7 +225,19 @@ class CopyGuard:
         The first run is what the commands did before they were applied again after a restart.
         `has_majority` says that the offered state is that of a majority of the voters.
         """
-        if self.has_nothing_of_its_own or (has_majority and self._stored.answered < self._since):
+        skip = self._skip
+        if skip and skip.log_index == self._since and skip.log_index > self._replay_check.until:
+            # Callers may have had results of the earlier commands from this copy, or an equal one.
+            return FirstRun(
+                index=skip.previous_index,
+                checksum=skip.previous_checksum,
+                snapshot_index=self._control.snapshot_index,
+                first=skip.previous_index,
+                last=skip.previous_index,
+                is_seen=True,
+                has_majority=has_majority,
+            )
+        if has_majority and self._stored.answered < self._since:
             return None  # callers have had their results from the others
         index = self._first_run_index
         checksum = self._first_run_checksum
@@ -284,7 +312,6 @@ class CopyGuard:
         previous_condition = self.condition
         previous_text = self._control.withheld
         previous_since = self._since
-        had_skipped = self.has_nothing_of_its_own
         text = previous_text
         if not text:
             text = f"{self._raft.id} answers no reads while it takes the state of {source}"
@@ -294,9 +321,8 @@ class CopyGuard:
             yield
         finally:
             if self.condition is CopyCondition.REPAIRING:  # not replaced, and not refuted meanwhile
-                self._set_condition(
-                    previous_condition, previous_text, previous_since, has_skipped=had_skipped
-                )
+                self._set_condition(previous_condition, previous_text, previous_since)
+                self._withhold_if_skipped()
             self._control.store_soon()
 
     def _follow_verdict(self, verdict: Verdict, *, knows_disputes: bool) -> None:
@@ -316,6 +342,7 @@ class CopyGuard:
                 return  # a leader of 0.6 counts only the present voters
             _log.warning("%s has the state of a majority again, and answers reads", self._raft.id)
             self._set_condition(CopyCondition.USABLE, None, 0)
+            self._withhold_if_skipped()
         elif condition is CopyCondition.USABLE and verdict.condition is CopyCondition.DIFFERS:
             self.needs_backup = True
             self._withhold_outvoted(verdict.since)
@@ -383,16 +410,26 @@ class CopyGuard:
         """Withhold the copy, whose program cannot apply an entry (`TypedFSM.can_be_repaired`)."""
         if is_only_voter(self._raft):
             return False
-        if self.condition is CopyCondition.USABLE:
-            text = (
-                f"{self._raft.id} answers no reads until it has the state of a member that can"
-                f" apply its log: {cause}. If no member can, start the earlier release on one"
-            )
-            _log.error("%s", text)
-            is_new = index > self._replay_check.until
-            self._set_condition(CopyCondition.REPLAY_DIFFERS, text, index, has_skipped=is_new)
-            self._fsm.cluster_waiters.wake()
+        if self._skip is None:
+            history = self._fsm.history
+            replacements = self._reader.replacements
+            self._last_skip = _Skip(index, cause, history.index, history.checksum, replacements)
+        self._withhold_if_skipped()
         return True
+
+    def _withhold_if_skipped(self) -> None:
+        """Withhold a usable copy that has skipped an entry, perhaps while it was not in use."""
+        skip = self._skip
+        if skip is None or self.condition is not CopyCondition.USABLE:
+            return
+        text = (
+            f"{self._raft.id} answers no reads until it has the state of a member that can apply"
+            f" its log: {skip.cause}. If no member gives it one, start the earlier release on"
+            f" {self._raft.id}"
+        )
+        _log.error("%s", text)
+        self._set_condition(CopyCondition.REPLAY_DIFFERS, text, skip.log_index)
+        self._fsm.cluster_waiters.wake()
 
     def _withhold_until_repair(self, since: Index, cause: str) -> None:
         """Withhold a copy whose replay differs, and log the cause and what will repair it."""
@@ -413,18 +450,14 @@ class CopyGuard:
         self._set_condition(CopyCondition.REPLAY_DIFFERS, text, since)
         self._fsm.cluster_waiters.wake()
 
-    def _set_condition(
-        self, condition: CopyCondition, text: str | None, since: Index, *, has_skipped: bool = False
-    ) -> None:
+    def _set_condition(self, condition: CopyCondition, text: str | None, since: Index) -> None:
         """Record the condition. Refuse reads with `text` as the reason, or allow them if None.
 
         `since` is the first log index at which the copy may differ, or 0 for a usable copy.
-        `has_skipped` says that its only fault is an entry that its program cannot apply.
         """
         self._condition = condition
         self._since = since
-        self._has_skipped = has_skipped
-        self._control.withhold(text, has_sound_snapshots=has_skipped)
+        self._control.withhold(text)
         if text is not None:
             self._typed.end_reads()
 

@@ -62,7 +62,7 @@ from rafthttp.member.copies.reports import (
     Verdict,
 )
 from rafthttp.member.copies.sweeps import Sweep
-from rafthttp.raft.raft import Raft, applied_reader, successor_ranks
+from rafthttp.raft.raft import Raft, applied_reader, copy_control, successor_ranks
 from rafthttp.raft.support.log_limit import LogLimit
 from rafthttp.raft.types import Index, ServerID
 from rafthttp.state.replica.dispute import Dispute
@@ -399,6 +399,8 @@ class Judge:
         usable = [
             voter for voter in voters if voter.id in reports and not reports[voter.id].is_withheld
         ]
+        if is_withheld:  # it sends no snapshot, so a voter that needs one could never take over
+            usable = [voter for voter in usable if self._has_reached_snapshot(voter.id)]
         candidates = [voter for voter in usable if voter.id in prevailing]
         if not candidates:
             candidates = usable
@@ -420,6 +422,12 @@ class Judge:
             else "a usable copy of the state",
         )
         await raft.leadership_transfer_to_server(target.id, target.address)
+
+    def _has_reached_snapshot(self, member_id: ServerID) -> bool:
+        """Return whether a member has stored all entries that the leader's snapshot covers."""
+        progress = self._raft.peer_progress(member_id)
+        snapshot_index = copy_control(self._raft).snapshot_index
+        return progress is not None and progress.match_index >= snapshot_index
 
     def _log_difference(self, member_id: ServerID, agreed: Index) -> None:
         """Log that a member's copy differs after the index `agreed`."""

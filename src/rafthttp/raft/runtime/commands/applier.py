@@ -60,7 +60,6 @@ class Applier:
             stops.
         has_failed: whether it has failed, perhaps in the middle of an entry.
         withheld: why its state must not be used although it goes on applying, or None.
-        has_sound_snapshots: whether the snapshots of a withheld state are older than its fault.
     """
 
     def __init__(
@@ -97,7 +96,6 @@ class Applier:
         self._closed_with: RaftHttpError | None = None
         self.ended = self.has_failed = False
         self.withheld: str | None = None
-        self.has_sound_snapshots = False
         self.batch_time = Histogram()
         self.on_applied: Callable[[Index, int], None] | None = None
         self.on_batch: Callable[[], None] | None = None
@@ -107,11 +105,6 @@ class Applier:
         self.thread: ApplyThread | None = None
         if is_blocking(fsm):
             self.thread = ApplyThread(name, self._call_fsm, self._reached, self._on_thread_done)
-
-    @property
-    def may_send_snapshots(self) -> bool:
-        """Whether other members may get the snapshots that this server has stored."""
-        return self.withheld is None or self.has_sound_snapshots
 
     def doubt(self) -> None:
         """Report that what was read of the state no longer counts: it is replaced or withheld."""

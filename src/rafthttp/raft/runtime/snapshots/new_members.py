@@ -164,7 +164,7 @@ class NewMembers:
 
     def failed(self, peer: ServerID, error: Exception) -> None:
         """Note that a member did not get its snapshot, and give it the log if that was enough."""
-        if not self.lowest_probe(peer) or not self._owner.applier.may_send_snapshots:
+        if not self.lowest_probe(peer) or self._owner.applier.withheld is not None:
             return
         if _is_lasting(error) or (self.lacks_snapshot and not self._is_on_disk):
             self._give_log(peer, error)

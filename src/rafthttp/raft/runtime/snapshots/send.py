@@ -185,7 +185,7 @@ class SnapshotSender:
         except NothingNewToSnapshotError:
             return
         except RaftError as error:
-            if self._owner.applier.may_send_snapshots:
+            if self._owner.applier.withheld is None:
                 warn_of_replay(peer, "an older one, and the log behind it", error)
         self._next_fresh = clock() + self._snapshots.last_seconds
 
@@ -252,8 +252,8 @@ class SnapshotSender:
             await self.new_members.wait_for_snapshot(server.id)
         elif self.new_members.is_fresh():
             await self._refresh(server.id)
-        if not self._owner.applier.may_send_snapshots:
-            raise StorageError(self._owner.applier.withheld)
+        if (withheld := self._owner.applier.withheld) is not None:
+            raise StorageError(withheld)
         meta, file = await self._open_newest(server.id, worker)
         progress = TransferProgress(meta.index, meta.size)
         source = _FileSource(file, worker, progress, meta.size)

@@ -3,6 +3,7 @@
 import asyncio
 import itertools
 import logging
+import re
 from contextlib import suppress
 from dataclasses import replace
 
@@ -95,12 +96,28 @@ def guard_of(node):
     return node._runner.parts().copy.guard
 
 
+def watch_rounds(node, monkeypatch):
+    """Return a list that gets the log index about which each round of the leader asks a node."""
+    indexes = []
+    report = guard_of(node).report
+
+    def note_round(digest, question):
+        if question.holds_reads is not None:
+            indexes.append(question.index)
+        return report(digest, question)
+
+    monkeypatch.setattr(guard_of(node), "report", note_round)
+    return indexes
+
+
 async def leave_n3_behind(nodes, release):
     """Give n1 and n2 a release, and stop n3. Return a call of `double` that n3 has encoded."""
     await nodes.running[2].call(Long.add)
     _, entry = nodes.running[2]._typed.fsm.encode(Long.double, (), {})
     await deploy(nodes, release, 0, 1)
     await nodes.running[1].read()
+    guards = [guard_of(nodes.running[number]) for number in (0, 1)]
+    await until(lambda: all(guard._start.late_until for guard in guards), "both have caught up")
     await nodes.stop(2)
     return entry
 
@@ -131,18 +148,10 @@ async def test_a_member_that_needs_a_snapshot_is_not_asked_to_lead(tmp_path, cap
                 await node.raft.snapshot()
         await let_all_skip(nodes, entry)
 
-        guard = guard_of(await nodes.start(2))
-        polls = []
-        report = guard.report
-
-        def count_poll(digest, question):
-            polls.append(question.knows_marks)  # only the leader's questions say so
-            return report(digest, question)
-
-        monkeypatch.setattr(guard, "report", count_poll)
-        await until(lambda: sum(polls) >= 3, "rounds of the leader")
+        rounds = watch_rounds(await nodes.start(2), monkeypatch)
+        await until(lambda: len(rounds) >= 3, "rounds of the leader")
         assert "transferring leadership to n3" not in caplog.text
-        assert "start the earlier release on n1" in caplog.text
+        assert "restart n1 with a release that can" in caplog.text
 
         await deploy(nodes, Long, 0)
         await until(lambda: not guard_of(nodes.running[1]).withheld(), "the repair")
@@ -156,17 +165,39 @@ async def test_a_late_member_with_another_outcome_repairs_no_copy(tmp_path, capl
     monkeypatch.setattr(repair, "_REMINDER_SECONDS", 0.1)
     async with TypedNodes(tmp_path, Long) as nodes:
         entry = await leave_n3_behind(nodes, ShortInTens)
-        await asyncio.sleep(1.0)  # the checksum then covers a new sample of the state
         await nodes.running[0].call(ShortInTens.add)
-        await asyncio.sleep(1.0)
         await nodes.running[0].call(ShortInTens.add)
         await let_all_skip(nodes, entry)
+        # n3 learns from its first round which commands it has missed.
+        index = nodes.running[0]._typed.fsm.history.index
+        rounds = watch_rounds(nodes.running[0], monkeypatch)
+        await until(lambda: max(rounds, default=0) >= index, "a round about the last command")
 
         await nodes.start(2)
-        await until(lambda: "another outcome there" in caplog.text or "has taken" in caplog.text)
+        await until(
+            lambda: re.search("another outcome there|only after a restart|has taken", caplog.text)
+        )
 
         counts = [nodes.running[number]._typed.fsm.application.count for number in (0, 1)]
         assert counts == [21, 21]
+    caplog.clear()
+
+
+async def test_a_majority_repairs_a_copy_that_was_late_before_its_skip(tmp_path, caplog):
+    async with TypedNodes(tmp_path, Long) as nodes:
+        old = nodes.running[2]
+        await old.call(Long.add)
+        await nodes.running[0].read()
+        await nodes.stop(0)
+        await old.call(Long.add)
+        await asyncio.sleep(1.0)  # the checksum then covers a new sample of the state
+        await old.call(Long.add)
+        await old.call(Long.double)
+
+        new = await nodes.start(0, ShortInTens)
+        await until(lambda: "n1 has taken the state" in caplog.text, "the repair")
+
+        assert (await new.read()).count == 6
     caplog.clear()
 
 
@@ -178,6 +209,7 @@ async def test_a_skip_during_a_repair_that_fails_is_remembered(tmp_path, caplog,
         await deploy(nodes, Short, 0)
         new = nodes.running[0]
         await new.read()
+        await lead(nodes, 2)
 
         with guard_of(new).repairing("n2"):
             await old.call(Long.double)

@@ -94,18 +94,28 @@ class MarksOperator(Operator):
             )
             refusing = [host for host in shops.all if host.needs_snapshot]
             shops.seen["start refused until a snapshot"] += bool(refusing)
-            if not refusing and (stranded := await self._list_stranded(new)):
+            stranded = [] if refusing else await self._list_stranded(new)
+            if stranded:
                 shops.seen[ALL_SKIPPED] += 1
                 refusing = [self._rng.choice(stranded)]
             if not refusing:
                 return
-            for host in refusing:
-                host.crash()
-                host.release = old
-                host.start()
-            await shops.answering(shops.all, _SETTLE_SECONDS)
+            if not await self._restart_with(old, refusing) and stranded[1:]:
+                # A member that was down for the last commands repairs only as one of a majority.
+                shops.seen["a second member went back"] += 1
+                second = next(host for host in stranded if host not in refusing)
+                refusing.append(second)
+                await self._restart_with(old, [second])
             await self._roll(refusing, new, Step((), "rolling", "stop"))
         raise InvariantError("healed: a clean stop does not let a member start")
+
+    async def _restart_with(self, release: Program, hosts: list[MarkedHost]) -> bool:
+        """Restart servers with a release, and return whether all copies answer then."""
+        for host in hosts:
+            host.crash()
+            host.release = release
+            host.start()
+        return await self.shops.answering(self.shops.all, _SETTLE_SECONDS)
 
     async def _list_stranded(self, program: Program) -> list[MarkedHost]:
         """Return the servers that have skipped a deleted command, if no other can repair them."""

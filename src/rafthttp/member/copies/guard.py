@@ -227,16 +227,7 @@ class CopyGuard:
         """
         skip = self._skip
         if skip and skip.log_index == self._since and skip.log_index > self._replay_check.until:
-            # Callers may have had results of the earlier commands from this copy, or an equal one.
-            return FirstRun(
-                index=skip.previous_index,
-                checksum=skip.previous_checksum,
-                snapshot_index=self._control.snapshot_index,
-                first=skip.previous_index,
-                last=skip.previous_index,
-                is_seen=True,
-                has_majority=has_majority,
-            )
+            return self._describe_run_before(skip, has_majority=has_majority)
         if has_majority and self._stored.answered < self._since:
             return None  # callers have had their results from the others
         index = self._first_run_index
@@ -250,6 +241,26 @@ class CopyGuard:
             last = self._difference.last
         snapshot_index = self._control.snapshot_index
         return FirstRun(index, checksum, snapshot_index, first, last, is_seen, has_majority)
+
+    def _describe_run_before(self, skip: _Skip, *, has_majority: bool) -> FirstRun | None:
+        """Return what the commands before a skipped entry did here, if callers may have seen it.
+
+        A checksum misses most recent changes. So it vouches for a member that has applied them
+        late only if this one has, too.
+        """
+        index = skip.previous_index
+        is_late = self._start.has_missed(index, index)
+        if is_late and has_majority:
+            return None
+        return FirstRun(
+            index=index,
+            checksum=skip.previous_checksum,
+            snapshot_index=self._control.snapshot_index,
+            first=index,
+            last=index,
+            is_seen=is_late,
+            has_majority=has_majority,
+        )
 
     def find_objection(self, run: FirstRun) -> str | None:
         """Return why this copy may not replace that of a member with this first run, or None.
@@ -424,8 +435,8 @@ class CopyGuard:
             return
         text = (
             f"{self._raft.id} answers no reads until it has the state of a member that can apply"
-            f" its log: {skip.cause}. If no member gives it one, start the earlier release on"
-            f" {self._raft.id}"
+            f" its log: {skip.cause}. If no member gives it one, restart {self._raft.id} with a"
+            " release that can: for a deleted command, the earlier one"
         )
         _log.error("%s", text)
         self._set_condition(CopyCondition.REPLAY_DIFFERS, text, skip.log_index)

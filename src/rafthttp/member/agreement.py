@@ -169,7 +169,7 @@ class Agreement:
         """Return this member's `StateReport` for the body of a request, encoded."""
         question = ReportRequest.decode(body)
         if question is not None:
-            if question.holds_reads is not None or (question.after and not question.knows_marks):
+            if question.begins_round:
                 self.reads.follow(is_held=bool(question.holds_reads))
             return msgspec.msgpack.encode(self._build_report(question).fields_for(question))
         # The sender may run an earlier release, which can read only the first fields.

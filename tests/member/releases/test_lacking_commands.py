@@ -102,7 +102,7 @@ def watch_rounds(node, monkeypatch):
     report = guard_of(node).report
 
     def note_round(digest, question):
-        if question.holds_reads is not None:
+        if question.begins_round:
             indexes.append(question.index)
         return report(digest, question)
 
@@ -113,6 +113,8 @@ def watch_rounds(node, monkeypatch):
 async def leave_n3_behind(nodes, release):
     """Give n1 and n2 a release, and stop n3. Return a call of `double` that n3 has encoded."""
     await nodes.running[2].call(Long.add)
+    for node in nodes.running.values():
+        await node.read()
     _, entry = nodes.running[2]._typed.fsm.encode(Long.double, (), {})
     await deploy(nodes, release, 0, 1)
     await nodes.running[1].read()
@@ -168,10 +170,6 @@ async def test_a_late_member_with_another_outcome_repairs_no_copy(tmp_path, capl
         await nodes.running[0].call(ShortInTens.add)
         await nodes.running[0].call(ShortInTens.add)
         await let_all_skip(nodes, entry)
-        # n3 learns from its first round which commands it has missed.
-        index = nodes.running[0]._typed.fsm.history.index
-        rounds = watch_rounds(nodes.running[0], monkeypatch)
-        await until(lambda: max(rounds, default=0) >= index, "a round about the last command")
 
         await nodes.start(2)
         await until(

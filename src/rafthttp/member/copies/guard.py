@@ -24,7 +24,7 @@ from rafthttp.member.copies.witness import FirstRun, find_objection
 from rafthttp.member.given_state import TypedState, Withheld
 from rafthttp.raft.errors import ReplicaFailedError, ShutdownError
 from rafthttp.raft.raft import Raft, applied_reader, copy_control, is_only_voter
-from rafthttp.raft.types import Index
+from rafthttp.raft.types import Index, State
 from rafthttp.state.replica.dispute import Dispute, voter_ids
 from rafthttp.state.replica.replay import CHECKPOINTS, Checkpoint, Difference, ReplayCheck, Stored
 
@@ -96,6 +96,9 @@ class CopyGuard:
             last_known_index, self._stored.answered, tuple(self._stored.late)
         )
         """This tells the leader which commands the member had run before this start."""
+        self._polled_term = 0
+        self._late_until_max: Index | None = None
+        """No later entry had run anywhere before this start. It is None until that is known."""
         self._condition = CopyCondition.USABLE
         self._since = 0
         """A withheld copy may differ from this log index on."""
@@ -249,8 +252,7 @@ class CopyGuard:
         late only if this one has, too.
         """
         index = skip.previous_index
-        is_late = self._start.has_missed(index, index)
-        if is_late and has_majority:
+        if has_majority and self._may_have_missed(index, index):
             return None
         return FirstRun(
             index=index,
@@ -258,7 +260,7 @@ class CopyGuard:
             snapshot_index=self._control.snapshot_index,
             first=index,
             last=index,
-            is_seen=is_late,
+            is_seen=self._start.has_missed(index, index),
             has_majority=has_majority,
         )
 
@@ -267,10 +269,27 @@ class CopyGuard:
 
         `run` says what the commands did on that member before its restart.
         """
-        is_late = self._start.has_missed(run.first, run.last)
+        is_late = self._may_have_missed(run.first, run.last)
         return find_objection(
             run, self._fsm.history, self._replay_check.accepted_at, is_late=is_late
         )
+
+    def _may_have_missed(self, first: Index, last: Index) -> bool:
+        """Like `KnownAtStart.has_missed`, but also true for the entries just around this start."""
+        cautious_start = msgspec.structs.replace(self._start, late_until=self._late_until_max)
+        return self._start.has_missed(first, last) or cautious_start.is_late(first, last)
+
+    def _bound_late_entries(self, question: ReportRequest) -> None:
+        """Learn from a round how far the cluster may have been at this start.
+
+        A leader asks about its index at the end of its previous round, so a follower needs two.
+        """
+        raft = self._raft
+        if raft.state is State.LEADER:
+            self._late_until_max = raft.last_index
+        elif self._polled_term == raft.current_term:
+            self._late_until_max = question.index
+        self._polled_term = raft.current_term
 
     def report(self, digest: bytes, question: ReportRequest) -> StateReport:
         """Follow the verdict in a question, and return this member's report.
@@ -283,6 +302,8 @@ class CopyGuard:
         if question.after and self._start.late_until is None:  # only a leader asks for results
             late_until = max(question.index, self._raft.last_index)
             self._start = msgspec.structs.replace(self._start, late_until=late_until)
+        if question.begins_round and self._late_until_max is None:
+            self._bound_late_entries(question)
         if question.dispute is not None:
             self._stored.dispute = question.dispute
             self._control.store_soon()

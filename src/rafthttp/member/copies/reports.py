@@ -79,6 +79,11 @@ class ReportRequest(msgspec.Struct, array_like=True):
     knows_marks: bool = False
     holds_reads: bool | None = None
 
+    @property
+    def begins_round(self) -> bool:
+        """Whether a leader begins a round with it. Before 0.9, later questions look the same."""
+        return self.holds_reads is not None or (self.after > 0 and not self.knows_marks)
+
     def encode(self) -> bytes:
         """Return the body of the request."""
         return _QUESTION + msgspec.msgpack.encode(self)

@@ -56,6 +56,8 @@ async def test_the_judge_gives_the_verdicts_of_its_example(case, monkeypatch):
     voters = tuple(Server(id=member_id, address=ServerAddress(member_id)) for member_id in rows)
     raft = Mock(id="n1", leadership_transfer_to_server=AsyncMock())
     raft.get_configuration.return_value.configuration = Configuration(voters)
+    raft.peer_progress.return_value.match_index = ASKED_INDEX
+    monkeypatch.setattr(judge, "copy_control", lambda _: Mock(snapshot_index=COMMON_INDEX))
     monkeypatch.setattr(judge, "applied_reader", lambda _: Mock(replacements=0))
     monkeypatch.setattr(judge, "successor_ranks", lambda _: {"n2": 1})
     history = Mock(floor=0, after=lambda _: [COMMON_INDEX, ASKED_INDEX])

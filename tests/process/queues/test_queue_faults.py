@@ -189,8 +189,9 @@ def check_runs(site, accepted, killed):
     output = "".join(host.output() for host in site.hosts)
     removals = [line for line in output.splitlines() if "has removed a consumer" in line]
     for text, pids in begun.items():
-        for pid in pids[:-1]:
-            assert pid in killed or any(f"[{pid}]" in line for line in removals), (text, pids)
+        # In any order: a process that was paused with a task begins it after its successor.
+        removed = {pid for pid in pids if any(f"[{pid}]" in line for line in removals)}
+        assert sum(pid not in killed | removed for pid in pids) <= 1, (text, pids)
 
 
 @pytest.mark.parametrize(

@@ -4,6 +4,7 @@ import pytest
 
 from harness.state.typed_members import Members
 from rafthttp import StateMachine, migration
+from rafthttp.state.replica.set_order import SetReversal
 from rafthttp.state.replica.trial import TrialOrder, find_differing_fields, try_activation
 
 USES = {
@@ -37,3 +38,17 @@ def test_two_trials_in_one_process_differ_if_the_order_of_a_set_matters(use, dif
     assert find_differing_fields(results) == differing
     assert [result.has_reversed_sets for result in results] == [True, False]
     assert list({"ann", "bob"}) == [*set.__iter__({"ann", "bob"})]
+
+
+@pytest.mark.parametrize("size", [2, 3, 40])
+def test_every_set_is_listed_in_another_order_and_keeps_its_items(size):
+    # Unlike texts, these have the same hashes in every run.
+    sets = [{(number, item) for item in range(size)} for number in range(1000)]
+    orders = [list(values) for values in sets]
+
+    with SetReversal().block():
+        other_orders = [list(values) for values in sets]
+
+    for order, other_order in zip(orders, other_orders, strict=True):
+        assert other_order != order
+        assert sorted(other_order) == sorted(order)

@@ -10,6 +10,7 @@ import ctypes
 import sys
 from collections.abc import Generator, Iterator
 from contextlib import contextmanager
+from itertools import product
 from typing import Any, Final
 
 _PY_TP_ITER: Final = 62
@@ -20,8 +21,11 @@ _TYPE_WORDS: Final = 40
 _LIST_HAS_SHORTCUT: Final[bool] = sys.version_info >= (3, 13)
 _TOOL_ID: Final = 4
 """Python reserves this id of `sys.monitoring` for no kind of tool."""
-_FILLERS_MIN: Final = 8
-_FILLERS_MAX: Final = 1 << 16
+_GROWTHS: Final = (0, 500, 2000, 8000)
+"""So many further items enlarge the table, and other bits of a hash then decide the order."""
+_FILLER_COUNTS: Final = range(10, 100, 10)
+"""A set tries ten neighbouring slots for an item, and then jumps. Each jump may change the order."""
+_HIGH_HASH_BIT: Final = 1 << (sys.hash_info.width - 2)
 
 _IterFunction: Final = ctypes.PYFUNCTYPE(ctypes.py_object, ctypes.py_object)
 _PLAIN_ITERATORS: Final[dict[type, Any]] = {set: set.__iter__, frozenset: frozenset.__iter__}
@@ -94,16 +98,29 @@ def _has_fixed_order(items: list[object]) -> bool:
     return len(items) < 2 or all(type(item) is int for item in items)  # their hashes have no seed
 
 
+class _Filler:
+    """Takes a slot that an item would get. Their hashes differ, so no set compares the two."""
+
+    def __init__(self, item: object) -> None:
+        self._hash = hash(item) ^ _HIGH_HASH_BIT
+
+    def __hash__(self) -> int:
+        return self._hash
+
+
 def _reorder(values: set[object]) -> None:
-    """Let the table of a set grow until its items have another order."""
+    """Push two items of a set into other slots of its table, until it has another order."""
     order = list(values)
-    count = max(len(order), _FILLERS_MIN)
-    while list(values) == order and count <= _FILLERS_MAX + len(order):
-        fillers = [object() for _ in range(count)]
-        values.update(fillers)
-        for filler in fillers:  # unlike `difference_update`, this keeps the size of the table
+    moved = order[:2]
+    for growth, count in product(_GROWTHS, _FILLER_COUNTS):
+        fillers = [object() for _ in range(growth)]
+        fillers += [_Filler(item) for item in moved for _ in range(count)]
+        values.difference_update(moved)
+        values.update(fillers, moved)
+        for filler in fillers:  # unlike `difference_update`, this never rebuilds the table
             values.discard(filler)
-        count *= 2
+        if list(values) != order:
+            return
 
 
 def _is_cpython() -> bool:

@@ -73,7 +73,9 @@ $(QUICK_TOOLS): $(ENVIRONMENT)
 		$(BIN)/python -m pytest --collect-only $$tests >/dev/null & done; wait
 	@touch $@ $(SERVER)
 
-$(STAMP): $(QUICK_TOOLS)
+$(STAMP): $(QUICK_TOOLS) harness/processes/frozen_imports.py
+	cp harness/processes/frozen_imports.py \
+		"$$($(BIN)/python -c 'import sysconfig; print(sysconfig.get_path("purelib"))')/sitecustomize.py"
 	@# uWSGI is linked to the Python that builds it. A wheel in pip's cache may belong to another one.
 	$(PIP_INSTALL) --no-cache-dir --no-deps uwsgi
 	$(PIP_INSTALL) --editable '.[test]'

@@ -100,22 +100,11 @@ class MarksOperator(Operator):
                 refusing = [self._rng.choice(stranded)]
             if not refusing:
                 return
-            if not await self._restart_with(old, refusing) and stranded[1:]:
-                # A member that was down for the last commands repairs only as one of a majority.
-                shops.seen["a second member went back"] += 1
-                second = next(host for host in stranded if host not in refusing)
-                refusing.append(second)
-                await self._restart_with(old, [second])
+            for host in refusing:
+                host.restart_with(old)
+            await shops.answering(shops.all, _SETTLE_SECONDS)
             await self._roll(refusing, new, Step((), "rolling", "stop"))
         raise InvariantError("healed: a clean stop does not let a member start")
-
-    async def _restart_with(self, release: Program, hosts: list[MarkedHost]) -> bool:
-        """Restart servers with a release, and return whether all copies answer then."""
-        for host in hosts:
-            host.crash()
-            host.release = release
-            host.start()
-        return await self.shops.answering(self.shops.all, _SETTLE_SECONDS)
 
     async def _list_stranded(self, program: Program) -> list[MarkedHost]:
         """Return the servers that have skipped a deleted command, if no other can repair them."""

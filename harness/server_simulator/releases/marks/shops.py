@@ -67,6 +67,12 @@ class MarkedHost(ShopHost):
         if not self.needs_snapshot:
             super()._on_refused(error)
 
+    def restart_with(self, release: Program) -> None:
+        """Kill it, and start it with a release."""
+        self.crash()
+        self.release = release
+        self.start()
+
     def wipe(self) -> None:
         """See `Member`. The operator has copied the backups."""
         super().wipe()

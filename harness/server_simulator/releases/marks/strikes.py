@@ -59,7 +59,7 @@ class Strike:
                 leader.spawn(_transfer(leader.node))
         elif kind == "go back" and followers:
             victims[0].may_be_too_old = True
-            _restart(victims[0], self._earlier)
+            victims[0].restart_with(self._earlier)
         else:
             for host in victims:
                 host.crash(silent=kind.startswith("power off"))
@@ -70,17 +70,11 @@ class Strike:
         self._shops.cut_off()
         for host in victims:
             if host.may_be_too_old:
-                _restart(host, release)
+                host.restart_with(release)
                 host.may_be_too_old = False
             elif host.process is None:
                 host.start()
         self.is_under_way = False
-
-
-def _restart(host: MarkedHost, release: Program) -> None:
-    host.crash()
-    host.release = release
-    host.start()
 
 
 async def _transfer(node: Node) -> None:

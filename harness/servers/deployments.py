@@ -8,6 +8,7 @@ from typing import Any
 from harness.servers.typed_nodes import TypedNodes
 from harness.waiting import TIMEOUT_SECONDS
 from rafthttp import Node, StateMachine
+from rafthttp.member.copies.guard import CopyGuard
 
 _POLL_SECONDS = 0.05
 
@@ -17,6 +18,11 @@ async def deploy(nodes: TypedNodes[Any], machine: type[StateMachine], *numbers: 
     for number in numbers or list(nodes.running):
         await nodes.stop(number)
         await nodes.start(number, machine)
+
+
+def guard_of(node: Node[Any]) -> CopyGuard:
+    """Return what decides whether a running node may use its copy."""
+    return node._runner.parts().copy.guard
 
 
 async def until_detail(node: Node[Any], words: str) -> str:

@@ -6,6 +6,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from harness.servers.deployments import guard_of
 from harness.servers.typed_nodes import TypedNodes
 from harness.state.shop_releases import call, compare_often
 from harness.waiting import TIMEOUT_SECONDS, until
@@ -43,10 +44,6 @@ class NewSeats(StateMachine):
 def short_pauses(monkeypatch):
     compare_often(monkeypatch)
     monkeypatch.setattr(filled, "_PAUSE_SECONDS", 0.01)
-
-
-def guard_of(node):
-    return node._runner.parts().copy.guard
 
 
 def is_waiting(node):

@@ -9,13 +9,14 @@ from dataclasses import replace
 
 import pytest
 
-from harness.servers.deployments import deploy
+from harness.servers.deployments import deploy, guard_of
 from harness.servers.typed_nodes import TypedNodes
 from harness.waiting import until
 from rafthttp import Outcome, RaftError, StateMachine, VersionError, command
 from rafthttp.member.copies import repair
 from rafthttp.member.releases.lacking_commands import LackingCommands
 from rafthttp.raft.errors import NothingNewToSnapshotError
+from rafthttp.state.replica import history
 from rafthttp.state.sessions.envelope import plain
 
 pytestmark = pytest.mark.slow
@@ -90,10 +91,6 @@ async def test_copies_that_meet_a_call_are_withheld_and_repaired(tmp_path, caplo
         assert (await nodes.running[0].read()).count == 3
     assert "answers no reads until it has the state of a member that can apply" in caplog.text
     caplog.clear()
-
-
-def guard_of(node):
-    return node._runner.parts().copy.guard
 
 
 def watch_rounds(node, monkeypatch):
@@ -181,14 +178,17 @@ async def test_a_late_member_with_another_outcome_repairs_no_copy(tmp_path, capl
     caplog.clear()
 
 
-async def test_a_majority_repairs_a_copy_that_was_late_before_its_skip(tmp_path, caplog):
+@pytest.mark.interpreted
+async def test_a_majority_repairs_a_copy_that_was_late_before_its_skip(
+    tmp_path, caplog, monkeypatch
+):
+    monkeypatch.setattr(history, "_SAMPLE_INTERVAL_NS", 0)  # each checksum then shows the state
     async with TypedNodes(tmp_path, Long) as nodes:
         old = nodes.running[2]
         await old.call(Long.add)
         await nodes.running[0].read()
         await nodes.stop(0)
         await old.call(Long.add)
-        await asyncio.sleep(1.0)  # the checksum then covers a new sample of the state
         await old.call(Long.add)
         await old.call(Long.double)
 

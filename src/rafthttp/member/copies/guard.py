@@ -98,7 +98,11 @@ class CopyGuard:
         """This tells the leader which commands the member had run before this start."""
         self._polled_term = 0
         self._late_until_max: Index | None = None
-        """No later entry had run anywhere before this start. It is None until that is known."""
+        """No later entry had run anywhere before this start. It is None until that is known.
+
+        `_start.late_until` may be a round lower. The judge uses that one, so that it loses no
+        witness. A repair uses this one, so that it trusts no source that may have been late.
+        """
         self._condition = CopyCondition.USABLE
         self._since = 0
         """A withheld copy may differ from this log index on."""
@@ -225,7 +229,8 @@ class CopyGuard:
     def describe_first_run(self, *, has_majority: bool) -> FirstRun | None:
         """Return what a state must agree with to replace this one, or None if any state will do.
 
-        The first run is what the commands did before they were applied again after a restart.
+        The first run is what the commands did before they were applied again after a restart,
+        or before this copy skipped an entry.
         `has_majority` says that the offered state is that of a majority of the voters.
         """
         skip = self._skip
@@ -246,10 +251,13 @@ class CopyGuard:
         return FirstRun(index, checksum, snapshot_index, first, last, is_seen, has_majority)
 
     def _describe_run_before(self, skip: _Skip, *, has_majority: bool) -> FirstRun | None:
-        """Return what the commands before a skipped entry did here, if callers may have seen it.
+        """Return what a state must agree with to replace a copy that has skipped an entry.
 
-        A checksum misses most recent changes. So it vouches for a member that has applied them
-        late only if this one has, too.
+        The source must have this copy's checksum from before that entry. But if this member may
+        have been down for the last command, any state of a majority will do, and this returns None.
+
+        A checksum can miss a recent change. So a source that was down for that command also needs
+        a majority, unless this member was down for it, too.
         """
         index = skip.previous_index
         if has_majority and self._may_have_missed(index, index):
@@ -457,7 +465,7 @@ class CopyGuard:
         text = (
             f"{self._raft.id} answers no reads until it has the state of a member that can apply"
             f" its log: {skip.cause}. If no member gives it one, restart {self._raft.id} with a"
-            " release that can: for a deleted command, the earlier one"
+            " release that can apply that entry"
         )
         _log.error("%s", text)
         self._set_condition(CopyCondition.REPLAY_DIFFERS, text, skip.log_index)

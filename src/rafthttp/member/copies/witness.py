@@ -15,6 +15,8 @@ from rafthttp.state.replica.history import History
 class FirstRun(msgspec.Struct):
     """What a member knows of the commands that its replay has not repeated.
 
+    A member that has skipped an entry describes the last command before that entry instead.
+
     Attributes:
         index: The member's last checkpoint has this index.
         checksum: The first run had this checksum at that checkpoint.

@@ -24,7 +24,7 @@ _TOOL_ID: Final = 4
 _GROWTHS: Final = (0, 500, 2000, 8000)
 """So many further items enlarge the table, and other bits of a hash then decide the order."""
 _FILLER_COUNTS: Final = range(10, 100, 10)
-"""A set tries ten neighbouring slots for an item, and then jumps. Each jump may change the order."""
+"""A set tries ten neighbouring slots for an item, and then jumps, which may change the order."""
 _HIGH_HASH_BIT: Final = 1 << (sys.hash_info.width - 2)
 
 _IterFunction: Final = ctypes.PYFUNCTYPE(ctypes.py_object, ctypes.py_object)

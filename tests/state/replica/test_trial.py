@@ -1,5 +1,7 @@
 """A trial finds a migration that depends on the order of a set, whatever the hash seed."""
 
+from dataclasses import dataclass
+
 import pytest
 
 from harness.state.typed_members import Members
@@ -52,3 +54,20 @@ def test_every_set_is_listed_in_another_order_and_keeps_its_items(size):
     for order, other_order in zip(orders, other_orders, strict=True):
         assert other_order != order
         assert sorted(other_order) == sorted(order)
+
+
+@pytest.mark.parametrize("change", [str.lower, list, lambda _: "C"], ids=["other", "none", "equal"])
+def test_a_set_keeps_items_whose_hashes_a_migration_has_changed(change):
+    @dataclass(unsafe_hash=True)
+    class Tag:
+        name: object
+
+    tags = [Tag(name) for name in "ABC"]
+    values = set(tags)
+    for tag in tags:
+        tag.name = change(tag.name)
+
+    with SetReversal().block():
+        listed = list(values)
+
+    assert sorted(map(id, listed)) == sorted(map(id, tags))

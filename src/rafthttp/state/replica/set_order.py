@@ -111,7 +111,7 @@ class _Filler:
 def _reorder(values: set[object]) -> None:
     """Push two items of a set into other slots of its table, until it has another order."""
     order = list(values)
-    moved = order[:2]
+    moved = [item for item in order[:2] if _can_be_found(item, values)]
     for growth, count in product(_GROWTHS, _FILLER_COUNTS):
         fillers = [object() for _ in range(growth)]
         fillers += [_Filler(item) for item in moved for _ in range(count)]
@@ -121,6 +121,15 @@ def _reorder(values: set[object]) -> None:
             values.discard(filler)
         if list(values) != order:
             return
+
+
+def _can_be_found(item: object, values: set[object]) -> bool:
+    """Return whether a set finds an item of its own, which a migration may have changed."""
+    try:
+        others = values - {item}
+    except Exception:  # noqa: BLE001 - from the application's `__hash__` or `__eq__`
+        return False
+    return all(other is not item for other in others)
 
 
 def _is_cpython() -> bool:

@@ -3,6 +3,9 @@
 Otherwise a short program spends a fifth of its time on visiting classes and functions, at its start
 and at its exit. This also reaches the programs that a web server or a member starts: the Makefile
 installs it as `sitecustomize`, and `tests/conftest.py` turns it on for the tests of clusters.
+
+A program with fewer imports, such as a client, also gets its first own objects frozen. So a test of
+what a collection does there needs `real_starts`. Debian's Python prefers its own `sitecustomize`.
 """
 
 import gc

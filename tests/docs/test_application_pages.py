@@ -129,6 +129,7 @@ async def test_the_line_that_the_simulator_prints_is_a_test() -> None:
     (await run_python(code, simulate_core=simulate_core, Faults=Faults)).test_seed_3()
 
 
+@pytest.mark.usefixtures("real_starts")
 def test_the_garbage_collector_passes_over_what_existed_at_the_start() -> None:
     code = block("docs/performance.md", "gc.freeze")
     program = f"import gc\n{code}assert gc.get_freeze_count() > len(gc.get_objects())"

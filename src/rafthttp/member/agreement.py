@@ -260,7 +260,8 @@ class Agreement:
         self.activator.warn_if_inactive(poll)
 
         reports = {member.id: report for member, report in poll.items() if report is not None}
-        reports[raft.id] = self._build_report(question)
+        own_question = msgspec.structs.replace(question, last_index=raft.last_index)
+        reports[raft.id] = self._build_report(own_question)
         is_idle = self._next_index == fsm.history.index
         self._advance_next_index()
         self._judged_index = index

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from harness.pages import block
+from harness.servers.deployments import guard_of
 from harness.servers.typed_nodes import TypedNodes
 from harness.state.shop_releases import (
     call,
@@ -101,6 +102,43 @@ async def test_a_replay_that_differs_takes_the_state_of_another_member(tmp_path,
         caplog.clear()
         assert await orders(await nodes.start(number, release(9))) == ["large", "later", "last"]
         assert "answers no reads" not in caplog.text
+
+
+async def test_a_member_repairs_the_commands_that_follow_its_first_round(tmp_path, caplog):
+    async with TypedNodes(tmp_path, release()) as nodes:
+        await call(nodes.running[0], "open_accounts", 1)
+        number = (nodes.leader + 1) % 3
+        others = sorted(nodes.running.keys() - {number})
+        await nodes.running[number].read()
+        await nodes.stop(number)
+        source = await nodes.start(number)
+        await until(lambda: guard_of(source)._start.late_until, "the first round")
+        await call(source, "pay", 0, 30)
+        await source.read()
+
+        await crash(nodes, *others)
+        for other in others:
+            await nodes.start(other, release(fee=3))
+
+        await until(lambda: caplog.text.count("has taken the state") == 2, "the repairs")
+        assert [(await node.read()).balances for node in nodes.running.values()] == [[70]] * 3
+
+
+async def test_a_request_from_before_a_start_does_not_say_what_the_member_has_missed(tmp_path):
+    async with TypedNodes(tmp_path, release()) as nodes:
+        await call(nodes.running[0], "order", "first", 1)
+        index = nodes.running[0].raft.applied_index
+        await crash(nodes, 2)
+        await call(nodes.running[0], "order", "missed", 1)
+        missed_index = nodes.running[nodes.leader].raft.last_index
+        await crash(nodes, 0, 1)
+        guard = guard_of(await nodes.start(2))
+
+        guard.report(b"", ReportRequest(index, after=index, knows_marks=True, holds_reads=False))
+        await nodes.start(0)
+
+        await until(lambda: guard._start.late_until, "a round of the leader")
+        assert guard._start.has_missed(missed_index, missed_index)
 
 
 async def test_a_repair_under_writes_loses_none_of_them(tmp_path):

@@ -158,6 +158,25 @@ async def test_a_member_that_needs_a_snapshot_is_not_asked_to_lead(tmp_path, cap
     caplog.clear()
 
 
+async def test_a_member_that_goes_back_knows_the_commands_before_its_skip(
+    tmp_path, caplog, monkeypatch
+):
+    monkeypatch.setattr(LackingCommands, "note", lambda *_: None)
+    async with TypedNodes(tmp_path, Long) as nodes:
+        entry = await leave_n3_behind(nodes, Short)
+        for _ in range(3):
+            await nodes.running[0].call(Short.add)
+        last_command = guard_of(nodes.running[nodes.leader])._fsm.history.index
+        await let_all_skip(nodes, entry)
+
+        await deploy(nodes, Long, 0)
+
+        assert guard_of(nodes.running[0]).checked_index >= last_command
+        await until(lambda: not guard_of(nodes.running[1]).withheld(), "the repair")
+        assert [(await node.read()).count for node in nodes.running.values()] == [8, 8]
+    caplog.clear()
+
+
 async def test_a_late_member_with_another_outcome_repairs_no_copy(tmp_path, caplog, monkeypatch):
     monkeypatch.setattr(LackingCommands, "note", lambda *_: None)
     monkeypatch.setattr(repair, "_FIRST_REMINDER_SECONDS", 0.0)

@@ -24,7 +24,7 @@ from rafthttp.member.copies.witness import FirstRun, find_objection
 from rafthttp.member.given_state import TypedState, Withheld
 from rafthttp.raft.errors import ReplicaFailedError, ShutdownError
 from rafthttp.raft.raft import Raft, applied_reader, copy_control, is_only_voter
-from rafthttp.raft.types import Index, State
+from rafthttp.raft.types import Index
 from rafthttp.state.replica.dispute import Dispute, voter_ids
 from rafthttp.state.replica.replay import CHECKPOINTS, Checkpoint, Difference, ReplayCheck, Stored
 
@@ -41,15 +41,13 @@ class _Skip(NamedTuple):
     """The first entry that a copy has left out, because only other programs can apply it.
 
     Attributes:
-        previous_index: The command before the entry has this index.
-        previous_checksum: The copy had this checksum at that command.
+        previous: The copy had these checksums at the command before the entry.
         replacements: The copy had been replaced this often. The next replacement ends the skip.
     """
 
     log_index: Index
     cause: str
-    previous_index: Index
-    previous_checksum: int
+    previous: Checkpoint
     replacements: int
 
 
@@ -96,13 +94,6 @@ class CopyGuard:
             last_known_index, self._stored.answered, tuple(self._stored.late)
         )
         """This tells the leader which commands the member had run before this start."""
-        self._polled_term = 0
-        self._late_until_max: Index | None = None
-        """No later entry had run anywhere before this start. It is None until that is known.
-
-        `_start.late_until` may be a round lower. The judge uses that one, so that it loses no
-        witness. A repair uses this one, so that it trusts no source that may have been late.
-        """
         self._condition = CopyCondition.USABLE
         self._since = 0
         """A withheld copy may differ from this log index on."""
@@ -259,16 +250,17 @@ class CopyGuard:
         A checksum can miss a recent change. So a source that was down for that command also needs
         a majority, unless this member was down for it, too.
         """
-        index = skip.previous_index
-        if has_majority and self._may_have_missed(index, index):
+        index = skip.previous.index
+        was_down = self._start.has_missed(index, index) and not self._has_answered(index)
+        if has_majority and was_down:
             return None
         return FirstRun(
             index=index,
-            checksum=skip.previous_checksum,
+            checksum=skip.previous.checksum,
             snapshot_index=self._control.snapshot_index,
             first=index,
             last=index,
-            is_seen=self._start.has_missed(index, index),
+            is_seen=was_down,
             has_majority=has_majority,
         )
 
@@ -277,27 +269,10 @@ class CopyGuard:
 
         `run` says what the commands did on that member before its restart.
         """
-        is_late = self._may_have_missed(run.first, run.last)
+        is_late = self._start.has_missed(run.first, run.last)
         return find_objection(
             run, self._fsm.history, self._replay_check.accepted_at, is_late=is_late
         )
-
-    def _may_have_missed(self, first: Index, last: Index) -> bool:
-        """Like `KnownAtStart.has_missed`, but also true for the entries just around this start."""
-        cautious_start = msgspec.structs.replace(self._start, late_until=self._late_until_max)
-        return self._start.has_missed(first, last) or cautious_start.is_late(first, last)
-
-    def _bound_late_entries(self, question: ReportRequest) -> None:
-        """Learn from a round how far the cluster may have been at this start.
-
-        A leader asks about its index at the end of its previous round, so a follower needs two.
-        """
-        raft = self._raft
-        if raft.state is State.LEADER:
-            self._late_until_max = raft.last_index
-        elif self._polled_term == raft.current_term:
-            self._late_until_max = question.index
-        self._polled_term = raft.current_term
 
     def report(self, digest: bytes, question: ReportRequest) -> StateReport:
         """Follow the verdict in a question, and return this member's report.
@@ -307,11 +282,9 @@ class CopyGuard:
         """
         history = self._fsm.history
         checksum = history.checksum_at(question.index)
-        if question.after and self._start.late_until is None:  # only a leader asks for results
-            late_until = max(question.index, self._raft.last_index)
+        if question.bounds_late_entries and self._start.late_until is None:
+            late_until = max(question.last_index, question.index, self._raft.last_index)
             self._start = msgspec.structs.replace(self._start, late_until=late_until)
-        if question.begins_round and self._late_until_max is None:
-            self._bound_late_entries(question)
         if question.dispute is not None:
             self._stored.dispute = question.dispute
             self._control.store_soon()
@@ -451,9 +424,11 @@ class CopyGuard:
         if is_only_voter(self._raft):
             return False
         if self._skip is None:
-            history = self._fsm.history
-            replacements = self._reader.replacements
-            self._last_skip = _Skip(index, cause, history.index, history.checksum, replacements)
+            previous = Checkpoint.of(self._fsm.history, self._fsm.rules, with_sample=False)
+            self._last_skip = _Skip(index, cause, previous, self._reader.replacements)
+            if self._gives_checkpoints:  # or the next start takes the last commands for missed
+                self._note_progress(previous)
+                self._control.store_soon()
         self._withhold_if_skipped()
         return True
 
@@ -501,6 +476,26 @@ class CopyGuard:
         if text is not None:
             self._typed.end_reads()
 
+    @property
+    def _gives_checkpoints(self) -> bool:
+        """Whether the next replay is to be compared with what this copy does now."""
+        index = max(self._fsm.history.index, self._control.snapshot_index)
+        if index < self._replay_check.until:
+            return False
+        return self._fsm.rules.is_checked and not self.condition.is_to_be_replaced
+
+    def _note_progress(self, point: Checkpoint) -> None:
+        """Note the last command for the next start, and what was answered and late until then."""
+        control = self._control
+        if point.index > control.snapshot_index:
+            self._stored.add(point, max(control.snapshot_index, self.accepted_index))
+        self._stored.answered = max(self._stored.answered, control.answered_index)
+        last_late = point.index
+        if self._start.late_until:
+            last_late = min(self._start.late_until, point.index)
+        if 0 < self._start.known < last_late:
+            self._stored.add_late(self._start.known + 1, last_late)
+
     def _collect_values(self, is_idle: bool) -> dict[bytes, bytes | None]:
         """Add a checkpoint of the copy, and return what the log store must write, if anything.
 
@@ -509,16 +504,13 @@ class CopyGuard:
         """
         control = self._control
         history = self._fsm.history
-        rules = self._fsm.rules
-        is_replaying = max(history.index, control.snapshot_index) < self._replay_check.until
-        if is_replaying or not rules.is_checked or self.condition.is_to_be_replaced:
+        if not self._gives_checkpoints:
             return self._collect_findings()
         if control.is_held:  # a thread may be replacing the state
             control.store_soon()
             return {}
-        if history.index > control.snapshot_index:
-            point = Checkpoint.of(history, rules, with_sample=is_idle and not control.has_failed)
-            self._stored.add(point, max(control.snapshot_index, self.accepted_index))
+        with_sample = is_idle and not control.has_failed and history.index > control.snapshot_index
+        self._note_progress(Checkpoint.of(history, self._fsm.rules, with_sample=with_sample))
         if self._condition is CopyCondition.DIFFERS and control.withheld is None:
             self._condition = CopyCondition.USABLE
             _log.error(
@@ -529,12 +521,6 @@ class CopyGuard:
         self._stored.differs_since = self._since if self.condition is CopyCondition.DIFFERS else 0
         if self.is_confirmed:
             self._stored.refuted_since = 0
-        self._stored.answered = max(self._stored.answered, control.answered_index)
-        last_late = history.index
-        if self._start.late_until:
-            last_late = min(self._start.late_until, history.index)
-        if 0 < self._start.known < last_late:
-            self._stored.add_late(self._start.known + 1, last_late)
         encoded = msgspec.msgpack.encode(self._stored)
         if encoded == self._written:
             return {}
@@ -545,12 +531,15 @@ class CopyGuard:
         """Return the log store's new value if the leader's findings have changed, or else nothing.
 
         The findings say which copies differ, and whether this replay was refuted. The checkpoints
-        stay as they are stored, because the present copy is not fit to give a new one.
+        stay as they are stored, because the present copy is not fit to give a new one. Only a copy
+        that has skipped an entry adds the one from just before it.
         """
         written = Stored.decode(self._written)
         stored = msgspec.structs.replace(
             written, dispute=self.dispute, refuted_since=self._stored.refuted_since
         )
+        if self._skip and self._skip.log_index > self._replay_check.until:
+            stored = self._stored
         if stored == written:
             return {}
         self._written = msgspec.msgpack.encode(stored)

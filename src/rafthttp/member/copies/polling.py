@@ -15,7 +15,7 @@ from rafthttp.raft.errors import (
     ForwardError,
 )
 from rafthttp.raft.raft import Raft
-from rafthttp.raft.types import Leader, Server, ServerAddress, ServerID
+from rafthttp.raft.types import Leader, Server, ServerAddress, ServerID, State
 from rafthttp.state.replica.fsm import TypedFSM
 
 CHECK: Final = b"check"
@@ -97,10 +97,17 @@ class Poller:
         member = self._raft.get_configuration().configuration.get(server_id)
         if member is None:
             return None
-        if self._fsm.rules.is_checked:
+        if not self._fsm.rules.is_checked:
+            # The member may run an earlier release, which understands only a log index.
+            return await self.request_report(member, b"%d" % question.index)
+        report = await self.request_report(member, question.encode())
+        has_just_started = report and report.digest and report.start.late_until is None
+        if has_just_started and question.begins_round and self._raft.state is State.LEADER:
+            # That request may have waited in the member's socket since before its start. So only a
+            # second one can tell the member how many entries it has missed.
+            question = msgspec.structs.replace(question, last_index=self._raft.last_index)
             return await self.request_report(member, question.encode())
-        # The member may run an earlier release, which understands only a log index.
-        return await self.request_report(member, b"%d" % question.index)
+        return report
 
     async def request_report(self, member: Server, body: bytes) -> StateReport | None:
         """Send the operation `STATE`. Return the report, or None if the member is unavailable.

@@ -69,6 +69,7 @@ class ReportRequest(msgspec.Struct, array_like=True):
         knows_disputes: Whether the sender can read `StateReport.dispute`, which 0.6 cannot.
         knows_marks: Whether it can read `StateReport.has_served` and later fields. 0.8 cannot.
         holds_reads: Whether reads wait for a migration (`HeldReads`). Only a leader's round says.
+        last_index: The leader's log has ended here at a moment after the member's start, or 0.
     """
 
     index: int
@@ -78,11 +79,17 @@ class ReportRequest(msgspec.Struct, array_like=True):
     knows_disputes: bool = False
     knows_marks: bool = False
     holds_reads: bool | None = None
+    last_index: int = 0
 
     @property
     def begins_round(self) -> bool:
         """Whether a leader begins a round with it. Before 0.9, later questions look the same."""
         return self.holds_reads is not None or (self.after > 0 and not self.knows_marks)
+
+    @property
+    def bounds_late_entries(self) -> bool:
+        """Whether it gives `KnownAtStart.late_until`. Before 0.9, a round's own index must do."""
+        return self.last_index > 0 or (self.after > 0 and not self.knows_marks)
 
     def encode(self) -> bytes:
         """Return the body of the request."""

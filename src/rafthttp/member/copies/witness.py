@@ -24,6 +24,7 @@ class FirstRun(msgspec.Struct):
         first: The commands that may have had another outcome begin at this index.
         last: Those commands end at this index.
         is_seen: Whether the checksum shows the difference. Otherwise only the state does.
+            After a skip, it is set if the member was late itself, so that the checksum is enough.
         has_majority: Whether the asked member has the checksum of a majority of voters.
     """
 

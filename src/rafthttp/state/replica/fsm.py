@@ -415,8 +415,6 @@ class TypedFSM(FSM, Generic[_S]):
         if self.rules.is_checked:
             reset_new_parts(before.of[prefix], before.active.get(prefix))
             give_earlier_defaults(before.of[prefix], self.rules.of[prefix])
-            if not before.is_checked:
-                self.history.begin_afresh()
         if (trial := trial_of(self.rules.active)) is not None:
             refusal = before.refusal or self.rules.refusal
             if refusal is not None:  # it would skip a migration that it has deleted, or never had
@@ -426,6 +424,8 @@ class TypedFSM(FSM, Generic[_S]):
                 migrate(before.of[prefix], self.rules.of[prefix], trial, self.around_migration)
             except MigrationFailedError as error:
                 self._go_on_withheld(log, error)
+        if self.rules.is_checked and not before.is_checked:
+            self.history.begin_afresh()  # only now: a failed migration notes the earlier checksum
         if before.earlier_version:
             self.cluster.upgrade(before.earlier_version)
 

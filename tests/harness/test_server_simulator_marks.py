@@ -20,7 +20,7 @@ def missing(report, *cases: str) -> list[str]:
 
 
 def test_a_migration_outlasts_the_kill_of_the_leader_in_its_trial() -> None:
-    report = simulate_marks(2, [MarkedStep(MARKED, "together", "stop", strike="kill leader")])
+    report = simulate_marks(1, [MarkedStep(MARKED, "together", "stop", strike="kill leader")])
     assert missing(report, "strike: kill leader", "late order refused") == []
 
 

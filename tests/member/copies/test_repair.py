@@ -130,7 +130,8 @@ async def test_a_request_from_before_a_start_does_not_say_what_the_member_has_mi
         index = nodes.running[0].raft.applied_index
         await crash(nodes, 2)
         await call(nodes.running[0], "order", "missed", 1)
-        missed_index = nodes.running[nodes.leader].raft.last_index
+        await nodes.running[0].read()
+        missed_index = nodes.running[0]._typed.fsm.history.index
         await crash(nodes, 0, 1)
         guard = guard_of(await nodes.start(2))
 

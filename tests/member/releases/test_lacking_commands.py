@@ -14,6 +14,7 @@ from harness.servers.typed_nodes import TypedNodes
 from harness.waiting import until
 from rafthttp import Outcome, RaftError, StateMachine, VersionError, command
 from rafthttp.member.copies import repair
+from rafthttp.member.copies.guard import CopyGuard
 from rafthttp.member.releases.lacking_commands import LackingCommands
 from rafthttp.raft.errors import NothingNewToSnapshotError
 from rafthttp.state.replica import history
@@ -166,7 +167,8 @@ async def test_a_member_that_goes_back_knows_the_commands_before_its_skip(
         entry = await leave_n3_behind(nodes, Short)
         for _ in range(3):
             await nodes.running[0].call(Short.add)
-        last_command = guard_of(nodes.running[nodes.leader])._fsm.history.index
+        await nodes.running[0].read()
+        last_command = nodes.running[0]._typed.fsm.history.index
         await let_all_skip(nodes, entry)
 
         await deploy(nodes, Long, 0)
@@ -174,6 +176,25 @@ async def test_a_member_that_goes_back_knows_the_commands_before_its_skip(
         assert guard_of(nodes.running[0]).checked_index >= last_command
         await until(lambda: not guard_of(nodes.running[1]).withheld(), "the repair")
         assert [(await node.read()).count for node in nodes.running.values()] == [8, 8]
+    caplog.clear()
+
+
+@pytest.mark.interpreted
+async def test_a_member_that_goes_back_finds_another_outcome_just_before_its_skip(
+    tmp_path, caplog, monkeypatch
+):
+    monkeypatch.setattr(LackingCommands, "note", lambda *_: None)
+    monkeypatch.setattr(history, "_SAMPLE_INTERVAL_NS", 10**12)  # no checksum shows the state
+    async with TypedNodes(tmp_path, Long) as nodes:
+        entry = await leave_n3_behind(nodes, ShortInTens)
+        await nodes.running[0].call(ShortInTens.add)
+        await let_all_skip(nodes, entry)
+
+        await deploy(nodes, Long, 0)
+        await until(lambda: re.search("the replay of the log differs|has taken", caplog.text))
+
+        assert guard_of(nodes.running[0]).withheld()
+        assert nodes.running[1]._typed.fsm.application.count == 11
     caplog.clear()
 
 
@@ -215,6 +236,30 @@ async def test_a_majority_repairs_a_copy_that_was_late_before_its_skip(
         await until(lambda: "n1 has taken the state" in caplog.text, "the repair")
 
         assert (await new.read()).count == 6
+    caplog.clear()
+
+
+async def test_a_skip_does_not_store_what_has_run_late_as_the_first_run(
+    tmp_path, caplog, monkeypatch
+):
+    async with TypedNodes(tmp_path, Long) as nodes:
+        old = nodes.running[2]
+        await old.call(Long.add)
+        await nodes.running[0].read()
+        await nodes.stop(0)
+        await old.call(Long.add)
+        await old.read()
+        missed_index = old._typed.fsm.history.index
+        await old.call(Long.double)
+        # Only the skip can then add a checkpoint, and no repair takes it away.
+        monkeypatch.setattr(CopyGuard, "_collect_values", lambda self, _: self._collect_findings())
+        monkeypatch.setattr(CopyGuard, "awaits_repair", False)
+        await until(guard_of(await nodes.start(0, ShortInTens)).withheld, "the skip")
+
+        await deploy(nodes, Long, 0)
+
+        assert guard_of(nodes.running[0]).checked_index < missed_index
+        assert (await nodes.running[0].read()).count == 4
     caplog.clear()
 
 

@@ -251,7 +251,7 @@ class CopyGuard:
         a majority, unless this member was down for it, too.
         """
         index = skip.previous.index
-        was_down = self._start.has_missed(index, index) and not self._has_answered(index)
+        was_down = self._was_down_for(index)
         if has_majority and was_down:
             return None
         return FirstRun(
@@ -263,6 +263,10 @@ class CopyGuard:
             is_seen=was_down,
             has_majority=has_majority,
         )
+
+    def _was_down_for(self, index: Index) -> bool:
+        """Return whether a command may have run late here, and no caller has had a result since."""
+        return self._start.has_missed(index, index) and not self._has_answered(index)
 
     def find_objection(self, run: FirstRun) -> str | None:
         """Return why this copy may not replace that of a member with this first run, or None.
@@ -424,9 +428,13 @@ class CopyGuard:
         if is_only_voter(self._raft):
             return False
         if self._skip is None:
-            previous = Checkpoint.of(self._fsm.history, self._fsm.rules, with_sample=False)
+            history = self._fsm.history
+            # Without this checkpoint, the next start would take the last commands for missed.
+            is_stored = self._gives_checkpoints and not self._was_down_for(history.index)
+            is_intact = history.migrated_index != index  # a failed migration leaves changes
+            previous = Checkpoint.of(history, self._fsm.rules, with_sample=is_stored and is_intact)
             self._last_skip = _Skip(index, cause, previous, self._reader.replacements)
-            if self._gives_checkpoints:  # or the next start takes the last commands for missed
+            if is_stored:
                 self._note_progress(previous)
                 self._control.store_soon()
         self._withhold_if_skipped()

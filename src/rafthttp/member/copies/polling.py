@@ -106,7 +106,7 @@ class Poller:
             # That request may have waited in the member's socket since before its start. So only a
             # second one can tell the member how many entries it has missed.
             question = msgspec.structs.replace(question, last_index=self._raft.last_index)
-            return await self.request_report(member, question.encode())
+            return await self.request_report(member, question.encode()) or report
         return report
 
     async def request_report(self, member: Server, body: bytes) -> StateReport | None:

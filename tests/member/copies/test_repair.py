@@ -104,9 +104,15 @@ async def test_a_replay_that_differs_takes_the_state_of_another_member(tmp_path,
         assert "answers no reads" not in caplog.text
 
 
-async def test_a_member_repairs_the_commands_that_follow_its_first_round(tmp_path, caplog):
+async def test_a_member_repairs_the_commands_that_follow_its_first_round(
+    tmp_path, caplog, monkeypatch
+):
+    monkeypatch.undo()  # with the usual pause, the crash comes before a second round
     async with TypedNodes(tmp_path, release()) as nodes:
         await call(nodes.running[0], "open_accounts", 1)
+        agreements = [node._runner.parts().agreement for node in nodes.running.values()]
+        await until(lambda: all(one._judged_index for one in agreements), "the usual rounds")
+        await nodes.running[0].read()
         number = (nodes.leader + 1) % 3
         others = sorted(nodes.running.keys() - {number})
         await nodes.running[number].read()

@@ -11,7 +11,9 @@ after each of its system calls, so a busy thread also sleeps for a moment in eac
 from __future__ import annotations
 
 import threading
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
 from itertools import chain, islice
 from time import perf_counter, sleep
 from typing import Any, Final, TypeVar
@@ -23,6 +25,9 @@ VALUES_MAX: Final = 1000
 _RUN_SECONDS: Final = 0.001
 _SLEEP_SECONDS: Final = 20e-6
 """Long enough for the kernel to wake a thread that waits for the lock."""
+_REPORT_SECONDS: Final = 0.2
+
+_on_pause: Final[ContextVar[Callable[[], None] | None]] = ContextVar("on_pause", default=None)
 
 # All threads share these, as they share the lock. A race only moves a pause.
 _spent = 0
@@ -44,6 +49,26 @@ def _pause() -> None:
         if has_other_threads():
             sleep(_SLEEP_SECONDS)
         _paused_at = perf_counter()
+        if (on_pause := _on_pause.get()) is not None:
+            on_pause()
+
+
+@contextmanager
+def reporting(report: Callable[[], None]) -> Generator[None]:
+    """Call a function some times a second, for as long as the work in a block makes steps."""
+    reported_at = perf_counter()
+
+    def report_if_due() -> None:
+        nonlocal reported_at
+        if perf_counter() - reported_at >= _REPORT_SECONDS:
+            reported_at = perf_counter()
+            report()
+
+    token = _on_pause.set(report_if_due)
+    try:
+        yield
+    finally:
+        _on_pause.reset(token)
 
 
 def has_other_threads() -> bool:

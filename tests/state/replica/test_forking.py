@@ -6,6 +6,7 @@ import os
 import signal
 import sys
 import threading
+import time
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -19,11 +20,13 @@ from rafthttp.member.copies.snapshot_times import SnapshotTimes
 from rafthttp.raft import MemorySnapshotStore
 from rafthttp.raft.errors import ConfigError, ShutdownError, SnapshotError
 from rafthttp.raft.fsm import CaptureLostError
+from rafthttp.raft.runtime.snapshots import take as taking
 from rafthttp.raft.runtime.snapshots.copying import SnapshotTarget, TransferProgress, write_copy
 from rafthttp.raft.types import Configuration
 from rafthttp.state.replica import child_process, forking, memory
 from rafthttp.state.sessions.fsm import SessionFSM
-from rafthttp.support import object_graphs
+from rafthttp.state.values.fields import FieldReader, FieldWriter
+from rafthttp.support import object_graphs, steps
 
 pytestmark = [
     pytest.mark.skipif(sys.platform != "linux", reason="only Linux forks"),
@@ -250,6 +253,43 @@ async def test_a_stop_ends_a_silent_child(tmp_path, children, monkeypatch, caplo
             await snapshot
         assert len(children) == 1
         assert "still hangs" not in caplog.text
+
+
+@pytest.mark.slow
+@pytest.mark.interpreted
+@pytest.mark.parametrize(
+    ("forks", "part", "name"),
+    [("1", FieldWriter, "capture"), ("1", FieldReader, "read"), ("0", FieldReader, "read")],
+)
+async def test_long_work_on_a_field_is_not_taken_for_a_hang(
+    tmp_path, monkeypatch, children, forks, part, name
+):
+    work = getattr(part, name)
+    slow_steps = iter(range(40))
+
+    def work_slowly(*arguments):
+        for _ in slow_steps:
+            time.sleep(0.1)
+            steps.spend(steps.VALUES_MAX)
+        return work(*arguments)
+
+    monkeypatch.setenv("RAFTHTTP_SNAPSHOT_FORK", forks)
+    monkeypatch.setattr(taking, "_STALLED_S", 3.0)
+    async with large_node(tmp_path) as node:
+        monkeypatch.setattr(part, name, work_slowly)
+        await node.raft.snapshot()
+        monkeypatch.setattr(part, name, work)
+        assert node.raft._driver.snapshots.failures == 0
+        assert len(children) == int(forks)
+
+
+@pytest.mark.slow
+async def test_a_child_that_is_busy_without_advancing_is_reported(tmp_path, monkeypatch):
+    async with large_node(tmp_path) as node:
+        monkeypatch.setattr(taking, "_STALLED_S", 0.3)
+        before_capture_in_child(monkeypatch, lambda _: any(iter(int, 1)))
+        with pytest.raises(SnapshotError, match="has written nothing"):
+            await node.raft.snapshot()
 
 
 async def test_a_malformed_switch_is_refused_at_the_start(tmp_path, monkeypatch):

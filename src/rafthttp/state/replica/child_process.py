@@ -20,12 +20,14 @@ import weakref
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from functools import partial
 from itertools import chain, compress, cycle, repeat, tee
 from operator import call
 from pathlib import Path
 from typing import Any, BinaryIO, Final, NoReturn, cast
 
 from rafthttp.raft.errors import describe_error
+from rafthttp.raft.support.watched_sink import WatchedSink, report_progress
 from rafthttp.state.replica.memory import check_reserve
 
 _PLATFORM: Final[str] = sys.platform
@@ -35,6 +37,7 @@ _HEAD: Final = struct.Struct(">BI")
 _DATA: Final = 0
 _RETURNED: Final = 1
 _RAISED: Final = 2
+_ADVANCED: Final = 3
 
 _PIPE_SIZE_BYTES: Final = 1 << 20
 _EXIT_POLL_SECONDS: Final = 0.01
@@ -99,6 +102,9 @@ class ChildProcess:
             data = self._read(size, sink)
             if kind == _DATA:
                 sink.write(data)
+                continue
+            if kind == _ADVANCED:
+                report_progress(sink)
                 continue
             text = data.decode(errors="surrogatepass")
             if kind == _RAISED:
@@ -297,7 +303,8 @@ def _run(function: Callable[[BinaryIO], str], pipe: int) -> NoReturn:
     with suppress(OSError):  # if memory runs out, the kernel should kill this process first
         Path("/proc/self/oom_score_adj").write_bytes(b"1000")
     sys.stdout = sys.stderr = io.StringIO()
-    sink = io.BufferedWriter(_DataWriter(pipe), _PIPE_SIZE_BYTES // 4)
+    on_progress = partial(_send, pipe, _ADVANCED, b"")
+    sink = WatchedSink(_DataWriter(pipe), _PIPE_SIZE_BYTES // 4, on_progress)
     try:
         kind, text = _RETURNED, function(cast("BinaryIO", sink))
         sink.flush()

@@ -13,12 +13,14 @@ from typing import Any, BinaryIO, Final
 
 from rafthttp.raft.fsm import CaptureLostError, FSMSnapshot
 from rafthttp.raft.support.inputs import parse_switch
+from rafthttp.raft.support.watched_sink import report_progress
 from rafthttp.state.replica.child_process import ChildError, ChildProcess, StalledChildError
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.replica.memory import check_room_for_copy
 from rafthttp.state.sessions.fsm import SessionFSM
 from rafthttp.state.values.packing import RefusedError
 from rafthttp.support.object_graphs import is_large
+from rafthttp.support.steps import reporting
 
 _log = logging.getLogger("rafthttp.raft.snapshots")
 
@@ -118,7 +120,9 @@ def _write(take: Callable[[], FSMSnapshot], sink: BinaryIO) -> str:
     """Write a snapshot in the child, and return why a field cannot be kept, or an empty text."""
     check_room_for_copy()
     try:
-        take().persist(sink)
+        with reporting(partial(report_progress, sink)):
+            snapshot = take()
+        snapshot.persist(sink)
     except TypeError as error:
         # Any other cause may lie in the fork, such as a closed file that a validator needs.
         if not isinstance(error.__cause__, RefusedError):

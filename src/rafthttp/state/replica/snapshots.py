@@ -24,6 +24,7 @@ from operator import itemgetter
 from typing import Any, BinaryIO, Final, NamedTuple
 
 from rafthttp.raft.errors import ReplicaFailedError
+from rafthttp.raft.support.watched_sink import report_progress
 from rafthttp.state.encoding.schema import Schemas
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.replica.active_rules import ActiveRules
@@ -37,6 +38,7 @@ from rafthttp.state.values.fields import FieldReader, FieldWriter
 from rafthttp.state.values.large_trees import Data, chunks_of, joined
 from rafthttp.state.values.table import ClassTable, NotActiveError
 from rafthttp.support.object_graphs import free
+from rafthttp.support.steps import reporting
 
 _OLD_MAGIC: Final = b"\xf7RHSTA\x01"
 _MAGIC: Final = b"\xf7RHSTA\x02"
@@ -88,8 +90,10 @@ class Snapshot:
     def persist(self, sink: BinaryIO) -> None:
         """Write the pieces (`FSMSnapshot`)."""
         sink.write(self._head)
-        for number, prefix, captured in self._captured:
-            _write_pieces(sink, number, prefix, captured)
+        # A large nested field is one piece, which is read back before its first byte is written.
+        with reporting(partial(report_progress, sink)):
+            for number, prefix, captured in self._captured:
+                _write_pieces(sink, number, prefix, captured)
         sink.write(_END)
 
     def release(self) -> None:

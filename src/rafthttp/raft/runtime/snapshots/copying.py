@@ -22,6 +22,7 @@ from rafthttp.raft.runtime.worker import Worker, forget
 from rafthttp.raft.storage.protocols import SnapshotMeta, SnapshotSink, SnapshotStore
 from rafthttp.raft.storage.snapshot_sink import FileSnapshotSink
 from rafthttp.raft.storage.snapshots import open_checking
+from rafthttp.raft.support.watched_sink import WatchedSink
 from rafthttp.raft.types import Configuration, Index, Term
 
 _log = logging.getLogger("rafthttp.raft.snapshots")
@@ -42,7 +43,13 @@ class TransferProgress:
         """The number of bytes in total, if known."""
         self.done = 0
         """The number of bytes transferred so far."""
+        self.advances = 0
+        """How often the transfer has advanced, with bytes or towards its next ones."""
         self._given_up = False
+
+    def advance(self) -> None:
+        """Note that the transfer does not hang."""
+        self.advances += 1
 
     def give_up(self) -> None:
         """End the transfer: its result is no longer needed."""
@@ -56,6 +63,7 @@ class TransferProgress:
         """
         self.check()
         self.done += size
+        self.advance()
 
     def check(self) -> None:
         """Raise SnapshotError if the transfer was given up."""
@@ -91,11 +99,11 @@ class _TargetWriter(io.RawIOBase):
             self._progress.check()
 
 
-class _Sink(io.BufferedWriter):
+class _Sink(WatchedSink):
     """The file that `FSMSnapshot.persist` gets. Even an empty flush notices a shutdown."""
 
-    def __init__(self, writer: _TargetWriter) -> None:
-        super().__init__(writer, _BUFFER_BYTES)
+    def __init__(self, writer: _TargetWriter, progress: TransferProgress) -> None:
+        super().__init__(writer, _BUFFER_BYTES, progress.advance)
         self._writer = writer
 
     def flush(self) -> None:
@@ -239,7 +247,7 @@ def write(target: SnapshotTarget, snapshot: FSMSnapshot, progress: TransferProgr
         target.open()
         writer = _TargetWriter(target, progress)
         # Not a `with` statement: after a failure the rest of the buffer must not be written.
-        buffered = _Sink(writer)
+        buffered = _Sink(writer, progress)
         try:
             snapshot.persist(cast("BinaryIO", buffered))
             if not buffered.closed:

@@ -72,8 +72,8 @@ class NewMembers:
         self._failures: dict[ServerID, _Failures] = {}
         self._first: asyncio.Task[SnapshotMeta] | None = None
         """Takes this server's first snapshot, for all members that wait for one."""
-        self._written_bytes = 0
-        self._written_at_seconds = 0.0
+        self._advances = 0
+        self._advanced_at_seconds = 0.0
 
     @property
     def lacks_snapshot(self) -> bool:
@@ -151,10 +151,10 @@ class NewMembers:
             if task.done():
                 result_of(task)
             progress = self._snapshots.persisting
-            if progress is not None and progress.done != self._written_bytes:
-                self._written_bytes = progress.done
-                self._written_at_seconds = self._clock()
-            if self._clock() - self._written_at_seconds >= _SILENT_SECONDS:
+            if progress is not None and progress.advances != self._advances:
+                self._advances = progress.advances
+                self._advanced_at_seconds = self._clock()
+            if self._clock() - self._advanced_at_seconds >= _SILENT_SECONDS:
                 raise _TooSlowError(f"the snapshot has written nothing for {_SILENT_SECONDS:g} s")
             is_late = self._clock() - began >= _URGENT_WAIT_SECONDS
             if is_late and self._is_awaited(peer, self._owner.core.configuration):
@@ -210,8 +210,8 @@ class NewMembers:
             take = partial(self._snapshots.take, keeps_log=self._is_on_disk)
             self._first = start_task(outlast_silence(take) if self._is_on_disk else take())
             self._first.add_done_callback(forget)  # if nobody waits, the next attempt reports it
-            self._written_bytes = 0
-            self._written_at_seconds = self._clock()
+            self._advances = 0
+            self._advanced_at_seconds = self._clock()
         return self._first
 
     def _give_log(self, peer: ServerID, cause: Exception) -> None:

@@ -388,17 +388,17 @@ class Snapshots:
     ) -> SnapshotMeta:
         """Wait until the snapshot is written.
 
-        If nothing is written for long, stop others from waiting.
+        If it does not advance for long, stop others from waiting.
         """
         seen = 0
         silent_looks = 0
         try:
             while not writing.done():
                 await asyncio.wait({writing}, timeout=_STALLED_S / _LOOKS)
-                silent_looks = silent_looks + 1 if progress.done == seen else 0
+                silent_looks = silent_looks + 1 if progress.advances == seen else 0
                 if silent_looks >= _LOOKS and not writing.done() and not taking.hangs.done():
                     self._give_way(taking, progress.index)
-                seen = progress.done
+                seen = progress.advances
         except asyncio.CancelledError:
             progress.give_up()  # it may have begun only after `close` looked for it
             forget(writing)

@@ -55,7 +55,7 @@ def _pause() -> None:
 
 @contextmanager
 def reporting(report: Callable[[], None]) -> Generator[None]:
-    """Call a function some times a second, for as long as the work in a block makes steps."""
+    """Call a function up to five times a second, while a block makes steps in this context."""
     reported_at = perf_counter()
 
     def report_if_due() -> None:

@@ -430,6 +430,7 @@ class CopyGuard:
         if self._skip is None:
             history = self._fsm.history
             # Without this checkpoint, the next start would take the last commands for missed.
+            # If they were missed, that is right.
             is_stored = self._gives_checkpoints and not self._was_down_for(history.index)
             is_intact = history.migrated_index != index  # a failed migration leaves changes
             previous = Checkpoint.of(history, self._fsm.rules, with_sample=is_stored and is_intact)
@@ -540,7 +541,7 @@ class CopyGuard:
 
         The findings say which copies differ, and whether this replay was refuted. The checkpoints
         stay as they are stored, because the present copy is not fit to give a new one. Only a copy
-        that has skipped an entry adds the one from just before it.
+        that has skipped an entry may add the one from just before it.
         """
         written = Stored.decode(self._written)
         stored = msgspec.structs.replace(

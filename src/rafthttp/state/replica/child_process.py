@@ -90,7 +90,7 @@ class ChildProcess:
     def copy_to(self, sink: BinaryIO) -> str:
         """Write to `sink` what the function writes, and return its result.
 
-        While the child is silent, `sink` is flushed regularly, and may raise to end the wait.
+        While the child writes nothing, `sink` is flushed regularly, and may raise to end the wait.
 
         Raises:
             ChildError: the function has raised, the child was killed or is deadlocked, or memory
@@ -105,6 +105,7 @@ class ChildProcess:
                 continue
             if kind == _ADVANCED:
                 report_progress(sink)
+                sink.flush()
                 continue
             text = data.decode(errors="surrogatepass")
             if kind == _RAISED:

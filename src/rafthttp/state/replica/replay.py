@@ -44,8 +44,8 @@ class Checkpoint(msgspec.Struct, array_like=True, frozen=True):
         index: of the command.
         checksum: `History.checksum`.
         results: `History.results`.
-        sample: of the state at that moment, if the member was idle. `History` has no sample of the
-            last commands of a burst.
+        sample: of the state at that moment, if the member was idle or has skipped the next command.
+            `History` has no sample of the last commands of a burst.
     """
 
     index: int

@@ -39,7 +39,7 @@ from rafthttp.raft.types import Index, Term
 
 _log = logging.getLogger("rafthttp.raft.snapshots")
 
-# A snapshot that writes nothing for this time counts as hanging, as on the network
+# A snapshot that does not advance for this time counts as hanging, as on the network
 # (send.py). It is looked at so often within that time.
 _STALLED_S: Final = 30.0
 _LOOKS: Final = 30

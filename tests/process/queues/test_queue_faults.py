@@ -191,7 +191,7 @@ def check_runs(site, accepted, killed):
     for text, pids in begun.items():
         # In any order: a process that was paused with a task begins it after its successor.
         removed = {pid for pid in pids if any(f"[{pid}]" in line for line in removals)}
-        assert sum(pid not in killed | removed for pid in pids) <= 1, (text, pids)
+        assert sum(pid not in removed.union(killed) for pid in pids) <= 1, (text, pids)
 
 
 @pytest.mark.parametrize(

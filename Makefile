@@ -36,6 +36,13 @@ GO ?= go
 unexport PYTHONDONTWRITEBYTECODE
 INTEROP := build/interop/rafthttp-interop
 COMPILED := build/compiled
+COMPILER :=
+# `C_OPTIMIZER=no` builds the same C code in less time, and apart from what `make bench` measures.
+ifeq ($(C_OPTIMIZER),no)
+COMPILED := build/compiled-unoptimized
+# mypyc puts its own level after CFLAGS, and the last one counts.
+COMPILER := CC="sh -c '$(CC) \"\$$@\" -O0' cc"
+endif
 OLDEST := .venv-oldest
 NEWEST := .venv-newest
 # `ALSO=varying` adds the slow tests with this marker to the quick ones.
@@ -138,7 +145,7 @@ compiled: $(COMPILED)/.built  ## build the package with its hot path compiled, i
 
 $(COMPILED)/.built: $(CHECKERS) $(shell find src -name '*.py')
 	@rm -rf $(COMPILED)
-	$(BIN)/python -m tools.dist --this-python build/dist
+	$(COMPILER) $(BIN)/python -m tools.dist --this-python build/dist
 	$(PIP_INSTALL) --no-deps --target $(COMPILED) build/dist/*-cp3*.whl
 	@touch $@
 

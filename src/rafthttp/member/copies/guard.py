@@ -430,7 +430,7 @@ class CopyGuard:
         if self._skip is None:
             history = self._fsm.history
             # Without this checkpoint, the next start would take the last commands for missed.
-            # If they were missed, that is right.
+            # A member that was down for them did miss them, and so stores none.
             is_stored = self._gives_checkpoints and not self._was_down_for(history.index)
             is_intact = history.migrated_index != index  # a failed migration leaves changes
             previous = Checkpoint.of(history, self._fsm.rules, with_sample=is_stored and is_intact)

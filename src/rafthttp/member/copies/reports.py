@@ -69,7 +69,7 @@ class ReportRequest(msgspec.Struct, array_like=True):
         knows_disputes: Whether the sender can read `StateReport.dispute`, which 0.6 cannot.
         knows_marks: Whether it can read `StateReport.has_served` and later fields. 0.8 cannot.
         holds_reads: Whether reads wait for a migration (`HeldReads`). Only a leader's round says.
-        last_index: The leader's log has ended here at a moment after the member's start, or 0.
+        last_index: The last index of the leader's log, read after the member had started, or 0.
     """
 
     index: int
@@ -88,7 +88,7 @@ class ReportRequest(msgspec.Struct, array_like=True):
 
     @property
     def bounds_late_entries(self) -> bool:
-        """Whether it gives `KnownAtStart.late_until`. Before 0.9, a round's own index must do."""
+        """Whether it sets `KnownAtStart.late_until`: by `last_index`, or before 0.9 by `index`."""
         return self.last_index > 0 or (self.after > 0 and not self.knows_marks)
 
     def encode(self) -> bytes:

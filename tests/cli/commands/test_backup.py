@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from harness.servers.deployments import guard_of
 from harness.servers.in_process import address_of, loopback_listener
 from harness.servers.typed_nodes import TypedNodes
 from harness.waiting import until
@@ -249,7 +250,7 @@ async def test_a_member_that_withholds_its_copy_gives_no_backup_and_advises_no_s
         node = nodes.running[0]
         await node.call(Ledger.add, "one")
         node._runner.parts().requests._timeout = 0.1
-        with node._runner.parts().copy.guard.repairing("n2"):
+        with guard_of(node).repairing("n2"):
             for flags in ((), ("--stale",)):
                 assert await run("backup", tmp_path / "backup", *flags, *at(node, tmp_path)) == 1
                 text = capsys.readouterr().err

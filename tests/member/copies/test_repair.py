@@ -308,7 +308,7 @@ async def test_a_failed_repair_leaves_a_copy_withheld_whose_replay_differed_mean
     async with TypedNodes(tmp_path, release()) as nodes:
         await call(nodes.running[0], "order", "large", 20)
         await crash(nodes, 1, 2)
-        guard = nodes.running[0]._runner.parts().copy.guard
+        guard = guard_of(nodes.running[0])
         with guard.repairing("another"):
             guard._note_replay_difference(Difference(5, 5, ("Shop.order()",)))
         assert guard.condition is CopyCondition.REPLAY_DIFFERS
@@ -435,7 +435,7 @@ async def test_checksums_from_before_a_live_restore_outvote_nobody(tmp_path):
     async with TypedNodes(tmp_path, release()) as nodes:
         await call(nodes.running[0], "order", "small", 3)
         leader = nodes.running[nodes.leader]
-        fsm = leader._runner.parts().copy.guard._fsm
+        fsm = guard_of(leader)._fsm
         judge, before = Judge(leader.raft, fsm, ask), fsm.history.index
         meta = await leader.raft.snapshot()
         store = FileSnapshotStore(Path(leader._runner.settings.data_dir, "snapshots"))

@@ -8,7 +8,9 @@ from __future__ import annotations
 import logging
 import random
 import time
+import timeit
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -68,12 +70,11 @@ def test_an_endpoint_that_is_closed_leaves_the_logs_as_they_were() -> None:
 
 def check(target: Target, data: bytes, endpoint: Endpoint) -> None:
     """Check one input, which must cause no error, no wait, and less than a second of work."""
-    begin, begin_cpu = time.monotonic(), time.process_time()
-    if target.name == "endpoint":
-        check_connection(endpoint, data)
-    else:
-        target.check(data)
-    assert time.process_time() - begin_cpu < SECONDS_MAX
+    begin = time.monotonic()
+    check_input = partial(check_connection, endpoint) if target.name == "endpoint" else target.check
+    # `timeit` pauses the garbage collector, whose time depends on the earlier inputs and tests.
+    seconds = timeit.timeit(partial(check_input, data), timer=time.process_time, number=1)
+    assert seconds < SECONDS_MAX
     assert time.monotonic() - begin < PROMPT_SECONDS_MAX
 
 

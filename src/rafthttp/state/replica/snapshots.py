@@ -234,7 +234,10 @@ def _for_program(
 
 def _fitting_rules(machines: Sequence[StateMachine], schemas: Schemas) -> list[Rules]:
     """Return the rules of each state machine, or raise `ReplicaFailedError` if one does not fit."""
-    rules = ActiveRules(machines, schemas)
+    try:
+        rules = ActiveRules(machines, schemas)
+    except (TypeError, AttributeError) as error:  # reading a field does not check its types
+        raise ValueError(f"the schemas in the snapshot cannot be read: {error}") from error
     if rules.refusal is not None:
         raise ReplicaFailedError(rules.refusal)
     return list(rules.of.values())

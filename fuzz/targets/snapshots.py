@@ -108,6 +108,9 @@ def check_restore(data: bytes) -> None:
     assert image(again) == after, "writing and restoring changes the state"
     # Whatever the table of sessions contains, the next commands must get results.
     fsm.apply(command(8, ACTIVATION))
+    typed: Any = fsm.inner if isinstance(fsm, SessionFSM) else fsm
+    if typed.rules.is_too_old:  # a damaged version; the program then rightly refuses all commands
+        return
     put = put_entry("new", b"state")
     logs = [command(9, opening(_SESSION)), command(10, once("key", None, put)), command(11, put)]
     results = results_of(fsm if isinstance(fsm, SessionFSM) else SessionFSM(fsm), logs)

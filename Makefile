@@ -36,10 +36,12 @@ GO ?= go
 unexport PYTHONDONTWRITEBYTECODE
 INTEROP := build/interop/rafthttp-interop
 COMPILED := build/compiled
+COMPILED_DIST := build/dist
 COMPILER :=
-# `C_OPTIMIZER=no` builds the same C code in less time, and apart from what `make bench` measures.
+# `C_OPTIMIZER=no` builds the same C code in less time, into directories of its own.
 ifeq ($(C_OPTIMIZER),no)
 COMPILED := build/compiled-unoptimized
+COMPILED_DIST := build/dist-unoptimized
 # mypyc puts its own level after CFLAGS, and the last one counts.
 COMPILER := CC="sh -c '$(CC) \"\$$@\" -O0' cc"
 endif
@@ -145,14 +147,14 @@ compiled: $(COMPILED)/.built  ## build the package with its hot path compiled, i
 
 $(COMPILED)/.built: $(CHECKERS) $(shell find src -name '*.py')
 	@rm -rf $(COMPILED)
-	$(COMPILER) $(BIN)/python -m tools.dist --this-python build/dist
-	$(PIP_INSTALL) --no-deps --target $(COMPILED) build/dist/*-cp3*.whl
+	$(COMPILER) $(BIN)/python -m tools.dist --this-python $(COMPILED_DIST)
+	$(PIP_INSTALL) --no-deps --target $(COMPILED) $(COMPILED_DIST)/*-cp3*.whl
 	@touch $@
 
 test-compiled: compiled  ## run the quick tests in TESTS (raft, state, testing and compat) with build/compiled
 	PYTHONPATH="$(CURDIR)/$(COMPILED)" $(BIN)/python -c \
 		'from rafthttp import raft; assert raft.IS_COMPILED, raft.__file__'
-	PYTHONPATH="$(CURDIR)/$(COMPILED)" RAFTHTTP_DIST=build/dist RAFTHTTP_INTEROP_GO="$(CURDIR)/$(INTEROP)" \
+	PYTHONPATH="$(CURDIR)/$(COMPILED)" RAFTHTTP_DIST=$(COMPILED_DIST) RAFTHTTP_INTEROP_GO="$(CURDIR)/$(INTEROP)" \
 		$(BIN)/python -m pytest -m '$(QUICK_MARKS) and not interpreted' -k 'not tar.gz and not none-any' \
 		$(RUN_OPTIONS) $(or $(TESTS),tests/release/check_dist.py tests/raft tests/support tests/state tests/testing tests/compat \
 			tests/member/copies/test_format_change.py)

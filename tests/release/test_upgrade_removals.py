@@ -28,6 +28,7 @@ def test_a_removal_is_refused_under_a_leader_of_either_release(today, tmp_path):
                 with pytest.raises(AssertionError, match=r"the copy of n3 differs.*--force"):
                     cluster.command_line(today, leader, *words, "--timeout=60")
         cluster.command_line(today, old, "remove", "n2", "--force", "--timeout=60")
+        assert not cluster.log_lines("n1 answers no reads")
         try:
             cluster.command_line(today, old, "remove", "n1", "--force", "--timeout=60")
         except AssertionError as failure:

@@ -7,6 +7,7 @@ import pytest
 
 from harness.mutants import MUTANTS, planted
 from harness.server_simulator.releases.marks import MarkedStep, simulate_mark_seeds, simulate_marks
+from harness.server_simulator.releases.marks.late_sources import SOURCES_WERE_LATE
 from harness.server_simulator.releases.marks.programs import CHANGES, FLAWS
 from harness.server_simulator.releases.marks.run import ALL_SKIPPED
 from harness.server_simulator.releases.marks.steps import MOMENTS, SCOPES, STRIKES
@@ -93,6 +94,8 @@ def test_many_seeds_meet_every_change_flaw_and_strike() -> None:
     }
     cases = [f"{kind}: {name}" for kind in names for name in names[kind]]
     assert missing(report, *cases, "servers: 1", "activation of several migrations") == []
+    # The members judge for themselves that they were late. A fault in that would make it common.
+    assert 0 < report.seen[SOURCES_WERE_LATE] < report.seen["change: delete"] / 5
 
 
 @pytest.mark.slow

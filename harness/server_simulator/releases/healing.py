@@ -169,10 +169,11 @@ async def _repair(shops: Shops, on_outvoted: Callable[[list[ShopHost]], Awaitabl
         host.has_rejoined = False
     for host in hosts:
         if copies[host] != copies[source] or host in waiting:
-            await _give_state(shops, host, source)
+            await give_state(shops, host, source)
 
 
-async def _give_state(shops: Shops, host: ShopHost, source: ShopHost) -> None:
+async def give_state(shops: Shops, host: ShopHost, source: ShopHost) -> None:
+    """Run `rafthttp repair`, and check the backup of the replaced state."""
     shops.seen["repair"] += 1
     _, path = await administer(
         shops, lambda one: one.repair(host.address, source.id, ADMINISTER_SECONDS)

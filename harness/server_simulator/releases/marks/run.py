@@ -12,24 +12,21 @@ from typing import Any, Final
 from harness.invariants import InvariantError
 from harness.runs.seeds import Report
 from harness.server_simulator.releases.healing import KNOWN_SECONDS, administer
+from harness.server_simulator.releases.marks.late_sources import repair_from_late_source
 from harness.server_simulator.releases.marks.programs import MIGRATED, Program
-from harness.server_simulator.releases.marks.shops import SKIPPED, MarkedHost, MarkedShops
+from harness.server_simulator.releases.marks.shops import MarkedHost, MarkedShops
 from harness.server_simulator.releases.marks.steps import MarkedStep, draw_count, draw_steps
 from harness.server_simulator.releases.marks.strikes import Strike
 from harness.server_simulator.releases.marks.trials import simulated_trials
 from harness.server_simulator.releases.run import Operator, report_of, run_seeds
 from harness.server_simulator.releases.steps import Step
 from harness.server_simulator.runs import simulated
-from harness.servers.deployments import guard_of
 from rafthttp.http.administrator import Administrator
 from rafthttp.raft.raft import copy_control
 
 ALL_SKIPPED: Final = "limit: every copy has skipped a deleted command"
 """The last member with the command has ended before it stored the call's effect. The operator must
 start the earlier release on one withheld member. A member that needs a snapshot is no help."""
-SOURCES_WERE_LATE: Final = "limit: the copies that have not skipped were late"
-"""They are no majority, and cannot confirm the last command before the skip, as they may have been
-down for it. The operator must do the same."""
 
 _SETTLE_SECONDS: Final = 30.0
 """Without faults, the cluster does what is due within this time, even if a trial is repeated."""
@@ -100,8 +97,10 @@ class MarksOperator(Operator):
             shops.seen["start refused until a snapshot"] += bool(refusing)
             stranded = [] if refusing else await self._list_stranded(new)
             if stranded:
+                shops.seen[ALL_SKIPPED] += 1
                 refusing = [self._rng.choice(stranded)]
             if not refusing:
+                await repair_from_late_source(shops)
                 return
             for host in refusing:
                 host.restart_with(old)
@@ -118,19 +117,11 @@ class MarksOperator(Operator):
         leader = shops.leading()
         snapshot_index = copy_control(leader.raft).snapshot_index if leader and leader.raft else 0
         stranded = []
-        sources = []
         for host in shops.all:
-            if host.raft and SKIPPED in (copy_control(host.raft).withheld or ""):
+            if host.has_skipped:
                 stranded.append(host)
-            elif not host.raft:
+            elif not host.raft or host.raft.last_index >= snapshot_index:
                 return []
-            elif host.raft.last_index >= snapshot_index:
-                sources.append(host)
-        if not stranded or len(sources) > len(shops.all) / 2:
-            return []
-        if any(_can_confirm(source, host) for source in sources for host in stranded):
-            return []
-        shops.seen[SOURCES_WERE_LATE if sources else ALL_SKIPPED] += 1
         return stranded
 
     async def _fail_trial(self, step: MarkedStep, old: Program, flawed: Program) -> None:
@@ -261,23 +252,6 @@ class MarksOperator(Operator):
             raise InvariantError(f"old backup: {first.id} says {first.refusal!r}, not {advice!r}")
         first.may_be_too_old = False
         shops.seen["backup refused"] += 1
-
-
-def _can_confirm(source: MarkedHost, withheld: MarkedHost) -> bool:
-    """Return whether a server can confirm the last command before another's skip.
-
-    It must have been up for that command. If both were down, its checksum is enough.
-    """
-    assert source.node is not None
-    assert withheld.node is not None
-    source_guard = guard_of(source.node)
-    withheld_guard = guard_of(withheld.node)
-    assert withheld_guard._skip is not None
-    index = withheld_guard._skip.previous.index
-    if not source_guard._start.has_missed(index, index):
-        return True
-    has_checksum = source_guard._fsm.history.checksum_at(index) is not None
-    return has_checksum and withheld_guard._was_down_for(index)
 
 
 def _run(

@@ -22,6 +22,7 @@ from rafthttp.member.releases.hold_file import HOLD_FILE
 from rafthttp.member.releases.migration_backups import MIGRATIONS
 from rafthttp.raft.errors import DeletedCommandError, VersionError
 from rafthttp.raft.offline.backup_file import read_backup
+from rafthttp.raft.raft import copy_control
 from rafthttp.state.encoding.schema import PassedTrial
 
 SKIPPED: Final = "a member that can apply its log"
@@ -61,6 +62,11 @@ class MarkedHost(ShopHost):
             return "the data are unchanged" in self.refusal or _TAKE_SNAPSHOT in self.refusal
         is_deleting = "delete" in self.release.between(version, self.release.version)
         return is_deleting and _TAKE_SNAPSHOT in self.refusal
+
+    @property
+    def has_skipped(self) -> bool:
+        """Whether it withholds its copy, because it has met a deleted command."""
+        return self.raft is not None and SKIPPED in (copy_control(self.raft).withheld or "")
 
     def _on_refused(self, error: Exception) -> None:
         self.refusal = str(error)

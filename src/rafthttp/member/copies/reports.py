@@ -88,7 +88,7 @@ class ReportRequest(msgspec.Struct, array_like=True):
 
     @property
     def bounds_late_entries(self) -> bool:
-        """Whether it sets `KnownAtStart.late_until`: by `last_index`, or before 0.9 by `index`."""
+        """Whether this request tells a started member up to which entry it may have been down."""
         return self.last_index > 0 or (self.after > 0 and not self.knows_marks)
 
     def encode(self) -> bytes:

@@ -305,12 +305,20 @@ class Tasks(Work):
         await self._check_idle(node)
 
     async def _check_idle(self, node: Node) -> None:
-        """Count entries while no clock jumps, because the members answer a jump with a poll."""
+        """Count entries while no clock jumps, because the members answer a jump with a poll.
+
+        A wrong clock can also leave the log's time ahead. Each new process then polls once, perhaps
+        seconds later. So with wrong clocks, one lease for each server may have more entries.
+        """
         await asyncio.sleep(_TTL_SECONDS)  # for the claims of dead processes to end
-        before = self._count_entries(node)
-        await asyncio.sleep(_TTL_SECONDS)
-        if (entries := self._count_entries(node) - before) > len(self.hosts.all) * (RENEWALS + 1):
-            raise InvariantError(f"idle: {entries} entries within one lease")
+        late_polls_max = 0 if self.has_right_clocks else len(self.hosts.all)
+        for _ in range(late_polls_max + 1):
+            before = self._count_entries(node)
+            await asyncio.sleep(_TTL_SECONDS)
+            entries = self._count_entries(node) - before
+            if entries <= len(self.hosts.all) * (RENEWALS + 1):
+                return
+        raise InvariantError(f"idle: {entries} entries within one lease")
 
     def _count_entries(self, node: Node) -> int:
         """Return how many entries the consumers of these tasks have written."""

@@ -160,6 +160,7 @@ def test_damaged_streams_take_little_memory(
 
 
 @pytest.mark.soak
+@pytest.mark.timeout(3 * 3600)  # the commands take over half an hour with a core to themselves
 @pytest.mark.parametrize("name", TARGETS)
 def test_many_damaged_inputs(name: str, endpoint: Endpoint) -> None:
     search(name, SOAK_EXAMPLES, endpoint)

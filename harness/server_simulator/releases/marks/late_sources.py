@@ -1,4 +1,4 @@
-"""The operator repairs copies that have skipped a deleted command, if the cluster must not."""
+"""The operator repairs copies that have skipped a deleted command and cannot repair themselves."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ before the skip. So none can confirm its outcome, and the operator must run `raf
 
 
 async def repair_from_late_source(shops: MarkedShops) -> None:
-    """Repair the withheld copies if that limit applies, and otherwise do nothing."""
+    """Repair the withheld copies, but only in the case that `SOURCES_WERE_LATE` describes."""
     if not any(host.has_skipped for host in shops.all):
         return
     began = shops.loop.now

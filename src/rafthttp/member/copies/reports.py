@@ -89,6 +89,7 @@ class ReportRequest(msgspec.Struct, array_like=True):
     @property
     def bounds_late_entries(self) -> bool:
         """Whether this request tells a started member up to which entry it may have been down."""
+        # A leader before 0.9 sends no `last_index`, so the request's `index` stands in for it.
         return self.last_index > 0 or (self.after > 0 and not self.knows_marks)
 
     def encode(self) -> bytes:

@@ -37,14 +37,6 @@ unexport PYTHONDONTWRITEBYTECODE
 INTEROP := build/interop/rafthttp-interop
 COMPILED := build/compiled
 COMPILED_DIST := build/dist
-COMPILER :=
-# `C_OPTIMIZER=no` builds the same C code in less time, into directories of its own.
-ifeq ($(C_OPTIMIZER),no)
-COMPILED := build/compiled-unoptimized
-COMPILED_DIST := build/dist-unoptimized
-# mypyc puts its own level after CFLAGS, and the last one counts.
-COMPILER := CC="sh -c '$(CC) \"\$$@\" -O0' cc"
-endif
 OLDEST := .venv-oldest
 NEWEST := .venv-newest
 # `ALSO=varying` adds the slow tests with this marker to the quick ones.
@@ -82,9 +74,7 @@ $(QUICK_TOOLS): $(ENVIRONMENT)
 		$(BIN)/python -m pytest --collect-only $$tests >/dev/null & done; wait
 	@touch $@ $(SERVER)
 
-$(STAMP): $(QUICK_TOOLS) harness/processes/frozen_imports.py
-	cp harness/processes/frozen_imports.py \
-		"$$($(BIN)/python -c 'import sysconfig; print(sysconfig.get_path("purelib"))')/sitecustomize.py"
+$(STAMP): $(QUICK_TOOLS)
 	@# uWSGI is linked to the Python that builds it. A wheel in pip's cache may belong to another one.
 	$(PIP_INSTALL) --no-cache-dir --no-deps uwsgi
 	$(PIP_INSTALL) --editable '.[test]'
@@ -147,7 +137,7 @@ compiled: $(COMPILED)/.built  ## build the package with its hot path compiled, i
 
 $(COMPILED)/.built: $(CHECKERS) $(shell find src -name '*.py')
 	@rm -rf $(COMPILED)
-	$(COMPILER) $(BIN)/python -m tools.dist --this-python $(COMPILED_DIST)
+	$(BIN)/python -m tools.dist --this-python $(COMPILED_DIST)
 	$(PIP_INSTALL) --no-deps --target $(COMPILED) $(COMPILED_DIST)/*-cp3*.whl
 	@touch $@
 

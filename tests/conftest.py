@@ -59,13 +59,6 @@ _DOWNLOADING: Final = (
     "tests/release/check_dist.py",
 )
 """They call pip, apt or Go, which may fetch packages."""
-_MANY_STARTS: Final = (
-    *CLUSTERS,
-    "tests/docs/",
-    "tests/http/servers/",
-    "tests/release/",
-    "tests/testing/test_processes",
-)
 _LONGEST: Final = (
     *CLUSTERS,
     "tests/docs/",
@@ -204,15 +197,6 @@ def _no_public_authorities(
         if not request.node.nodeid.startswith(_DOWNLOADING):
             patch.setenv("SSL_CERT_FILE", _unused_authority)
             patch.setattr("certifi.where", lambda: _unused_authority)  # for `trust_env=False`
-        yield
-
-
-@pytest.fixture(scope="module", autouse=True)
-def _frozen_imports(request: pytest.FixtureRequest) -> Generator[None]:
-    """Turn on `harness/processes/frozen_imports.py` where tests start many programs."""
-    with pytest.MonkeyPatch.context() as patch:
-        if request.node.nodeid.startswith(_MANY_STARTS):
-            patch.setenv("TESTS_FREEZE_IMPORTS", "1")
         yield
 
 

@@ -49,6 +49,9 @@ FIRST_WITH_BEAT: Final = "a60ec48d9296fb28c86916bdbb987853879c970f"
 FIRST_WITH_REVOCATIONS: Final = "f7943d2c0e0440e5279ee30e5cedb6b7efecb329"
 """Release 0.8, with version 13 of `ClusterState`. It also has state machines on disk."""
 
+FIRST_WITH_MARKS: Final = "eb77ebae1e77bdb8f6b70400444f9769c7bcbe85"
+"""Release 0.9, with version 15 of `ClusterState`. It also has migrations and the Helm chart."""
+
 NUMBERS: Final = {
     FIRST: "0.1",
     LAST_WITH_FORMAT_1: "0.2",
@@ -56,13 +59,14 @@ NUMBERS: Final = {
     FIRST_WITH_QUEUES: "0.6",
     FIRST_WITH_BEAT: "0.7",
     FIRST_WITH_REVOCATIONS: "0.8",
+    FIRST_WITH_MARKS: "0.9",
 }
-"""The number of each release, by its commit."""
+"""The number of each release, by its commit, oldest first. As text, 0.10 would sort before 0.9."""
 
-FORMATS: Final = {"0.2": 1, "0.3": 2, "0.6": 3, "0.7": 3, "0.8": 3}
+FORMATS: Final = {"0.2": 1, "0.3": 2, "0.6": 3, "0.7": 3, "0.8": 3, "0.9": 3}
 """The format that a cluster writes while it has a member of a release, by the release's number."""
 
-STATE_VERSIONS: Final = {"0.3": 5, "0.6": 9, "0.7": 12, "0.8": 13}
+STATE_VERSIONS: Final = {"0.3": 5, "0.6": 9, "0.7": 12, "0.8": 13, "0.9": 15}
 """The newest version of `ClusterState` that a release has, from 0.3 on."""
 
 RELEASES: Final = tuple(commit for commit in NUMBERS if commit != FIRST)
@@ -162,6 +166,11 @@ def build(commit: str, repository: Path = ROOT) -> Library:
 def name_of(commit: str) -> str:
     """Return the number of a release, or the short form of another commit."""
     return NUMBERS.get(commit, commit[:7])
+
+
+def releases_since(commit: str) -> tuple[str, ...]:
+    """Return the commits of a release and of all later ones."""
+    return RELEASES[RELEASES.index(commit) :]
 
 
 def _add_metadata(commit: str, repository: Path, directory: Path) -> None:

@@ -9,13 +9,12 @@ import pytest
 from harness.processes.program import Program
 from harness.releases.clusters import TypedCluster
 from harness.releases.library import (
-    FIRST_WITH_BEAT,
     FIRST_WITH_QUEUES,
-    FIRST_WITH_REVOCATIONS,
     ROOT,
     Library,
     build,
     name_of,
+    releases_since,
 )
 from harness.waiting import TIMEOUT_SECONDS
 
@@ -56,9 +55,7 @@ def start_peer(library, cluster):
         process.communicate()  # it ends with its input
 
 
-@pytest.mark.parametrize(
-    "commit", [FIRST_WITH_QUEUES, FIRST_WITH_BEAT, FIRST_WITH_REVOCATIONS], ids=name_of
-)
+@pytest.mark.parametrize("commit", releases_since(FIRST_WITH_QUEUES), ids=name_of)
 def test_sockets_and_workers_of_both_releases_get_all_during_an_upgrade(commit, tmp_path):
     (tmp_path / "peer.py").write_text(PEER)
     earlier = build(commit)

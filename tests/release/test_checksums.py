@@ -9,7 +9,6 @@ from harness.releases.clusters import TOO_OLD
 from harness.releases.library import (
     FIRST_WITH_BEAT,
     FIRST_WITH_QUEUES,
-    FIRST_WITH_REVOCATIONS,
     LAST_WITH_FORMAT_1,
     LAST_WITH_FORMAT_2,
     LAST_WITH_LARGE_SAMPLES,
@@ -17,6 +16,7 @@ from harness.releases.library import (
     STATE_VERSIONS,
     build,
     name_of,
+    releases_since,
 )
 from rafthttp.features.cluster_state import ClusterState
 
@@ -71,7 +71,7 @@ def test_both_versions_have_the_same_checksums_in_format_3(today, run):
     assert run(release, "replay") == mixed
 
 
-@pytest.mark.parametrize("commit", [FIRST_WITH_BEAT, FIRST_WITH_REVOCATIONS], ids=name_of)
+@pytest.mark.parametrize("commit", releases_since(FIRST_WITH_BEAT), ids=name_of)
 def test_a_release_replays_all_that_todays_code_writes_before_the_activation(commit, today, run):
     release = build(commit)
     run(release, "activate")

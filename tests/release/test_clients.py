@@ -11,7 +11,6 @@ import pytest
 from harness.processes import preloads
 from harness.releases.clusters import KeyValueCluster, TypedCluster
 from harness.releases.library import (
-    FIRST_WITH_BEAT,
     FIRST_WITH_QUEUES,
     FIRST_WITH_REVOCATIONS,
     LAST_WITH_FORMAT_1,
@@ -19,8 +18,10 @@ from harness.releases.library import (
     LAST_WITH_LARGE_SAMPLES,
     build,
     name_of,
+    releases_since,
 )
 from rafthttp import Client
+from rafthttp.version import VERSION
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 
@@ -50,11 +51,7 @@ def test_clients_and_members_of_both_versions_work_together(release, today, tmp_
         assert fences == sorted(set(fences))
 
 
-@pytest.mark.parametrize(
-    "commit",
-    [LAST_WITH_FORMAT_2, FIRST_WITH_QUEUES, FIRST_WITH_BEAT, FIRST_WITH_REVOCATIONS],
-    ids=name_of,
-)
+@pytest.mark.parametrize("commit", releases_since(LAST_WITH_FORMAT_2), ids=name_of)
 def test_clients_and_members_of_both_versions_share_the_cache(commit, today, tmp_path):
     release = build(commit)
     with TypedCluster(tmp_path, 1, "theatre") as cluster:
@@ -78,7 +75,9 @@ def test_the_commands_of_each_version_work_with_members_of_the_other(release, to
             backup = tmp_path / f"{client.name}.tar.gz"
             cluster.command_line(client, member, "kv", "put", "writer", client.name)
             assert cluster.command_line(client, member, "kv", "get", "writer") == client.name
-            assert "n1 is healthy" in cluster.command_line(client, member, "status", "--timeout=60")
+            status = cluster.command_line(client, member, "status", "--timeout=60")
+            assert "n1 is healthy" in status
+            assert (VERSION in status.split()) == (server is today)
             cluster.command_line(client, member, "backup", backup)
             assert "correct" in cluster.command_line(server, member, "inspect", backup)
 
@@ -93,7 +92,9 @@ def test_a_member_without_streams_for_clients_costs_one_handshake(commit, today,
         assert len(cluster.log_lines("Unsupported upgrade request")) <= 1  # of uvicorn
 
 
-@pytest.mark.parametrize("commit", [FIRST_WITH_QUEUES, FIRST_WITH_REVOCATIONS], ids=name_of)
+@pytest.mark.parametrize(
+    "commit", [FIRST_WITH_QUEUES, *releases_since(FIRST_WITH_REVOCATIONS)], ids=name_of
+)
 def test_a_client_stays_with_earlier_members_and_follows_their_new_cluster(
     commit, tmp_path, monkeypatch, caplog
 ):

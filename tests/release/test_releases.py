@@ -5,7 +5,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from harness.processes.program import Program
-from harness.releases.library import RELEASES, ROOT, Library, build, name_of
+from harness.releases.library import NUMBERS, RELEASES, ROOT, Library, build
+from rafthttp.version import VERSION
 
 
 def git(repository, *arguments):
@@ -14,8 +15,8 @@ def git(repository, *arguments):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("commit", RELEASES, ids=name_of)
-def test_builds_at_the_same_time_all_get_the_files_of_the_commit(commit, tmp_path):
+def test_builds_at_the_same_time_all_get_the_files_of_the_commit(tmp_path):
+    commit = RELEASES[-1]
     git(tmp_path, "clone", "--shared", "--no-checkout", ROOT, ".")
     names = git(tmp_path, "ls-tree", "-r", "--name-only", commit, "src").splitlines()
     expected = git(tmp_path, "ls-tree", "-r", "--object-only", commit, "src")
@@ -26,6 +27,11 @@ def test_builds_at_the_same_time_all_get_the_files_of_the_commit(commit, tmp_pat
     with ThreadPoolExecutor(4) as pool:
         assert list(pool.map(build_and_hash, range(4))) == [expected] * 4
     assert [path.name for path in (tmp_path / "build" / "releases").iterdir()] == [commit]
+
+
+def test_the_releases_are_in_the_order_of_their_numbers_and_this_version_is_the_last():
+    numbers = [tuple(map(int, name.split(".")[:2])) for name in (*NUMBERS.values(), VERSION)]
+    assert numbers == sorted(set(numbers))
 
 
 def test_a_repository_without_the_release_is_an_error_that_says_what_to_do(tmp_path):

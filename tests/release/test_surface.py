@@ -11,6 +11,7 @@ import pytest
 from harness.releases.clusters import KeyValueCluster
 from harness.releases.library import (
     FIRST_WITH_BEAT,
+    FIRST_WITH_MARKS,
     FIRST_WITH_QUEUES,
     FIRST_WITH_REVOCATIONS,
     LAST_WITH_FORMAT_1,
@@ -154,6 +155,18 @@ def test_the_surface_has_state_machines_on_disk(surface):
         "rafthttp.FSM.blocking",
         "rafthttp.raft.StoredPosition.store_position",
         "rafthttp member --log-format",
+    }
+
+
+def test_the_surface_has_marks_and_migrations(surface):
+    release = build(FIRST_WITH_MARKS)
+    assert surface(release, release).keys() >= {
+        "rafthttp.Removed",
+        "rafthttp.Renamed",
+        "rafthttp.Was",
+        "rafthttp.migration",
+        "rafthttp.testing.open_backup",
+        "rafthttp dump --raw",
     }
 
 

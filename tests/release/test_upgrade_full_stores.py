@@ -5,12 +5,17 @@ import json
 import pytest
 
 from harness.releases.clusters import APPLICATIONS
-from harness.releases.library import FIRST_WITH_BEAT, FIRST_WITH_REVOCATIONS, build, name_of
+from harness.releases.library import (
+    FIRST_WITH_BEAT,
+    build,
+    name_of,
+    releases_since,
+)
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 
 
-@pytest.mark.parametrize("commit", [FIRST_WITH_BEAT, FIRST_WITH_REVOCATIONS], ids=name_of)
+@pytest.mark.parametrize("commit", releases_since(FIRST_WITH_BEAT), ids=name_of)
 def test_full_stores_of_a_release_have_its_bytes_and_outlast_the_activation(
     commit, today, tmp_path
 ):

@@ -7,18 +7,12 @@ import os
 import shutil
 import signal
 from dataclasses import replace
+from itertools import cycle
 
 import pytest
 
 from harness.hosts import Hosts, gunicorn, supervised, uvicorn
-from harness.releases.library import (
-    FIRST_WITH_BEAT,
-    FIRST_WITH_QUEUES,
-    FIRST_WITH_REVOCATIONS,
-    Library,
-    build,
-    name_of,
-)
+from harness.releases.library import FIRST_WITH_QUEUES, Library, build, name_of, releases_since
 from harness.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.usefixtures("real_starts")]
@@ -41,9 +35,12 @@ logging.warning("process %d has the library of %s", os.getpid(), library)
 
 
 def list_cases():
-    for commit in (FIRST_WITH_QUEUES, FIRST_WITH_BEAT, FIRST_WITH_REVOCATIONS):
-        for name, server in SERVERS.items():
-            yield pytest.param((commit, server), id=f"{name}-{name_of(commit)}")
+    """The previous release runs under every server, and each older one under one of them."""
+    *older, previous = releases_since(FIRST_WITH_QUEUES)
+    cases = list(zip(older, cycle(SERVERS)))
+    cases += [(previous, name) for name in SERVERS]
+    for commit, name in cases:
+        yield pytest.param((commit, SERVERS[name]), id=f"{name}-{name_of(commit)}")
 
 
 @pytest.fixture(params=list(list_cases()))

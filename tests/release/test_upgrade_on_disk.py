@@ -5,13 +5,16 @@ import json
 import pytest
 
 from harness.releases.clusters import APPLICATIONS
-from harness.releases.library import FIRST_WITH_REVOCATIONS, build
+from harness.releases.library import FIRST_WITH_REVOCATIONS, build, name_of, releases_since
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 
 
-def test_a_database_gets_each_command_once_and_a_snapshot_only_if_it_is_lost(today, tmp_path):
-    release = build(FIRST_WITH_REVOCATIONS)
+@pytest.mark.parametrize("commit", releases_since(FIRST_WITH_REVOCATIONS), ids=name_of)
+def test_a_database_gets_each_command_once_and_a_snapshot_only_if_it_is_lost(
+    commit, today, tmp_path
+):
+    release = build(commit)
     data_dir = tmp_path / "data"
 
     def book(library, *words):

@@ -18,6 +18,7 @@ from harness.releases.library import (
     Library,
     build,
     name_of,
+    releases_since,
 )
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp import Client
@@ -115,7 +116,7 @@ class Site:
             assert count("daily") == 1
 
 
-@pytest.fixture(params=[FIRST_WITH_BEAT, FIRST_WITH_REVOCATIONS], ids=name_of)
+@pytest.fixture(params=releases_since(FIRST_WITH_BEAT), ids=name_of)
 def release(request):
     return build(request.param)
 
@@ -143,12 +144,6 @@ def test_each_version_opens_the_log_of_the_other_and_a_backup_is_restored(releas
     site.work(today)
 
 
-@pytest.mark.parametrize(
-    "release",
-    [FIRST_WITH_BEAT, FIRST_WITH_REVOCATIONS],
-    ids=name_of,
-    indirect=True,
-)
 def test_tasks_wait_through_a_rolling_upgrade_and_the_way_back(release, today, site):
     def restart(library, *addresses):
         site.start(library, *addresses)
@@ -181,7 +176,9 @@ def test_a_running_command_of_the_release_starts_todays_member(
     assert VERSION in site.status()
 
 
-@pytest.mark.parametrize("release", [FIRST_WITH_REVOCATIONS], ids=name_of, indirect=True)
+@pytest.mark.parametrize(
+    "release", releases_since(FIRST_WITH_REVOCATIONS), ids=name_of, indirect=True
+)
 def test_revoked_tasks_stay_revoked_and_delayed_ones_can_be_revoked(release, today, site):
     site.start(release, FIRST)
     site.run(release, "revoking_client send in-snapshot")

@@ -12,11 +12,10 @@ import pytest
 from harness.processes import preloads
 from harness.releases.clusters import TypedCluster
 from harness.releases.library import (
-    FIRST_WITH_BEAT,
     FIRST_WITH_QUEUES,
-    FIRST_WITH_REVOCATIONS,
     build,
     name_of,
+    releases_since,
 )
 from harness.waiting import wait_until
 
@@ -92,9 +91,7 @@ def check_filled(office, today, member):
     office.check_copies()
 
 
-@pytest.mark.parametrize(
-    "commit", [FIRST_WITH_QUEUES, FIRST_WITH_BEAT, FIRST_WITH_REVOCATIONS], ids=name_of
-)
+@pytest.mark.parametrize("commit", releases_since(FIRST_WITH_QUEUES), ids=name_of)
 def test_a_log_a_snapshot_and_a_backup_of_the_release_open_whole(commit, today, tmp_path):
     release = build(commit)
     with PostOffice(tmp_path, 1) as office:
@@ -124,9 +121,7 @@ def test_a_log_a_snapshot_and_a_backup_of_the_release_open_whole(commit, today, 
             shutil.rmtree(data_dir)
 
 
-@pytest.mark.parametrize(
-    "commit", [FIRST_WITH_QUEUES, FIRST_WITH_BEAT, FIRST_WITH_REVOCATIONS], ids=name_of
-)
+@pytest.mark.parametrize("commit", releases_since(FIRST_WITH_QUEUES), ids=name_of)
 def test_each_version_finishes_the_work_of_the_other_during_a_rolling_upgrade(
     commit, today, tmp_path
 ):

@@ -10,13 +10,12 @@ from harness.hosts.local_reads import WSGI, Watch, check_no_lease, figures, runn
 from harness.hosts.servers import TODAY
 from harness.releases.clusters import DIFFERS
 from harness.releases.library import (
-    FIRST_WITH_BEAT,
     FIRST_WITH_QUEUES,
-    FIRST_WITH_REVOCATIONS,
     LAST_WITH_FORMAT_2,
     LAST_WITHOUT_QUEUES,
     build,
     name_of,
+    releases_since,
 )
 from harness.waiting import wait_until
 
@@ -73,9 +72,7 @@ def test_no_host_has_a_lease_until_the_last_member_is_upgraded(commit, tmp_path)
             assert DIFFERS not in host.output()
 
 
-@pytest.mark.parametrize(
-    "commit", [FIRST_WITH_QUEUES, FIRST_WITH_BEAT, FIRST_WITH_REVOCATIONS], ids=name_of
-)
+@pytest.mark.parametrize("commit", releases_since(FIRST_WITH_QUEUES), ids=name_of)
 def test_the_tables_answer_with_fresh_values_throughout_an_upgrade(commit, tmp_path):
     release = build(commit)
     server = replace(gunicorn(app=WSGI, workers=1), library=release)

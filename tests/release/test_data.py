@@ -4,8 +4,15 @@ import shutil
 
 import pytest
 
+from harness.releases.billing import BillingCluster
 from harness.releases.clusters import KeyValueCluster, TypedCluster
-from harness.releases.library import LAST_WITH_FORMAT_1, name_of
+from harness.releases.library import (
+    FIRST_WITH_MARKS,
+    LAST_WITH_FORMAT_1,
+    build,
+    name_of,
+    releases_since,
+)
 from harness.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
@@ -97,3 +104,22 @@ def test_the_values_locks_and_jobs_of_a_release_open_whole(release, today, kept_
         assert imports == jobs["imports"]
         assert ticks[: len(jobs["ticks"])] == jobs["ticks"]
         assert len(ticks) == len(set(ticks))
+
+
+@pytest.mark.parametrize("kept_as", KEPT_AS)
+@pytest.mark.parametrize("commit", releases_since(FIRST_WITH_MARKS), ids=name_of)
+def test_a_migrated_state_opens_whole_and_its_waiting_tasks_run(commit, today, kept_as, tmp_path):
+    release = build(commit)
+    with BillingCluster(tmp_path, 1) as cluster:
+        (member,) = cluster.members
+        cluster.bill_and_migrate(release)
+        state = fill(cluster, kept_as)
+        cluster.enable_sender()
+        if kept_as == "log":  # without the snapshots, today's code replays the migration
+            cluster.kill(member)
+            shutil.rmtree(cluster.data_dir(member) / "snapshots")
+
+        open_with(today, release, cluster, kept_as)
+        cluster.wait_for_upgrade()
+        cluster.check_invoices()
+        assert cluster.check_copies() == state | {"sent": state["invoices"]}

@@ -1,9 +1,17 @@
-"""A release with marks waits until every member has a raft-http that knows them, and says why."""
+"""Marks wait until every member has a raft-http that knows them, and outlast later upgrades."""
 
 import pytest
 
+from harness.releases.billing import BillingCluster
 from harness.releases.clusters import DIFFERS, TypedCluster
-from harness.releases.library import FIRST_WITH_QUEUES, FIRST_WITH_REVOCATIONS, build, name_of
+from harness.releases.library import (
+    FIRST_WITH_MARKS,
+    FIRST_WITH_QUEUES,
+    FIRST_WITH_REVOCATIONS,
+    build,
+    name_of,
+    releases_since,
+)
 from harness.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.timeout(600)]
@@ -45,3 +53,26 @@ def test_one_deployment_brings_the_library_and_a_migration(commit, today, tmp_pa
             office.wait_for_comparison()
         assert office.check_copies()["stamps"] == 7
         assert office.log_lines(DIFFERS) == []
+
+
+@pytest.mark.parametrize("commit", releases_since(FIRST_WITH_MARKS), ids=name_of)
+def test_a_task_from_before_a_migration_waits_through_a_rolling_upgrade(commit, today, tmp_path):
+    with BillingCluster(tmp_path) as cluster:
+        first, second, last = cluster.members
+        cluster.bill_and_migrate(build(commit))
+        with cluster.writing() as more_writes:
+            cluster.kill(first)  # a clean stop would leave it no entries to replay
+            cluster.start(today, first)
+            for leader in (last, first):
+                cluster.lead(leader)
+                more_writes()
+                cluster.wait_for_comparison()
+            for member in (second, last):
+                cluster.start(today, member)
+                more_writes()
+            cluster.wait_for_upgrade()
+        cluster.enable_sender()
+        cluster.start(today, last)
+        cluster.check_invoices()
+        cluster.check_none_is_reported()
+        cluster.check_copies()

@@ -24,6 +24,7 @@ from harness.servers.processes import ServeCluster, ServeProcess
 from harness.waiting import TIMEOUT_SECONDS
 from rafthttp.features.cache.report import local_reads_of
 from rafthttp.raft.core.lease_holders import LeaseRefusal
+from rafthttp.version import VERSION
 
 TOKEN = "a-token-for-the-dashboard"
 PICTURES = os.environ.get("RAFTHTTP_PICTURES")
@@ -204,6 +205,7 @@ def test_the_page_works_below_a_prefix_and_shows_markup_as_text(page: Page, tmp_
         server.wait_for("Uvicorn running")
         page.goto(f"http://127.0.0.1:{port}/cluster")
         expect(page.locator("#members")).to_contain_text("ValueError: <img src=x onerror=alert(1)>")
+        expect(page.locator("#members")).to_contain_text(VERSION)
         expect(page.locator("img")).to_have_count(0)
         page.screenshot(path=tmp_path / "alone.png", full_page=True)
         metrics = page.get_by_role("link", name="Metrics").evaluate("link => link.href")

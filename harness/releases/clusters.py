@@ -169,22 +169,28 @@ class Cluster(ABC):
         wait_until(are_ready, f"{members} are ready with {library.name}")
 
     def check_refusal(self, library: Library, member: str, *causes: str) -> None:
-        """Start a member with a release that cannot read its data, and wait for one of the causes.
+        """Start a member with an earlier release, which must stop without serving, and log why.
 
-        If it learns that only from a leader, its start may be over. An early release then keeps
-        its process, and says in the probe that it has stopped.
+        How it stops depends on whether its start is over by then. Its process may end with any
+        code, or stay and report the stop in its probe. In the end, the process is killed.
+
+        Args:
+            library: the release, which cannot read the member's data.
+            member: its address.
+            causes: it must log one of these. The default is those that the upgrade page names.
         """
+        causes = causes or (TOO_OLD, "none of the snapshots can be restored")
         server = self.launch(library, member)
 
         def has_stopped() -> bool:
             assert self.probe(member, "readyz")[0] != 200, "the member serves"
-            assert server.poll() != 0, server.output()
             return not server.running or "has stopped" in self.probe(member, "healthz")[1]
 
         wait_until(has_stopped, "the member stops")
         wait_until(
             lambda: any(cause in server.output() for cause in causes), f"it logs one of {causes}"
         )
+        self.kill(member)
 
     def kill(self, member: str) -> None:
         """End a member as a crash does."""

@@ -110,7 +110,7 @@ def test_todays_service_shows_all_that_the_first_one_showed(tmp_path, seed, opti
         before, last_index = shown(http), http.get("/status").json()["last_index"]
         with pytest.raises(DirectoryInUseError, match=f"in use by process {old.process.pid}"):
             migrate(old.data_dir, tmp_path / "backup")
-        old.kill() if is_killed else old.terminate()
+        old.kill() if is_killed else old.process.shut_down()
     assert (old.data_dir / "raft.db-wal").exists() == is_killed
     untouched = files(old.data_dir)
 
@@ -173,7 +173,7 @@ def written(tmp_path_factory):
         write_at_random(http, 0, 12)
         last = http.get("/status").json()["last_index"]
         wait_until(lambda: any(f"{last:020}-" in one.name[21:] for one in has_snapshot(old)))
-        old.terminate()
+        old.process.shut_down()
     with closing(SqliteStore.open(old.data_dir, None)) as store:
         store.delete_prefix(last)
     return root

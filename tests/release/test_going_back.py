@@ -77,9 +77,12 @@ def go_back_and_forth(office, today, old_library, changes):
 
     office.snapshot(last)
     office.edit({})
-    refused = office.launch(old_library, last)
-    assert refused.wait(TIMEOUT_SECONDS) != 0
-    assert "cannot go on with the state of its cluster" in refused.output()
+    if old_library is today:
+        refused = office.launch(today, last)
+        assert refused.wait(TIMEOUT_SECONDS) != 0
+        assert "cannot go on with the state of its cluster" in refused.output()
+    else:
+        office.check_refusal(old_library, last)
 
     office.edit(changes | COURIER)
     office.start(today, last)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from harness.releases.clusters import TOO_OLD, TypedCluster
+from harness.releases.clusters import TypedCluster
 from harness.releases.library import LAST_WITH_FORMAT_2, build
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
@@ -27,7 +27,7 @@ def test_status_tells_the_releases_apart_until_nobody_can_go_back(today, tmp_pat
 
         cluster.start(today, old)
         cluster.wait_for_upgrade()
-        cluster.check_refusal(release, old, TOO_OLD, "none of the snapshots can be restored")
+        cluster.check_refusal(release, old)
         cluster.start(today, old)
         cluster.write(3)
         cluster.check_copies()

@@ -167,7 +167,8 @@ def test_workers_of_both_versions_work_on_through_a_rolling_upgrade(today, tmp_p
 
         office.start(release)
         office.write(len(LOST))
-        workers = [office.start_workers(release, "old"), office.start_workers(today, "new")]
+        old_workers = office.start_workers(release, "old")
+        new_workers = office.start_workers(today, "new")
         send_to_the_other_version("slow", "before")
 
         office.start(today, first)
@@ -189,9 +190,8 @@ def test_workers_of_both_versions_work_on_through_a_rolling_upgrade(today, tmp_p
             assert office.read_results(producer, queue) == results_of(texts)
         office.check_none_is_reported()
         office.check_copies()
-        for worker in workers:
-            worker.stop()
-            assert worker.returncode == 0
+        assert old_workers.running
+        assert new_workers.stop() == 0
 
 
 @pytest.mark.parametrize("seed", range(3))

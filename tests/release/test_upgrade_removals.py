@@ -28,17 +28,16 @@ def test_a_removal_is_refused_under_a_leader_of_either_release(today, tmp_path):
                 with pytest.raises(AssertionError, match=r"the copy of n3 differs.*--force"):
                     cluster.command_line(today, leader, *words, "--timeout=60")
         cluster.command_line(today, old, "remove", "n2", "--force", "--timeout=60")
-        assert not cluster.log_lines("n1 answers no reads")
         try:
             cluster.command_line(today, old, "remove", "n1", "--force", "--timeout=60")
         except AssertionError as failure:
-            # A leader of 0.6 that compares the copies during its own removal takes n3 for the
-            # majority. It then withholds its copy, and cannot confirm the removal.
-            is_unknown = "The change may still be made" in str(failure)
-            if not (is_unknown and cluster.log_lines("n1 answers no reads")):
+            # A leader of 0.6 may not confirm its own removal, so the list of members must show it.
+            if "The change may still be made" not in str(failure):
                 raise
         cluster.lead(wrong)
         cluster.wait_for_comparison()
+        servers = cluster.request("GET", "/servers", wrong).json()["servers"]
+        assert [server["id"] for server in servers] == ["n3"]
         with pytest.raises(AssertionError, match=r"--from\s+n3`\s+accepts"):
             cluster.command_line(today, wrong, "status", "--timeout=60")
         cluster.repair(wrong, wrong)

@@ -18,6 +18,7 @@ from starlette.responses import JSONResponse
 from rafthttp import ShutdownError
 from rafthttp.http import Tokens
 from rafthttp.http.details import MAY_SEE_DETAILS
+from rafthttp.support.secrecy import hide_headers, hides_variables
 
 Scope: TypeAlias = MutableMapping[str, Any]
 Receive: TypeAlias = Callable[[], Awaitable[MutableMapping[str, Any]]]
@@ -81,6 +82,7 @@ class AccessMiddleware:
         open_paths: paths that everybody may use. Details there need a token or a listed network.
     """
 
+    @hides_variables
     def __init__(
         self,
         app: App,
@@ -98,6 +100,7 @@ class AccessMiddleware:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Serve one ASGI connection."""
+        hide_headers(scope)
         if scope["type"] == "http":
             refusal = self.refusal(scope)
             scope[MAY_SEE_DETAILS] = refusal is None and (

@@ -22,6 +22,7 @@ from rafthttp.admin.access import AccessMiddleware, JSONLine, Network, error_res
 from rafthttp.admin.dashboard import dashboard_routes
 from rafthttp.admin.status import status
 from rafthttp.http import Tokens
+from rafthttp.support.secrecy import Secret
 
 PROBES: Final = ("/healthz", "/readyz")
 """The paths that need no token."""
@@ -44,6 +45,8 @@ def admin_app(
             the host in the URL must be an IP address, `localhost` or that of the node's address.
         allow: the networks that may use the application. If empty, all may.
     """
+    if isinstance(token, str):
+        token = Secret(token)
     guard = Middleware(
         AccessMiddleware, address=lambda: node.address, token=token, allow=allow, open_paths=PROBES
     )

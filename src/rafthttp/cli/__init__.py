@@ -14,6 +14,7 @@ from typing import Final
 from rafthttp import RaftHttpError
 from rafthttp.cli.output import CommandFailedError, ExitCode, drop_unread_output, out, print_error
 from rafthttp.cli.table import COMMANDS, INSTALL, began_without_list, parser_of, words_below
+from rafthttp.support.secrecy import hides_variables
 
 # What only the first release has: commands, flags, and a URL without `--url`.
 _OLD_COMMANDS: Final = ("simulate", "kv import", "kv export")
@@ -26,6 +27,7 @@ _OLD_WITH_URL: Final = ("status", "leave", "transfer")
 _CAUSES_MAX: Final = 32  # causes may form a cycle
 
 
+@hides_variables
 def main(arguments: list[str] | None = None) -> None:
     """Run the command line, then raise `SystemExit` with its exit code."""
     is_supervisor = arguments is None and sys.argv[1:2] in (["member"], ["worker"])
@@ -37,6 +39,7 @@ def main(arguments: list[str] | None = None) -> None:
         drop_unread_output()
 
 
+@hides_variables
 def run(arguments: list[str]) -> int:
     """Run one command line and return its exit code."""
     try:

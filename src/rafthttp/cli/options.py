@@ -13,6 +13,7 @@ from rafthttp.cli.output import CommandFailedError, ExitCode
 from rafthttp.cli.parser import Parser, Reader
 from rafthttp.http import TLSFiles, Tokens
 from rafthttp.http.address_lists import parse_urls
+from rafthttp.http.passwords import quoted
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.inputs import (
     parse_choice,
@@ -148,7 +149,9 @@ def one_address(text: str, name: str) -> str:
     except ConfigError as error:
         raise CommandFailedError(str(error), ExitCode.USAGE) from None
     if len(urls) != 1 or urls[0].path or urls[0].user:
-        raise CommandFailedError(f"{name} is {text!r}; it must be one HOST:PORT", ExitCode.USAGE)
+        raise CommandFailedError(
+            f"{name} is {quoted(text)}; it must be one HOST:PORT", ExitCode.USAGE
+        )
     return urls[0].address
 
 

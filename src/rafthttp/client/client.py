@@ -60,6 +60,7 @@ from rafthttp.http.security.tls_files import TLSFiles
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.state.sessions.patience import FAIL_FAST, Patience, find_patience
+from rafthttp.support.secrecy import hides_variables
 
 if TYPE_CHECKING:
     from rafthttp.node.node import Node
@@ -74,6 +75,7 @@ _TIMEOUT_SECONDS: Final = 10.0
 class _BaseClient(Generic[_Internals]):
     _internals_class: type[_Internals]
 
+    @hides_variables
     def __init__(
         self,
         members: Node[Any] | Sequence[str] | None = None,

@@ -84,7 +84,7 @@ class Access:
         """Read the key, or raise `ConfigError`."""
         settings = self._settings
         self.key_file = settings.find_key_file()
-        self.lines = read_lines(self.key_file.path)
+        self.lines: tuple[str, ...] = read_lines(self.key_file.path)
         self._identity = Identity(self._tasks.owner, self.key_file.keys(self.lines))
         dial = settings.dial or (dial_tcp() if self.tls is None else dial_tls(self.tls))
         self.http = GreetingClient(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
@@ -18,6 +18,7 @@ from rafthttp.http.validation import parse_path
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.inputs import parse_file_path
 from rafthttp.raft.types import ServerAddress
+from rafthttp.support.secrecy import Secret, hides_variables
 
 if TYPE_CHECKING:
     from rafthttp.node.node import Node
@@ -36,18 +37,20 @@ class KeyFile:
 
     def keys(self, lines: Sequence[str]) -> Sequence[str]:
         """Return the keys of clients for the lines of the file."""
-        return [role_key(line, Role.CLIENT) for line in lines] if self.has_secrets else lines
+        return (
+            [Secret(role_key(line, Role.CLIENT)) for line in lines] if self.has_secrets else lines
+        )
 
 
 @dataclass(frozen=True, slots=True)
 class ClientSettings:
     """The arguments of `Client`; see there."""
 
-    members: Sequence[str] | None
+    members: Sequence[str] | None = field(repr=False)  # a wrong URL may have a password
     key_file: str | Path | None
     tls: TLSFiles | None
     path: str
-    headers: HeadersFactory | None
+    headers: HeadersFactory | None = field(repr=False)
     timeout: float
     node: Node[Any] | None = None
     """The node supplies the settings that were not given."""
@@ -89,6 +92,7 @@ class ClientSettings:
             None, key_file, tls, node.path, headers or connections.headers, timeout, node, dial
         )
 
+    @hides_variables
     def find_members(self) -> tuple[list[ServerAddress], TLSFiles | None]:
         """Return the addresses of the members, and the files for TLS if they use it.
 

@@ -7,11 +7,13 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from urllib.parse import urlsplit
 
 from rafthttp import Config, ConfigError, ServerAddress, ServerID
 from rafthttp.http import bearer_token, token_headers
+from rafthttp.http.passwords import quoted
 from rafthttp.http.security.identity import Identity
 from rafthttp.http.validation import parse_address
 from rafthttp.member.assembly import MemberSetup
@@ -122,13 +124,14 @@ def join_target(url: str, scheme: str) -> ServerAddress:
     Raises:
         ConfigError: it is neither; or it is https, and the token would be sent without TLS.
     """
-    try:
+    target = None
+    with suppress(ValueError, KeyError):  # their texts may have a part of a password
         parts = urlsplit(url if "://" in url else f"{scheme}://{url}")
         default_port = {"http": 80, "https": 443}[parts.scheme] if "://" in url else 0
         host, port = parts.hostname or "", parts.port or default_port
         target = parse_address(f"[{host}]:{port}" if ":" in host else f"{host}:{port}")
-    except (ValueError, KeyError):
-        raise ConfigError(f"join URL {url!r} is not http[s]://HOST:PORT or HOST:PORT") from None
+    if target is None:
+        raise ConfigError(f"join URL {quoted(url)} is not http[s]://HOST:PORT or HOST:PORT")
     if (parts.scheme, scheme) == ("https", "http"):
-        raise ConfigError(f"join URL {url!r} is https, but this node is to speak http")
+        raise ConfigError(f"join URL {quoted(url)} is https, but this node is to speak http")
     return target

@@ -14,6 +14,8 @@ from rafthttp.compat.joining import FirstReleaseSetup, join_target
 from rafthttp.deprecation import deprecated
 from rafthttp.http.incoming.asgi import serve, serve_lifespan
 from rafthttp.http.messages import NOTHING_DONE, Request, Response, text_response
+from rafthttp.http.passwords import quoted, without_secrets
+from rafthttp.support.secrecy import hides_variables
 
 if TYPE_CHECKING:
     from starlette.applications import Starlette
@@ -22,6 +24,7 @@ _SINCE_ADDED: Final = ("state", "job", "paths", "applies_once", "asgi")
 """Attributes that today's constructor sets. A subclass may have its own under these names."""
 
 
+@hides_variables
 def join_as_first_release(
     node: Node[Any], *, bootstrap: bool, join: Sequence[str], token: str | None
 ) -> None:
@@ -46,11 +49,11 @@ def join_as_first_release(
     if settings.members:
         raise ConfigError("a list of members replaces bootstrap and join: give only one of them")
     if isinstance(join, str):
-        raise ConfigError(f"join is a list of URLs: [{join!r}]")
+        raise ConfigError(f"join is a list of URLs: [{quoted(join)}]")
     scheme = runner.arguments.connections.scheme if settings.tls is None else "https"
     targets = [target for url in join if (target := join_target(url, scheme)) != settings.address]
     if join and not targets:
-        raise ConfigError(f"{settings.id} cannot join through itself ({join[0]})")
+        raise ConfigError(f"{settings.id} cannot join through itself ({without_secrets(join[0])})")
     node._host.workers = False
     runner.member_setup = FirstReleaseSetup(bootstrap=bootstrap, targets=targets, token=token)
 

@@ -28,6 +28,7 @@ from rafthttp.features.cache.scans import escaped
 from rafthttp.raft.errors import ConfigError, EntryTooLargeError
 from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.raft.support.log_limit import BURST_LINES, LogLimit
+from rafthttp.support.secrecy import SecretBytes, hides_variables
 
 try:
     from cachelib import BaseCache
@@ -71,6 +72,7 @@ class Cache(BaseCache):
 
     serializer: BaseSerializer | None = None
 
+    @hides_variables
     def __init__(
         self,
         secret_key: str | bytes,
@@ -295,10 +297,15 @@ def _find_flask_fallbacks(secret: bytes) -> list[bytes]:
     return _encode_secrets(flask.current_app.config.get("SECRET_KEY_FALLBACKS"))
 
 
+@hides_variables
 def _encode_secrets(secrets: str | bytes | Iterable[str | bytes] | None) -> list[bytes]:
     """Return one or several secrets as bytes. Leave out empty ones, which anybody can sign with."""
     listed = [secrets] if isinstance(secrets, str | bytes) else secrets or []
-    return [secret.encode() if isinstance(secret, str) else secret for secret in listed if secret]
+    return [
+        SecretBytes(secret.encode() if isinstance(secret, str) else memoryview(secret))
+        for secret in listed
+        if secret
+    ]
 
 
 def _serialize_value(serializer: BaseSerializer, value: object) -> bytes:

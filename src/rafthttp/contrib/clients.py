@@ -46,6 +46,7 @@ from rafthttp.state.sessions.patience import (
 )
 from rafthttp.support.effects import note_effect
 from rafthttp.support.generations import generation
+from rafthttp.support.secrecy import Secret
 
 _T = TypeVar("_T")
 
@@ -236,7 +237,9 @@ class AdapterCluster:
         if current_situation == clients.situation:
             return clients
         members = find_members(self.options.members, self.options.client_arguments.get("path"))
-        variables = {name: os.getenv(name) for name in os.environ if name.startswith("RAFTHTTP_")}
+        variables = {
+            name: Secret(os.getenv(name, "")) for name in os.environ if name.startswith("RAFTHTTP_")
+        }
         made_from = (members, variables)
         if made_from == clients.made_from:
             clients = clients._replace(situation=current_situation)

@@ -9,6 +9,7 @@ from rafthttp.contrib import cachelib
 from rafthttp.contrib.options import warn_of_ignored_options
 from rafthttp.contrib.start_checks import check_addresses
 from rafthttp.raft.errors import ConfigError
+from rafthttp.support.secrecy import hides_variables
 
 try:
     from flask import Flask
@@ -33,6 +34,7 @@ class Cache(cachelib.Cache, BaseCache):
     """
 
     @classmethod
+    @hides_variables
     def factory(
         cls, app: Flask, config: dict[str, Any], args: list[Any], kwargs: dict[str, Any]
     ) -> Self:

@@ -24,6 +24,7 @@ from rafthttp.raft.errors import RaftHttpError
 from rafthttp.raft.support.inputs import parse_switch
 from rafthttp.raft.support.log_limit import BURST_LINES, LogLimit
 from rafthttp.state.expiring import TTL_SECONDS_MAX
+from rafthttp.support.secrecy import hides_variables
 
 try:
     from limits import storage
@@ -55,6 +56,7 @@ _PLAIN_KEY_BYTES_MAX: Final = 256
 class _Base:
     """What both storages share: their settings, and the requests for their calls."""
 
+    @hides_variables
     def __init__(self, uri: str | None = None, **options: Any) -> None:
         scheme, _, rest = (uri or "").partition("://")
         if scheme in (getattr(self, "STORAGE_SCHEME", None) or ()):  # a subclass may have its own
@@ -127,6 +129,7 @@ class Storage(_Base, storage.Storage, storage.MovingWindowSupport, SlidingSuppor
 
     STORAGE_SCHEME = ["rafthttp", "rafthttp+memory"]  # noqa: RUF012
 
+    @hides_variables
     def __init__(self, uri: str | None = None, **options: Any) -> None:
         super().__init__(uri, **options)
         if self._cluster is not cluster_in_memory():

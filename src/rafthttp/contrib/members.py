@@ -28,6 +28,7 @@ from rafthttp.http.address_lists import parse_addresses, split_list
 from rafthttp.member import web_server
 from rafthttp.raft.errors import ConfigError
 from rafthttp.support.generations import generation
+from rafthttp.support.secrecy import Secret, hides_variables
 
 if TYPE_CHECKING:
     from rafthttp.node.node import Node
@@ -73,8 +74,8 @@ def find_members(listed: Sequence[str], path: str | None) -> Members:
     if listed:
         found = _for_list(listed, [node for node in nodes if not is_test or _is_real_here(node)])
         return ListedMembers(found) if isinstance(found, Sequence) else found
-    members = os.environ.get("RAFTHTTP_MEMBERS", "").strip()
-    is_host = os.environ.get("RAFTHTTP_ADDRESS") or os.environ.get("RAFTHTTP_DATA_DIR")
+    members = Secret(os.environ.get("RAFTHTTP_MEMBERS", "").strip())
+    is_host = bool(os.environ.get("RAFTHTTP_ADDRESS") or os.environ.get("RAFTHTTP_DATA_DIR"))
     may_have_node = False
     if not nodes and (is_test or not (members or is_host)):
         may_have_node = not _import_django_application() or any(map(_is_served, all_nodes()))
@@ -86,7 +87,7 @@ def find_members(listed: Sequence[str], path: str | None) -> Members:
     if is_host:
         return _node_of_environment(path or "/raft")
     if members:
-        return _for_list(split_list(members, "RAFTHTTP_MEMBERS"), ())
+        return _for_list(split_list(str(members), "RAFTHTTP_MEMBERS"), ())
     raise ConfigError(DURING_START_UP if is_django_starting() else _NO_MEMBERS)
 
 
@@ -114,6 +115,7 @@ def _is_served(node: Node[Any]) -> bool:
     return node.process.has_wsgi or node.process.has_mount
 
 
+@hides_variables
 def _for_list(listed: Sequence[str], nodes: Sequence[Node[Any]]) -> Members:
     """Return the node of the listed cluster, or else the addresses that can answer."""
     addresses = parse_addresses(listed, "members")

@@ -57,6 +57,7 @@ from rafthttp.raft.support.inputs import parse_switch
 from rafthttp.raft.support.threads import start_thread
 from rafthttp.support.frames import framed
 from rafthttp.support.generations import generation
+from rafthttp.support.secrecy import hides_variables
 
 _log: Final = logging.getLogger("rafthttp.workers")
 
@@ -523,6 +524,7 @@ class Host:
         self._reported_module_count = len(hello.modules)
         return sock
 
+    @hides_variables
     def hello(self, *, has_copy: bool, is_guest: bool = False) -> Hello:
         """Return the greeting that describes this process to a member."""
         variables = sorted(item for item in os.environ.items() if item[0].startswith("RAFTHTTP_"))

@@ -21,6 +21,7 @@ from rafthttp.host.place.origin import Origin, entry_module
 from rafthttp.host.place.place import MemberPlace
 from rafthttp.host.place.starting import Starting
 from rafthttp.host.protocol.messages import Hello, Supervision
+from rafthttp.support.secrecy import hides_variables
 
 POLL_SECONDS: Final = 0.02
 _RETRY_PAUSE_SECONDS: Final = 1.0
@@ -72,6 +73,9 @@ class LaunchOrder(msgspec.Struct, frozen=True):
     entry: str | None = None
     imports_entry: bool = False
     supervision: Supervision | None = None
+
+    def __repr__(self) -> str:
+        return f"LaunchOrder({self.origin!r}, ...)"  # `argv` may have a password
 
     @property
     def is_for_task_worker(self) -> bool:
@@ -187,6 +191,7 @@ def member_command(module: str, *, is_task_worker: bool = False) -> list[str]:
     return [python(), *flags, "-m", program, module]
 
 
+@hides_variables
 def _spawn_member(order: LaunchOrder) -> None:
     with spawning():
         child = subprocess.Popen(  # noqa: S603 - this interpreter

@@ -61,6 +61,9 @@ class PassedRequest(msgspec.Struct, frozen=True):
     received: bytes
     scheme: str = "http"
 
+    def __repr__(self) -> str:
+        return f"PassedRequest({len(self.received)} bytes)"  # the head may have a token
+
     @property
     def is_probe(self) -> bool:
         """Whether the request asks for the member's health or readiness."""

@@ -12,18 +12,18 @@ from itertools import pairwise
 from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
+from rafthttp.http.passwords import SECRET_NAME, mark_password_pieces, quoted, without_secrets
 from rafthttp.http.validation import parse_address
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.inputs import unquoted
 from rafthttp.raft.types import ServerAddress
+from rafthttp.support.secrecy import Secret, hides_variables
 
 MEMBERS_MAX: Final = 64
 """Servers in a list. Raft clusters have three to seven."""
 
 
 _PORTS: Final = {"http": 80, "https": 443}
-_SECRET_NAME: Final = re.compile(r"(?i)(pass(word|wd)?|pwd|secret|token|keys?)=")
-_BEFORE_SECRETS: Final = re.compile(rf"{_SECRET_NAME.pattern}|\?(?=.*=)")
 
 
 class Url(NamedTuple):
@@ -46,8 +46,11 @@ class Url(NamedTuple):
         return f"{start}{self.user}{self.address}{self.path}"
 
 
+@hides_variables
 def split_list(texts: str | Iterable[str], name: str) -> list[str]:
     """Return the entries of a list, unchecked. `name` is the setting's name in messages.
+
+    An entry that may be a piece of a password is a `Secret`, which `quoted` does not show.
 
     Raises:
         ConfigError: An item is no text; or all entries are empty, as unset variables leave them.
@@ -56,15 +59,17 @@ def split_list(texts: str | Iterable[str], name: str) -> list[str]:
     entries: list[str] = []
     for item in items:
         if not isinstance(item, str):
-            raise ConfigError(f"{name}: {item!r:.100} is not a text")
+            raise ConfigError(f"{name}: {without_secrets(repr(item)):.100} is not a text")
         text = unquoted("\n".join(_uncommented(line, name) for line in unquoted(item).splitlines()))
         # The brackets of an IPv6 address stay.
         if re.fullmatch(r"(?s)\[(?![0-9A-Fa-f.]*:[0-9A-Fa-f.]*:[\w:.%]*\]).*\]", text):
             text = text[1:-1]
-        entries += [entry for entry in re.split(r"""[\s,;"']+""", text) if entry not in ("", "-")]
+        pieces = [entry for entry in re.split(r"""[\s,;"']+""", text) if entry not in ("", "-")]
+        entries += map(Secret, pieces) if isinstance(item, Secret) else pieces
     if not entries and (len(items) > 1 or any("," in item and "#" not in item for item in items)):
-        raise ConfigError(f"{name}: {texts!r:.100} has only empty entries; is a variable not set?")
-    return entries
+        shown = without_secrets(repr(texts))
+        raise ConfigError(f"{name}: {shown:.100} has only empty entries; is a variable not set?")
+    return mark_password_pieces(entries, ",".join(items))
 
 
 def _uncommented(line: str, name: str) -> str:
@@ -72,12 +77,13 @@ def _uncommented(line: str, name: str) -> str:
     text, *comment = re.split(r"(?<!\S)#", line, maxsplit=1)
     if comment and text.strip() and re.search(r"\S:\d+/?[\s,;\"']+\S+:\d", comment[0]):
         raise ConfigError(
-            f"{name}: the # in {_quoted(line)} hides all later entries. Delete the entry that is"
+            f"{name}: the # in {quoted(line)} hides all later entries. Delete the entry that is"
             " not wanted, or write one entry a line"
         )
     return text
 
 
+@hides_variables
 def parse_urls(texts: str | Iterable[str], name: str, default_scheme: str = "") -> list[Url]:
     """Read a list of `[http[s]://]HOST[:PORT][/PATH]`, and keep its order.
 
@@ -101,25 +107,16 @@ def _parse_url(entry: str, name: str, default_scheme: str) -> Url:
         if is_http and parts.hostname and port and entry.isprintable():
             if parts.port is None:
                 address = f"{address.removesuffix(':')}:{port}"
-            return Url(parts.scheme, address, parts.path.rstrip("/"), user + at)
+            return Url(parts.scheme, address, parts.path.rstrip("/"), Secret(user + at))
     except ValueError:
         pass
     raise ConfigError(
-        f"{name}: {_quoted(entry)} is not HOST:PORT or http[s]://HOST:PORT with a port from 1 to"
+        f"{name}: {quoted(entry)} is not HOST:PORT or http[s]://HOST:PORT with a port from 1 to"
         " 65535; an IPv6 address needs brackets"
     )
 
 
-def _quoted(entry: str) -> str:
-    """Return an entry for a message, without its login, its options or a password."""
-    if start := _BEFORE_SECRETS.search(entry):
-        shown = entry[: start.end()]
-        if "@" in entry[start.end() :]:  # the text before it may be part of a login
-            shown = re.sub(r":(?!//).*", ":", shown)
-        entry = f"{shown}..."
-    return repr(re.sub(r"^([\w+]+://)?.*@", r"\1...@", entry)[:300])
-
-
+@hides_variables
 def parse_addresses(texts: str | Iterable[str], name: str) -> list[ServerAddress]:
     """Read a list of members' addresses, and keep its order. See `names_tls` for the scheme.
 
@@ -129,32 +126,35 @@ def parse_addresses(texts: str | Iterable[str], name: str) -> list[ServerAddress
     addresses = []
     for entry in split_list(texts, name):
         if named := re.fullmatch(r"[\w.-]+=(.+)", entry):
-            if _SECRET_NAME.search(entry):
-                raise ConfigError(f"{name}: {_quoted(entry)} is not HOST:PORT; remove it")
+            if isinstance(entry, Secret) or SECRET_NAME.search(entry):
+                raise ConfigError(f"{name}: {quoted(entry)} is not HOST:PORT; remove it")
             raise ConfigError(
-                f"{name}: {_quoted(entry)} has a name; write only {_quoted(named[1])}, and give"
+                f"{name}: {quoted(entry)} has a name; write only {quoted(named[1])}, and give"
                 " each member its name by RAFTHTTP_ID"
             )
         url = _parse_url(entry, name, "")
         if url.path or url.user or "?" in entry or "#" in entry:
+            may_be_password = isinstance(entry, Secret) or entry.count("@") > url.user.count("@")
+            address = "HOST:PORT" if may_be_password else url.address
             raise ConfigError(
-                f"{name}: {_quoted(entry)} has more than an address; write {url.address}"
+                f"{name}: {quoted(entry)} has more than an address; write {address}"
                 + (", and pass the path of the endpoint as path=" if url.path else "")
             )
         try:
             addresses.append(parse_address(url.address))
         except ValueError as error:
-            raise ConfigError(f"{name}: {_quoted(entry)}: {error}") from None
+            raise ConfigError(f"{name}: {quoted(entry)}: {error}") from None
     return addresses
 
 
+@hides_variables
 def names_tls(texts: str | Iterable[str], name: str) -> bool:
     """Return whether an entry of a list begins with `https://`.
 
     Raises:
         ConfigError: An entry is malformed, or another one begins with `http://`.
     """
-    example = {url.scheme: _quoted(str(url)) for url in parse_urls(texts, name)}
+    example = {url.scheme: quoted(str(url)) for url in parse_urls(texts, name)}
     if "http" in example and "https" in example:
         raise ConfigError(
             f"{name} has both {example['http']} and {example['https']}; use TLS for all, or none"
@@ -177,6 +177,7 @@ def sorted_members(addresses: Iterable[str]) -> tuple[ServerAddress, ...]:
     return tuple(members)
 
 
+@hides_variables
 def parse_members(
     members: str | Iterable[str], own: ServerAddress | None
 ) -> tuple[ServerAddress, ...]:

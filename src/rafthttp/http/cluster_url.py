@@ -15,6 +15,7 @@ from rafthttp.http.address_lists import parse_addresses, split_list
 from rafthttp.http.security.tls_files import TLSFiles
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.inputs import parse_switch
+from rafthttp.support.secrecy import hides_variables
 
 _SCHEME: Final = re.compile(r"(async\+)?rafthttp(\+memory)?://", re.IGNORECASE)
 _ENTRY: Final = re.compile(r"(?P<member>[^/#@]*)/*(?P<app>[\w.-]{0,64})/*", re.ASCII)
@@ -55,6 +56,7 @@ def refuse_redis_url(location: object) -> None:
         )
 
 
+@hides_variables
 def parse_location(location: str | Sequence[str] | None) -> Location:
     """Read a URL, a list of URLs of one cluster, or a list of addresses.
 
@@ -72,6 +74,18 @@ def parse_location(location: str | Sequence[str] | None) -> Location:
     if not location or not is_cluster_url(location):
         return Location(entries, "", {})
     text = location if isinstance(location, str) else ";".join(location)
+    try:
+        return _parse_cluster_url(text)
+    except ConfigError:
+        if "@" not in text:
+            raise
+    raise ConfigError(
+        "the URL is not valid, and is not shown because its @ may end a password. Write"
+        " rafthttp://[HOST:PORT,...][/APP][?option=value], without a user or a password"
+    )
+
+
+def _parse_cluster_url(text: str) -> Location:
     if in_brackets := re.fullmatch(r"""["'\s]*\[(.*)\]["'\s]*""", text, re.DOTALL):
         text = in_brackets[1].strip().removesuffix(",")
     options = _parse_query("&".join(_QUERY.findall(text)))

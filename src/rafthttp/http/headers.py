@@ -6,6 +6,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from functools import lru_cache
 from typing import Any, Final, NamedTuple, TypeAlias
 
+from rafthttp.support.secrecy import SecretBytes, hides_variables
+
 HEAD_SIZE_BYTES_MAX: Final = 320 << 10
 """Largest request or response head, with its empty line: the 64 KiB that a usual parser keeps, and
 one read of 256 KiB that completes them. A lower limit would refuse heads that such parsers take."""
@@ -100,6 +102,7 @@ class RequestHead(NamedTuple):
     headers: Headers
 
 
+@hides_variables
 def request_head(method: str, target: str, fields: HeaderFields) -> bytes:
     """Return the head of a request. The caller has checked the fields.
 
@@ -110,4 +113,4 @@ def request_head(method: str, target: str, fields: HeaderFields) -> bytes:
     data = head.encode("ascii")
     if data.translate(None, _TEXT) != b"\r\n" * (len(fields) + 2):
         raise ValueError("a part of the request head contains a control character")
-    return data
+    return SecretBytes(data)

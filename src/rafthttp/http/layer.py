@@ -17,6 +17,7 @@ from rafthttp.http.outgoing.dial import Dial
 from rafthttp.http.outgoing.foreign_answer import ForeignAnswerLog
 from rafthttp.http.outgoing.requests import MemberClient
 from rafthttp.http.outgoing.spares import Spares, StreamTarget
+from rafthttp.http.passwords import quoted
 from rafthttp.http.security.access import HeadersFactory
 from rafthttp.http.security.identity import Identity
 from rafthttp.http.streams.call_frames import QUERY
@@ -37,6 +38,7 @@ from rafthttp.raft.support.inputs import parse_choice
 from rafthttp.raft.support.timeouts import Timeouts
 from rafthttp.raft.transport.protocols import Stream
 from rafthttp.raft.types import ServerAddress, ServerID
+from rafthttp.support.secrecy import hides_variables
 
 FORWARD_RESPONSE_SIZE_BYTES_MAX: Final = 64 << 20
 """Largest response to a forwarded call, unless the caller sets another limit."""
@@ -65,6 +67,7 @@ class Layer:
         ConfigError: An argument is not valid.
     """
 
+    @hides_variables
     def __init__(
         self,
         path: str,
@@ -85,7 +88,7 @@ class Layer:
         try:
             self._address = parse_address(local_address)
         except ValueError as error:
-            raise ConfigError(f"local_address {local_address!r}: {error}") from None
+            raise ConfigError(f"local_address {quoted(str(local_address))}: {error}") from None
         self._carrier = carrier
         self._ping_seconds = ping_seconds
         self._over_websocket = CarrierMemory()

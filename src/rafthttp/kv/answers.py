@@ -10,11 +10,13 @@ import os
 import socket
 import ssl
 from typing import Annotated, Any, Final, TypedDict, TypeGuard, TypeVar, cast
+from urllib.parse import urlsplit
 
 import httpx
 import msgspec
 
 from rafthttp import Outcome, RaftHttpError
+from rafthttp.http.passwords import without_login
 from rafthttp.kv.model import KeyInfo
 
 # Another node may answer these requests, or the same node later. A proxy answers 502 to 504 for a
@@ -116,13 +118,13 @@ def error_text(response: httpx.Response, url: str) -> str:
     error = answer.get("error") if _is_object(answer) else None
     if status == 405 and "ttl" in response.request.url.params and _is_ours(response):
         return (
-            f"{url} runs an earlier release of raft-http, whose keys cannot expire. A ttl can be"
-            " used soon after the last member was started with this release"
+            f"{without_login(url)} runs an earlier release of raft-http, whose keys cannot"
+            " expire. A ttl can be used soon after the last member was started with this release"
         )
     is_key_missing = status == 404  # the service sends it for reads only, where it is not an error
     if isinstance(error, str) and not is_key_missing:
         return error
-    return f"{url} answered {status}" + ("" if status in _PLAIN else f": {_STRANGE}")
+    return f"{without_login(url)} answered {status}" + ("" if status in _PLAIN else f": {_STRANGE}")
 
 
 def refusal(response: httpx.Response, url: str) -> ServiceError:
@@ -234,10 +236,17 @@ def _is_object(answer: object) -> TypeGuard[dict[str, Any]]:
     return isinstance(answer, dict)  # the keys of a JSON object are always strings
 
 
+def member_url(known_url: str, address: str) -> str:
+    """Return the URL of an address in an answer. All members are served below the same prefix."""
+    known = urlsplit(known_url)
+    return f"{known.scheme}://{address}{known.path}"
+
+
 def strange(response: httpx.Response) -> ServiceError:
     """Make the error for a response that is not from the key-value service."""
     url = response.request.url
     root = str(url.copy_with(query=None)).removesuffix(url.path)
     return ServiceError(
-        f"{root} answered {response.status_code}: {_STRANGE}", status=response.status_code
+        f"{without_login(root)} answered {response.status_code}: {_STRANGE}",
+        status=response.status_code,
     )

@@ -32,6 +32,7 @@ from rafthttp.kv.reads import read_page
 from rafthttp.kv.refusals import REFUSED, refusal
 from rafthttp.kv.state import KeyValues
 from rafthttp.kv.watch import Watches
+from rafthttp.support.secrecy import Secret
 
 LIST_LIMIT_DEFAULT: Final = 1000
 # A page of ten thousand keys blocks the event loop for about 10 ms.
@@ -66,6 +67,8 @@ def create_app(
         path: the path of the endpoint for members within the application, if the application is
             served below a prefix (ASGI's `root_path`). By default, the node's path.
     """
+    if isinstance(token, str):
+        token = Secret(token)
     path = node.path if path is None else path
     open_paths = [below + probe for below in ("", path) for probe in PROBES]
     guard = partial(

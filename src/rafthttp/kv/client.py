@@ -20,6 +20,7 @@ import httpx
 
 from rafthttp import ClientSession, SessionRequest
 from rafthttp.http.address_lists import split_list
+from rafthttp.http.passwords import quoted, without_login
 from rafthttp.kv import answers
 from rafthttp.kv.answers import IdRefusedError, ServiceError
 from rafthttp.kv.client_cluster import ClientCluster
@@ -30,6 +31,7 @@ from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.raft.support.inputs import parse_choice
 from rafthttp.state.sessions.attempts import Attempts, Effect, Pace
 from rafthttp.state.sessions.client import Numbering
+from rafthttp.support.secrecy import Secret, hides_variables
 
 __all__ = ["Consistency", "Event", "IdRefusedError", "KVClient", "KeyInfo", "ServiceError", "etag"]
 
@@ -64,6 +66,7 @@ class KVClient:
         ValueError: there is no URL, or one that is neither http nor https, or the token is invalid.
     """
 
+    @hides_variables
     def __init__(
         self,
         urls: str | Sequence[str],
@@ -120,7 +123,7 @@ class KVClient:
     @property
     def urls(self) -> Sequence[str]:
         """The known nodes. The next request goes to the first."""
-        return tuple(self._urls)
+        return tuple(map(str, self._urls))
 
     async def put(
         self,
@@ -354,7 +357,7 @@ class KVClient:
                 self._use_another_node_than(url)  # the caller may have lost patience with this node
                 raise
             except (httpx.RequestError, TimeoutError) as error:
-                silence = f"{url}: {answers.sentence(error)}"
+                silence = f"{without_login(url)}: {answers.sentence(error)}"
                 attempts.may_repeat(ServiceError(silence, outcome=answers.outcome_of(error)))
                 if status is None:  # the last response counts more than a later lack of one
                     text = silence
@@ -380,6 +383,7 @@ class KVClient:
             if not attempts.seconds_left(loop.time() + needed):
                 raise ServiceError(text, status=status, outcome=attempts.outcome) from cause
 
+    @hides_variables
     async def _call(self, method: str, url: str, **options: Any) -> httpx.Response:
         """Send one request in a task that continues when the caller is cancelled.
 
@@ -415,7 +419,7 @@ class KVClient:
         with suppress(TimeoutError):
             # An attempt that the deadline cuts off would make a definite refusal unknown.
             async with asyncio.timeout_at((asyncio.get_running_loop().time() + deadline) / 2):
-                if url := await self._cluster.follow(self._given, self.urls):
+                if url := await self._cluster.follow(self._given, tuple(self._urls)):
                     self._urls = list(dict.fromkeys((url, *self._given)))
                     if self._discover_at < math.inf:
                         self._discover_at = -math.inf
@@ -439,8 +443,7 @@ class KVClient:
             if not status.is_success:
                 return
             servers: list[dict[str, str]] = status.json()["servers"]
-            known = urlsplit(url)  # all members are served below the same prefix
-            found = [f"{known.scheme}://{server['address']}{known.path}" for server in servers]
+            found = [answers.member_url(url, server["address"]) for server in servers]
         except (httpx.HTTPError, TimeoutError, *_UNREADABLE):
             self._discover_at = now  # the next request tries again
             return
@@ -487,7 +490,7 @@ def _base_url(text: str, default_scheme: str) -> str:
         parts = urlsplit(url)
         usable = parts.scheme in {"http", "https"} and parts.hostname and parts.port != 0
         if usable and httpx.URL(url).host and not any(map(str.isspace, url)):
-            return f"{parts.scheme}://{parts.netloc}{parts.path.rstrip('/')}"
+            return Secret(f"{parts.scheme}://{parts.netloc}{parts.path.rstrip('/')}")
     except (ValueError, httpx.InvalidURL):
         pass
-    raise ValueError(f"{text!r} is not http[s]://HOST:PORT")
+    raise ValueError(f"{quoted(text)} is not http[s]://HOST:PORT")

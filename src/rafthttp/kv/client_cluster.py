@@ -14,8 +14,10 @@ import httpx
 import msgspec
 
 from rafthttp.http.cluster_view import LEADERLESS_SECONDS, SAMPLES
+from rafthttp.http.passwords import without_login
 from rafthttp.kv.model import ANY_CLUSTER, CLUSTER_HEADER
 from rafthttp.raft.support.log_limit import REMINDER_SECONDS, LogLimit
+from rafthttp.support.secrecy import hides_variables
 
 _log: Final = logging.getLogger("rafthttp.http")
 
@@ -62,8 +64,13 @@ class ClientCluster:
     def note_stranger(self, url: str) -> None:
         """Warn of a node that has refused a request for its cluster."""
         if self._log_limit.allow(url):
-            _log.warning("%s is no member of the cluster %s, and gets no request", url, self._id)
+            _log.warning(
+                "%s is no member of the cluster %s, and gets no request",
+                without_login(url),
+                self._id,
+            )
 
+    @hides_variables
     async def follow(self, given: Sequence[str], known: Sequence[str]) -> str | None:
         """Change to another cluster if the own one is gone, and return a URL of the new one.
 
@@ -92,7 +99,7 @@ class ClientCluster:
                 " %s, of which no node with a leader answers. That is expected after a restore, a"
                 " recovery or a start without data. The new cluster may lack earlier writes",
                 cluster_id,
-                url,
+                without_login(url),
                 self._id,
             )
             self._id = cluster_id

@@ -37,6 +37,7 @@ from rafthttp.kv.model import (
 from rafthttp.kv.reads import clock_of, read_expiring
 from rafthttp.kv.refusals import REFUSED, NoSuchKeyError, refusal
 from rafthttp.kv.state import KeyValues
+from rafthttp.support.secrecy import hide_headers
 
 _PREFIX: Final = "/kv/"
 _RAW_PREFIX: Final = _PREFIX.encode("ascii")
@@ -111,7 +112,10 @@ class Keys:
             if key in state.expires_at:
                 return _answer_read(scope, *await read_expiring(self._node, query, key))
             return _answer_read(scope, state.values.get(key), None)
-        except REFUSED as error:
+        except BaseException as error:
+            hide_headers(scope)  # a small request passes no middleware
+            if not isinstance(error, REFUSED):
+                raise
             return self._refuse(error)
         finally:
             self._bodies.release(value)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from rafthttp.http.incoming.handler import ForwardHandler, Handler
 from rafthttp.http.layer import Layer
@@ -27,8 +27,8 @@ class Connections:
     """
 
     path: str
-    authorize: Authorize | None
-    headers: HeadersFactory | None
+    authorize: Authorize | None = field(repr=False)  # a `partial` would show its token
+    headers: HeadersFactory | None = field(repr=False)
     dial: Dial | None
     scheme: str
     address_provider: ServerAddressProvider | None

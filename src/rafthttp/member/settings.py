@@ -28,6 +28,7 @@ from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.raft.support.inputs import parse_file_path, unquoted
 from rafthttp.raft.types import ServerAddress, ServerID
+from rafthttp.support.secrecy import hides_variables
 from rafthttp.support.supervisor import BackgroundTasks
 
 _log: Final = logging.getLogger("rafthttp.node")
@@ -95,6 +96,7 @@ class NodeSettings:
             names_tls(address or "", "address") or names_tls(listed, "members"),
         )
 
+    @hides_variables
     def with_environment(
         self, environment: Mapping[str, str] = os.environ, *, loads_tls: bool = True
     ) -> NodeSettings:
@@ -200,7 +202,7 @@ async def open_identity(
             # is enough.
             _log.info("%s: clients of this machine cannot sign: %s", server_id, error)
             return Identity(server_id, [new_secret()], trust=trust)
-    lines = await asyncio.to_thread(read_lines, path)
+    lines: tuple[str, ...] = await asyncio.to_thread(read_lines, path)
     identity = Identity(server_id, lines, trust=trust)
 
     def replace_secrets(new_lines: tuple[str, ...]) -> None:

@@ -103,6 +103,7 @@ from rafthttp.state.sessions.client import ClientSession
 from rafthttp.state.sessions.envelope import Payload, SessionRequest
 from rafthttp.state.sessions.patience import FAIL_FAST, Patience, find_patience
 from rafthttp.support.effects import counted, current_effects
+from rafthttp.support.secrecy import hides_variables
 
 if TYPE_CHECKING:
     from wsgiref.types import WSGIApplication
@@ -1091,6 +1092,10 @@ class Node(Generic[M]):
         if self._typed is None:
             raise TypeError("call() needs a StateMachine; an FSM gets its commands from apply()")
         return self._typed.calls
+
+
+# A decorator on the method would not cover the first release's arguments, such as `token`.
+Node.__init__ = hides_variables(Node.__init__)  # type: ignore[method-assign]
 
 
 def _is_query(function: Callable[..., Any]) -> bool:

@@ -20,6 +20,7 @@ from rafthttp.raft.fsm import FSM
 from rafthttp.raft.runtime.on_disk.fsm import with_position
 from rafthttp.raft.types import Log, LogType
 from rafthttp.state.machine import StateMachine
+from rafthttp.support.secrecy import copy_environment
 from rafthttp.testing.directories import opened
 from rafthttp.testing.replicas import FirstResults, StateMachineError, results_of
 from rafthttp.testing.typed_replicas import Copy, differing_tasks
@@ -65,7 +66,7 @@ def check_other_hash_seed(seen: FirstResults) -> None:
     paths = os.pathsep.join(path for path in sys.path if path)
     done = subprocess.run(
         [sys.executable, "-c", "from rafthttp.testing.hash_seed import main; main()"],
-        env={**os.environ, "PYTHONHASHSEED": hash_seed, "PYTHONPATH": paths},
+        env={**copy_environment(), "PYTHONHASHSEED": hash_seed, "PYTHONPATH": paths},
         input=task,
         capture_output=True,
         text=True,

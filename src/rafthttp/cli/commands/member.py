@@ -19,6 +19,7 @@ from rafthttp.cli.parser import Parser
 from rafthttp.cli.server_log import log_failure_as_json
 from rafthttp.cli.standalone import announce, complete_options
 from rafthttp.features.jobs.task_settings import STOP_SECONDS, STOP_TIMEOUT, parse_stop_timeout
+from rafthttp.http.passwords import quoted
 from rafthttp.raft.errors import ConfigError, RaftHttpError
 from rafthttp.raft.support.inputs import unquoted
 
@@ -212,7 +213,7 @@ def _target(text: str, name: str, default: str = "node", example: str = "shop.ra
     if not all(
         part.replace("-", "_").isidentifier() for part in f"{module}.{attribute}".split(".")
     ):
-        raise ConfigError(f"{name} is {text!r:.100}; it must be like {example}")
+        raise ConfigError(f"{name} is {quoted(text):.100}; it must be like {example}")
     return f"{module}:{attribute}"
 
 

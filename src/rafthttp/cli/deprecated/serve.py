@@ -23,6 +23,7 @@ from rafthttp.cli.table import WITHOUT_LIST, began_without_list, parser_of
 from rafthttp.disk_flush import flush_directory
 from rafthttp.http import Authorize, allow_everybody, bearer_token
 from rafthttp.http.address_lists import split_list
+from rafthttp.support.secrecy import Secret
 
 if TYPE_CHECKING:
     from rafthttp.cli.service.process import ServeOptions
@@ -75,7 +76,7 @@ def _without_list(options: ServeOptions, *, bootstrap: bool, join: Sequence[str]
     from rafthttp.compat.node import join_as_first_release
 
     # Without a secret file the members sign nothing, and the token is their secret.
-    token = None if options.token is None or options.secret_file else options.token.first
+    token = None if options.token is None or options.secret_file else Secret(options.token.first)
     rules: list[Authorize] = [] if token is None else [bearer_token(token)]
     if options.insecure:
         rules.append(allow_everybody)

@@ -41,6 +41,7 @@ from rafthttp.state.sessions.patience import (
     patiently,
     repeat_harmless,
 )
+from rafthttp.support.secrecy import hides_variables
 
 if TYPE_CHECKING:  # the stubs lack most of it
     KeyValueStoreBackend = Any
@@ -108,6 +109,7 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
     supports_native_join = True
     supports_result_compression = True
 
+    @hides_variables
     def __init__(self, app: Any, url: str | None = None, **settings: Any) -> None:
         settings.setdefault("expires_type", float)  # a variable gives `result_expires` as text
         super().__init__(app=app, url=url or "rafthttp://", **settings)

@@ -9,6 +9,7 @@ from celery.app import utils
 from kombu.utils.url import maybe_sanitize_url
 
 from rafthttp.http.cluster_url import parse_location
+from rafthttp.support.secrecy import hides_variables
 
 
 def adapt_url_censor() -> None:
@@ -17,6 +18,7 @@ def adapt_url_censor() -> None:
         utils.maybe_sanitize_url = _censor_url  # type: ignore[attr-defined]
 
 
+@hides_variables
 def _censor_url(url: Any, mask: str = "**") -> Any:
     if isinstance(url, str) and url.startswith("rafthttp://") and re.search(r"[,;\s]", url):
         parse_location(url)  # it refuses a URL that has a secret

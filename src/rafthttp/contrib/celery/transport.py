@@ -18,6 +18,7 @@ from rafthttp.contrib.celery.routes import Bindings, PrivateQueue
 from rafthttp.contrib.celery.settings import read_broker_settings
 from rafthttp.features.queues import calls
 from rafthttp.raft.errors import ConfigError, RaftError
+from rafthttp.support.secrecy import hides_variables
 
 _log: Final = logging.getLogger("rafthttp.contrib.celery")
 
@@ -40,6 +41,7 @@ class Transport(virtual.Transport):
     )
     channels: list[Any]
 
+    @hides_variables
     def __init__(self, client: Any, **options: Any) -> None:
         super().__init__(client, **options)
         self._url = ";".join(client.alt) or client.hostname or "rafthttp://"

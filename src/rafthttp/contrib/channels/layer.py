@@ -36,6 +36,7 @@ from rafthttp.raft.support.durations import Duration
 from rafthttp.raft.support.green_threads import thread_lock
 from rafthttp.state.sessions.patience import OUTLAST_OUTAGE
 from rafthttp.support.generations import generation
+from rafthttp.support.secrecy import hides_variables
 
 _MESSAGE_BYTES_MAX: Final = 3 << 20
 """The specification demands 1 MB of JSON. A float can take 4 bytes there, and takes 9 here."""
@@ -89,6 +90,7 @@ class Layer(BaseChannelLayer):  # type: ignore[misc]  # Channels has no types
     MAX_NAME_LENGTH = 101  # names must be shorter, and the specification demands 100
     invalid_name_error = BaseChannelLayer.invalid_name_error.replace("< 100", "<= 100")
 
+    @hides_variables
     def __init__(
         self,
         members: str | Sequence[str] | None = None,

@@ -26,6 +26,7 @@ from rafthttp.contrib.signing import storable
 from rafthttp.contrib.start_checks import check_addresses
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.durations import seconds_of
+from rafthttp.support.secrecy import hides_variables
 
 _T = TypeVar("_T")
 
@@ -80,6 +81,7 @@ class Cache(BaseCache):
             `manage.py check` raises it, too.
     """
 
+    @hides_variables
     def __init__(self, location: str | list[str] | None, params: dict[str, Any]) -> None:
         super().__init__(params)
         try:

@@ -28,6 +28,7 @@ from rafthttp.raft.errors import EntryTooLargeError, RaftError
 from rafthttp.raft.support.durations import Duration
 from rafthttp.raft.support.log_limit import BURST_LINES, LogLimit
 from rafthttp.support.effects import note_effect
+from rafthttp.support.secrecy import SecretBytes
 
 _T = TypeVar("_T")
 _Ttl: TypeAlias = Duration | None
@@ -39,8 +40,8 @@ _log_limit: Final = LogLimit(lines_max=BURST_LINES)
 
 
 _signer: Final = Signer(
-    get_secret=lambda: force_bytes(settings.SECRET_KEY),
-    get_fallbacks=lambda: map(force_bytes, settings.SECRET_KEY_FALLBACKS),
+    get_secret=lambda: SecretBytes(force_bytes(settings.SECRET_KEY)),
+    get_fallbacks=lambda: map(SecretBytes, map(force_bytes, settings.SECRET_KEY_FALLBACKS)),
 )
 
 

@@ -40,6 +40,7 @@ from rafthttp.raft.errors import ConfigError, EntryTooLargeError, RaftError
 from rafthttp.raft.support.durations import seconds_of
 from rafthttp.state.expiring import TTL_SECONDS_MAX
 from rafthttp.state.sessions.patience import OUTLAST_OUTAGE
+from rafthttp.support.secrecy import hides_variables
 
 _log: Final = logging.getLogger("rafthttp.contrib.django")
 
@@ -115,6 +116,7 @@ class Tasks(BaseTaskBackend):
     supports_get_result = True
     supports_priority = True
 
+    @hides_variables
     def __init__(self, alias: str, params: dict[str, Any]) -> None:
         super().__init__(alias, params)
         default_namespace = "django" if alias == "default" else f"django/{alias}"

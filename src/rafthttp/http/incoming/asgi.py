@@ -20,6 +20,7 @@ from rafthttp.http.uvicorn_support.server import prepare_for_upgrades
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.transport.protocols import Stream
 from rafthttp.raft.transport.socket_stream import TransportStream
+from rafthttp.support.secrecy import hide_headers
 
 Scope: TypeAlias = MutableMapping[str, Any]
 Receive: TypeAlias = Callable[[], Awaitable[MutableMapping[str, Any]]]
@@ -97,9 +98,15 @@ async def serve(handle: Handle, scope: Scope, receive: Receive, send: Send) -> N
     Raises:
         RuntimeError: The connection has another type. A server takes that for "no lifespan here".
     """
-    if scope["type"] == "websocket":
-        await _serve_websocket(handle, scope, receive, send)
-        return
+    serve_type = _serve_websocket if scope["type"] == "websocket" else _serve_http
+    try:
+        await serve_type(handle, scope, receive, send)
+    except BaseException:
+        hide_headers(scope)
+        raise
+
+
+async def _serve_http(handle: Handle, scope: Scope, receive: Receive, send: Send) -> None:
     if scope["type"] != "http":
         raise RuntimeError(f"an endpoint does not serve {scope['type']!r}")
     request = _request(scope, receive)

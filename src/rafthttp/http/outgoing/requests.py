@@ -40,6 +40,7 @@ from rafthttp.raft.errors import HandshakeError, PeerUnreachableError, Transport
 from rafthttp.raft.support.timeouts import Timeouts
 from rafthttp.raft.transport.socket_stream import TransportStream
 from rafthttp.raft.types import ServerAddress, ServerID
+from rafthttp.support.secrecy import Secret
 
 USER_AGENT: Final = "raft-http"
 
@@ -444,7 +445,7 @@ class MemberClient:
         fields: list[tuple[str, str]] = []
         if self._headers is not None:
             try:
-                fields.extend((await self._headers()).items())
+                fields.extend(map(_hide_value, (await self._headers()).items()))
             except Exception as error:
                 text = f"the function headers= failed: {type(error).__name__}: {error}"
                 raise HeadersError(text) from error
@@ -575,6 +576,12 @@ class MemberClient:
 def seconds_until(deadline: float) -> float:
     """Return the timeout for a step that must end by a monotonic time."""
     return max(deadline - time.monotonic(), 0.001)
+
+
+def _hide_value(field: tuple[str, object]) -> tuple[str, str]:
+    """Return a field of `headers=` with a `Secret`. Other types become empty, and so invalid."""
+    name, value = field
+    return name, Secret(value if isinstance(value, str) else "")
 
 
 def _too_slow(address: ServerAddress, timeout: float) -> str:

@@ -16,6 +16,7 @@ from rafthttp.http.address_lists import split_list
 from rafthttp.http.headers import Headers, PeerCertificate, SocketAddress
 from rafthttp.http.security.tokens import Tokens
 from rafthttp.raft.errors import ConfigError
+from rafthttp.support.secrecy import hides_variables
 
 
 class Purpose(StrEnum):
@@ -145,6 +146,7 @@ def allow_cidrs(networks: Iterable[str]) -> Authorize:
     return authorize
 
 
+@hides_variables
 def bearer_token(token: str | Tokens) -> Authorize:
     """Allow requests with `Authorization: Bearer TOKEN` (RFC 6750 §2.1). Works behind a proxy.
 
@@ -207,6 +209,7 @@ def anybody(client: SocketAddress | None) -> Principal:
     return Principal("anonymous" if client is None else client[0])
 
 
+@hides_variables
 def token_headers(token: str | Tokens) -> HeadersFactory:
     """Make the `headers` of a `Layer` for members that use `bearer_token`.
 

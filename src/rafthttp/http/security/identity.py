@@ -25,6 +25,7 @@ from rafthttp.http.security.roles import Role, role_key
 from rafthttp.http.security.secret_files import entry_error, place_below_comment
 from rafthttp.http.security.signatures import Signature, SigningKey
 from rafthttp.raft.errors import ConfigError
+from rafthttp.support.secrecy import hides_variables
 
 SECRET_LENGTH_MIN: Final = 32
 """Characters of a secret. Printed as hexadecimal digits, these are 128 bits."""
@@ -73,6 +74,7 @@ class Identity:
         ConfigError: There is no secret, one is too short, or `trust` has no valid networks.
     """
 
+    @hides_variables
     def __init__(
         self, server_id: str, secrets: Sequence[str], *, trust: Iterable[str] = ()
     ) -> None:
@@ -97,9 +99,10 @@ class Identity:
     @property
     def secrets(self) -> Sequence[str]:
         """The members' secrets; may be replaced while the server runs."""
-        return list(self._secrets)
+        return list(map(str, self._secrets))
 
     @secrets.setter
+    @hides_variables
     def secrets(self, values: Sequence[str]) -> None:
         if not values:
             raise ConfigError("members need a secret; `rafthttp secret` prints a new one")

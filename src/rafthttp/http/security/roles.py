@@ -5,6 +5,8 @@ from __future__ import annotations
 import hmac
 from enum import StrEnum
 
+from rafthttp.support.secrecy import hides_variables
+
 
 class Role(StrEnum):
     """Who signed a request."""
@@ -14,6 +16,7 @@ class Role(StrEnum):
     CLIENT = "client"
 
 
+@hides_variables
 def role_key(secret: str, role: Role) -> str:
     """Return the key by which a role signs: HKDF-SHA256 (RFC 5869) of a members' secret.
 

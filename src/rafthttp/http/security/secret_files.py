@@ -26,6 +26,7 @@ from rafthttp.disk_flush import flush
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.home import expand_home
 from rafthttp.raft.support.inputs import encoding_of, parse_file_path
+from rafthttp.support.secrecy import Secret, hides_variables
 
 SIZE_BYTES_MAX: Final = 64 << 10
 """A file with hundreds of tokens is smaller; a wrong path may lead to anything."""
@@ -61,6 +62,17 @@ class _FileEntry(str):  # noqa: SLOT000 - a subclass of `str` can have no slot
     follows_comment = False
 
 
+class _SecretEntry(Secret, _FileEntry):
+    """An entry as this package keeps it."""
+
+    def reveal(self) -> str:
+        """Return the entry as a text that prints like any other, and still knows its place."""
+        entry = _FileEntry(self)
+        entry.place = self.place
+        entry.follows_comment = self.follows_comment
+        return entry
+
+
 def place_below_comment(entry: str) -> str | None:
     """Return file and line of an entry if a line with a comment comes before it."""
     return entry.place if isinstance(entry, _FileEntry) and entry.follows_comment else None
@@ -71,8 +83,8 @@ def entry_error(entry: str, text: str) -> ConfigError:
     return ConfigError(f"{entry.place}: {text}" if isinstance(entry, _FileEntry) else text)
 
 
-def read_lines(path: str | Path) -> tuple[str, ...]:
-    """Return the entries of a file.
+def read_lines(path: str | Path) -> tuple[_SecretEntry, ...]:
+    """Return the entries of a file, each as a `Secret`.
 
     Raises:
         ConfigError: The file cannot be read, is too large, or has no entry or a wrong one.
@@ -83,7 +95,8 @@ def read_lines(path: str | Path) -> tuple[str, ...]:
     return lines
 
 
-def _read(path: Path, *, may_revoke_all: bool = False) -> tuple[tuple[str, ...], int]:
+@hides_variables
+def _read(path: Path, *, may_revoke_all: bool = False) -> tuple[tuple[_SecretEntry, ...], int]:
     """Return the entries of a file and its permissions."""
     try:
         with path.open("rb") as file:
@@ -98,7 +111,7 @@ def _read(path: Path, *, may_revoke_all: bool = False) -> tuple[tuple[str, ...],
     entries = []
     has_comment = False
     for number, line in enumerate(re.split(r"\r\n|\r|\n", text), 1):
-        if entry := _FileEntry(_without_comment(line.strip())):
+        if entry := _SecretEntry(_without_comment(line.strip())):
             entry.place = f"{path}, line {number}"
             entry.follows_comment = has_comment
             if not entry.isascii() or "\0" in entry:
@@ -234,9 +247,10 @@ def read_secrets(path: str | Path | None) -> tuple[str, ...]:
     Raises:
         ConfigError: The file cannot be used.
     """
-    return read_lines(path or shared_secret_file())
+    return tuple(entry.reveal() for entry in read_lines(path or shared_secret_file()))
 
 
+@hides_variables
 def write_secret(path: str | Path, secret: str) -> None:
     """Write a new file that only this user can read. Nobody ever sees half of it.
 

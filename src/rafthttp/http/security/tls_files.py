@@ -13,6 +13,7 @@ from typing import Final, Self
 from rafthttp.http.security import secret_files
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.inputs import encoding_of, parse_file_path, unquoted
+from rafthttp.support.secrecy import SecretBytes, hides_variables
 
 _log: Final = logging.getLogger("rafthttp.http")
 
@@ -51,6 +52,7 @@ class TLSFiles:
         self.client, self.server = self._contexts()
 
     @classmethod
+    @hides_variables
     def from_environment(cls, environment: Mapping[str, str]) -> Self | None:
         """Use the files that RAFTHTTP_TLS_CERT, _KEY and _CA name; return None without any.
 
@@ -94,7 +96,7 @@ class TLSFiles:
         content: list[bytes] = []
         for path in (self.cert, self.key, self.ca):
             try:
-                content.append(b"" if path is None else Path(path).read_bytes())
+                content.append(b"" if path is None else SecretBytes(Path(path).read_bytes()))
             except OSError:
                 content.append(b"")
         return content

@@ -12,6 +12,7 @@ from typing import Final, Self
 from rafthttp.http.security.secret_files import entry_error, follow, read_lines
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.inputs import parse_file_path
+from rafthttp.support.secrecy import Secret, hides_variables
 
 _log: Final = logging.getLogger("rafthttp.http")
 
@@ -31,6 +32,7 @@ class Tokens:
         ConfigError: There is no token, or one is not valid in a header.
     """
 
+    @hides_variables
     def __init__(self, clients: Mapping[str, str]) -> None:
         self._path: Path | None = None
         self._lines: tuple[str, ...] = ()
@@ -63,6 +65,7 @@ class Tokens:
             _log.warning("%s has only comments: no token is accepted until you add one", self._path)
         self._lines = lines
 
+    @hides_variables
     def client(self, authorization: str) -> str | None:
         """Return the name of the client that sent this header, or None without a valid token.
 
@@ -71,6 +74,7 @@ class Tokens:
         scheme, _, token = authorization.partition(" ")
         return self._clients.get(_digest(token.strip())) if scheme.lower() == "bearer" else None
 
+    @hides_variables
     def _use(self, clients: Mapping[str, str]) -> None:
         if not clients:
             raise ConfigError("there is no token")
@@ -81,9 +85,11 @@ class Tokens:
                 raise ConfigError("the token must be printable ASCII without spaces")
         # The time of a search among digests does not depend on how much of a token was guessed.
         self._clients = {_digest(token): name for token, name in clients.items()}
-        self.first = next(iter(clients))
+        first = next(iter(clients))
+        self.first = str(first) if isinstance(first, Secret) else first
 
 
+@hides_variables
 def _parse(lines: Sequence[str]) -> dict[str, str]:
     """Return the client's name for each token. Errors name the line, never the token."""
     clients: dict[str, str] = {}

@@ -28,6 +28,7 @@ from rafthttp.raft.transport.socket_stream import (
     send_at_once,
     socket_peer,
 )
+from rafthttp.support.secrecy import hides_variables
 
 HELD_SIZE_BYTES_MAX: Final = 64 << 10
 """Bytes kept behind an upgrade request before reading pauses. Clients should not send any."""
@@ -124,6 +125,7 @@ class HandOver(_Base):
         if cycle is not None and cycle.more_body and not cycle.response_complete:
             self.loop.call_later(BODY_SECONDS_AT_STOP, self._end_body, cycle)
 
+    @hides_variables
     def data_received(self, data: bytes) -> None:
         """Pass data to the parser, but not beyond the head of an upgrade request."""
         if self._paced.postponed is not None:  # TLS may deliver bytes after a pause

@@ -14,6 +14,7 @@ from typing import Any, Final, TypeAlias
 
 from rafthttp.http.uvicorn_support.protocol import HandOver
 from rafthttp.raft.support.tasks import start_task
+from rafthttp.support.secrecy import hides_variables
 
 Headers: TypeAlias = list[tuple[bytes, bytes]]
 Response: TypeAlias = tuple[int, Headers, bytes]
@@ -130,6 +131,7 @@ class SmallRequests(HandOver):
         self._writes.flush()
         super().on_response_complete()
 
+    @hides_variables
     def data_received(self, data: bytes) -> None:
         """Answer `data` if it is exactly one small request, and otherwise pass it on."""
         if self._head:

@@ -4,15 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Sequence
 from typing import Any, Final, Protocol, TypedDict
-from urllib.parse import urlsplit
 
 import httpx
 
 from rafthttp.deprecation import deprecated
+from rafthttp.http.passwords import without_login
 from rafthttp.kv import answers
 from rafthttp.kv.answers import ServiceError
 from rafthttp.kv.consistency import Consistency
 from rafthttp.kv.model import KEY_SIZE_BYTES_MAX, BadRequestError, KeyInfo, check_key
+from rafthttp.support.secrecy import Secret
 
 _COMMANDS: Final[dict[str, tuple[object, str]]] = {
     "CommandError": (BadRequestError, "catch ValueError"),
@@ -76,7 +77,7 @@ async def get_with_digest(client: _ClientParts, key: str, stale: bool) -> tuple[
 async def leave(client: _ClientParts) -> dict[str, Any]:
     """Ask the node of the first URL, and no other, to leave its cluster."""
     deprecated("KVClient.leave", "write rafthttp.http.Administrator.leave, or run `rafthttp leave`")
-    response = await _post(client, client.urls[0], "/leave", {})
+    response = await _post(client, Secret(client.urls[0]), "/leave", {})
     return {**answers.decode(_Left, response), **response.json()}
 
 
@@ -89,8 +90,7 @@ async def transfer(client: _ClientParts, to: str | None) -> dict[str, Any]:
     leader = (await client.status())["leader"]
     if leader is None:
         raise ServiceError("no leader is known, so leadership cannot be transferred")
-    known = urlsplit(client.urls[0])
-    url = f"{known.scheme}://{leader['address']}{known.path}"
+    url = answers.member_url(client.urls[0], leader["address"])
     response = await _post(client, url, "/transfer", {} if to is None else {"to": to})
     return dict(answers.decode(_Transferred, response)["leader"])
 
@@ -102,7 +102,7 @@ async def _post(
     try:
         response = await client._call("POST", url + path, params=params, timeout=client._timeout)
     except httpx.RequestError as error:
-        text = f"{url}: {answers.sentence(error)}"
+        text = f"{without_login(url)}: {answers.sentence(error)}"
         raise ServiceError(text, outcome=answers.outcome_of(error)) from error
     if response.status_code != 200:
         raise answers.refusal(response, url)

@@ -17,6 +17,7 @@ from starlette.responses import Response
 from rafthttp import MembershipError, Node
 from rafthttp.admin.access import JSONLine, error_response
 from rafthttp.kv.model import BadRequestError
+from rafthttp.support.secrecy import hides_variables
 
 _log: Final = logging.getLogger("rafthttp.serve")
 
@@ -70,6 +71,7 @@ def _refusal(node: Node[Any], request: Request, command: str) -> Response | None
     return None
 
 
+@hides_variables
 def _has_secret(node: Node[Any], request: Request) -> bool:
     scheme, _, token = request.headers.get("authorization", "").partition(" ")
     identity = None if node.handler is None else node.handler.identity

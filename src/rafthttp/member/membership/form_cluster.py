@@ -26,11 +26,13 @@ from rafthttp.raft.storage.private_files import make_directory
 from rafthttp.raft.storage.sqlite import SqliteStore
 from rafthttp.raft.support.inputs import parse_file_path
 from rafthttp.raft.types import ServerID
+from rafthttp.support.secrecy import hides_variables
 
 SECRET_FILE: Final = "secret"  # noqa: S105 - the name of the file
 """The file with the members' secret, beside their data directories."""
 
 
+@hides_variables
 def form_cluster(directory: str | Path, addresses: Sequence[str]) -> list[dict[str, str]]:
     """Form a cluster on this machine, if none of its members has data yet.
 

@@ -32,6 +32,7 @@ from rafthttp.state.machine import StateMachine
 from rafthttp.state.replica.child_process import ChildError, CrashedChildError
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.replica.trial import TrialOrder
+from rafthttp.support.secrecy import hides_variables
 
 _POLL_SECONDS: Final = 0.05
 _KILLED: Final = -9
@@ -66,6 +67,7 @@ class FreshProcess:
         ChildError: no process can be started.
     """
 
+    @hides_variables
     def __init__(self, fsm: TypedFSM[Any], snapshot: bytes, order: TrialOrder) -> None:
         machine = type(fsm.application)
         task = _Task(

@@ -18,12 +18,14 @@ from rafthttp.host.protocol.messages import Supervision
 from rafthttp.http.security.roles import Role, role_key
 from rafthttp.node.served import ServedNode
 from rafthttp.support.frames import framed
+from rafthttp.support.secrecy import hides_variables
 
 _log: Final = logging.getLogger("rafthttp.workers")
 
 _RETRY_SECONDS: Final = 1.0
 
 
+@hides_variables
 def make_signpost(
     node: ServedNode, place: MemberPlace, run_id: bytes, supervision: Supervision | None
 ) -> Signpost:

@@ -27,6 +27,7 @@ from rafthttp.node.supervision.release import CodeRelease
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.support.frames import receive_frame
+from rafthttp.support.secrecy import hides_variables
 
 _LAST_REPORT_SECONDS: Final = 0.1
 """A report that the child sent before its end has this long to arrive."""
@@ -51,6 +52,7 @@ class MemberChild:
         ConfigError: it cannot be started.
     """
 
+    @hides_variables
     def __init__(
         self,
         children: Children,

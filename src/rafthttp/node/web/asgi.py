@@ -20,6 +20,7 @@ from rafthttp.node.served import ServedNode
 from rafthttp.node.web.asgi_passing import AsgiPasser
 from rafthttp.node.web.first_request import FirstRequest
 from rafthttp.node.web.probes import for_anybody
+from rafthttp.support.secrecy import hide_headers
 
 
 class Endpoint:
@@ -55,28 +56,32 @@ class Endpoint:
         send: Callable[[MutableMapping[str, Any]], Awaitable[None]],
     ) -> None:
         """Serve one ASGI connection."""
-        if scope["type"] == "lifespan":
-            # uvicorn puts it in front of the path of every request.
-            if root_path := root_path_of(receive):
-                self._node.paths = (
-                    *self._own_paths,
-                    *(root_path + path for path in self._own_paths),
-                )
-            await serve_lifespan(self._node.start, self._node.stop, receive, send)
-            return
-        # The probes of `admin_app` have other paths, and only report.
-        if self._first_request.check_due() and scope["path"].endswith(self._own_paths):
-            await self._first_request.start()
-        if self._host.uses_workers or not self._runner.mount_has_copy:
-            await self._pass_on(scope, receive, send)
-            return
-        handler = self._node.handler
-        if is_probe(scope["path"]):
-            await self._probe(scope, receive, send)
-        elif handler is None:
-            await serve(self._refuse, scope, receive, send)
-        else:
-            await serve(handler.handle, scope, receive, send)
+        try:
+            if scope["type"] == "lifespan":
+                # uvicorn puts it in front of the path of every request.
+                if root_path := root_path_of(receive):
+                    self._node.paths = (
+                        *self._own_paths,
+                        *(root_path + path for path in self._own_paths),
+                    )
+                await serve_lifespan(self._node.start, self._node.stop, receive, send)
+                return
+            # The probes of `admin_app` have other paths, and only report.
+            if self._first_request.check_due() and scope["path"].endswith(self._own_paths):
+                await self._first_request.start()
+            if self._host.uses_workers or not self._runner.mount_has_copy:
+                await self._pass_on(scope, receive, send)
+                return
+            handler = self._node.handler
+            if is_probe(scope["path"]):
+                await self._probe(scope, receive, send)
+            elif handler is None:
+                await serve(self._refuse, scope, receive, send)
+            else:
+                await serve(handler.handle, scope, receive, send)
+        except BaseException:
+            hide_headers(scope)
+            raise
 
     def check_server(self, receive: Receive | None) -> None:
         """In a worker that has just started, check that other members can connect."""

@@ -21,6 +21,7 @@ from rafthttp.node.web.failed_requests import (
     watch_frameworks,
 )
 from rafthttp.raft.errors import RaftError
+from rafthttp.support.secrecy import hide_headers
 
 if TYPE_CHECKING:  # an application that serves aiohttp or Django does not have it
     from starlette.requests import HTTPConnection
@@ -94,7 +95,11 @@ class ErrorAnswers:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Serve one ASGI connection."""
         if scope["type"] != "http" or _VISIT_KEY in scope:
-            await self.app(scope, receive, send)
+            try:
+                await self.app(scope, receive, send)
+            except BaseException:
+                hide_headers(scope)
+                raise
             return
         visit = Visit()
         reply = _WatchedResponse(visit, scope, send)
@@ -103,6 +108,7 @@ class ErrorAnswers:
             with visit:
                 await self.app(scope, receive, reply.send_or_replace)
         except (RaftError, RuntimeError) as raised:
+            hide_headers(scope)
             error = raised.__cause__ if raised.args == (_STARLETTE_WRAPPER_TEXT,) else raised
             if reply.has_begun or not isinstance(error, RaftError):
                 raise
@@ -116,6 +122,9 @@ class ErrorAnswers:
                 with visit:
                     page = await answer_error((self._site,), Request(scope, receive), error)
                 await page(scope, receive, send)
+        except BaseException:
+            hide_headers(scope)
+            raise
         finally:
             scope.pop(_VISIT_KEY, None)
 

@@ -17,6 +17,7 @@ from rafthttp.node.web.error_answers import ErrorAnswers, answer_error
 from rafthttp.node.web.first_request import FirstRequest
 from rafthttp.node.web.lifespan import Lifespan
 from rafthttp.raft.errors import ConfigError, RaftError
+from rafthttp.support.secrecy import hide_headers
 
 if TYPE_CHECKING:  # an application that serves aiohttp or Django does not have it
     from starlette.applications import Starlette
@@ -72,20 +73,24 @@ class Front:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Serve one ASGI connection."""
-        mount = self._mount
-        if scope["type"] == "lifespan":
-            prepare_for_upgrades(receive)
-            await mount.lifespan.serve(self.app, scope, receive, send)
-            return
-        if mount.first_request.check_due():
-            if scope["type"] in ("http", "websocket"):
-                await mount.first_request.start()
-            else:
-                await mount.first_request.start_as_guest()
-        if scope.get("path", "").endswith(self._path_suffixes) and self._serves(scope):
-            await mount.endpoint(scope, receive, send)
-            return
-        await self.app(scope, receive, send)
+        try:
+            mount = self._mount
+            if scope["type"] == "lifespan":
+                prepare_for_upgrades(receive)
+                await mount.lifespan.serve(self.app, scope, receive, send)
+                return
+            if mount.first_request.check_due():
+                if scope["type"] in ("http", "websocket"):
+                    await mount.first_request.start()
+                else:
+                    await mount.first_request.start_as_guest()
+            if scope.get("path", "").endswith(self._path_suffixes) and self._serves(scope):
+                await mount.endpoint(scope, receive, send)
+                return
+            await self.app(scope, receive, send)
+        except BaseException:
+            hide_headers(scope)
+            raise
 
     def _serves(self, scope: Scope) -> bool:
         # uvicorn puts `root_path` in front of the path that was requested; other servers do not.

@@ -37,6 +37,7 @@ from rafthttp.node.web.wsgi_servers import (
     read_ahead_of,
 )
 from rafthttp.raft.errors import ConfigError, RequestRefusedError
+from rafthttp.support.secrecy import hides_variables
 
 _log: Final = logging.getLogger("rafthttp.workers")
 
@@ -90,18 +91,27 @@ class WsgiFront:
 
     def __call__(self, environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
         """Serve one request."""
-        is_test = is_test_client(environ)
-        if self._host.role is ProcessRole.CLIENT:
-            self._host.serve(
-                Occasion.REQUEST, ProgramKind.TEST if is_test else ProgramKind.WEB_SERVER
-            )
-        if not (is_test or self._is_server_checked):
-            self._check_server(environ)
-        path = environ.get("PATH_INFO", "")
-        if path not in self._paths:
-            path = environ.get("SCRIPT_NAME", "").rstrip("/") + path
+        try:
+            is_test = is_test_client(environ)
+            if self._host.role is ProcessRole.CLIENT:
+                self._host.serve(
+                    Occasion.REQUEST, ProgramKind.TEST if is_test else ProgramKind.WEB_SERVER
+                )
+            if not (is_test or self._is_server_checked):
+                self._check_server(environ)
+            path = environ.get("PATH_INFO", "")
             if path not in self._paths:
-                return self._app_with_error_answers(environ, start_response)
+                path = environ.get("SCRIPT_NAME", "").rstrip("/") + path
+                if path not in self._paths:
+                    return self._app_with_error_answers(environ, start_response)
+            return self._serve_endpoint(environ, start_response, path, is_test)
+        finally:
+            del environ  # an error's report would show its tokens
+
+    @hides_variables
+    def _serve_endpoint(
+        self, environ: WSGIEnvironment, start_response: StartResponse, path: str, is_test: bool
+    ) -> Iterable[bytes]:
         if is_test:
             body = environ["wsgi.input"].read(int(environ.get("CONTENT_LENGTH") or 0))
             return _respond(
@@ -125,6 +135,7 @@ class WsgiFront:
             start_response(_PASSED_STATUS if refusal is None else status_line(refusal.status), [])
             return _EmptyBody(cleanup.pop_all().close)
 
+    @hides_variables
     def _check_server(self, environ: WSGIEnvironment) -> None:
         """Log at the first request if other members cannot connect. uWSGI may have more sockets."""
         self._is_server_checked = True

@@ -35,6 +35,7 @@ class WsgiErrorAnswers:
 
     def __call__(self, environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
         """Serve one request."""
+        accept = environ.get("HTTP_ACCEPT", "")
         visit = Visit()
         replacement: list[bytes] = []
         has_begun = False
@@ -45,7 +46,7 @@ class WsgiErrorAnswers:
             nonlocal has_begun
             has_begun = True
             if (answer := visit.correction(int(status[:3]))) is not None:
-                is_page = _wants_page(environ)
+                is_page = wants_page(accept)
                 keeps_body = is_page and status[:3] == "500"
                 headers, body = answer.rewrite(headers, is_page, keeps_body)
                 status = status_line(answer.status)
@@ -55,7 +56,7 @@ class WsgiErrorAnswers:
 
         def answer_raised(error: RaftError) -> bytes:
             answer = visit.answer(error)
-            headers, body = answer.rewrite([], _wants_page(environ), keeps_body=False)
+            headers, body = answer.rewrite([], wants_page(accept), keeps_body=False)
             # With `exc_info`, the web server raises the error again if it has sent a head.
             start_response(
                 status_line(answer.status), headers, sys.exc_info() if has_begun else None
@@ -79,17 +80,16 @@ class WsgiErrorAnswers:
         try:
             with visit:
                 response = self._app(environ, start_or_replace)
-        except RaftError as error:
+        except BaseException as error:
+            del environ  # an error's report would show its tokens
+            if not isinstance(error, RaftError):
+                raise
             return [answer_raised(error)]
         if not replacement:
             return stream_or_replace(response) if isinstance(response, GeneratorType) else response
         if (close := getattr(response, "close", None)) is not None:
             close()
         return replacement
-
-
-def _wants_page(environ: WSGIEnvironment) -> bool:
-    return wants_page(environ.get("HTTP_ACCEPT", ""))
 
 
 def _flask_in(app: Any) -> Any:
@@ -113,7 +113,7 @@ def _answer_in_flask(app: Any, error: RaftError) -> Any:
             return response
     visit = current_visit()
     answer = visit.answer(error)
-    if not _wants_page(sys.modules["flask"].request.environ):
+    if not wants_page(sys.modules["flask"].request.environ.get("HTTP_ACCEPT", "")):
         body, media_type = answer.body(is_page=False)
         response = app.response_class(body, content_type=media_type)
     elif handlers.get(answer.status):

@@ -12,6 +12,7 @@ import os
 import sys
 from importlib.util import find_spec
 
+from rafthttp.support.secrecy import copy_environment
 from rafthttp.testing.hosts.loading import CannotServeError, is_wsgi, load
 from rafthttp.testing.hosts.preparation import prepare_server
 from rafthttp.testing.hosts.reporting import REFUSAL
@@ -21,7 +22,8 @@ def main(target: str, port: int, workers: int) -> None:
     """Serve the application named `MODULE:ATTRIBUTE`, or made by the function of that name."""
     if workers > 1:
         os.environ["RAFTHTTP_WORKERS"] = "1"
-    environment, directory = dict(os.environ), os.getcwd()
+    environment = copy_environment()
+    directory = os.getcwd()
     prepare_server()
     app = load(target)
     server = "gunicorn" if is_wsgi(app) else "uvicorn"

@@ -19,6 +19,7 @@ from typing import Final, Self
 from rafthttp.node.member_process import guard as guard_program
 from rafthttp.raft.storage.private_files import make_directory
 from rafthttp.raft.support.tasks import start_task
+from rafthttp.support.secrecy import hides_variables
 from rafthttp.testing.hosts import roles
 from rafthttp.testing.hosts.roles import HostProcessKind
 
@@ -45,6 +46,7 @@ class ProcessGroup:
         self.reading = start_task(self._read(on_line))
 
     @classmethod
+    @hides_variables
     async def start(
         cls,
         arguments: Sequence[str],

@@ -31,7 +31,7 @@ class Member:
     id: str
     url: str
     app: str
-    environment: dict[str, str]
+    environment: dict[str, str] = field(repr=False)
     output: deque[str] = field(default_factory=lambda: deque[str](maxlen=_OUTPUT_LINES))
     paused: bool = False
     process: asyncio.subprocess.Process | None = None

@@ -1,0 +1,72 @@
+"""No part of a URL's password shows in an error, whichever separators the password has."""
+
+import random
+import traceback
+
+import pytest
+
+from rafthttp import Client, Node, RaftHttpError, cli
+from rafthttp.cli.targets import parse_targets
+from rafthttp.compat.joining import join_target
+from rafthttp.http.address_lists import parse_addresses
+from rafthttp.http.cluster_url import parse_location
+from rafthttp.kv.client import KVClient
+
+PIECE = "zqx"
+SEPARATORS = [*",;@/#? []=&:'\"%", " #", ", ", "?a="]
+FORMS = [
+    "{scheme}me:{password}@127.0.0.1:1",
+    "{scheme}:{password}@localhost/0",
+    "{scheme}127.0.0.1:2,{scheme}me:{password}@127.0.0.1:1",
+    "{scheme}127.0.0.1:1?password={password}",
+]
+READERS = {
+    "adapter": parse_location,
+    "members": lambda url: Node(members=url),
+    "members, split by the user": lambda url: Node(members=url.split(",")),
+    "members as bytes": lambda url: Node(members=[url.encode()]),
+    "address": lambda url: Node(address=url),
+    "client": lambda url: Client(url).internals.settings.find_members(),
+    "key-value client": lambda url: KVClient([url, "ftp://127.0.0.1"]),
+    "--url": lambda url: parse_targets(url, None),
+    "join": lambda url: join_target(url, "http"),
+}
+
+
+def make_urls(count):
+    """Yield URLs in which each part of the password, and nothing else, is `PIECE`."""
+    chance = random.Random(1)
+    for _ in range(count):
+        separators = chance.choices(SEPARATORS, k=chance.randint(0, 4))
+        password = PIECE + "".join(separator + PIECE for separator in separators)
+        scheme = chance.choice(["", "http://", "https://", "rafthttp://", "redis://", "amqp://"])
+        yield chance.choice(FORMS).format(scheme=scheme, password=password)
+
+
+@pytest.mark.parametrize("count", [40, pytest.param(500, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("reader", READERS)
+def test_no_error_has_a_part_of_a_password(reader, count):
+    refusals = []
+    for url in make_urls(count):
+        try:
+            READERS[reader](url)
+        except (RaftHttpError, ValueError) as error:
+            refusals.append((url, "".join(traceback.format_exception(error, limit=0))))
+    assert not [(url, text) for url, text in refusals if PIECE in text]
+    assert len(refusals) > count // 4
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "words", [[], ["snapshot"], ["member"], ["worker"], ["member", "--listen"]], ids=str
+)
+def test_a_misplaced_url_is_refused_without_its_password(words, capsys):
+    for url in make_urls(40):
+        if "://" in url and "?password=" not in url:
+            assert cli.run([*words, url]) != 0
+            assert PIECE not in capsys.readouterr().err, url
+
+
+def test_an_entry_is_still_quoted_if_only_another_line_has_an_at_sign():
+    with pytest.raises(RaftHttpError, match="'a:x' is not HOST:PORT"):
+        parse_addresses("a:x\nb:1  # ask ann@example.org", "members")

@@ -8,7 +8,7 @@ that a checker works.
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from typing import Final
 
 from harness.cores.dialogue import run_dialogue
@@ -17,6 +17,7 @@ from harness.mutants.mutant import Mutant, planted
 from harness.mutants.run_test import CAUGHT
 from harness.mutants.sessions import count_in_sessions, repeated_commands
 from harness.processes.program import Program
+from harness.runs.search import first_failure
 from harness.runs.seeds import Failure
 from harness.server_simulator import simulate_servers
 from harness.server_simulator.on_disk import simulate_on_disk
@@ -33,8 +34,6 @@ from rafthttp.testing.state_machines import simulate
 SEEDS_MAX: Final = 400
 # States of an explorer scenario, nearest first: three seconds.
 _STATES_MAX: Final = 50_000
-# Seeds of whole servers, of two seconds each at most.
-_SERVER_SEEDS_MAX: Final = 40
 
 
 def caught_by_dialogue(mutant: Mutant, dialogue: str) -> bool:
@@ -86,28 +85,22 @@ def caught_by_link_check(mutant: Mutant) -> str | None:
     return None
 
 
-def caught_by_simulator(mutant: Mutant, seeds: Iterable[int]) -> Failure | None:
+def caught_by_simulator(mutant: Mutant) -> Failure | None:
     """Return the first seed that fails with this bug, or None if all pass."""
     with planted(mutant):
-        for seed in seeds:
-            try:
-                Cluster(seed).run(EVENTS)
-            except AssertionError as error:
-                return Failure(seed, f"{type(error).__name__}: {error}")
-    return None
+        return first_failure(lambda seed: Cluster(seed).run(EVENTS), ".*", tries=SEEDS_MAX)
 
 
 def caught_by_hosts(mutant: Mutant) -> Failure | None:
     """Return the first seed in which a host reads a stale value by lease, or None."""
     assert mutant.lease_seed is not None
     with planted(mutant):
-        for seed in range(mutant.lease_seed, mutant.lease_seed + SEEDS_MAX):
-            try:
-                LeaseCluster(seed).run()
-            except AssertionError as error:
-                if str(error).startswith("fresh tables: "):
-                    return Failure(seed, str(error))
-    return None
+        return first_failure(
+            lambda seed: LeaseCluster(seed).run(),
+            r"\w+: fresh tables: ",
+            mutant.lease_seed,
+            SEEDS_MAX,
+        )
 
 
 def caught_by_explorer(mutant: Mutant) -> str | None:
@@ -122,8 +115,10 @@ def caught_by_explorer(mutant: Mutant) -> str | None:
 def caught_by_servers(mutant: Mutant) -> Failure | None:
     """Return the first seed of whole servers that breaks the expected invariant, or None."""
     assert mutant.expected_failure is not None
-    invariant, faults, kind = mutant.expected_failure
-    return _first_failure(mutant, invariant, lambda seed: simulate_servers(seed, faults, kind=kind))
+    invariant, faults, kind, first_seed = mutant.expected_failure
+    return _first_failure(
+        mutant, invariant, lambda seed: simulate_servers(seed, faults, kind=kind), first_seed
+    )
 
 
 def caught_by_releases(mutant: Mutant) -> Failure | None:
@@ -174,13 +169,7 @@ def _first_failure(
     mutant: Mutant, invariant: str, run: Callable[[int], object], first_seed: int = 0
 ) -> Failure | None:
     with planted(mutant):
-        for seed in range(first_seed, first_seed + _SERVER_SEEDS_MAX):
-            try:
-                run(seed)
-            except AssertionError as error:
-                if str(error).startswith(f"{invariant}: "):
-                    return Failure(seed, str(error))
-    return None
+        return first_failure(run, rf"\w+: {invariant}: ", first_seed)
 
 
 def caught_by_test(mutant: Mutant) -> str | None:

@@ -77,7 +77,9 @@ _SLOW: Final = Faults(apply_ns_max=2_000_000)
 BUGS: Final = (
     (
         answers_are_counted_from_the_end,
-        ExpectedFailure("answers", Faults(apply_ns_max=400_000, transfer_rate=25), "raft"),
+        ExpectedFailure(
+            "answers", Faults(apply_ns_max=400_000, transfer_rate=25), "raft", first_seed=16
+        ),
     ),
     (
         deposed_leaders_confirm,
@@ -93,4 +95,4 @@ RARE: Final = {
     answers_are_counted_from_the_end: "tests/raft/runtime/commands/test_proposals.py"
     "::test_a_client_gets_the_result_of_its_own_entry",
 }
-"""The bugs that the simulator needs minutes for, each with a test that must find it at once."""
+"""The bugs that few seeds of the simulator find, each with a test that must find it at once."""

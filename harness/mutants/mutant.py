@@ -32,11 +32,15 @@ class Patch:
 
 
 class ExpectedFailure(NamedTuple):
-    """The invariant that the server simulator must see broken, and the faults that this takes."""
+    """The invariant that the server simulator must see broken, and the faults that this takes.
+
+    The search begins with `first_seed`.
+    """
 
     invariant: str
     faults: Faults
     kind: str
+    first_seed: int = 0
 
 
 class ExpectedRelease(NamedTuple):

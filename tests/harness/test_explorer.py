@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections import Counter
+
 import pytest
 
 from harness.explorer import (
@@ -16,6 +18,7 @@ from harness.explorer import (
 from harness.explorer.frozen import freeze, thaw
 from harness.mutants import MUTANTS, Mutant
 from harness.mutants.detection import caught_by_explorer
+from harness.runs.search import run_until_seen
 from harness.suite.sizes import some_quick
 from rafthttp.raft.types import State
 
@@ -25,13 +28,17 @@ pytestmark = pytest.mark.interpreted
 @pytest.mark.parametrize("name", SCENARIOS)
 @pytest.mark.slow
 def test_random_walks_break_no_invariant(name: str) -> None:
-    explorer = Explorer(SCENARIOS[name])
-    begin = with_leader(explorer) if explorer.scenario.has_leader else explorer.start
-    found = walk(explorer, 1, events=2_000, begin=begin)
-    assert not found.broken, str(found)
-    assert found.states > 200
-    assert explorer.hits > 100 or not explorer.scenario.holders
-    assert explorer.sole_reads > 50 or name != "sole_voter"
+    def run(seed: int) -> Counter[str]:
+        explorer = Explorer(SCENARIOS[name])
+        begin = with_leader(explorer) if explorer.scenario.has_leader else explorer.start
+        found = walk(explorer, seed, events=2_000, begin=begin)
+        assert not found.broken, str(found)
+        has_hits = explorer.hits > 100 or not explorer.scenario.holders
+        has_sole_reads = explorer.sole_reads > 50 or name != "sole_voter"
+        is_enough = found.states > 200 and has_hits and has_sole_reads
+        return Counter({"enough states and reads": is_enough})
+
+    run_until_seen(run, ["enough states and reads"], first=1)
 
 
 @pytest.mark.parametrize("name", some_quick(HEALING, every=4))
@@ -61,6 +68,7 @@ def test_a_core_can_be_restored_from_its_value() -> None:
         assert freeze(thaw(value.core, config), config) == value.core
 
 
+@pytest.mark.mutant
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "mutant", [m for m in MUTANTS if m.explorer_scenario], ids=lambda m: m.name

@@ -35,7 +35,7 @@ def test_a_crash_in_a_dialogue_or_a_simulation_is_no_catch() -> None:
     with pytest.raises(IndexError, match="a crash"):
         caught_by_dialogue(mutant, run_dialogue("cluster a b c\nstart\ntimeout a\n"))
     with pytest.raises(IndexError, match="a crash"):
-        caught_by_simulator(mutant, [0])
+        caught_by_simulator(mutant)
 
 
 def test_a_crash_in_a_link_check_is_no_catch() -> None:
@@ -70,6 +70,7 @@ def test_a_test_that_does_not_run_is_no_catch() -> None:
         caught_by_test(Mutant("unknown", lambda _: None, failing_test="any"))
 
 
+@pytest.mark.mutant
 def test_every_mutant_replaces_something_that_exists() -> None:
     for mutant in MUTANTS:
         with planted(mutant):

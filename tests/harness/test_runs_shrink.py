@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import random
+from collections import Counter
 
 import pytest
 
 from harness.mutants import MUTANTS, planted
+from harness.runs.search import run_until_seen
 from harness.runs.shrink import shrink_items, shrink_number
 from harness.simulator import Faults, Schedule, shrink_schedule, shrink_seed, simulate_core
 
@@ -50,10 +52,11 @@ def test_a_number_is_bisected() -> None:
     assert shrink_number(0, 1000, lambda _: False) == 1000
 
 
+@pytest.mark.mutant
 @pytest.mark.slow
 @pytest.mark.interpreted
 @pytest.mark.parametrize(
-    ("name", "seed", "broken", "kinds_max"),
+    ("name", "first", "broken", "kinds_max"),
     [
         ("minority", 5, "election safety", 1),
         ("always_truncate", 33, "durable commit", 2),
@@ -61,19 +64,29 @@ def test_a_number_is_bisected() -> None:
     ],
 )
 def test_a_failing_seed_becomes_a_small_schedule(
-    name: str, seed: int, broken: str, kinds_max: int
+    name: str, first: int, broken: str, kinds_max: int
 ) -> None:
     """The schedule breaks the same property with next to nothing in it, in one line."""
-    with planted(BY_NAME[name]):
-        small = shrink_seed(seed)
-        schedule, outcome = small.schedule, small.outcome
+    schedules = []
+
+    def shrink(seed: int) -> Counter[str]:
+        whole = Schedule(seed)
+        if len(whole.cluster().faults.kinds()) <= kinds_max or broken not in whole.play().text:
+            return Counter()
+        schedule, outcome, _ = shrink_seed(seed)
         assert broken in outcome.text
         assert schedule.faults is not None
-        assert (
-            len(schedule.faults.kinds()) <= kinds_max < len(Schedule(seed).cluster().faults.kinds())
+        schedules.append(schedule)
+        is_small = (
+            len(schedule.faults.kinds()) <= kinds_max
+            and len(outcome.injections) <= 6
+            and schedule.events < 1000
         )
-        assert len(outcome.injections) <= 6
-        assert schedule.events < 1000
+        return Counter({"small schedule": is_small})
+
+    with planted(BY_NAME[name]):
+        run_until_seen(shrink, ["small schedule"], first, tries=1000)
+        schedule = schedules[-1]
         assert schedule.test == f"def test_seed_{schedule.seed}() -> None: {schedule.call}"
         made: dict[str, object] = {"Faults": Faults, "simulate_core": simulate_core}
         exec(schedule.test, made)  # the printed line is Python
@@ -94,10 +107,11 @@ def test_explicit_faults_give_the_same_history_as_drawn_ones() -> None:
 
 def test_deeds_can_be_left_out() -> None:
     """Those that come before stay as they were."""
-    whole = Schedule(7).play().injections
+    faults = Faults(crash_rate=30, clog_rate=30, pause_rate=30)
+    whole = Schedule(7, faults).play().injections
     assert len(whole) > 6
     left_out = whole[4].name
-    rest = Schedule(7, skipped=(left_out,)).play().injections
+    rest = Schedule(7, faults, skipped=(left_out,)).play().injections
     assert rest[:4] == whole[:4]
     assert left_out not in [injection.name for injection in rest]
 

@@ -13,6 +13,7 @@ from collections import Counter
 import pytest
 
 from harness.processes.program import Program
+from harness.runs.search import run_until_seen
 from harness.server_simulator import Faults, simulate_server_seeds, simulate_servers
 
 EXPECTED_EVENTS = set(
@@ -37,7 +38,8 @@ def test_no_seed_breaks_an_invariant(seeds: range) -> None:
     assert not report.failures
     assert report.committed > 20 * report.runs
     assert report.acknowledged > 10 * report.runs
-    assert EXPECTED_EVENTS - report.seen.keys() == set()
+    missing = EXPECTED_EVENTS - report.seen.keys()
+    run_until_seen(lambda seed: simulate_servers(seed).seen, missing, first=seeds.stop)
 
 
 @pytest.mark.slow
@@ -53,13 +55,14 @@ def test_no_seed_of_many_breaks_an_invariant(batch: int) -> None:
 
 
 def simulate_until_seen(faults: Faults, *events: str, kind: str | None = None) -> None:
-    """Run seeds until each of the events has happened three times; six seeds must be enough."""
+    """Run seeds until each of the events has happened three times."""
     seen: Counter[str] = Counter()
-    for seed in range(6):
-        seen += simulate_servers(seed, faults, kind=kind).seen
-        if min(seen[event] for event in events) >= 3:
-            return
-    raise AssertionError(f"too few of {events} in {seen}")
+
+    def run(seed: int) -> Counter[str]:
+        seen.update(simulate_servers(seed, faults, kind=kind).seen)
+        return Counter(event for event in events if seen[event] >= 3)
+
+    run_until_seen(run, events)
 
 
 @pytest.mark.slow

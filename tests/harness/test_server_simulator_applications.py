@@ -2,7 +2,7 @@
 
 import pytest
 
-from harness.invariants import InvariantError
+from harness.runs.search import first_failure
 from harness.server_simulator.locks import simulate_locks
 from harness.server_simulator.upgrades import simulate_upgrade
 from rafthttp.features.locks import leases
@@ -32,8 +32,7 @@ def test_a_holder_that_relies_on_its_lock_for_too_long_is_found(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(leases, "RELIED_ON", 2.0)
-    with pytest.raises(InvariantError, match="two holders"):
-        simulate_locks(0)
+    assert first_failure(simulate_locks, "InvariantError: .*two holders")
 
 
 def test_a_deadline_that_ends_with_the_renewing_task_is_found(
@@ -49,14 +48,12 @@ def test_a_deadline_that_ends_with_the_renewing_task_is_found(
                 timer.cancel()
 
     monkeypatch.setattr(LockKeeper, "_renew_all", with_the_timers)
-    with pytest.raises(InvariantError, match="two holders"):
-        simulate_locks(0)
+    assert first_failure(simulate_locks, "InvariantError: .*two holders")
 
 
 def test_a_task_that_ends_unseen_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(BackgroundTasks, "_is_expected", lambda *_: True)
-    with pytest.raises(InvariantError, match=r"seems healthy without .*renews locks"):
-        simulate_locks(0)
+    assert first_failure(simulate_locks, "InvariantError: .*seems healthy without .*renews locks")
 
 
 def test_a_snapshot_that_splits_a_shared_object_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -64,8 +61,7 @@ def test_a_snapshot_that_splits_a_shared_object_is_found(monkeypatch: pytest.Mon
         writer.count += 1
 
     monkeypatch.setattr(Writer, "number", number_again)
-    with pytest.raises(InvariantError, match=r"they differ|do not share"):
-        simulate_upgrade(0)
+    assert first_failure(simulate_upgrade, "InvariantError: .*(they differ|do not share)")
 
 
 def test_a_call_that_old_servers_do_not_understand_is_found(
@@ -75,5 +71,6 @@ def test_a_call_that_old_servers_do_not_understand_is_found(
         return method.encode(args, kwargs, rules.table)
 
     monkeypatch.setattr(ExactRules, "encode", unchanged)
-    with pytest.raises(InvariantError, match="was acknowledged, but is changed"):
-        simulate_upgrade(1)
+    assert first_failure(
+        simulate_upgrade, "InvariantError: .*was acknowledged, but is changed", first=1
+    )

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from harness.invariants import InvariantError
+from harness.runs.search import first_failure, run_until_seen
 from harness.server_simulator import broadcast_trials
 from harness.server_simulator.site import Plan, simulate_site
 from rafthttp.contrib.channels import backlog, inboxes, readers
@@ -15,12 +15,12 @@ from rafthttp.features.queues.listeners import Listeners
 pytestmark = [pytest.mark.slow, pytest.mark.interpreted]
 
 
-def simulate(patch, rule, members=1):
+def simulate(patch, rule, members=1, seed=0):
     steps = ("snapshot",) * 8
     if rule in broadcast_trials.TRIALS:
         patch.setattr(broadcast_trials, "TRIALS", (rule,))
         steps = ()
-    return simulate_site(0, Plan(members, ("broadcasts",), steps)).seen
+    return simulate_site(seed, Plan(members, ("broadcasts",), steps)).seen
 
 
 @pytest.mark.parametrize("rule", broadcast_trials.TRIALS)
@@ -29,9 +29,8 @@ def test_a_site_passes_each_trial(monkeypatch, rule):
 
 
 def test_sockets_join_and_leave_by_the_log(monkeypatch):
-    seen = simulate(monkeypatch, "joining")
-    assert seen["message within a visit"]
-    assert seen["message outside a visit"]
+    events = ("message within a visit", "message outside a visit")
+    run_until_seen(lambda seed: simulate(monkeypatch, "joining", seed=seed), events)
 
 
 def change_at_once(patch, kind):
@@ -125,6 +124,9 @@ def remove_messages_singly(patch):
     ],
 )
 def test_a_planted_bug_of_broadcasts_is_found(monkeypatch, plant, rule):
-    plant(monkeypatch)
-    with pytest.raises(InvariantError, match=f"^{rule}:"):
-        simulate(monkeypatch, rule)
+    def run(seed):
+        with monkeypatch.context() as patch:
+            plant(patch)  # anew, because a bug's lock belongs to one event loop
+            simulate(patch, rule, seed=seed)
+
+    assert first_failure(run, f"InvariantError: {rule}:")

@@ -6,6 +6,7 @@ from itertools import count
 import pytest
 
 from harness.invariants import InvariantError
+from harness.runs.search import first_failure, run_until_seen
 from harness.server_simulator.cache import CLOCKS, simulate_cache
 from harness.server_simulator.cache_ledger import WRONG_CLOCK, Key, Leap, Read
 from rafthttp.features.cache import feature, pools, state
@@ -16,10 +17,8 @@ from rafthttp.features.cache.state import CacheState
 @pytest.mark.slow
 @pytest.mark.parametrize("clock", ["ahead", "behind", "jumping"])
 def test_one_wrong_clock_breaks_no_promise_of_the_cache(clock):
-    seen = simulate_cache(1, clock)
     answers = [f"{kind} {found}" for kind in ("stale", "linearizable") for found in ("hit", "miss")]
-    expected = ["eviction", *answers]
-    assert [name for name in expected if not seen[name]] == []
+    run_until_seen(lambda seed: simulate_cache(seed, clock), ["eviction", *answers], first=1)
 
 
 @pytest.mark.slow
@@ -90,13 +89,10 @@ def count_evictions_outside_the_state(patch):
     ],
 )
 def test_a_planted_bug_of_the_cache_is_found(monkeypatch, plant, clock, rule):
-    def simulate():
-        for seed in range(5):
-            simulate_cache(seed, clock, ("snapshots",))
-
     plant(monkeypatch)
-    with pytest.raises(InvariantError, match=f"^{rule}:"):
-        simulate()
+    assert first_failure(
+        lambda seed: simulate_cache(seed, clock, ("snapshots",)), f"InvariantError: {rule}:"
+    )
 
 
 def read(process, at, answer, *, is_stale=False):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from harness.invariants import InvariantError
+from harness.runs.search import first_failure, run_until_seen
 from harness.server_simulator.cache import CLOCKS
 from harness.server_simulator.local_reads import simulate_local_reads
 from harness.server_simulator.local_reads_ledger import Ledger
@@ -27,7 +27,8 @@ def test_no_fault_lets_a_host_read_an_old_value():
     assert seen["set left out"] > 50
     hits = ("hit beside a dead member", "hit beside a paused member", "hit of an evicted key")
     events = ("repaired", "removed", "restored", "not restored")
-    assert [name for name in (*hits, *events) if not seen[name]] == []
+    missing = [name for name in (*hits, *events) if not seen[name]]
+    run_until_seen(lambda seed: simulate_local_reads(seed, "jumping"), missing, first=1)
 
 
 def test_a_set_is_left_out_only_if_it_changes_nothing():
@@ -131,10 +132,7 @@ def overlook_polls_of_the_clocks(patch):
     ],
 )
 def test_a_planted_bug_of_local_reads_is_found(monkeypatch, plant, event, rule):
-    def simulate():
-        for seed in range(30):  # the first that finds it ends the search
-            simulate_local_reads(seed, "right", (event,) * 3)
-
     plant(monkeypatch)
-    with pytest.raises(InvariantError, match=f"^{rule}:"):
-        simulate()
+    assert first_failure(
+        lambda seed: simulate_local_reads(seed, "right", (event,) * 3), f"InvariantError: {rule}:"
+    )

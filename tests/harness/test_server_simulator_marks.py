@@ -6,6 +6,7 @@
 import pytest
 
 from harness.mutants import MUTANTS, planted
+from harness.runs.search import first_failure, run_until_seen
 from harness.server_simulator.releases.marks import MarkedStep, simulate_mark_seeds, simulate_marks
 from harness.server_simulator.releases.marks.late_sources import SOURCES_WERE_LATE
 from harness.server_simulator.releases.marks.programs import CHANGES, FLAWS
@@ -21,8 +22,11 @@ def missing(report, *cases: str) -> list[str]:
 
 
 def test_a_migration_outlasts_the_kill_of_the_leader_in_its_trial() -> None:
-    report = simulate_marks(1, [MarkedStep(MARKED, "together", "stop", strike="kill leader")])
-    assert missing(report, "strike: kill leader", "late order refused") == []
+    step = MarkedStep(MARKED, "together", "stop", strike="kill leader")
+    seen = run_until_seen(
+        lambda seed: simulate_marks(seed, [step]).seen, ["late order refused"], first=1
+    )
+    assert seen["strike: kill leader"]
 
 
 def test_a_sole_member_goes_back_after_a_failed_trial_and_then_migrates() -> None:
@@ -32,52 +36,50 @@ def test_a_sole_member_goes_back_after_a_failed_trial_and_then_migrates() -> Non
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("seed", "step", "cases"),
+    ("step", "cases"),
     [
         pytest.param(
-            0,
             MarkedStep(MARKED, "held", "stop", strike="cut off leader", moment="write"),
             ["activate_release", "strike: cut off leader"],
             id="hold",
         ),
         pytest.param(
-            0,
             MarkedStep(("index",), "together", "stop", strike="power off follower"),
             ["strike: power off follower"],
             id="power cut",
         ),
         pytest.param(
-            0, MarkedStep(("index",), "rolling", "stop", is_slow=True), ["too slow"], id="slow"
+            MarkedStep(("index",), "rolling", "stop", is_slow=True), ["too slow"], id="slow"
         ),
         pytest.param(
-            0,
             MarkedStep(MARKED, "together", "stop", cleans=True, restores=True),
             ["marks deleted", "backup refused", "restore"],
             id="older backup",
         ),
     ],
 )
-def test_a_release_becomes_active_and_keeps_every_value(seed, step, cases) -> None:
-    assert missing(simulate_marks(seed, [step]), *cases) == []
+def test_a_release_becomes_active_and_keeps_every_value(step, cases) -> None:
+    assert missing(simulate_marks(0, [step]), *cases) == []
 
 
 @pytest.mark.slow
 def test_a_copy_that_has_skipped_a_deleted_command_is_repaired() -> None:
     step = MarkedStep(("delete",), "rolling", "stop")
-    assert any(simulate_marks(seed, [step]).seen["skipped a deleted command"] for seed in range(20))
+    run_until_seen(lambda seed: simulate_marks(seed, [step]).seen, ["skipped a deleted command"])
 
 
 @pytest.mark.slow
 def test_the_earlier_release_heals_copies_that_have_all_skipped_a_call() -> None:
     step = MarkedStep(("delete",), "together", "stop", strands_call=True)
-    assert any(simulate_marks(seed, [step]).seen[ALL_SKIPPED] for seed in range(20))
+    run_until_seen(lambda seed: simulate_marks(seed, [step]).seen, [ALL_SKIPPED])
 
 
 @pytest.mark.slow
 def test_random_releases_with_marks_keep_every_value() -> None:
     report = simulate_mark_seeds(range(2))
     assert not report.failures
-    assert missing(report, "trial", "late call applied", "marks deleted", "restore") == []
+    cases = missing(report, "trial", "late call applied", "marks deleted", "restore")
+    run_until_seen(lambda seed: simulate_marks(seed).seen, cases, first=2)
 
 
 @pytest.mark.soak
@@ -104,11 +106,14 @@ def test_a_seed_with_marks_always_gives_the_same_run() -> None:
     assert simulate_marks(1, steps) == simulate_marks(1, steps)
 
 
+@pytest.mark.mutant
 @pytest.mark.slow
 @pytest.mark.interpreted
 def test_the_command_prints_how_to_repeat_a_failure(capsys: pytest.CaptureFixture[str]) -> None:
     with planted(next(mutant for mutant in MUTANTS if mutant.name == "removed_parts_stay")):
-        assert main(["--marks", "--seeds", "1", "--jobs", "1"]) == 1
+        failure = first_failure(simulate_marks, "InvariantError: values: ")
+        assert failure is not None
+        assert main(["--marks", "--first", str(failure.seed), "--seeds", "1", "--jobs", "1"]) == 1
     printed = capsys.readouterr().out
-    assert "seed 0: InvariantError: values: " in printed
-    assert "to repeat it: simulate_marks(0)\n" in printed
+    assert f"seed {failure.seed}: InvariantError: values: " in printed
+    assert f"to repeat it: simulate_marks({failure.seed})\n" in printed

@@ -4,11 +4,11 @@ import pytest
 
 from harness.mutants import MUTANTS
 from harness.mutants.detection import caught_on_disk
+from harness.runs.search import run_until_seen
 from harness.server_simulator.on_disk import STEPS, simulate_on_disk
 
 pytestmark = [pytest.mark.slow, pytest.mark.interpreted]
 
-SEEDS_MAX = 60
 SITUATIONS = {
     "faults": {"crash", "repeated command", "refused command"},
     "restart": {"Table", "BlockingTable", "slow command"},
@@ -35,12 +35,7 @@ SITUATIONS = {
 
 @pytest.mark.parametrize("step", STEPS)
 def test_each_command_is_applied_once_in_every_situation_of_a_step(step):
-    missing = set(SITUATIONS[step])
-    for seed in range(SEEDS_MAX):
-        missing -= set(simulate_on_disk(seed, [step]))
-        if not missing:
-            break
-    assert not missing
+    run_until_seen(lambda seed: simulate_on_disk(seed, [step]), SITUATIONS[step])
 
 
 @pytest.mark.soak
@@ -49,6 +44,7 @@ def test_each_command_is_applied_once_through_random_steps(seed):
     assert simulate_on_disk(seed)["repeated command"]
 
 
+@pytest.mark.mutant
 @pytest.mark.parametrize("mutant", [m for m in MUTANTS if m.expected_on_disk], ids=lambda m: m.name)
 def test_a_planted_bug_is_found(mutant):
     assert caught_on_disk(mutant) is not None

@@ -6,6 +6,7 @@ from itertools import product
 import pytest
 
 from harness.invariants import InvariantError
+from harness.runs.search import first_failure, run_until_seen
 from harness.server_simulator import VirtualNetwork
 from harness.server_simulator.application import Host
 from harness.server_simulator.changing_leaders import simulate_changing_leaders
@@ -59,9 +60,13 @@ def test_a_burst_that_fits_its_timeout_is_stored(load):
 
 @pytest.mark.slow
 def test_no_refused_command_is_applied_in_a_flood_with_faults():
-    seen = simulate_overload(0, "faults", LARGE_ON_DISKS)
-    assert seen["OverloadedError"]
-    assert seen["crash"] + seen["transfer"]
+    def run(seed):
+        seen = simulate_overload(seed, "faults", LARGE_ON_DISKS)
+        assert seen["OverloadedError"]
+        seen["crash or transfer"] = seen["crash"] + seen["transfer"]
+        return seen
+
+    run_until_seen(run, ["crash or transfer"])
 
 
 @pytest.mark.slow
@@ -134,8 +139,7 @@ def test_heartbeats_that_wait_behind_the_load_are_found(monkeypatch):
 )
 def test_a_bug_of_locks_under_changing_leaders_is_found(monkeypatch, owner, name, value, rule):
     monkeypatch.setattr(owner, name, value)
-    with pytest.raises(InvariantError, match=f"^{rule}:"):
-        simulate_changing_leaders(0)
+    assert first_failure(simulate_changing_leaders, f"InvariantError: {rule}:")
 
 
 @pytest.mark.parametrize(

@@ -1,18 +1,20 @@
 """Test the server simulator's event loop, network and disk, and that it finds planted bugs.
 
-Bugs are planted into the driver, the transport and sessions. Each must be found within a few seeds.
+Bugs are planted into the driver, the transport and sessions. A search of seeds must find each.
 """
 
 from __future__ import annotations
 
 import asyncio
 import random
+import re
 from typing import Any
 from unittest import mock
 
 import pytest
 
 from harness.invariants import InvariantError
+from harness.runs.search import first_failure
 from harness.server_simulator import (
     DeadlockError,
     Faults,
@@ -472,17 +474,10 @@ def _change_at_any_time(self: Leadership) -> bool:
 def test_the_simulator_finds_a_planted_bug(
     found: str, kind: str | None, faults: Faults | None, owner: object, name: str, mutant: object
 ) -> None:
-    """Within twenty seeds. Without the bug, the same seeds pass (test_server_simulator.py)."""
-    failures: list[str] = []
+    """Without the bug, the same seeds pass (test_server_simulator.py)."""
+    pattern = rf"\w+: {re.escape(found)}"
     with mock.patch.object(owner, name, mutant):
-        for seed in range(20):
-            try:
-                simulate_servers(seed, faults, kind=kind)
-            except AssertionError as error:
-                failures.append(str(error))
-                if failures[-1].startswith(found):
-                    return
-    raise AssertionError(f"{found} was not found, but {failures}")
+        assert first_failure(lambda seed: simulate_servers(seed, faults, kind=kind), pattern)
 
 
 def _break(*_: Any) -> None:

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from harness.invariants import InvariantError
+from harness.runs.search import first_failure, run_until_seen
 from harness.server_simulator.cache import CLOCKS
 from harness.server_simulator.queues import simulate_queues
 from rafthttp.features.queues import consumer, suspects
@@ -17,8 +17,10 @@ pytestmark = pytest.mark.slow
 
 
 def test_faults_break_no_promise_of_tasks_or_broadcasts():
-    seen = simulate_queues(0, "right") + simulate_queues(0, "jumping")
-    assert [name for name in ("retry", "repetition", "broadcast", "gap") if not seen[name]] == []
+    run_until_seen(
+        lambda seed: simulate_queues(seed, "right") + simulate_queues(seed, "jumping"),
+        ("retry", "repetition", "broadcast", "gap"),
+    )
 
 
 @pytest.mark.soak
@@ -99,10 +101,7 @@ def hide_gaps(patch):
     ],
 )
 def test_a_planted_bug_of_the_queues_is_found(monkeypatch, plant, rule):
-    def simulate():
-        for seed in range(5):
-            simulate_queues(seed, "right", ("kill",))
-
     plant(monkeypatch)
-    with pytest.raises(InvariantError, match=f"^{rule}:"):
-        simulate()
+    assert first_failure(
+        lambda seed: simulate_queues(seed, "right", ("kill",)), f"InvariantError: {rule}:"
+    )

@@ -4,6 +4,7 @@ import pytest
 
 from harness.mutants import MUTANTS
 from harness.mutants.detection import caught_by_releases
+from harness.runs.search import run_until_seen
 from harness.server_simulator.releases import (
     UNDER_A_LIMIT,
     Step,
@@ -62,7 +63,8 @@ def test_every_copy_that_answers_has_every_acknowledged_effect(seeds: range) -> 
         "answer after a differing replay",
         "refused read",
     ]
-    assert [name for name in exercised if not seen[name]] == []
+    missing = [name for name in exercised if not seen[name]]
+    run_until_seen(lambda seed: simulate_releases(seed).seen, missing, first=seeds.stop)
 
 
 @pytest.mark.slow
@@ -80,11 +82,7 @@ def test_every_copy_that_answers_has_every_acknowledged_effect(seeds: range) -> 
     ids=["ways out", "hidden", "careless", "kept"],
 )
 def test_the_cluster_heals_after_each_limit_and_way_out(step: Step, cases: set[str]) -> None:
-    for seed in range(40):
-        cases = cases - simulate_releases(seed, [step]).seen.keys()
-        if not cases:
-            break
-    assert not cases
+    run_until_seen(lambda seed: simulate_releases(seed, [step]).seen, cases)
 
 
 @pytest.mark.slow
@@ -93,6 +91,7 @@ def test_a_seed_always_gives_the_same_run() -> None:
     assert simulate_releases(1, steps) == simulate_releases(1, steps)
 
 
+@pytest.mark.mutant
 @pytest.mark.slow
 @pytest.mark.interpreted
 @pytest.mark.parametrize("mutant", [m for m in MUTANTS if m.expected_release], ids=lambda m: m.name)

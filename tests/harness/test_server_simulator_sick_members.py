@@ -4,11 +4,11 @@ import pytest
 
 from harness.mutants import MUTANTS
 from harness.mutants.detection import caught_by_sick_members
+from harness.runs.search import run_until_seen
 from harness.server_simulator.sick_members import STEPS, simulate_sick_members
 
 pytestmark = [pytest.mark.slow, pytest.mark.interpreted]
 
-SEEDS_MAX = 60
 VARIANTS = {
     "hang": {"leader hangs", "followers hang"},
     "lag": {"leader lags", "follower lags"},
@@ -20,12 +20,8 @@ VARIANTS = {
 
 @pytest.mark.parametrize("step", STEPS)
 def test_the_verdicts_are_true_in_every_variant_of_a_step(step):
-    missing = {step, *VARIANTS.get(step, ())}
-    for seed in range(SEEDS_MAX):
-        missing -= set(+simulate_sick_members(seed, [step]))
-        if not missing:
-            break
-    assert not missing
+    events = {step, *VARIANTS.get(step, ())}
+    run_until_seen(lambda seed: simulate_sick_members(seed, [step]), events)
 
 
 @pytest.mark.soak
@@ -34,6 +30,7 @@ def test_the_verdicts_are_true_through_random_steps(seed):
     assert set(simulate_sick_members(seed)) & set(STEPS)
 
 
+@pytest.mark.mutant
 @pytest.mark.parametrize(
     "mutant", [mutant for mutant in MUTANTS if mutant.expected_sick_member], ids=lambda m: m.name
 )

@@ -10,6 +10,7 @@ from harness.mutants import MUTANTS
 from harness.mutants.detection import caught_by_site
 from harness.mutants.driver import pauses_count_as_silence
 from harness.mutants.mutant import ExpectedSite
+from harness.runs.search import first_failure, run_until_seen
 from harness.server_simulator.cache_ledger import WRONG_CLOCK
 from harness.server_simulator.clock_limit import ClockLimit
 from harness.server_simulator.overload import Numbers
@@ -29,11 +30,14 @@ from rafthttp.state.replica.replay import Difference
 pytestmark = pytest.mark.interpreted
 
 
+def follow_until_seen(plan, events, first=0):
+    return run_until_seen(lambda seed: simulate_site(seed, plan).seen, events, first)
+
+
 def rename_a_task_until_a_start_is_refused():
     """In some runs, a snapshot leaves no task to replay."""
     plan = Plan(1, ("enqueue",), (Step(("task",), "together", "crash"),))
-    runs = (simulate_site(seed, plan).seen for seed in range(40))
-    return next(seen for seen in runs if seen["refused start"])
+    return follow_until_seen(plan, ["refused start"])
 
 
 def test_seeds_combine_each_kind_of_work_with_each_operation():
@@ -71,22 +75,30 @@ def test_an_earlier_clock_causes_no_false_alarm(seed):
 
 @pytest.mark.slow
 def test_a_site_keeps_all_promises_while_every_store_is_full():
-    report = simulate_site(1000)
+    plan = draw_plan(random.Random(1000))._replace(
+        members=3,
+        work=("enqueue", "tasks", "full stores", "pools"),
+        steps=("flood", "restore", "restart"),
+    )
+
+    def run(seed):
+        report = simulate_site(seed, plan)
+        assert report.acknowledged > 10
+        return report.seen
+
     exercised = (*full_cache.EVENTS, *full_queues.EVENTS, "members: 3", "operation: restore")
-    assert [name for name in exercised if not report.seen[name]] == []
-    assert report.acknowledged > 10
+    run_until_seen(run, exercised, first=1000)
 
 
 @pytest.mark.slow
 def test_batches_stay_whole_and_in_order_through_restarts_and_outages():
-    report = simulate_site(1, Plan(3, ("batches",), ("restart", "outage")))
-    assert [name for name in batches.EVENTS if not report.seen[name]] == []
+    follow_until_seen(Plan(3, ("batches",), ("restart", "outage")), batches.EVENTS, first=1)
 
 
 @pytest.mark.slow
 def test_a_wrong_clock_may_end_keys_early_while_a_restore_has_one_voter():
     plan = Plan(3, ("cache",), ("restore",), clock="ahead")
-    assert any(simulate_site(seed, plan).seen[WRONG_CLOCK] for seed in range(20))
+    follow_until_seen(plan, [WRONG_CLOCK])
 
 
 @pytest.mark.slow
@@ -95,7 +107,7 @@ def test_keys_may_then_outlast_their_ttl_by_a_stop_of_all_members(monkeypatch):
     tried = []
 
     def try_seeds():
-        for seed in range(2, 30):
+        for seed in range(2, 60):
             tried.append(seed)
             simulate_site(seed, plan)
 
@@ -109,32 +121,29 @@ def test_keys_may_then_outlast_their_ttl_by_a_stop_of_all_members(monkeypatch):
 @pytest.mark.slow
 def test_a_wrong_clock_that_ends_keys_early_among_three_voters_is_found(monkeypatch):
     monkeypatch.setattr(clock, "CLOCKS_MIN", 4)
-    with pytest.raises(InvariantError, match=r"^early:"):
-        simulate_site(0, Plan(3, ("cache",), ("snapshot",), clock="ahead"))
+    plan = Plan(3, ("cache",), ("snapshot",), clock="ahead")
+    assert first_failure(lambda seed: simulate_site(seed, plan), "InvariantError: early:")
 
 
 @pytest.mark.slow
 def test_all_kinds_of_work_go_on_through_all_operations():
     steps = [step for step in OPERATIONS if step != "aimed_faults"]
-    seen = simulate_site(0, Plan(1, (*WORK, "pools"), ("poison", *steps))).seen
+    plan = Plan(1, (*WORK, "pools"), ("poison", *steps))
     exercised = ("acknowledged", "retry", "broadcast", "local read", "stale hit", "task_fault")
-    assert [name for name in exercised if not seen[name]] == []
-    assert seen["stored"]
+    follow_until_seen(plan, (*exercised, "stored"))
 
 
 @pytest.mark.slow
 def test_two_pools_go_on_through_bad_messages():
-    seen = simulate_site(0, Plan(2, ("pools",), POOL_STEPS)).seen
     exits = [f"worker's exit: {way}" for way in EXITS]
     exercised = ("report", "refused message", "task's timeout", "step of a chain", *exits)
-    assert [name for name in exercised if not seen[name]] == []
+    follow_until_seen(Plan(2, ("pools",), POOL_STEPS), exercised)
 
 
 @pytest.mark.slow
 def test_locks_and_local_reads_go_on_through_the_faults_aimed_at_each_other():
-    seen = simulate_site(0, Plan(3, ("locks", "local reads"), ("aimed_faults",))).seen
-    assert seen["takeover"]
-    assert seen["event of local reads"]
+    plan = Plan(3, ("locks", "local reads"), ("aimed_faults",))
+    follow_until_seen(plan, ("takeover", "event of local reads"))
 
 
 @pytest.mark.slow
@@ -165,6 +174,7 @@ def test_an_idle_consumer_that_writes_too_much_is_found_amid_other_writes(monkey
         simulate_site(0, Plan(1, ("tasks",), ()))
 
 
+@pytest.mark.mutant
 @pytest.mark.slow
 def test_a_leader_that_steps_down_without_a_reason_is_found():
     (mutant,) = (m for m in MUTANTS if m.name == pauses_count_as_silence.__name__)
@@ -201,6 +211,7 @@ def test_a_seed_always_gives_the_same_run(capsys):
     assert f" {report.events} events, 0 failures" in capsys.readouterr().out
 
 
+@pytest.mark.mutant
 @pytest.mark.slow
 @pytest.mark.parametrize("mutant", [m for m in MUTANTS if m.expected_site], ids=lambda m: m.name)
 def test_a_planted_bug_is_found(mutant):

@@ -18,6 +18,7 @@ def test_no_write_lands_in_the_other_cluster_until_it_replaces_the_first(seed):
     assert seen["failed write"]
 
 
+@pytest.mark.mutant
 @pytest.mark.parametrize(
     "mutant", [m for m in MUTANTS if m.expected_of_clients], ids=lambda m: m.name
 )

@@ -10,6 +10,8 @@ import pytest
 
 from harness.mutants import MUTANTS, Mutant, Patch, planted
 from harness.processes.program import Program
+from harness.runs.search import first_failure
+from harness.server_simulator.releases import UNDER_A_LIMIT, simulate_releases
 from harness.server_simulator.run import SimulatedCluster
 from harness.simulate import main
 from harness.simulator.process import Process
@@ -34,6 +36,7 @@ def test_no_seed_starts_after_the_time_limit(capsys: pytest.CaptureFixture[str])
     assert re.match(r"\d+ seeds, .* 0 failures\n", capsys.readouterr().out)
 
 
+@pytest.mark.mutant
 @pytest.mark.interpreted
 def test_a_failure_is_printed_with_its_seed_and_the_smallest_test(
     capsys: pytest.CaptureFixture[str],
@@ -96,19 +99,25 @@ def test_a_failure_of_whole_servers_is_printed(
     )
 
 
+@pytest.mark.mutant
 @pytest.mark.slow
 @pytest.mark.interpreted
 def test_a_failure_of_a_release_is_printed_with_the_counts_of_limits(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    arguments = ["--releases", "--first", "14", "--seeds", "1", "--jobs", "1"]
+    mutant = next(m for m in MUTANTS if m.name == "joins_from_the_log")
+    with planted(mutant):
+        failure = first_failure(simulate_releases, "InvariantError: effects: ", first=14)
+    assert failure is not None
+    limited_runs = simulate_releases(failure.seed).seen[UNDER_A_LIMIT]
+    arguments = ["--releases", "--first", str(failure.seed), "--seeds", "1", "--jobs", "1"]
     assert main(arguments) == 0
-    assert " 0 runs under a limit\n" in capsys.readouterr().out
-    with planted(next(m for m in MUTANTS if m.name == "joins_from_the_log")):
+    assert f" {limited_runs} runs under a limit\n" in capsys.readouterr().out
+    with planted(mutant):
         assert main(arguments) == 1
     printed = capsys.readouterr().out
-    assert "seed 14: InvariantError: effects: " in printed
-    assert "to repeat it: simulate_releases(14)\n" in printed
+    assert f"seed {failure.seed}: InvariantError: effects: " in printed
+    assert f"to repeat it: simulate_releases({failure.seed})\n" in printed
 
 
 def test_a_failure_that_does_not_repeat_is_reported(

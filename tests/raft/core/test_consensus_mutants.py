@@ -1,6 +1,6 @@
 """Every planted bug must be caught by each dialogue, simulator or test that it names.
 
-A checker that does not notice its bug proves nothing. `make mutants` prints a table.
+A checker that does not notice its bug proves nothing.
 """
 
 from __future__ import annotations
@@ -12,7 +12,6 @@ import pytest
 
 from harness.mutants import MUTANTS, Mutant, planted
 from harness.mutants.detection import (
-    SEEDS_MAX,
     caught_by_dialogue,
     caught_by_hosts,
     caught_by_replicas,
@@ -35,17 +34,20 @@ def test_every_mutant_has_a_checker_that_must_catch_it() -> None:
     assert all(mutant.rule for mutant in MUTANTS)
 
 
+@pytest.mark.mutant
 @pytest.mark.parametrize("mutant", [m for m in MUTANTS if m.dialogue], ids=lambda m: m.name)
 def test_a_dialogue_catches_the_mutant(mutant: Mutant) -> None:
     assert caught_by_dialogue(mutant, (TESTDATA / f"{mutant.dialogue}.txt").read_text())
 
 
+@pytest.mark.mutant
 @pytest.mark.slow
 @pytest.mark.parametrize("mutant", [m for m in MUTANTS if m.in_simulator], ids=lambda m: m.name)
 def test_the_simulator_catches_the_mutant(mutant: Mutant) -> None:
-    assert caught_by_simulator(mutant, range(SEEDS_MAX)) is not None
+    assert caught_by_simulator(mutant) is not None
 
 
+@pytest.mark.mutant
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "mutant", [m for m in MUTANTS if m.lease_seed is not None], ids=lambda m: m.name
@@ -54,6 +56,7 @@ def test_a_stale_read_of_a_simulated_host_reveals_the_mutant(mutant: Mutant) -> 
     assert caught_by_hosts(mutant) is not None
 
 
+@pytest.mark.mutant
 @pytest.mark.slow
 @pytest.mark.parametrize("mutant", [m for m in MUTANTS if m.in_replicas], ids=lambda m: m.name)
 def test_differing_replicas_reveal_the_mutant(mutant: Mutant) -> None:
@@ -62,26 +65,21 @@ def test_differing_replicas_reveal_the_mutant(mutant: Mutant) -> None:
     assert "is not deterministic" in difference
 
 
+@pytest.mark.mutant
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "mutant",
-    [
-        pytest.param(m, id=m.name, marks=[pytest.mark.soak] if m.failing_test else [])
-        for m in MUTANTS
-        if m.expected_failure
-    ],
-)
+@pytest.mark.parametrize("mutant", [m for m in MUTANTS if m.expected_failure], ids=lambda m: m.name)
 def test_the_simulator_of_whole_servers_catches_the_mutant(mutant: Mutant) -> None:
-    """Those that take minutes have a test too, so that CI catches every mutant."""
     assert caught_by_servers(mutant) is not None
 
 
+@pytest.mark.mutant
 @pytest.mark.slow
 @pytest.mark.parametrize("mutant", [m for m in MUTANTS if m.failing_test], ids=lambda m: m.name)
 def test_an_assertion_of_a_test_catches_the_mutant(mutant: Mutant) -> None:
     assert caught_by_test(mutant) is not None
 
 
+@pytest.mark.mutant
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "name",

@@ -43,6 +43,7 @@ def test_votes_do_not_use_a_stream_that_was_idle() -> None:
     check_votes_after_a_silence()
 
 
+@pytest.mark.mutant
 @pytest.mark.interpreted
 @pytest.mark.parametrize("mutant", [m for m in MUTANTS if m.link_check], ids=lambda m: m.name)
 def test_planted_bugs_are_caught(mutant: Mutant) -> None:

@@ -13,7 +13,12 @@ PYTHON = BUILD / "python"
 TODAYS_RELEASE = BUILD / "releases/today"
 PREVIOUS_RELEASE = BUILD / "releases/previous"
 RELEASE_MOUNT = "/opt/release"
-SEARCH_PATH = f"{PYTHON}/bin:/usr/sbin:/usr/bin"
+PYTHON_MOUNT = "/opt/python"
+"""Not the path in the clone, which a pod's volume would hide if the clone is in /tmp or /data."""
+IMAGE_VARIABLES = {
+    "PATH": f"{PYTHON_MOUNT}/bin:/usr/sbin:/usr/bin",
+    "PYTHONTZPATH": f"{PYTHON_MOUNT}/share/zoneinfo",  # its default is in the clone
+}
 
 MEMBER_IMAGE = "registry.example.com/rafthttp:1"
 NEXT_MEMBER_IMAGE = "registry.example.com/rafthttp:2"
@@ -35,8 +40,7 @@ class Image:
 
     def mounts(self) -> dict[str, Path]:
         """Return the directory of this machine for each path in the container."""
-        # Python keeps its path, because conda-forge's installer has written that into its files.
-        mounts = {"/usr": Path("/usr"), str(PYTHON): PYTHON, RELEASE_MOUNT: self.release}
+        mounts = {"/usr": Path("/usr"), PYTHON_MOUNT: PYTHON, RELEASE_MOUNT: self.release}
         if self.application:
             mounts["/app"] = self.application
         return mounts

@@ -9,8 +9,14 @@ import sys
 import tomllib
 from pathlib import Path
 
-from harness.kubernetes.images import PREVIOUS_RELEASE, PYTHON, RELEASE_MOUNT, TODAYS_RELEASE
-from harness.kubernetes.places import PROGRAMS
+from harness.kubernetes.images import (
+    PREVIOUS_RELEASE,
+    PYTHON,
+    PYTHON_MOUNT,
+    RELEASE_MOUNT,
+    TODAYS_RELEASE,
+)
+from harness.kubernetes.places import MEMORY, PROGRAMS
 from harness.pages.markdown import ROOT
 from harness.processes.program import Program
 from harness.releases.library import RELEASES, build
@@ -51,6 +57,11 @@ def list_missing_requirements() -> list[str]:
         missing.append("root, to create namespaces")
     if not Path("/bin").is_symlink():
         missing.append("a system whose /bin and /lib are links into /usr")
+    missing.extend(
+        f"{directory} to be outside {MEMORY}, which the cluster's mount hides"
+        for directory in (ROOT, Path(sys.prefix), Path(sys.base_prefix))
+        if directory.resolve().is_relative_to(MEMORY)
+    )
     return missing
 
 
@@ -82,6 +93,20 @@ def _install_libraries() -> None:
     command = PYTHON / "bin/rafthttp"
     command.write_text(_COMMAND.format(python=python))
     command.chmod(0o755)
+    relocate_scripts(PYTHON, PYTHON_MOUNT)
+
+
+def relocate_scripts(prefix: Path, new_prefix: str) -> None:
+    """Let the scripts of a Python, such as `celery`, find its interpreter under another path."""
+    interpreter = os.fsencode(f"{prefix}/bin/python")
+    new_interpreter = os.fsencode(f"{new_prefix}/bin/python")
+    for program in (prefix / "bin").iterdir():
+        content = program.read_bytes()
+        if content.startswith(b"#!") and interpreter in content:
+            mode = program.stat().st_mode
+            program.unlink()  # it may be a hard link into micromamba's cache
+            program.write_bytes(content.replace(interpreter, new_interpreter))
+            program.chmod(mode)
 
 
 def _install_releases() -> None:

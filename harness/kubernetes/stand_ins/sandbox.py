@@ -14,7 +14,7 @@ from typing import Any
 
 import psutil
 
-from harness.kubernetes.images import IMAGES, SEARCH_PATH
+from harness.kubernetes.images import IMAGE_VARIABLES, IMAGES
 from harness.kubernetes.stand_ins.api import Object
 from harness.kubernetes.stand_ins.names import DOMAIN
 from harness.kubernetes.stand_ins.network import Interface
@@ -87,7 +87,7 @@ class Sandbox:
         security = self.pod["spec"].get("securityContext", {}) | container["securityContext"]
         image = IMAGES[container["image"]]
         name = self.pod["metadata"]["name"]
-        environment = {"PATH": SEARCH_PATH, "HOSTNAME": name, "HOME": "/"} | variables
+        environment = IMAGE_VARIABLES | {"HOSTNAME": name, "HOME": "/"} | variables
         group = security.get("runAsGroup", 0)
         as_user = [
             *("setpriv", f"--reuid={security['runAsUser']}", f"--regid={group}"),

@@ -85,6 +85,8 @@ async def cluster(tls):
 async def test_a_redirect_lets_each_client_keep_its_scheme(tls, headers, prefix):
     """Go's raft-http has the scheme `http` inside its own TLS, and other programs in Go `https`."""
     client = httpx.AsyncClient(verify=tls.client_context(), headers=headers, trust_env=False)
+    for name in ("Accept", "Connection"):  # httpx sends these, and Go does not
+        del client.headers[name]
     async with cluster(tls) as (follower, _), client:
         joined = await client.post(f"https://{follower}/raft?id=n9&address=127.0.0.1:9")
         left = await client.delete(f"https://{follower}/raft?id=n9")

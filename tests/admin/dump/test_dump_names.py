@@ -105,3 +105,22 @@ def test_an_undeclared_attribute_loses_its_mark():
     crate = Crate([])
     vars(crate)["note#"] = 1
     assert dumped(member_with(Shop, crate=crate))["crate"] == {"content": [], "note": 1}
+
+
+class Printer(StateMachine):
+    labels: list[Label]
+
+
+class NextPrinter(StateMachine):
+    version = 2
+    labels: list[NextLabel]
+
+
+def test_an_undeclared_key_of_a_typed_dictionary_loses_its_mark():
+    members = Members(Printer)
+    members.deploy(NextPrinter)
+    members.activate()
+    # `customer` is still stored as "name", so the undeclared key is stored as "name#".
+    labels = [{"customer": "ann", "name": "undeclared"}]
+    vars(members.first.state)["labels"] = labels
+    assert dumped(members.first) == {"labels": labels}

@@ -5,11 +5,14 @@ import threading
 import warnings
 from pathlib import Path
 
+import httpx
 import pytest
 from aiohttp import web
 from fastapi import FastAPI
 
 from harness.servers.typed_nodes import Empty, EmptyFSM
+from harness.servers.worker_nodes import WorkerNode
+from harness.waiting import until, wait_until
 from rafthttp import AsyncClient, Client, ConfigError, Node, ShutdownError, StateMachine, command
 from rafthttp.http.servers.aiohttp import setup
 from rafthttp.support.generations import generation
@@ -30,6 +33,10 @@ def at_top_of_a_module(directory: Path, text: str) -> Node:
     path.write_text(text)
     names = {"Node": Node, "Counter": Counter}
     return runpy.run_path(str(path), names)["node"]
+
+
+def passing_threads() -> list[threading.Thread]:
+    return [thread for thread in threading.enumerate() if "rafthttp-passing" in thread.name]
 
 
 @pytest.mark.slow
@@ -66,9 +73,21 @@ def test_a_test_client_reaches_a_node_that_is_mounted_without_a_copy(tmp_path: P
         with TestClient(app) as client:
             assert [client.post("/").json() for _ in range(2)] == [1, 2]
             assert client.get("/raft/healthz").status_code == 200
+            assert passing_threads()
+        wait_until(lambda: not passing_threads(), "the end of the threads")
     finally:
         node._thread.exit()
-        node.asgi._passer._threads.shutdown()  # a worker keeps these until its process ends
+
+
+@pytest.mark.slow
+async def test_each_stop_of_a_worker_ends_the_threads_that_pass_its_requests() -> None:
+    node = WorkerNode(Counter)
+    async with httpx.AsyncClient(transport=httpx.ASGITransport(node.asgi)) as client:
+        for _ in range(2):
+            async with node:
+                assert (await client.get("http://test/raft/healthz")).status_code == 200
+                assert passing_threads()
+            await until(lambda: not passing_threads())
 
 
 @pytest.mark.parametrize(

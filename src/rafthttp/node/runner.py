@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import warnings
+from collections.abc import Callable
 from contextlib import AsyncExitStack, ExitStack, suppress
 from dataclasses import replace
 from typing import Final
@@ -107,6 +108,8 @@ class Runner:
         self.start_error: str | None = None
         self.member_setup = MemberSetup()
         self.check_server: ServerCheck | None = None
+        self.end_passing_threads: Callable[[], None] = lambda: None
+        """Ends the threads on which the ASGI endpoint passes requests to the member."""
         self.hands_over = True
         """If false, a leader keeps leading when its web server stops (`serve --hand-over 0`)."""
         self.snapshot_seconds = STOP_SECONDS
@@ -285,6 +288,7 @@ class Runner:
         """Start the parts, and the jobs. `stack` stops them in reverse order."""
         host = self._host
         tasks = BackgroundTasks(self._name, self._is_stopping)
+        stack.callback(self.end_passing_threads)
         if host.run_role is None:  # a member process or a member's thread already has its role
             self._take_role(stack)
         self._jobs.task_settings = (

@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import random
+from contextlib import ExitStack
 
 import httpx
 import pytest
@@ -25,13 +26,21 @@ HANDSHAKE = (
 )
 
 
-def endpoint(host, timeout=60):
-    passer = AsgiPasser(Passer(host, timeout, LARGEST))
+@pytest.fixture
+def endpoint():
+    """Return a function that makes a worker's endpoint, whose threads end with the test."""
+    with ExitStack() as stack:
 
-    async def app(scope, receive, send):
-        await passer.serve("/raft", scope, receive, send)
+        def make(host, timeout=60):
+            passer = AsgiPasser(Passer(host, timeout, LARGEST))
+            stack.callback(passer.end_threads)
 
-    return app
+            async def app(scope, receive, send):
+                await passer.serve("/raft", scope, receive, send)
+
+            return app
+
+        yield make
 
 
 async def read_first(request, call_next):
@@ -65,7 +74,7 @@ def framings(body):
 
 @pytest.mark.parametrize("http", ["h11", "httptools", raft_protocol()])
 @pytest.mark.parametrize("dispatch", some_quick([None, read_first, call_at_once], every=3))
-async def test_bodies_of_any_size_and_framing_reach_the_member(http, dispatch, caplog):
+async def test_bodies_of_any_size_and_framing_reach_the_member(endpoint, http, dispatch, caplog):
     choices = random.Random(31)
     with echoing_member() as host:
         app = endpoint(host) if dispatch is None else BaseHTTPMiddleware(endpoint(host), dispatch)
@@ -80,7 +89,7 @@ async def test_bodies_of_any_size_and_framing_reach_the_member(http, dispatch, c
 
 
 @pytest.mark.parametrize("http", ["h11", "httptools", raft_protocol()])
-async def test_a_request_ends_although_another_was_pipelined_behind_it(http, caplog):
+async def test_a_request_ends_although_another_was_pipelined_behind_it(endpoint, http, caplog):
     with echoing_member() as host:
         async with uvicorn_server(endpoint(host), http, 0, **LOGGING) as (port, server):
             behind = b"GET /raft HTTP/1.1\r\nHost: a\r\n\r\n"
@@ -92,7 +101,7 @@ async def test_a_request_ends_although_another_was_pipelined_behind_it(http, cap
 @pytest.mark.parametrize("http", ["h11", "httptools"])
 @pytest.mark.parametrize("protocol", [b"raft", b"h2c"])
 async def test_uvicorn_warns_only_of_upgrades_that_are_not_of_members(
-    http, protocol, caplog, monkeypatch
+    endpoint, http, protocol, caplog, monkeypatch
 ):
     monkeypatch.setattr(logging.getLogger("uvicorn.error"), "filters", [])  # of earlier tests
     with echoing_member() as host:
@@ -106,7 +115,7 @@ async def test_uvicorn_warns_only_of_upgrades_that_are_not_of_members(
     assert bool(remarks(caplog)) == (warns and protocol == b"h2c")
 
 
-async def test_a_worker_that_reads_the_body_keeps_the_limits():
+async def test_a_worker_that_reads_the_body_keeps_the_limits(endpoint):
     with echoing_member() as host:
         app = BaseHTTPMiddleware(endpoint(host), call_at_once)
         async with uvicorn_server(app, "h11", 0) as (port, _):
@@ -118,7 +127,9 @@ async def test_a_worker_that_reads_the_body_keeps_the_limits():
 
 @pytest.mark.filterwarnings("ignore:The `websockets` implementation is deprecated")
 @pytest.mark.parametrize("ws", ["websockets", "websockets-sansio", "wsproto"])
-async def test_the_handshake_of_a_websocket_is_passed_without_a_line_in_the_log(ws, caplog):
+async def test_the_handshake_of_a_websocket_is_passed_without_a_line_in_the_log(
+    endpoint, ws, caplog
+):
     with echoing_member() as host:
         async with uvicorn_server(endpoint(host), "h11", 0, ws=ws, **LOGGING) as (port, _):
             reader, writer = await asyncio.open_connection("127.0.0.1", port)
@@ -129,7 +140,7 @@ async def test_the_handshake_of_a_websocket_is_passed_without_a_line_in_the_log(
     assert not remarks(caplog)
 
 
-async def test_a_test_client_gets_the_answer_of_the_member():
+async def test_a_test_client_gets_the_answer_of_the_member(endpoint):
     with echoing_member() as host:
         async with httpx.AsyncClient(transport=httpx.ASGITransport(endpoint(host))) as client:
             response = await client.put("http://test/raft?op=a", content=b"body")

@@ -48,6 +48,7 @@ class Endpoint:
         self._passer = AsgiPasser(passer)
         self._own_paths = (node.path, *probe_paths(node.path))
         self._runner = runner
+        runner.end_passing_threads = self._passer.end_threads
 
     async def __call__(
         self,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -62,7 +63,15 @@ class AsgiPasser:
         drop_upgrade_warnings()  # for every node; uvicorn warns before the application runs
         self._passer = passer
         self._body_budget = CallBudget(_BODIES_MAX, passer.body_size_bytes_max)
-        self._threads = ThreadPoolExecutor(_THREADS_MAX, "rafthttp-passing")
+        self._threads: ThreadPoolExecutor | None = None
+        self._mutex = threading.Lock()  # the web server of `admin_app` may run on another thread
+
+    def end_threads(self) -> None:
+        """Let the threads end after their present requests. A later request starts new ones."""
+        with self._mutex:
+            if self._threads is not None:
+                self._threads.shutdown(wait=False)
+                self._threads = None
 
     async def serve(self, path: str, scope: Scope, receive: Receive, send: Send) -> None:
         """Pass on the connection of a request for the member's `path`, or refuse the request."""
@@ -176,7 +185,11 @@ class AsgiPasser:
 
     async def _on_thread(self, function: Callable[..., _T], *args: object) -> _T:
         """Call a function, also if the request is cancelled meanwhile: it may own a connection."""
-        return await asyncio.shield(asyncio.wrap_future(self._threads.submit(function, *args)))
+        with self._mutex:
+            if self._threads is None:
+                self._threads = ThreadPoolExecutor(_THREADS_MAX, "rafthttp-passing")
+            call = self._threads.submit(function, *args)
+        return await asyncio.shield(asyncio.wrap_future(call))
 
 
 def _is_test_client(scope: Scope, receive: Receive) -> bool:

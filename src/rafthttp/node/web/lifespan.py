@@ -127,8 +127,11 @@ class Lifespan:
         if not has_copy:
             runner.attach_without_copy()
             self._check_server(receive)
-            with without_routine_requests(node.path):
-                yield jobs()
+            try:
+                with without_routine_requests(node.path):
+                    yield jobs()
+            finally:
+                runner.end_passing_threads()
             return
         async with AsyncExitStack() as stack:
             runner.caller_starts_jobs = True

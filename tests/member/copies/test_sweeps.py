@@ -89,12 +89,12 @@ def test_a_large_state_is_compared_again_after_a_release(long_sweeps):
         *others, last = site.members
         for member in others:
             member.start()
-        await asyncio.sleep(150)
+        await asyncio.sleep(100)
         await site.on_leader(book_and_snapshot)
         fsm = site.leader.node._typed.fsm
         assert not fsm.activated_index
         last.start()
-        await asyncio.sleep(200)
+        await asyncio.sleep(100)
         assert 0 < fsm.activated_index <= long_sweeps[-1].last_sweep.before
 
     run_site(script, 3, Seats)

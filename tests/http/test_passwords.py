@@ -5,12 +5,16 @@ import traceback
 
 import pytest
 
+from harness.servers.ports import free_ports
 from rafthttp import Client, Node, RaftHttpError, cli
 from rafthttp.cli.targets import parse_targets
 from rafthttp.compat.joining import join_target
 from rafthttp.http.address_lists import parse_addresses
 from rafthttp.http.cluster_url import parse_location
-from rafthttp.kv.client import KVClient
+from rafthttp.http.passwords import without_login_pieces
+from rafthttp.kv.client import KVClient, ServiceError
+
+pytestmark = pytest.mark.varying
 
 PIECE = "zqx"
 SEPARATORS = [*",;@/#? []=&:'\"%", " #", ", ", "?a="]
@@ -70,3 +74,36 @@ def test_a_misplaced_url_is_refused_without_its_password(words, capsys):
 def test_an_entry_is_still_quoted_if_only_another_line_has_an_at_sign():
     with pytest.raises(RaftHttpError, match="'a:x' is not HOST:PORT"):
         parse_addresses("a:x\nb:1  # ask ann@example.org", "members")
+
+
+def test_an_at_sign_in_the_path_of_a_file_does_not_hide_the_mistake():
+    with pytest.raises(RaftHttpError, match="'a:x' is not HOST:PORT"):
+        parse_location("rafthttp://a:x?key_file=/run/credentials/shop@1.service/key")
+
+
+def test_servers_with_ordinary_logins_are_named():
+    assert without_login_pieces("a:1, b:1", "http://me:x@a:1,http://me:x@b:1") == "a:1, b:1"
+
+
+@pytest.fixture(params=",/#")
+def digits_and_url(request):
+    """Return the digits that begin a password, and a URL in which they read as a closed port."""
+    digits, port = free_ports(2)
+    return f"{digits}", f"http://127.0.0.1:{digits}{request.param}ab@127.0.0.1:{port}"
+
+
+@pytest.mark.slow
+async def test_the_key_value_client_names_no_password_that_reads_as_a_port(digits_and_url):
+    digits, url = digits_and_url
+    async with KVClient(url, timeout=0.1) as client:
+        with pytest.raises(ServiceError) as raised:
+            await client.get("key")
+    assert digits not in "".join(traceback.format_exception(raised.value))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("command", ["status", "snapshot", "kv get key"])
+def test_a_command_names_no_password_that_reads_as_a_port(command, digits_and_url, capsys):
+    digits, url = digits_and_url
+    assert cli.run([*command.split(), "--url", url, "--timeout", "0.1"]) != 0
+    assert digits not in capsys.readouterr().err

@@ -1,12 +1,15 @@
 """A `Secret` works as its text, and `hides_variables` hides only what is below it."""
 
+import asyncio
 import pickle
 import traceback
 
 import pytest
 
 from rafthttp.http import Identity, Tokens, new_secret, read_secrets, write_secret
-from rafthttp.support.secrecy import Secret, SecretBytes, hides_variables
+from rafthttp.support.secrecy import Secret, SecretBytes, hide_headers, hides_variables
+
+pytestmark = pytest.mark.varying
 
 
 def fail(word):
@@ -59,3 +62,40 @@ def test_public_names_give_texts_that_print(tmp_path):
     write_secret(path, secret)
     given = [*read_secrets(path), *Identity("n1", [Secret(secret)]).secrets]
     assert repr([*given, Tokens.read(path).first]) == repr([secret] * 3)
+
+
+def test_variables_are_hidden_also_after_a_reporter_has_read_them():
+    def report_and_fail(word):
+        error = caught(locals()["word"])
+        assert word in report(error)
+        raise error
+
+    with pytest.raises(ValueError, match="6") as raised:
+        hides_variables(report_and_fail)("sesame".upper())
+    shown = report(raised.value)
+    assert "SESAME" not in shown
+
+
+async def test_another_task_that_has_caught_the_same_error_goes_on():
+    shared = asyncio.Future()
+    later = asyncio.Future()
+
+    async def refresh():
+        try:
+            fail("sesame")
+        except ValueError as error:
+            shared.set_exception(error)
+        return await later
+
+    task = asyncio.create_task(refresh())
+    with pytest.raises(ValueError, match="6"):
+        await hides_variables(asyncio.wait_for)(shared, None)
+    later.set_result("alive")
+    assert await task == "alive"
+
+
+@pytest.mark.parametrize("headers", [None, 1, {"host": "a"}, [None], [(b"a", b"b", b"c")]])
+def test_malformed_headers_stay_as_they_are(headers):
+    scope = {"headers": headers}
+    hide_headers(scope)
+    assert scope["headers"] is headers

@@ -8,11 +8,12 @@ import hashlib
 import io
 import traceback
 from contextlib import nullcontext
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import celery
 import flask
 import kombu
+import msgspec
 import pytest
 import trustme
 from django.conf import UserSettingsHolder, global_settings, settings
@@ -28,8 +29,12 @@ from rafthttp.contrib import cachelib, channels, flask_caching, limits
 from rafthttp.contrib.celery.backend import Backend
 from rafthttp.contrib.celery.transport import Transport
 from rafthttp.contrib.django import Cache, Tasks
+from rafthttp.kv.app import create_app
 from rafthttp.kv.client import KVClient, ServiceError
+from rafthttp.kv.state import KeyValues
+from rafthttp.node.web.asgi_passing import AsgiPasser
 from rafthttp.node.web.wsgi import WsgiFront
+from rafthttp.raft.transport.socket_stream import TransportStream
 
 pytestmark = pytest.mark.usefixtures("own_adapters")
 
@@ -58,7 +63,7 @@ def by_sentry(error):
 
 @pytest.fixture(
     params=[
-        pytest.param([by_traceback], id="traceback"),
+        pytest.param([by_traceback], id="traceback", marks=pytest.mark.varying),
         pytest.param([by_django, by_sentry], id="Django and Sentry", marks=pytest.mark.slow),
     ]
 )
@@ -341,3 +346,95 @@ def test_a_failed_wsgi_request_shows_no_token(path, leaks):
     with pytest.raises(BrokenPipeError) as raised:
         app({"PATH_INFO": path, "HTTP_AUTHORIZATION": SECRET, "wsgi.input": io.BytesIO()}, fail)
     assert not leaks(raised.value)
+
+
+LOGIN = f"http://me:{SECRET}@127.0.0.1:1"
+ADMINISTRATORS_CALLS = {
+    **dict.fromkeys(["leave", "overview", "snapshot", "hold_release", "activate_release"], ()),
+    **dict.fromkeys(["transfer", "remove", "repair"], ("n2",)),
+    "backup": (io.BytesIO(),),
+}
+
+
+@pytest.mark.parametrize("name", ADMINISTRATORS_CALLS)
+async def test_an_administrator_shows_no_login_in_place_of_an_address(name, leaks):
+    async with http.Administrator([SECRET], http.dial_tcp()) as administrator:
+        with pytest.raises(ValueError, match="address") as raised:
+            await getattr(administrator, name)(LOGIN, *ADMINISTRATORS_CALLS[name], SECONDS)
+    assert not leaks(raised.value)
+
+
+CALLS_WITH_LOGIN = {
+    "dial": lambda layer: layer.dial(LOGIN, SECONDS),
+    "dial without time": lambda layer: layer.dial(LOGIN, 0),
+    "dial_calls": lambda layer: layer.dial_calls(LOGIN, SECONDS),
+    "introduce": lambda layer: layer.introduce(LOGIN, SECONDS),
+    "forward": lambda layer: layer.forward(LOGIN, "op", b"", SECONDS),
+    "join": lambda layer: layer.join("n1", LOGIN, SECONDS),
+    "leave": lambda layer: layer.leave("n1", LOGIN, SECONDS),
+    "readmit": lambda layer: layer.readmit("n1", LOGIN, SECONDS),
+    "dial_tcp": lambda _: http.dial_tcp()(LOGIN, SECONDS),
+    "change_membership": lambda _: http.change_membership(
+        http.ChangeKind.JOIN, "/raft", http.dial_tcp(), "n1", LOGIN, LOGIN, SECONDS
+    ),
+}
+
+
+@pytest.mark.parametrize("name", CALLS_WITH_LOGIN)
+async def test_a_layer_shows_no_login_in_place_of_an_address(name, leaks):
+    handler = http.Handler(identity=http.Identity("n1", [SECRET]))
+    layer = http.Layer("/raft", "127.0.0.1:1", handler, http.dial_tcp())
+    with pytest.raises(RaftHttpError) as raised:
+        await CALLS_WITH_LOGIN[name](layer)
+    await layer.close()
+    assert not leaks(raised.value)
+
+
+@pytest.mark.parametrize("file", ["too-short", "malformed"])
+async def test_a_node_that_cannot_start_shows_no_secret(file, address, leaks):
+    with pytest.raises(ConfigError, match=file) as raised:
+        async with Node(address=address, secret_file=file):
+            pass
+    assert not leaks(raised.value)
+
+
+def test_a_stream_whose_receiver_fails_shows_no_token(leaks):
+    stream = TransportStream()
+    stream.start_handshake(Mock(data_received=ord))
+    with pytest.raises(TypeError) as raised:
+        stream.data_received(SECRET.encode())
+    assert not leaks(raised.value)
+
+
+def test_malformed_headers_show_no_token(leaks):
+    with pytest.raises(AttributeError) as raised:
+        http.Headers([("Authorization", SECRET), ("Host", None)])
+    assert not leaks(raised.value)
+
+
+async def test_a_websocket_that_cannot_be_passed_shows_no_token(leaks):
+    passer = AsgiPasser(Mock(body_size_bytes_max=1))
+    connection = Mock(is_closing=lambda: False, detach=Mock(side_effect=BrokenPipeError))
+    with pytest.raises(BrokenPipeError) as raised:
+        await passer._pass_websocket(connection, "/raft", make_scope("/raft"))
+    assert not leaks(raised.value)
+
+
+async def test_the_key_value_server_shows_no_token(leaks, monkeypatch):
+    monkeypatch.setattr("rafthttp.kv.keys.read_state", disconnect)
+    node = Node(KeyValues)
+    app = create_app(node, token=SECRET)
+    async with node:
+        with pytest.raises(BrokenPipeError) as raised:
+            await app(make_scope("/kv/key"), disconnect, disconnect)
+        assert not leaks(raised.value)
+        with pytest.raises(BrokenPipeError) as raised:
+            await app.state.answer_small(make_scope("/kv/key"), b"")
+        assert not leaks(raised.value)
+
+
+async def test_outer_middleware_can_encode_the_headers_of_an_answered_request():
+    scope = make_scope("/status")
+    async with Node() as node:
+        await admin_app(node, token=SECRET)(scope, disconnect, AsyncMock())
+    assert msgspec.json.encode(scope["headers"]) == msgspec.json.encode(make_scope("")["headers"])

@@ -18,7 +18,7 @@ from starlette.responses import JSONResponse
 from rafthttp import ShutdownError
 from rafthttp.http import Tokens
 from rafthttp.http.details import MAY_SEE_DETAILS
-from rafthttp.support.secrecy import hide_headers, hides_variables
+from rafthttp.support.secrecy import hide_headers, hides_variables, reveal_headers
 
 Scope: TypeAlias = MutableMapping[str, Any]
 Receive: TypeAlias = Callable[[], Awaitable[MutableMapping[str, Any]]]
@@ -101,6 +101,10 @@ class AccessMiddleware:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Serve one ASGI connection."""
         hide_headers(scope)
+        await self._serve(scope, receive, send)
+        reveal_headers(scope)
+
+    async def _serve(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] == "http":
             refusal = self.refusal(scope)
             scope[MAY_SEE_DETAILS] = refusal is None and (

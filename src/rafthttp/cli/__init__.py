@@ -14,6 +14,7 @@ from typing import Final
 from rafthttp import RaftHttpError
 from rafthttp.cli.output import CommandFailedError, ExitCode, drop_unread_output, out, print_error
 from rafthttp.cli.table import COMMANDS, INSTALL, began_without_list, parser_of, words_below
+from rafthttp.http.passwords import without_login_pieces
 from rafthttp.support.secrecy import hides_variables
 
 # What only the first release has: commands, flags, and a URL without `--url`.
@@ -49,10 +50,10 @@ def run(arguments: list[str]) -> int:
     except BrokenPipeError:
         return 1
     except CommandFailedError as error:
-        print_error(str(error))
+        _print_failure(error, arguments)
         return error.code
     except RaftHttpError as error:
-        print_error(str(error))
+        _print_failure(error, arguments)
     except ModuleNotFoundError as error:
         if error.name is None or error.name.startswith("rafthttp"):
             raise
@@ -65,6 +66,12 @@ def run(arguments: list[str]) -> int:
             raise
         return ExitCode.DONE  # argparse has printed the help
     return ExitCode.FAILED
+
+
+def _print_failure(error: RaftHttpError, arguments: list[str]) -> None:
+    values = [argument.removeprefix("--url=") for argument in arguments]
+    urls = "\n".join([*values, os.environ.get("RAFTHTTP_URL", "")])
+    print_error(without_login_pieces(str(error), urls))
 
 
 def _run(name: str, arguments: list[str]) -> int:

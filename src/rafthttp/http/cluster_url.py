@@ -12,6 +12,7 @@ from typing import Any, Final, NamedTuple
 from urllib.parse import parse_qsl
 
 from rafthttp.http.address_lists import parse_addresses, split_list
+from rafthttp.http.passwords import login_pieces
 from rafthttp.http.security.tls_files import TLSFiles
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.inputs import parse_switch
@@ -77,7 +78,7 @@ def parse_location(location: str | Sequence[str] | None) -> Location:
     try:
         return _parse_cluster_url(text)
     except ConfigError:
-        if "@" not in text:
+        if not login_pieces(text):
             raise
     raise ConfigError(
         "the URL is not valid, and is not shown because its @ may end a password. Write"

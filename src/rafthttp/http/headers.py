@@ -29,6 +29,7 @@ class Headers:
 
     __slots__ = ("_first", "_repeated")
 
+    @hides_variables
     def __init__(self, items: Iterable[tuple[bytes | str, bytes | str]]) -> None:
         self._first: dict[str, str] = {}
         self._repeated: list[tuple[str, str]] = []

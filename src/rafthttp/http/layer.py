@@ -17,7 +17,7 @@ from rafthttp.http.outgoing.dial import Dial
 from rafthttp.http.outgoing.foreign_answer import ForeignAnswerLog
 from rafthttp.http.outgoing.requests import MemberClient
 from rafthttp.http.outgoing.spares import Spares, StreamTarget
-from rafthttp.http.passwords import quoted
+from rafthttp.http.passwords import quoted, without_login
 from rafthttp.http.security.access import HeadersFactory
 from rafthttp.http.security.identity import Identity
 from rafthttp.http.streams.call_frames import QUERY
@@ -134,6 +134,7 @@ class Layer:
         """
         return await self._handler.accept()
 
+    @hides_variables
     async def dial(
         self, address: ServerAddress, timeout: float, peer_id: ServerID | None = None
     ) -> Stream:
@@ -148,6 +149,7 @@ class Layer:
         """
         return await self.spares.dial(StreamTarget(address, "", peer_id), timeout)
 
+    @hides_variables
     async def dial_calls(
         self, address: ServerAddress, timeout: Duration, peer_id: ServerID | None = None
     ) -> OwnStream:
@@ -164,7 +166,9 @@ class Layer:
         if self._closed:
             raise PeerUnreachableError("this server is shutting down")
         if not timeout > 0:
-            raise PeerUnreachableError(f"no time left to dial {address} ({timeout:g} s)")
+            raise PeerUnreachableError(
+                f"no time left to dial {without_login(address)} ({timeout:g} s)"
+            )
         try:
             with self._timeouts.after(timeout):
                 if self._carrier == "auto":
@@ -218,6 +222,7 @@ class Layer:
         await self._client.close()
         await self._handler.close()
 
+    @hides_variables
     async def introduce(self, address: ServerAddress, timeout: Duration) -> bytes:
         """Ask a member who it is; see `Handler`. Returns nothing for a trusted host.
 
@@ -227,11 +232,13 @@ class Layer:
         timeout = seconds_of(timeout, "timeout")
         return await self._client.introduce(address, timeout)
 
+    @hides_variables
     async def run_id_of(self, address: ServerAddress, peer_id: ServerID, timeout: Duration) -> str:
         """Ask which process proves this id at an address now; return "" if none does."""
         timeout = seconds_of(timeout, "timeout")
         return await self._client.run_id_of(address, peer_id, timeout)
 
+    @hides_variables
     async def join(
         self, server_id: ServerID, members: str | Sequence[str], timeout: Duration
     ) -> str | None:
@@ -246,6 +253,7 @@ class Layer:
         """
         return (await self._change(ChangeKind.JOIN, server_id, members, timeout)).cluster_id
 
+    @hides_variables
     async def leave(
         self,
         server_id: ServerID,
@@ -258,6 +266,7 @@ class Layer:
         changed = await self._change(ChangeKind.LEAVE, server_id, members, timeout, force=force)
         return changed.cluster_id
 
+    @hides_variables
     async def readmit(
         self, server_id: ServerID, members: str | Sequence[str], timeout: Duration
     ) -> Changed:
@@ -269,6 +278,7 @@ class Layer:
         """
         return await self._change(ChangeKind.READMIT, server_id, members, timeout)
 
+    @hides_variables
     async def forward(
         self,
         address: ServerAddress,

@@ -11,8 +11,13 @@ from typing import Final
 
 from rafthttp.support.secrecy import Secret
 
+HIDDEN_ENTRY: Final = (
+    "an entry (hidden, as it may be part of a password that is not percent-encoded)"
+)
 SECRET_NAME: Final = re.compile(r"(?i)(pass(word|wd)?|pwd|secret|token|keys?)=")
-_BEFORE_SECRETS: Final = re.compile(rf"{SECRET_NAME.pattern}|\?(?=.*=)")
+_BEFORE_SECRETS: Final = re.compile(rf"{SECRET_NAME.pattern}|\?")
+_PATH_OPTION: Final = re.compile(r"(?i)[?&](key_file|path)=[^&]*")
+_BETWEEN_URLS: Final = re.compile(r"""\n|[\s,;"'](?=(?:https?|rafthttp)://)""")
 
 
 def without_login(url: str) -> str:
@@ -22,7 +27,7 @@ def without_login(url: str) -> str:
 
 def without_secrets(url: str) -> str:
     """Return a URL with `...` in place of its login and its options."""
-    start = _BEFORE_SECRETS.search(url)
+    start = _BEFORE_SECRETS.search(url, 0, url.rfind("=") + 1)
     if start is None:
         return without_login(url)
     if "@" in url[start.end() :]:  # either side may be part of a password
@@ -33,7 +38,7 @@ def without_secrets(url: str) -> str:
 def quoted(entry: str) -> str:
     """Return a URL or an entry of a list for a message, without anything that may be secret."""
     if isinstance(entry, Secret):
-        return "an entry (hidden, as it may be part of a password that is not percent-encoded)"
+        return HIDDEN_ENTRY
     return repr(without_secrets(entry)[:300])
 
 
@@ -46,11 +51,35 @@ def mark_password_pieces(entries: Sequence[str], text: str) -> list[str]:
     """
     marked = []
     end = 0
+    line_end = -1
+    last_at_sign = -1
+    secret_name = None
     for entry in entries:
         start = text.find(entry, end)
         end = start + len(entry)
-        line_before = text[:start].rpartition("\n")[2]
-        line_after = text[end:].partition("\n")[0]
-        is_piece = "@" in line_after or SECRET_NAME.search(line_before)
+        if start > line_end:
+            line_start = text.rfind("\n", 0, start) + 1
+            newline = text.find("\n", end)
+            line_end = len(text) if newline < 0 else newline
+            last_at_sign = text.rfind("@", line_start, line_end)
+            secret_name = SECRET_NAME.search(text, line_start, line_end)
+        is_piece = end <= last_at_sign or (secret_name and secret_name.end() <= start)
         marked.append(Secret(entry) if is_piece else entry)
     return marked
+
+
+def login_pieces(urls: str) -> list[Secret]:
+    """Return the words of a list of URLs that may belong to a login.
+
+    A parser takes some of them for servers, such as `ann:12` in `http://ann:12,ab@host`.
+    """
+    logins = [_PATH_OPTION.sub("", url).rpartition("@")[0] for url in _BETWEEN_URLS.split(urls)]
+    return [Secret(word) for login in logins for word in re.findall(r"""[^\s,;"'/?#@]+""", login)]
+
+
+def without_login_pieces(message: str, urls: str) -> str:
+    """Return a message without each `HOST:PORT` that may belong to a login in a list of URLs."""
+    for piece in login_pieces(urls):
+        if re.search(r".:\d+$", piece):
+            message = re.sub(rf"{re.escape(piece)}(?!\d)(/\S*)?", HIDDEN_ENTRY, message)
+    return message

@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import socket
 import ssl
+from collections.abc import Container
 from typing import Annotated, Any, Final, TypedDict, TypeGuard, TypeVar, cast
 from urllib.parse import urlsplit
 
@@ -16,7 +17,7 @@ import httpx
 import msgspec
 
 from rafthttp import Outcome, RaftHttpError
-from rafthttp.http.passwords import without_login
+from rafthttp.http.passwords import HIDDEN_ENTRY, without_login
 from rafthttp.kv.model import KeyInfo
 
 # Another node may answer these requests, or the same node later. A proxy answers 502 to 504 for a
@@ -164,6 +165,15 @@ def outcome_of(error: Exception) -> Outcome:
     """Return whether the request may have been carried out. Without a connection, it was not."""
     never_sent = isinstance(error, httpx.ConnectError | httpx.ConnectTimeout | httpx.PoolTimeout)
     return Outcome.DEFINITE if never_sent else Outcome.UNKNOWN
+
+
+def explain_silence(
+    url: str, error: Exception, login_pieces: Container[str]
+) -> tuple[str, Exception | None]:
+    """Return the text and the cause of the error for a URL that gave no response."""
+    if urlsplit(url).netloc.rpartition("@")[2] in login_pieces:
+        return f"{HIDDEN_ENTRY}: {type(error).__name__}", None  # the error names the address
+    return f"{without_login(url)}: {sentence(error)}", error
 
 
 def sentence(error: Exception) -> str:

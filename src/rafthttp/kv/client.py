@@ -20,7 +20,7 @@ import httpx
 
 from rafthttp import ClientSession, SessionRequest
 from rafthttp.http.address_lists import split_list
-from rafthttp.http.passwords import quoted, without_login
+from rafthttp.http.passwords import login_pieces, quoted
 from rafthttp.kv import answers
 from rafthttp.kv.answers import IdRefusedError, ServiceError
 from rafthttp.kv.client_cluster import ClientCluster
@@ -77,7 +77,9 @@ class KVClient:
         discover: bool = True,
     ) -> None:
         scheme = "http" if ssl is None else "https"
-        self._urls = [_base_url(url, scheme) for url in split_list(urls, "urls")]
+        texts = [urls] if isinstance(urls, str | bytes) else list(urls)
+        self._urls = [_base_url(url, scheme) for url in split_list(texts, "urls")]
+        self._login_pieces = login_pieces(",".join(texts))
         if not self._urls:
             raise ValueError("at least one URL is needed")
         token = str(token or "").strip(" \t\r\n\ufeff")
@@ -357,11 +359,11 @@ class KVClient:
                 self._use_another_node_than(url)  # the caller may have lost patience with this node
                 raise
             except (httpx.RequestError, TimeoutError) as error:
-                silence = f"{without_login(url)}: {answers.sentence(error)}"
+                silence, reason = answers.explain_silence(url, error, self._login_pieces)
                 attempts.may_repeat(ServiceError(silence, outcome=answers.outcome_of(error)))
                 if status is None:  # the last response counts more than a later lack of one
                     text = silence
-                    cause = error
+                    cause = reason
             else:
                 if answers.is_done(response):
                     self._cluster.note_answer(response)
@@ -409,7 +411,7 @@ class KVClient:
         """Send a request, and read the body unless it is the stream of a watch."""
         is_watch = "watch" in request.url.params
         pool = self._watches if is_watch else self._http
-        response = await pool.send(request, stream=is_watch)
+        response = await pool.send(request, stream=is_watch, auth=_take_login(request))
         if not _is_event_stream(response):
             await response.aread()
         return response
@@ -482,6 +484,15 @@ def _key_path(key: str) -> str:
     check_key(key)
     segments = [_DOTS.get(part, quote(part, safe="")) for part in key.split("/")]
     return "/kv/" + "/".join(segments)
+
+
+def _take_login(request: httpx.Request) -> tuple[str, str] | None:
+    """Remove the login from a request's URL, which httpx logs and Sentry records, and return it."""
+    login = (request.url.username, request.url.password)
+    if not any(login):
+        return None
+    request.url = request.url.copy_with(userinfo=b"")
+    return login
 
 
 def _base_url(text: str, default_scheme: str) -> str:

@@ -6,12 +6,15 @@ it into pieces, or hands it to another library has the decorator `hides_variable
 
 from __future__ import annotations
 
+import gc
 import os
 import sys
 import traceback
 from collections.abc import Callable, MutableMapping
+from contextlib import suppress
 from functools import wraps
 from inspect import iscoroutinefunction
+from types import FrameType
 from typing import Any, Final, Self, TypeVar, cast
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
@@ -51,22 +54,26 @@ def copy_environment() -> dict[str, str]:
 
 def hide_headers(scope: MutableMapping[str, Any]) -> None:
     """Turn the values of an ASGI request's headers into `SecretBytes`. Any may be a token."""
+    _convert_headers(scope, bytes, SecretBytes)
+
+
+def reveal_headers(scope: MutableMapping[str, Any]) -> None:
+    """Undo `hide_headers` for outer middleware, whose encoders may refuse a subclass of bytes."""
+    _convert_headers(scope, SecretBytes, bytes)
+
+
+def _convert_headers(scope: MutableMapping[str, Any], old: type[bytes], new: type[bytes]) -> None:
     headers = scope.get("headers") or ()
-    hidden = [
-        (name, SecretBytes(value) if type(value) is bytes else value) for name, value in headers
-    ]
-    if isinstance(headers, list):
-        headers[:] = hidden  # the web server and copies of the scope share this list
-    elif hidden:
-        scope["headers"] = hidden
+    with suppress(TypeError, ValueError):  # a malformed scope must not replace the request's error
+        converted = [(name, new(value) if type(value) is old else value) for name, value in headers]
+        if isinstance(headers, list):
+            headers[:] = converted  # the web server and copies of the scope share this list
+        elif converted:
+            scope["headers"] = converted
 
 
 def hides_variables(function: _Function) -> _Function:
-    """Let a function's errors keep their tracebacks, but no variables of it or of what it calls.
-
-    The function must not raise an error that another running task has caught: before Python 3.13,
-    clearing the frame of a waiting coroutine closes that coroutine.
-    """
+    """Let a function's errors keep their lines, but no variables of it or of what it calls."""
 
     def call(*args: Any, **kwargs: Any) -> Any:
         callers_error = sys.exception()
@@ -99,7 +106,17 @@ def _clear_variables(raised: BaseException, callers_error: BaseException | None)
         if error is None or id(error) in seen_ids:
             continue
         seen_ids.add(id(error))
-        traceback.clear_frames(error.__traceback__)
+        for frame, _ in traceback.walk_tb(error.__traceback__):
+            _clear_if_finished(frame)
         pending += (error.__cause__, error.__context__)
         if isinstance(error, BaseExceptionGroup):
             pending += error.exceptions
+
+
+def _clear_if_finished(frame: FrameType) -> None:
+    """Clear a frame unless it runs or waits, as in another task that has caught the same error."""
+    # Before Python 3.13, `clear` closes a waiting coroutine. There, only a finished frame is
+    # tracked by the garbage collector.
+    if sys.version_info >= (3, 13) or gc.is_tracked(frame):
+        with suppress(RuntimeError):
+            frame.clear()

@@ -23,6 +23,7 @@ from rafthttp.cli.parser import Parser
 from rafthttp.cli.targets import MemberTarget, read_targets
 from rafthttp.features import load
 from rafthttp.features.text import size_text, table, time_text
+from rafthttp.http.passwords import without_login_pieces
 
 _WATCH_SECONDS: Final = 1.0
 _CLEAR_SCREEN: Final = "\x1b[H\x1b[2J"
@@ -63,7 +64,8 @@ def _watch(options: Namespace, targets: list[MemberTarget]) -> None:
     except CommandFailedError as error:
         if error.code == ExitCode.USAGE:
             raise
-        lines = [json.dumps({"error": str(error)}) if options.json else str(error)]
+        text = without_login_pieces(str(error), options.url)
+        lines = [json.dumps({"error": text}) if options.json else text]
     if not options.json:
         sys.stdout.write(_CLEAR_SCREEN if sys.stdout.isatty() else "\n")
         out(time_text(time.time()))

@@ -38,6 +38,7 @@ from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.raft.support.timeouts import TIMER_ERROR_SECONDS
 from rafthttp.raft.types import LogPosition, ServerAddress, ServerID
+from rafthttp.support.secrecy import hides_variables
 
 REDIRECTS_MAX: Final = 5
 """Redirects followed in a row. One leads to the leader, a second one if the leader has just
@@ -108,6 +109,7 @@ class _RetryError(Exception):
         self.after_seconds = after_seconds
 
 
+@hides_variables
 async def change_membership(
     kind: ChangeKind,
     path: str,

@@ -10,6 +10,7 @@ from __future__ import annotations
 import ssl
 from typing import Any, Final, Protocol
 
+from rafthttp.http.passwords import quoted, without_login
 from rafthttp.http.security.tls_files import TLSFiles
 from rafthttp.http.validation import split_address
 from rafthttp.raft.errors import ConfigError, PeerUnreachableError, TransportError, describe_error
@@ -17,6 +18,7 @@ from rafthttp.raft.support.timeouts import Timeouts
 from rafthttp.raft.transport.connector import Connector
 from rafthttp.raft.transport.socket_stream import TransportStream
 from rafthttp.raft.types import ServerAddress
+from rafthttp.support.secrecy import hides_variables
 
 
 class Dial(Protocol):
@@ -43,7 +45,8 @@ def guarded(dial: Dial) -> Dial:
         except (TransportError, OSError):
             raise
         except Exception as error:
-            raise PeerUnreachableError(f"cannot dial {address}: {describe_error(error)}") from error
+            text = f"cannot dial {without_login(address)}: {describe_error(error)}"
+            raise PeerUnreachableError(text) from error
 
     return call
 
@@ -52,6 +55,7 @@ def dial_tcp() -> Dial:
     """Make a dial function for plain TCP (Go's `NewDialTCP`)."""
     connector, timeouts = Connector(), Timeouts()
 
+    @hides_variables
     async def dial(address: ServerAddress, timeout: float) -> TransportStream:
         return await connect(connector, timeouts, address, timeout)
 
@@ -77,6 +81,7 @@ def dial_tls(context: ssl.SSLContext | TLSFiles, *, server_hostname: str | None 
         context.set_alpn_protocols(["http/1.1"])
     connector, timeouts = Connector(), Timeouts()
 
+    @hides_variables
     async def dial(address: ServerAddress, timeout: float) -> TransportStream:
         current = context.client if isinstance(context, TLSFiles) else context
         return await connect(
@@ -103,7 +108,7 @@ async def connect(
     try:
         host, port = split_address(address)
     except ValueError as error:
-        raise PeerUnreachableError(f"cannot dial {address!r}: {error}") from error
+        raise PeerUnreachableError(f"cannot dial {quoted(address)}: {error}") from error
     options: dict[str, Any] = {}
     if context is not None:
         options = {"ssl": context, "server_hostname": server_hostname or host}

@@ -155,6 +155,7 @@ def bearer_token(token: str | Tokens) -> Authorize:
     """
     tokens = Tokens({token: ""}) if isinstance(token, str) else token
 
+    @hides_variables
     async def authorize(peer: PeerInfo) -> Principal | Refusal:
         shown = peer.headers.get_all("Authorization")
         client = tokens.client(shown[0]) if len(shown) == 1 else None

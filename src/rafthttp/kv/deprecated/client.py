@@ -8,7 +8,6 @@ from typing import Any, Final, Protocol, TypedDict
 import httpx
 
 from rafthttp.deprecation import deprecated
-from rafthttp.http.passwords import without_login
 from rafthttp.kv import answers
 from rafthttp.kv.answers import ServiceError
 from rafthttp.kv.consistency import Consistency
@@ -27,6 +26,7 @@ class _ClientParts(Protocol):
     """What this module needs of `KVClient`, which imports it."""
 
     _timeout: float
+    _login_pieces: list[Secret]
 
     @property
     def urls(self) -> Sequence[str]: ...
@@ -102,8 +102,8 @@ async def _post(
     try:
         response = await client._call("POST", url + path, params=params, timeout=client._timeout)
     except httpx.RequestError as error:
-        text = f"{without_login(url)}: {answers.sentence(error)}"
-        raise ServiceError(text, outcome=answers.outcome_of(error)) from error
+        text, cause = answers.explain_silence(url, error, client._login_pieces)
+        raise ServiceError(text, outcome=answers.outcome_of(error)) from cause
     if response.status_code != 200:
         raise answers.refusal(response, url)
     return response

@@ -39,6 +39,7 @@ from rafthttp.http.uvicorn_support.server import drop_upgrade_warnings
 from rafthttp.member.settings import NO_ADDRESS
 from rafthttp.member.web_server import is_served_here
 from rafthttp.raft.errors import ConfigError, RequestRefusedError
+from rafthttp.support.secrecy import hides_variables
 
 _T = TypeVar("_T")
 
@@ -150,6 +151,7 @@ class AsgiPasser:
             raise RequestRefusedError(413, f"the body is larger than {size_bytes_max} bytes")
         return (await self._body_budget.run(request, self._passer.timeout, keep)).body
 
+    @hides_variables
     async def _pass_websocket(self, connection: UvicornConnection, path: str, scope: Scope) -> None:
         fields = [
             (name.decode("latin-1"), text.decode("latin-1")) for name, text in scope["headers"]
@@ -197,6 +199,7 @@ def _is_test_client(scope: Scope, receive: Receive) -> bool:
     return is_starlette or str(getattr(receive, "__module__", "")).startswith(_TEST_CLIENTS)
 
 
+@hides_variables
 def _build_request(
     request: Request, path: str, body: bytes, is_whole: bool, unparsed: bytes = b""
 ) -> PassedRequest:

@@ -21,7 +21,7 @@ from rafthttp.node.web.failed_requests import (
     watch_frameworks,
 )
 from rafthttp.raft.errors import RaftError
-from rafthttp.support.secrecy import hide_headers
+from rafthttp.support.secrecy import hide_headers, reveal_headers
 
 if TYPE_CHECKING:  # an application that serves aiohttp or Django does not have it
     from starlette.requests import HTTPConnection
@@ -122,6 +122,7 @@ class ErrorAnswers:
                 with visit:
                     page = await answer_error((self._site,), Request(scope, receive), error)
                 await page(scope, receive, send)
+            reveal_headers(scope)
         except BaseException:
             hide_headers(scope)
             raise

@@ -398,7 +398,10 @@ class TransportStream(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         """Pass bytes to the handshake, or keep them until `start`."""
         if self._receiver is not None:
-            self._receiver.data_received(data)
+            try:
+                self._receiver.data_received(data)
+            finally:
+                data = b""  # an error report would show the token in a request's head
             return
         self._backlog.append(data)
         self._backlog_size_bytes += len(data)

@@ -18,13 +18,14 @@ SITE_TOOLS := $(VENV)/.site-tools
 PIP_INSTALL := $(BIN)/python -m tools.install $(VENV)
 PORT ?= 8101
 # How many tests run at a time. Most of them wait for processes or timers, so there can be more than
-# processor cores. `JOBS=` runs them one by one. The quick tests start few processes, so more of them fit.
-ifeq ($(MAKECMDGOALS),test)
-JOBS ?= 6
-endif
-# Each of these tests runs a control plane.
+# processor cores. `JOBS=` runs them one by one.
 ifeq ($(MAKECMDGOALS),test-kubernetes)
+# Each of these tests runs a control plane.
 JOBS ?= 2
+endif
+ifeq ($(MAKECMDGOALS),test-cheap)
+# These wait for most of their time, and start few processes.
+JOBS ?= 6
 endif
 JOBS ?= 4
 # `SHUFFLE=1` runs the files, and the tests of each file, in the random order of this seed.
@@ -39,20 +40,18 @@ COMPILED := build/compiled
 COMPILED_DIST := build/dist
 OLDEST := .venv-oldest
 NEWEST := .venv-newest
-# `ALSO=varying` adds the slow tests with this marker to the quick ones.
-QUICK_MARKS := (not slow$(if $(ALSO), or $(ALSO))) and not soak
-# All tests of these directories are slow (tests/conftest.py), and some import what only $(STAMP) installs.
-QUICK_TESTS := -m '$(QUICK_MARKS)' $(addprefix --ignore tests/,process proxy interop)
-SOAK_SIMULATORS := $(addprefix soak-,core servers releases marks site)
-SOAK_PARTS := soak-tests soak-hypothesis $(SOAK_SIMULATORS) soak-explorer
+# Without Go or its modules, pytest skips the tests that need them, and says so.
+TRY_INTEROP = if command -v $(GO) >/dev/null; then $(MAKE) --no-print-directory interop || true; fi
 # The days since 1970, so that `make soak` tries other seeds every day.
 DAY = $(shell echo $$(($$(date +%s) / 86400)))
 
+include tests/tiers.mk
+
 .DEFAULT_GOAL := help
-.PHONY: help run test test-all test-part coverage test-oldest test-newest pins test-types test-compiled test-deploy test-kubernetes test-kubelet compiled dist site test-site docs pictures interop soak $(SOAK_PARTS) mutants fuzz bench verify fix clean
+.PHONY: help run test test-cheap test-journeys wide $(addprefix wide-,$(WIDE_PARTS) oldest pythons parts) test-all test-part coverage test-oldest test-newest pins test-types test-compiled test-deploy test-kubernetes test-kubelet compiled dist site test-site docs pictures interop soak soak-tests $(addprefix soak-,$(SOAK_PARTS)) mutants fuzz bench verify fix clean
 
 help:  ## list the commands
-	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
+	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
 
 $(ENVIRONMENT): pyproject.toml constraints.txt
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' \
@@ -92,21 +91,69 @@ run: $(SERVER)  ## start a cluster of three nodes on one port each (PORT=8101)
 	@# `set -m` lets Ctrl-C reach only the cluster, which then exits with 0. Otherwise make reports an error.
 	@if [ -t 0 ]; then set -m; fi; $(BIN)/rafthttp cluster --nodes 3 --port $(PORT)
 
-test: $(QUICK_TOOLS)  ## run the quick tests, in 3 minutes (JOBS=6 at a time; SHUFFLE=1: in a random order)
+test: $(QUICK_TOOLS)  ## run the quick tests, in 2 minutes (JOBS=4 at a time; SHUFFLE=1: in a random order)
 	$(BIN)/python -m pytest $(QUICK_TESTS) $(RUN_OPTIONS) $(TESTS)
 
-test-all: $(STAMP)  ## run the slow tests, which `make test` leaves out
-	@# Without Go or its modules, pytest skips the tests that need them, and says so.
-	@if command -v $(GO) >/dev/null; then $(MAKE) --no-print-directory interop || true; fi
+test-cheap: $(STAMP)  ## run the slow tests of the gate; `.ci/run` is the whole gate
+	@$(TRY_INTEROP)
+	$(BIN)/python -m pytest $(CHEAP_TESTS) $(RUN_OPTIONS) $(TESTS)
+
+test-journeys: $(STAMP)  ## run the costly tests that the gate keeps (tests/journeys.txt)
+	@$(TRY_INTEROP)
+	@mkdir -p build
+	@grep '^tests/' tests/journeys.txt >build/journeys.txt
+	$(BIN)/python -m pytest @build/journeys.txt $(RUN_OPTIONS) --dist worksteal $(TESTS)
+
+# Runs the parts in PART, or else all of $(1). It goes on after a part has failed, and then fails.
+define run_parts
+$(if $(filter-out $(1),$(PART)),$(error There is no part "$(filter-out $(1),$(PART))". The parts are: $(1)))
++@$(MAKE) --no-print-directory --keep-going $(addprefix $@-,$(or $(PART),$(1)))
+endef
+
+wide:  ## run the checks that the gate leaves out, or one part of them (PART=hosts)
+	$(call run_parts,$(WIDE_PARTS))
+
+$(addprefix wide-,$(WIDE_SUBJECTS) mutants): wide-%: $(STAMP)
+	@$(TRY_INTEROP)
+	$(BIN)/python -m pytest $(WIDE_$*) $(RUN_OPTIONS) --dist worksteal $(TESTS)
+
+wide-versions:
+	$(MAKE) --no-print-directory --keep-going wide-oldest wide-pythons
+
+wide-oldest:
+	$(MAKE) --no-print-directory test-oldest ALSO=varying TESTS="$(SAME_EVERYWHERE) $(SAME_WITH_ALL_LIBRARIES) $(TESTS)"
+
+wide-pythons: $(ENVIRONMENT)
+	@status=0; for version in 3.11 3.14; do \
+		python="$$($(BIN)/python -m tools.pythons $$version)" || exit; \
+		[ "$$python" -ef $(BIN)/python ] \
+			|| $(MAKE) --no-print-directory test PYTHON="$$python" ALSO=varying TESTS="$(SAME_EVERYWHERE) $(TESTS)" \
+			|| status=1; \
+	done; exit $$status
+
+wide-compiled:
+	$(MAKE) --no-print-directory test-compiled ALSO=varying
+
+wide-site: test-site
+
+wide-parts: $(addprefix count-,$(WIDE_PARTS))  ## list the wide parts, with their numbers of tests
+
+count-versions count-compiled: ALSO := varying
+count-%: $(STAMP)
+	@tests="$$($(BIN)/python -m pytest --collect-only --quiet $(WIDE_$*))" || { echo "$$tests"; exit 1; }; \
+		printf 'make wide PART=%-12s %5d tests\n' $* "$$(printf '%s\n' "$$tests" | grep -c '^tests/')"
+
+test-all: $(STAMP)  ## run all slow tests: those of the gate, the journeys and the wide ones
+	@$(TRY_INTEROP)
 	$(BIN)/python -m pytest -m 'slow and not soak' $(RUN_OPTIONS) $(TESTS)
 
 test-part: $(STAMP)  ## run the quick and the slow tests of some files or folders (TESTS="tests/kv tests/process/kv")
 	$(if $(TESTS),,$(error Name the tests in TESTS. CONTRIBUTING.md lists those of each subject))
-	@if command -v $(GO) >/dev/null; then $(MAKE) --no-print-directory interop || true; fi
+	@$(TRY_INTEROP)
 	$(BIN)/python -m pytest -m 'not soak' $(RUN_OPTIONS) $(TESTS)
 
 coverage: $(STAMP)  ## report the lines and branches of src that the quick tests miss (SLOW=1: and the slow ones)
-	@if [ -n "$(SLOW)" ] && command -v $(GO) >/dev/null; then $(MAKE) --no-print-directory interop || true; fi
+	@$(if $(SLOW),$(TRY_INTEROP))
 	@rm -rf build/coverage
 	@# Measuring slows the code down, so a test of a duration may fail. The report is printed anyway.
 	$(BIN)/coverage run -m pytest $(if $(SLOW),-m 'not soak',$(QUICK_TESTS)) $(if $(JOBS),-n 3) $(TESTS); \
@@ -145,9 +192,8 @@ test-compiled: compiled  ## run the quick tests in TESTS (raft, state, testing a
 	PYTHONPATH="$(CURDIR)/$(COMPILED)" $(BIN)/python -c \
 		'from rafthttp import raft; assert raft.IS_COMPILED, raft.__file__'
 	PYTHONPATH="$(CURDIR)/$(COMPILED)" RAFTHTTP_DIST=$(COMPILED_DIST) RAFTHTTP_INTEROP_GO="$(CURDIR)/$(INTEROP)" \
-		$(BIN)/python -m pytest -m '$(QUICK_MARKS) and not interpreted' -k 'not tar.gz and not none-any' \
-		$(RUN_OPTIONS) $(or $(TESTS),tests/release/check_dist.py tests/raft tests/support tests/state tests/testing tests/compat \
-			tests/member/copies/test_format_change.py)
+		$(BIN)/python -m pytest $(COMPILED_MARKS) -k 'not tar.gz and not none-any' \
+		$(RUN_OPTIONS) $(or $(TESTS),tests/release/check_dist.py $(COMPILED_PATHS))
 
 dist: $(CHECKERS)  ## build the source distribution and all wheels into dist, and run a cluster with each
 	$(BIN)/python -m tools.dist dist
@@ -181,23 +227,25 @@ interop:  ## build the member in Go (hashicorp/raft), for tests of mixed cluster
 	cd interop/go && $(GO) build -mod=readonly -buildvcs=false -trimpath -o ../../$(INTEROP) . \
 		|| { rm -f ../../$(INTEROP); exit 1; }
 
-soak:  ## run the long tests, then 30 minutes of each simulator (MINUTES=30) and an hour of the explorer (EXPLORE=60)
-	@$(MAKE) --no-print-directory --keep-going $(SOAK_PARTS)
+soak:  ## run the long tests and the simulators for hours, or one part for up to 30 minutes (PART=core)
+	$(call run_parts,$(SOAK_PARTS))
 
-soak-tests: $(STAMP)
+soak-tests $(addprefix soak-,$(SOAK_SUBJECTS)): soak-%: $(STAMP)
 	@# Some of them run benchmarks.
 	$(PIP_INSTALL) --editable '.[bench]'
-	@if command -v $(GO) >/dev/null; then $(MAKE) --no-print-directory interop || true; fi
-	$(BIN)/python -m pytest -m soak --timeout 3600 $(RUN_OPTIONS) --dist worksteal $(TESTS)
+	@$(TRY_INTEROP)
+	$(BIN)/python -m pytest -m soak $(SOAK_$*) --timeout 3600 $(RUN_OPTIONS) --dist worksteal $(TESTS)
 
 soak-hypothesis: $(STAMP)
 	$(BIN)/python -m pytest -m 'hypothesis and not soak' --hypothesis-seed $(DAY) $(RUN_OPTIONS)
 
-$(SOAK_SIMULATORS): soak-%: $(STAMP)
+$(addprefix soak-,$(SOAK_SIMULATORS)): soak-%: $(STAMP)
 	$(BIN)/python -m harness.simulate $(filter-out --core,--$*) --minutes $(or $(MINUTES),30) --first $(DAY)000000
 
-soak-explorer: $(STAMP)
-	$(BIN)/python -m harness.explorer --minutes $(or $(EXPLORE),60) --first $(DAY)000
+soak-explorer: FIRST_SEED = $(DAY)000
+soak-explorer-2: FIRST_SEED = $(DAY)500
+soak-explorer soak-explorer-2: $(STAMP)
+	$(BIN)/python -m harness.explorer --minutes $$(awk 'BEGIN { print $(or $(EXPLORE),60) / 2 }') --first $(FIRST_SEED)
 
 fuzz: $(STAMP)  ## search for inputs that cause errors, with atheris (MINUTES=5 FUZZERS=1 TARGETS="endpoint")
 	$(PIP_INSTALL) --editable '.[fuzz]'
@@ -206,14 +254,14 @@ fuzz: $(STAMP)  ## search for inputs that cause errors, with atheris (MINUTES=5 
 bench: $(STAMP)  ## compare the speed with Redis, etcd and other Raft libraries (MAIN=1: main rows; QUICK=1: one run each)
 	$(PIP_INSTALL) --editable '.[bench]'
 	@# The report names the systems that could not be installed.
-	@if command -v $(GO) >/dev/null; then $(MAKE) --no-print-directory interop || true; fi
+	@$(TRY_INTEROP)
 	@sh bench/peers/install.sh
 	@# Without a C compiler, the benchmark measures the package as plain Python.
 	@$(MAKE) --no-print-directory compiled || true
 	$(BIN)/python -m bench.compare $(if $(MAIN),--main) $(if $(QUICK),--quick)
 
 mutants: $(STAMP)  ## put known bugs into the code, one at a time, and check that the tests find each
-	$(BIN)/python -m harness.mutants tests/raft/core/testdata
+	$(BIN)/python -m pytest -m 'mutant and not soak' $(RUN_OPTIONS) --dist worksteal $(TESTS)
 
 verify: $(CHECKERS)  ## check format, the types of src, and imports, without changing anything
 	$(BIN)/ruff format --check .

@@ -1,11 +1,8 @@
-"""How tests of coroutines run, which tests are slow, and how `pytest -n` distributes them.
+"""How tests of coroutines run, and how `pytest -n` distributes them.
 
 A test that waits for something in an event loop is an `async def`. It runs in a loop of its own and
 must leave neither tasks nor open sockets behind. It waits for conditions with
 `harness.waiting.until`. An argument with a `loop_factory`, such as a `ServerKind`, makes the loop.
-
-`make test` runs the tests that are not marked `slow`, and `make test-all` those that are. All tests
-of the directories in `CLUSTERS` start clusters of real processes, and are marked here.
 
 No failed test is repeated: a rare failure may be a real race.
 
@@ -32,25 +29,14 @@ import hypothesis
 import pytest
 import trustme
 
+from harness.suite.markers import CLUSTERS
+
 # What asyncio itself begins, such as taking in an accepted connection, ends within milliseconds.
 _TASKS_END_SECONDS: Final = 5.0
 _FAILURE_LENGTH_MAX: Final = 3000
 # With Python's lower limit, the garbage collector often visits objects that a test still uses.
 _YOUNG_OBJECTS_MAX: Final = 20_000
 
-CLUSTERS: Final = ("tests/process/", "tests/proxy/", "tests/interop/")
-_VARYING: Final = (
-    "tests/state/values/",
-    "tests/state/encoding/",
-    "tests/state/replica/test_new_parts.py",
-    "tests/state/replica/test_snapshots.py",
-    "tests/state/format1/",
-    "tests/features/jobs/test_jobs_calls.py",
-    "tests/http/outgoing/test_dial.py",
-    "tests/http/streams/test_websocket_frames",
-    "tests/raft/wire/test_stream_properties.py",
-)
-"""Their slow cases can differ with Python, the libraries or the build, so CI repeats them there."""
 _DOWNLOADING: Final = (
     "tests/deploy/check_guides.py",
     "tests/docs/test_django_tutorial.py",
@@ -170,13 +156,8 @@ def pytest_runtest_logreport(report: pytest.TestReport) -> None:
         print(f"\nThe {report.when} of {report.nodeid} has failed:\n{details}", flush=True)
 
 
-@pytest.hookimpl(tryfirst=True)  # before `-m` selects
+@pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    for item in items:
-        if item.nodeid.startswith(CLUSTERS):
-            item.add_marker("slow")
-        if item.nodeid.startswith(_VARYING):
-            item.add_marker("varying")
     if hasattr(config, "workerinput"):
         items.sort(key=lambda item: not item.nodeid.startswith(_LONGEST))
 

@@ -77,10 +77,15 @@ def _write(page: Path, text: str, directory: Path) -> None:
     page.write_text(_LINK.sub(moved, text), "utf-8")
 
 
+def api_packages() -> list[str]:
+    """Return the packages that have a page in the API reference."""
+    return re.findall(r" api/([\w.]+)\.md", (ROOT / "mkdocs.yml").read_text("utf-8"))
+
+
 def add_api_reference() -> None:
     """Write a page for each package that the navigation names, with all its public names."""
     (PAGES / "api").mkdir()
-    for package in re.findall(r" api/([\w.]+)\.md", (ROOT / "mkdocs.yml").read_text("utf-8")):
+    for package in api_packages():
         # An application begins with `Node`, and meets the errors last.
         names: list[str] = import_module(package).__all__
         if package == "rafthttp.contrib.django":  # `__all__` omits what needs `django.tasks`

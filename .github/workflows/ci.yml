@@ -3,7 +3,7 @@ name: CI
 
 on:
   push:
-    branches: [main]
+    branches: ['**']
     tags: ['v*']
   pull_request:
   workflow_dispatch:  # builds the distributions without publishing them
@@ -27,7 +27,7 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: ${{ matrix.python }}
-      - run: make test
+      - run: make test ALSO=varying
 
   windows:
     runs-on: windows-2025
@@ -41,24 +41,27 @@ jobs:
       - run: python -m pip install --constraint constraints.txt --build-constraint constraints.txt . starlette uvicorn
       - run: python tools/try_windows.py
 
-  stages:
+  gate:
+    uses: ./.github/workflows/check.yml
+
+  wide:
     strategy:
       fail-fast: false
       matrix:
-        stage: [quick, verify, types, site, oldest, pythons, slow, compiled]
-    runs-on: ubuntu-24.04
-    container:
-      image: python:3.11-bookworm  # the script installs Debian's packages
-      options: --privileged --init  # tests mount small disks to fill them
-    timeout-minutes: 60
-    steps:
-      - uses: actions/checkout@v5
-        with:
-          fetch-depth: 0
-      # In the container, the checkout belongs to another user, and git would refuse to read it.
-      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - uses: mamba-org/setup-micromamba@v2  # the script installs CPython 3.14 and Helm with it
-      - run: bash .ci/run ${{ matrix.stage }}
+        arguments:
+          - wide simulators
+          - wide releases
+          - wide hosts
+          - wide features
+          - wide clusters
+          - wide operators
+          - wide mutants
+          - wide versions
+          - wide compiled
+          - wide site
+    uses: ./.github/workflows/check.yml
+    with:
+      arguments: ${{ matrix.arguments }}
 
   source:
     if: github.ref_type == 'tag' || github.event_name == 'workflow_dispatch'
@@ -97,7 +100,7 @@ jobs:
 
   publish:
     if: github.ref_type == 'tag' && github.event_name == 'push'
-    needs: [quick, stages, source, compiled]
+    needs: [quick, gate, wide, source, compiled]
     runs-on: ubuntu-24.04
     environment: release
     permissions:

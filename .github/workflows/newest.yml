@@ -24,4 +24,4 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: ${{ matrix.python }}
-      - run: make test-newest
+      - run: make test-newest ALSO=varying

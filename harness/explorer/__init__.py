@@ -1,6 +1,6 @@
 """Explore systematically what can happen to a few consensus cores, in every order.
 
-    python -m harness.explorer --minutes 60            # part of `make soak`
+    python -m harness.explorer --minutes 30            # part of `make soak`
 
 The simulators run long random histories with many faults. The explorer is a model checker for the
 real core: it tries short histories exhaustively. Any packet may arrive next or never, any timer may

@@ -18,6 +18,7 @@ from markdown_it import MarkdownIt
 from playwright.sync_api import Page, expect, sync_playwright
 
 from harness.pages import ROOT, blocks
+from tools.docs import api_packages
 
 SITE = ROOT / "build" / "site"
 
@@ -45,7 +46,7 @@ def test_every_diagram_is_drawn(browser: Page) -> None:
             expect(browser.locator("div.mermaid")).to_have_count(len(diagrams), timeout=60_000)
 
 
-@pytest.mark.parametrize("package", sorted(path.name for path in (SITE / "api").iterdir()))
+@pytest.mark.parametrize("package", api_packages())
 def test_the_api_reference_has_every_public_name(package: str) -> None:
     html = (SITE / "api" / package / "index.html").read_text("utf-8")
     names = import_module(package).__all__

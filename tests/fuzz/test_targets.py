@@ -14,6 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+import hypothesis
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
@@ -34,7 +35,8 @@ SECONDS_MAX: Final = 1.0
 EXAMPLES: Final = 150
 MEMORY_EXAMPLES: Final = 40
 MEMORY_SOAK_EXAMPLES: Final = 2000
-SOAK_EXAMPLES: Final = 20_000
+SOAK_BATCHES: Final = 8
+SOAK_BATCH_EXAMPLES: Final = 2500
 
 _INTERESTING: Final = [
     b"",
@@ -115,7 +117,7 @@ def damaged(draw: st.DrawFn, target: Target) -> bytes:
     return bytes(data)
 
 
-def search(name: str, examples: int, endpoint: Endpoint) -> None:
+def search(name: str, examples: int, endpoint: Endpoint, seed: int | None = None) -> None:
     target = TARGETS[name]
 
     @settings(
@@ -127,16 +129,18 @@ def search(name: str, examples: int, endpoint: Endpoint) -> None:
     def try_one(data: bytes) -> None:
         check(target, data, endpoint)
 
+    if seed is not None:
+        try_one = hypothesis.seed(seed)(try_one)
     try_one()
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("name", TARGETS)
 def test_damaged_inputs(name: str, endpoint: Endpoint) -> None:
     search(name, EXAMPLES, endpoint)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize(
     "examples", [MEMORY_EXAMPLES, pytest.param(MEMORY_SOAK_EXAMPLES, marks=pytest.mark.soak)]
 )
@@ -160,10 +164,10 @@ def test_damaged_streams_take_little_memory(
 
 
 @pytest.mark.soak
-@pytest.mark.timeout(3 * 3600)  # the commands take over half an hour with a core to themselves
 @pytest.mark.parametrize("name", TARGETS)
-def test_many_damaged_inputs(name: str, endpoint: Endpoint) -> None:
-    search(name, SOAK_EXAMPLES, endpoint)
+@pytest.mark.parametrize("batch", range(SOAK_BATCHES))  # so that several cores share a slow target
+def test_many_damaged_inputs(name: str, batch: int, endpoint: Endpoint) -> None:
+    search(name, SOAK_BATCH_EXAMPLES, endpoint, seed=batch)
 
 
 @pytest.mark.slow

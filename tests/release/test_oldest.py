@@ -1,12 +1,9 @@
 """`make test-oldest` installs the lowest versions that pyproject.toml declares."""
 
-import re
-
 import pytest
 from packaging.requirements import Requirement
 
 from tools.oldest import EXTRAS, PROJECT, declared, pins
-from tools.pythons import ROOT
 
 
 @pytest.mark.parametrize(
@@ -34,9 +31,3 @@ def test_all_that_users_install_is_fixed_and_so_are_the_supported_libraries():
     supported = ["fastapi", "pydantic", "attrs", "django", "hypercorn", "granian"]
     fixed = {Requirement(one).name for one in pins(declared())}
     assert fixed >= {Requirement(one).name for one in (*for_users, *supported)}
-
-
-def test_the_quick_tests_leave_out_only_directories_of_slow_tests():
-    (ignored,) = re.findall(r"--ignore tests/,(.*)\)", (ROOT / "Makefile").read_text("utf-8"))
-    (slow,) = re.findall(r"CLUSTERS: Final = (.*)", (ROOT / "tests/conftest.py").read_text("utf-8"))
-    assert ignored.split() == re.findall(r"tests/(\w+)/", slow)

@@ -58,9 +58,15 @@ def test_the_file_has_only_exact_versions_and_names_no_index():
 
 @pytest.mark.parametrize("target", ["run", "test", "test-oldest", "verify", "site"])
 def test_make_installs_again_after_the_file_has_changed(target, tmp_path):
-    for directory in (".venv", ".venv-oldest", "tools", "src"):
+    for directory in (".venv", ".venv-oldest", "tools", "src", "tests"):
         (tmp_path / directory).mkdir(parents=True)
-    for name in ("Makefile", "pyproject.toml", "constraints.txt", "tools/oldest.py"):
+    for name in (
+        "Makefile",
+        "tests/tiers.mk",
+        "pyproject.toml",
+        "constraints.txt",
+        "tools/oldest.py",
+    ):
         shutil.copy(ROOT / name, tmp_path / name)
 
     def make(*options):

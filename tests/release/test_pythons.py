@@ -97,8 +97,10 @@ def test_ci_requests_the_oldest_and_the_newest_python():
     def requested(name):
         return re.findall(r"tools\.pythons ([\d.]+)", (ROOT / name).read_text("utf-8"))
 
-    assert requested(".ci/run") == [SUPPORTED[0], SUPPORTED[-1]]
+    assert requested(".ci/run") == [SUPPORTED[-1]]
     assert requested("Makefile") == [SUPPORTED[0]]
+    makefile = (ROOT / "Makefile").read_text("utf-8")
+    assert f"for version in {SUPPORTED[0]} {SUPPORTED[-1]};" in makefile
 
 
 def test_every_supported_python_is_tested_and_gets_wheels_in_the_hosted_workflow() -> None:

@@ -1,4 +1,4 @@
-"""`.ci/run` runs one stage or all of them, and hides no failure.
+"""`.ci/run` runs the gate, one stage or one part, and hides no failure.
 
 The script runs in a copy, where make, apt-get and Python are programs that only record their call.
 """
@@ -11,23 +11,30 @@ import pytest
 from harness.processes.program import Program
 from tools.pythons import ROOT
 
-CALLS = {
+GATE = {
     "quick": "make test",
     "verify": "make verify",
     "types": "make test-types",
-    "site": "make test-site",
-    "oldest": "make test-oldest",
-    "pythons": "make test PYTHON=python3.11",
-    "slow": "make test-all",
-    "compiled": "make test-compiled",
+    "cheap": "make test-cheap",
+    "journeys": "make test-journeys",
+    "state": "make test PYTHON=python3.14",
 }
+CALLS = GATE | {
+    "site": "make test-site",
+    "oldest": "make wide-oldest",
+    "pythons": "make wide-pythons",
+    "slow": "make test-all",
+    "compiled": "make wide-compiled",
+}
+WITH_CLUSTERS = ("cheap", "journeys", "slow")
 _RECORDER = """#!/bin/sh
 call="${0##*/} $*"
-call="${call% ALSO=*}"
+call="${call% TESTS=*}"
 echo "$call" >>calls
 case "$call" in
     "$FAILING") exit 1 ;;
-    "make test") echo "$OUTPUT" ;;
+    "$NOISY") echo "Exception ignored in a thread" ;;
+    *wide-parts) echo "the wide parts" ;;
     "go env GOVERSION") echo go1.26 ;;
     *"tools.pythons optimized") echo python3 ;;
     *tools.pythons*) echo "python$3" ;;
@@ -43,7 +50,7 @@ def ci_run(tmp_path):
     for name in ("make", "go", "apt-get", "sudo", "python3", "python3.11", "python3.14"):
         (programs / name).write_text(_RECORDER)
         (programs / name).chmod(0o755)
-    for name in ("bash", "cat", "dirname", "env", "grep", "id", "mkdir", "nice", "rm", "tee"):
+    for name in ("bash", "dirname", "env", "grep", "id", "mkdir", "rm", "tee"):
         (programs / name).symlink_to(shutil.which(name))
     calls = tmp_path / "calls"
 
@@ -65,47 +72,59 @@ def stages_in(calls):
     return [stage for stage, call in CALLS.items() if call in calls]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("stage", CALLS)
 def test_one_stage_runs_alone_and_installs_only_what_it_needs(stage, ci_run):
     done, calls = ci_run(stage)
     assert (done.returncode, stages_in(calls)) == (0, [stage])
-    needs_chromium = stage in ("slow", "site") and not shutil.which("chromium", path="/usr/sbin")
+    uses_chromium = stage in (*WITH_CLUSTERS, "site")
+    needs_chromium = uses_chromium and not shutil.which("chromium", path="/usr/sbin")
     assert any("chromium" in call for call in calls) == needs_chromium
-    assert ("go env GOVERSION" in calls) == (stage in ("verify", "slow"))
+    assert ("go env GOVERSION" in calls) == (stage in ("verify", *WITH_CLUSTERS))
     done, _ = ci_run(stage, FAILING=CALLS[stage])
     assert done.returncode == 1
 
 
-def test_without_an_argument_all_stages_run(ci_run):
+def test_without_an_argument_the_gate_runs_and_ends_with_the_wide_parts(ci_run):
     done, calls = ci_run()
-    assert (done.returncode, stages_in(calls)) == (0, list(CALLS))
+    assert (done.returncode, stages_in(calls)) == (0, list(GATE))
+    assert done.stdout.endswith("\nthe wide parts\n")
+
+
+@pytest.mark.parametrize("tier", ["wide", "soak"])
+def test_a_part_runs_alone_after_its_installation(tier, ci_run):
+    done, calls = ci_run(tier, "site")
+    assert (done.returncode, stages_in(calls), calls[-1]) == (0, [], f"make {tier} PART=site")
+    assert "go env GOVERSION" in calls
+    done, _ = ci_run(tier, "site", FAILING=calls[-1])
+    assert done.returncode == 1
 
 
 @pytest.mark.parametrize(
     ("fault", "failed"),
     [
         ({"FAILING": "make verify"}, "verify"),
-        ({"FAILING": "make compiled"}, "rest of the builds"),
-        ({"OUTPUT": "Exception ignored in a thread"}, "quick"),
+        ({"FAILING": "make --silent --jobs 2 wide-parts"}, "count of the wide tests"),
+        ({"NOISY": "make test"}, "quick"),
+        ({"NOISY": "make test-cheap"}, "cheap"),
     ],
 )
 def test_a_failure_is_listed_and_the_later_stages_still_run(fault, failed, ci_run):
     done, calls = ci_run(**fault)
-    assert (done.returncode, stages_in(calls)) == (1, list(CALLS))
+    assert (done.returncode, stages_in(calls)) == (1, list(GATE))
     assert re.findall(r"^FAILED.* s  (.+)", done.stdout, re.MULTILINE) == [failed]
 
 
-@pytest.mark.parametrize("arguments", [["fast"], [""], ["quick", "slow"]])
+@pytest.mark.parametrize("arguments", [["fast"], [""], ["quick", "slow"], ["wide"]])
 def test_an_unknown_stage_installs_nothing_and_lists_the_stages(arguments, ci_run):
     done, calls = ci_run(*arguments)
     assert (done.returncode, calls) == (2, [])
     assert f"The stages are: {' '.join(CALLS)}." in done.stderr
 
 
-def test_the_workflow_has_a_job_for_each_stage():
-    script = (ROOT / ".ci/run").read_text("utf-8")
-    (stages,) = re.findall(r"^stages=\((.+)\)", script, re.MULTILINE)
-    assert re.findall(r"^stage_(\w+)\(\)", script, re.MULTILINE) == stages.split()
-    workflow = (ROOT / ".github/workflows/ci.yml").read_text("utf-8")
-    assert f"stage: [{', '.join(stages.split())}]" in workflow
-    assert "run: bash .ci/run ${{ matrix.stage }}" in workflow
+def test_the_workflow_runs_the_gate():
+    workflows = ROOT / ".github/workflows"
+    job = "  gate:\n    uses: ./.github/workflows/check.yml\n\n"
+    assert job in (workflows / "ci.yml").read_text("utf-8")
+    assert "bash .ci/run ${{ inputs.arguments }}" in (workflows / "check.yml").read_text("utf-8")

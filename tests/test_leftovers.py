@@ -78,6 +78,7 @@ def test_leaves_more_than_shared_servers(servers):
 """.replace("{python!r}", repr(sys.executable))
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("workers", ["0", "1"])
 def test_only_the_guilty_tests_fail_and_the_report_names_what_they_left(tmp_path, workers):
     shutil.copy(ROOT / "pyproject.toml", tmp_path)

@@ -68,6 +68,8 @@ def test_an_unknown_name_is_an_attribute_error() -> None:
             _ = import_module(package).nonsense
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_importing_the_package_loads_nothing_else() -> None:
     added = loaded_modules("import rafthttp") - loaded_modules("")
     assert added - sys.stdlib_module_names == {"rafthttp", "rafthttp.public_names"} | {
@@ -76,6 +78,8 @@ def test_importing_the_package_loads_nothing_else() -> None:
     assert "asyncio" not in added
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_importing_one_deep_module_does_not_load_its_siblings() -> None:
     added = {
         name

@@ -11,6 +11,8 @@ import re
 from functools import cache
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).parents[1]
 _DEFINITIONS = (ast.ClassDef, ast.FunctionDef, ast.AsyncFunctionDef)
 
@@ -50,6 +52,8 @@ def test_all_scenarios_are_read() -> None:
     assert sorted(scenarios()) == list(range(1, 77))
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_every_scenario_is_carried_by_a_test() -> None:
     missing = scenarios().keys() - carried().keys()
     assert not missing, {number: scenarios()[number] for number in sorted(missing)}

@@ -34,6 +34,7 @@ def test_the_newest_program_is_taken(install):
     assert seats.redis_program(needs_waitaof=True) == newest
 
 
+@pytest.mark.slow
 def test_redis_flushes_each_write_unless_the_title_says_that_it_has_no_persistence(
     install, tmp_path, monkeypatch
 ):

@@ -40,6 +40,8 @@ def sender_with(key_file, request):
     return sender
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_wrong_key_ends_a_command_a_query_and_a_lock_at_once(key_file):
     listener = loopback_listener()
     node = Node(Tally, address=address_of(listener))
@@ -150,6 +152,8 @@ async def test_a_slow_query_goes_to_one_more_member_which_gets_all_the_time(key_
     assert ran_at == [MEMBERS[0], MEMBERS[1 + len(frozen)]]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("has_stream", [True, False], ids=["stream", "request"])
 async def test_a_query_without_an_answer_is_known_as_such_on_real_connections(has_stream):
     listener, front = loopback_listener(), loopback_listener()

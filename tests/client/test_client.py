@@ -98,6 +98,8 @@ def locks_of(node: Node[Counter]) -> ClusterState:
     return node._typed.fsm.cluster
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_results_and_exceptions_arrive_with_their_types() -> None:
     async with lone_node() as node, AsyncClient([f"http://{node.address}"]) as client:
         assert await client.call(Counter.add, 2) == 2
@@ -110,6 +112,8 @@ async def test_results_and_exceptions_arrive_with_their_types() -> None:
         assert await client.call(Counter.total) == Total(5)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_newer_client_can_call_what_the_members_know() -> None:
     async with lone_node() as node, AsyncClient([node.address]) as client:
         assert await client.call(NextCounter.add) == 1
@@ -119,6 +123,8 @@ async def test_a_newer_client_can_call_what_the_members_know() -> None:
             await client.call(NextCounter.reset)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_client_looks_for_a_member_that_knows_its_query() -> None:
     async with lone_node() as old, lone_node(NextCounter) as new:
         async with AsyncClient([old.address, new.address]) as client:
@@ -203,6 +209,8 @@ async def test_a_command_whose_answer_is_lost_is_applied_once_through_another_me
         assert await client.call(Counter.total) == Total(2)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_the_outcome_is_unknown_if_only_the_answers_are_lost() -> None:
     listener = loopback_listener()
     async with (
@@ -224,6 +232,8 @@ async def test_the_outcome_is_unknown_if_only_the_answers_are_lost() -> None:
             await calling
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_session_that_the_cluster_has_forgotten_is_replaced() -> None:
     async with lone_node() as node, AsyncClient([node.address]) as client:
         await client.call(Counter.add, 5)
@@ -232,6 +242,8 @@ async def test_a_session_that_the_cluster_has_forgotten_is_replaced() -> None:
         assert await client.call(Counter.add) == 1
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_threads_share_a_client_whose_own_thread_ends_with_it() -> None:
     async with lone_node() as node:
         client, earlier = Client([node.address]), threading.enumerate()

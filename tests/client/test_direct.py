@@ -60,6 +60,8 @@ async def test_callers_number_their_commands_in_one_session_on_both_paths(kind, 
         assert caller.client.internals.get_background().sender.numbering.session.span == 0
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_command_whose_answer_is_lost_keeps_its_number(kind):
     async with behind_relay(kind, has_second=True) as (node, relay, caller):
         relay.lose(1)
@@ -67,6 +69,8 @@ async def test_a_command_whose_answer_is_lost_keeps_its_number(kind):
         assert (relay.lost, caller.handed_over, node.state.value) == (1, 1, 2)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_silent_member_is_left_after_one_attempt(kind):
     async with behind_relay(kind, has_second=True) as (node, relay, caller):
         caller.client.internals.get_background().sender.first_attempt_seconds = 0.2
@@ -123,6 +127,8 @@ async def test_one_silent_connection_ends_all_idle_ones_to_its_address(
             await nat.close()
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_the_first_attempt_alone_makes_the_outcome_unknown(kind):
     async with behind_relay(kind) as (node, relay, caller):
         own = caller.client.internals.get_background().sender
@@ -134,6 +140,8 @@ async def test_the_first_attempt_alone_makes_the_outcome_unknown(kind):
         await until(lambda: (relay.held, node.state.value) == (1, 2))
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_stream_that_has_ended_while_idle_leaves_the_outcome_definite(kind, monkeypatch):
     monkeypatch.setattr(pool, "_SWEEP_SECONDS", 600)
     listener = loopback_listener()
@@ -149,6 +157,8 @@ async def test_a_stream_that_has_ended_while_idle_leaves_the_outcome_definite(ki
     assert caught.value.outcome is Outcome.DEFINITE
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_close_ends_a_call_on_a_stream(kind, monkeypatch):
     monkeypatch.setattr(sender, "_ATTEMPT_SECONDS", 600)
     async with behind_relay(kind, timeout=1200) as (_, relay, caller):

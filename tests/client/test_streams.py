@@ -90,6 +90,8 @@ async def test_calls_of_any_size_go_over_a_stream(name, kind, has_tls, files):
         await until(lambda: not len(caller.pool(f"127.0.0.1:{port}")), "the client closes its end")
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_arguments_and_results_that_are_too_large_are_named(monkeypatch):
     monkeypatch.setattr(answers, "ANSWER_SIZE_BYTES_MAX", 1000)
     async with (
@@ -119,6 +121,8 @@ async def test_a_script_with_one_command_opens_no_stream():
         assert not upgrades
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_proxy_that_passes_only_websocket_carries_streams():
     async with (
         behind_proxy(lambda head: head.replace(b"Upgrade: raft\r\n", b"")) as (_, address, _),
@@ -128,6 +132,8 @@ async def test_a_proxy_that_passes_only_websocket_carries_streams():
         assert await caller.call(Tally.add) == 1
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_proxy_without_upgrades_costs_two_handshakes_and_no_warning(caplog):
     async with (
         behind_proxy(lambda head: head.replace(b"Upgrade:", b"Other:")) as (_, address, upgrades),
@@ -142,6 +148,8 @@ async def test_a_proxy_without_upgrades_costs_two_handshakes_and_no_warning(capl
     ]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_stream_that_is_in_use_is_replaced_at_its_age(monkeypatch):
     monkeypatch.setattr(streams, "_AGE_SECONDS_MAX", 0.05)
     async with (
@@ -154,6 +162,8 @@ async def test_a_stream_that_is_in_use_is_replaced_at_its_age(monkeypatch):
             await client.call_stale(Tally.get)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_stream_is_replaced_with_new_headers_and_closed_when_idle(monkeypatch):
     async def headers():
         return {"Token": str(len(upgrades))}
@@ -171,6 +181,8 @@ async def test_a_stream_is_replaced_with_new_headers_and_closed_when_idle(monkey
         await until(lambda: node.handler.client_streams.count == 0)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_call_that_a_stream_refuses_is_a_signed_request_to_the_same_member():
     async with behind_proxy() as (node, address, _), calling(AsyncClient([address])) as caller:
         await caller.call(Tally.add)
@@ -180,6 +192,8 @@ async def test_a_call_that_a_stream_refuses_is_a_signed_request_to_the_same_memb
         assert caller.pool(address).refused_at > 0
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_the_dial_function_of_a_node_opens_every_connection():
     async def dial(_, timeout):
         return await dial_tcp()(address, timeout)

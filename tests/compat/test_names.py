@@ -91,6 +91,8 @@ def test_each_difference_to_the_first_release_is_handed_over(old):
             assert list(adapter.parameters)[1 + len(own) :][: len(in_order)] == in_order, name
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_what_the_first_manual_imports_works_or_says_where_it_went():
     files = build(FIRST).source.parent
     text = "".join(one.read_text() for one in (*files.rglob("*.md"), *files.glob("examples/*.py")))

@@ -155,6 +155,8 @@ async def the_word():
     return {"Word": "please"}
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize(
     "gate",
     [{"token": "x"}, {"authorize": knows_the_word, "headers": the_word}],
@@ -183,6 +185,8 @@ async def test_a_node_without_bootstrap_and_join_waits_until_it_is_added():
         await until(lambda: second.is_member)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_member_that_left_comes_back_with_join(tmp_path):
     async with AsyncExitStack() as stack:
         first = await serve(stack, old_node(bootstrap=True))
@@ -205,6 +209,8 @@ class Counter(StateMachine):
         return self.value
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_nodes_with_a_state_machine_join_the_old_way():
     nodes = [
         Node(Counter, id=f"n{port}", address=f"127.0.0.1:{port}", config=fast_config(f"n{port}"))

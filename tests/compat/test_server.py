@@ -75,6 +75,8 @@ async def test_own_stores_layers_and_transports_run_a_cluster_that_can_be_recove
     assert (fsm.data, old.get_configuration(*own).configuration.servers) == ([b"x"], alone)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_server_is_released_takes_part_and_is_promoted_by_hand():
     async def start(stack, name, **options):
         (port,), store, handler = free_ports(1), old.MemoryStore(), old.Handler()

@@ -21,6 +21,8 @@ def raw(monkeypatch):
         yield client.cache.namespace("cachelib")
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_values_counters_and_timeouts_follow_cachelib(raw):
     cache, sessions = Cache("secret", 50), Cache("secret", namespace="sessions")
     assert cache.set("a", {"b": True}, 0)
@@ -100,6 +102,8 @@ def test_a_call_with_many_keys_is_one_request(raw, monkeypatch):
     assert len(requests) == 4
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize(("namespace", "left"), [("cachelib", None), ("sessions", "old")])
 def test_a_value_that_is_too_large_leaves_no_outdated_one_but_a_session(raw, namespace, left):
     cache = Cache("secret", namespace=namespace, size_max=10_000, key_prefix="p")
@@ -127,6 +131,8 @@ class Subclass(Cache):
         return super().set(key, value, timeout)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("kind", [Cache, Subclass])
 @pytest.mark.parametrize(("namespace", "left"), [("cachelib", None), ("sessions", "old")])
 def test_set_many_stops_at_a_value_that_is_too_large(raw, kind, namespace, left):
@@ -159,6 +165,8 @@ def test_the_default_timeout_may_be_a_timedelta_with_every_cachelib():
     assert Cache("secret", timedelta(seconds=1.5)).default_timeout == 2
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_exactly_the_key_and_its_fallbacks_are_accepted(raw):
     secrets = ["a", "b", "ab", "ä"]
     for secret in secrets:
@@ -172,6 +180,8 @@ def test_exactly_the_key_and_its_fallbacks_are_accepted(raw):
     assert with_text.get_many(*secrets) == [None, None, "value", None]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_the_fallbacks_of_flask_apply_to_a_cache_with_the_key_of_the_application(raw):
     Cache("old").set("session", "ada")
     raw.set("unsigned", Signer(lambda: b"").encode("cachelib", "unsigned", "eve"))

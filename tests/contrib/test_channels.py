@@ -97,6 +97,8 @@ async def cancel(task):
         return await task
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_group_send_is_one_entry_and_all_channels_get_one_order():
     async with layers() as (node, one, other):
         await one.group_send("nobody", message(0))  # opens the session
@@ -123,6 +125,8 @@ async def test_joining_and_leaving_do_not_overtake_a_message():
         assert await unread(layer, channel) == list(range(10))
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_another_process_adds_reaches_and_discards_a_channel_but_cannot_read_it():
     async with layers() as (_, owner, other):
         channel = await owner.new_channel()
@@ -136,6 +140,8 @@ async def test_another_process_adds_reaches_and_discards_a_channel_but_cannot_re
             await other.receive(channel)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("plain", [None, "jobs"])
 async def test_a_full_channel_refuses_a_send_and_drops_that_of_a_group(plain, caplog):
     async with layers(capacity=9, channel_capacity={"tiny*": 2, re.compile("j"): 2}) as (_, one, _):
@@ -150,6 +156,8 @@ async def test_a_full_channel_refuses_a_send_and_drops_that_of_a_group(plain, ca
         assert caplog.text.count(f"{slow!r} is full") == 2
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_only_a_burst_may_exceed_the_capacity_of_a_reader_that_kept_up(later, caplog):
     async with layers(capacity=2) as (_, layer, _):
         first = asyncio.create_task(layer.receive(channel := await joined(layer)))
@@ -163,6 +171,8 @@ async def test_only_a_burst_may_exceed_the_capacity_of_a_reader_that_kept_up(lat
         assert caplog.text.count("is full") == BURST_LINES
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_messages_and_memberships_expire_with_a_warning(later, caplog):
     async with layers(expiry=5, group_expiry=8) as (_, layer, _):
         channel, renewed = await joined(layer), await joined(layer)
@@ -179,6 +189,8 @@ async def test_messages_and_memberships_expire_with_a_warning(later, caplog):
         assert "`group_expiry`" in caplog.text
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_closed_sockets_leave_nothing_behind(later, caplog):
     async with layers() as (_, layer, _):
         tidy, careless, alive = [await joined(layer) for _ in range(3)]
@@ -237,6 +249,8 @@ async def test_a_receive_that_is_cancelled_at_any_moment_loses_nothing(plain):
         assert found + await unread(layer, channel) == list(range(20))
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_message_that_a_cancelled_receive_has_removed_waits_for_the_next(monkeypatch):
     async def flush_and_stall(consumer):
         await flush(consumer)
@@ -280,6 +294,8 @@ async def test_each_message_of_a_plain_channel_reaches_one_of_its_workers():
         assert await unread(one, "jobs") == await unread(one, "left") == []
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_plain_names_share_a_consumer_and_their_messages_and_memberships_expire():
     async with layers() as (node, layer, _):
         brief = Layer(node.address, expiry=0.01, group_expiry=0.01)
@@ -292,6 +308,8 @@ async def test_plain_names_share_a_consumer_and_their_messages_and_memberships_e
         assert len(layer._process.readers._idle) == 1
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_flush_empties_all_processes_and_spares_other_prefixes():
     async with layers() as (node, one, other):
         apart = Layer(node.address, prefix="asgi2")
@@ -366,6 +384,8 @@ def test_a_bad_setting_is_named(config, text):
         Layer(**config)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_blocking_code_uses_the_member_of_tests_with_a_new_event_loop_for_each_call():
     layer = Layer(prefix="blocking")
     for channel in (async_to_sync(layer.new_channel)(), "jobs"):
@@ -376,6 +396,8 @@ def test_blocking_code_uses_the_member_of_tests_with_a_new_event_loop_for_each_c
     async_to_sync(layer.flush)()
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_consumer_loses_nothing_while_its_own_send_is_stalled(later, monkeypatch):
     async with layers(capacity=2) as (_, layer, other):
         witness = await joined(layer, "witnesses")
@@ -477,6 +499,8 @@ async def test_two_thousand_sockets_join_at_once_without_an_entry():
         assert [await layer.receive(channel) for channel in channels] == [message(1)] * 2000
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_full_socket_drops_a_message_of_its_busiest_group():
     async with layers(capacity=3) as (_, layer, _):
         await layer.group_add("quiet", channel := await joined(layer, "busy"))
@@ -485,6 +509,8 @@ async def test_a_full_socket_drops_a_message_of_its_busiest_group():
         assert await unread(layer, channel) == [0, 1, 3]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_close_puts_back_what_a_reader_has_read_ahead(monkeypatch):
     monkeypatch.setattr(readers, "BATCH_MAX", 3)
     monkeypatch.setattr(readers, "_PROMPT_SECONDS", math.inf)

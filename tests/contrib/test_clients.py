@@ -65,6 +65,8 @@ def test_equal_arguments_share_their_clients():
         cluster_for(None, timeout="soon")
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_node_is_found_also_after_a_call_without_one(no_test):
     cache = cluster_for(None).blocking.namespace("pages")
     with pytest.raises(ConfigError, match=r"Node\(\).*RAFTHTTP_MEMBERS"):
@@ -131,6 +133,8 @@ def test_a_test_runs_the_node_in_memory_and_says_so_once(tmp_path, caplog):
     assert not (tmp_path / "live").exists()
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("is_member_host", [False, True])
 def test_a_test_without_a_node_has_a_member_of_its_own(monkeypatch, is_member_host):
     if is_member_host:
@@ -171,6 +175,8 @@ async def test_a_server_without_a_socket_is_no_test(no_test, monkeypatch):
             cluster_for(None).blocking.incr("key")
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_blocking_call_on_the_loop_of_the_node_fails_at_once():
     expect_blocked_loop()
     caches = cluster_for(None)
@@ -182,6 +188,8 @@ async def test_a_blocking_call_on_the_loop_of_the_node_fails_at_once():
         assert await node.cache.get("key") == 2
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_under_a_test_client_a_call_may_block_the_loop():
     node, cache = at_top(), cluster_for(None).blocking
     app = node.mount(nothing)

@@ -200,6 +200,8 @@ async def test_timeouts_become_the_ttl_of_the_key():
         assert await raw.ttl(":1:k") == float("inf")
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_concurrent_calls_are_atomic_and_use_no_thread(monkeypatch):
     async with lone_node() as node:
         cache = cache_of(node)
@@ -211,6 +213,8 @@ async def test_concurrent_calls_are_atomic_and_use_no_thread(monkeypatch):
         assert len(set(await asyncio.gather(*(cache.aget_or_set("o", n) for n in range(10))))) == 1
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_value_whose_pickle_needs_the_database_works_in_the_async_forms():
     async with lone_node() as node:
         cache = cache_of(node)
@@ -221,6 +225,8 @@ async def test_a_value_whose_pickle_needs_the_database_works_in_the_async_forms(
         assert await cache.aget_many(["b", "c"]) == {"b": "rows", "c": "rows"}
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_flood_of_pages_evicts_no_other_kind_of_key():
     settings.RATELIMIT_CACHE_PREFIX = "limit/"
     kept = dict.fromkeys([SESSION, DB_SESSION, "throttle_anon_1", "limit/1", "mine"], 1)
@@ -237,6 +243,8 @@ async def test_a_flood_of_pages_evicts_no_other_kind_of_key():
         assert counts == [2, 2]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_clear_spares_other_prefixes_namespaces_and_programs():
     data = dict.fromkeys([SESSION, PAGE, "rl:1", "mine"], 1)
     async with lone_node() as node:
@@ -256,6 +264,8 @@ async def test_clear_spares_other_prefixes_namespaces_and_programs():
         assert await node.cache.get("mine") == 1
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_only_plain_reads_of_pages_and_other_keys_are_stale(monkeypatch):
     async with lone_node() as node:
         cache, requests = cache_of(node, OPTIONS={"stale": True}), []
@@ -272,6 +282,8 @@ async def test_only_plain_reads_of_pages_and_other_keys_are_stale(monkeypatch):
         assert not any(one.is_stale for one in requests)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_calls_for_many_keys_go_beyond_the_limits_of_one_call(monkeypatch):
     monkeypatch.setattr("rafthttp.features.cache.arguments.KEYS_MAX", 8)
     monkeypatch.setattr("rafthttp.contrib.plans.KEYS_MAX", 8)
@@ -286,6 +298,8 @@ async def test_calls_for_many_keys_go_beyond_the_limits_of_one_call(monkeypatch)
         assert await cache.aget_many(data) == {}
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize(
     ("value", "size_max"), [(TOO_LARGE, None), (bytes(9000), 8000)], ids=[0, 1]
 )
@@ -307,6 +321,8 @@ async def test_a_value_that_is_too_large_is_not_cached_but_a_session_fails(value
     assert "k3y5ecret" not in caplog.text
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_value_loads_with_the_secret_key_or_a_fallback(caplog):
     async with lone_node() as node:
         cache = cache_of(node)
@@ -322,6 +338,8 @@ async def test_a_value_loads_with_the_secret_key_or_a_fallback(caplog):
         assert await cache.aget("k") == "new"
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_an_untrusted_value_is_missing_and_one_caller_replaces_it(caplog):
     async with lone_node() as node:
         cache, raw = cache_of(node), node.cache.namespace("django/other")
@@ -344,6 +362,8 @@ async def test_an_untrusted_value_is_missing_and_one_caller_replaces_it(caplog):
     assert "it has no signature" in caplog.text
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_an_outage_fails_the_request_and_logs_nobody_out(monkeypatch):
     def refuse_reads(request):
         if is_down and isinstance(request.operation, Get):
@@ -443,6 +463,8 @@ def test_a_location_that_is_left_from_redis_is_named(location):
         Cache(location, {})
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_the_calls_of_django_redis_for_timeouts_and_patterns():
     def check(cache, other):
         cache.set_many({"a:1": 1, "a:2": "two", PAGE: 3}, 60)
@@ -462,6 +484,8 @@ async def test_the_calls_of_django_redis_for_timeouts_and_patterns():
         await asyncio.to_thread(check, *caches)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_the_calls_of_django_redis_have_async_forms_and_reach_another_prefix():
     async with lone_node() as node:
         cache, old = cache_of(node), cache_of(node, KEY_PREFIX="old")

@@ -134,7 +134,7 @@ def test_a_pattern_fails_only_if_it_may_match_a_session_that_no_database_has(
         assert cache_with().delete_pattern("ow*") == 0
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_cached_db_keeps_every_login_and_logout_during_and_after_an_outage():
     command = [sys.executable, "-m", "harness.cache.session_orders"]
     ended = Program.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
@@ -178,6 +178,8 @@ def test_text_does_not_switch_the_option():
         cache_with(IGNORE_EXCEPTIONS="False")
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_member_in_this_process_counts_the_ignored_errors():
     cache = cache_with()
     async with Node() as node:

@@ -8,6 +8,7 @@ from rafthttp.testing import TestCluster
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.wide
 async def test_sessions_pages_and_limits_are_shared_and_survive_the_loss_of_a_host():
     async def visit(path, hosts):
         return [await browser.get(f"{cluster.url(host)}/{path}") for host in hosts]

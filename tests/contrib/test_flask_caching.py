@@ -23,6 +23,8 @@ def create_cache(**settings):
     return flask_caching.Cache(app)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_the_type_alone_is_enough_to_memoize(client):
     cache = create_cache()
     computed = []

@@ -78,6 +78,8 @@ def space_of(node: Node[Any], name: str = "limits") -> Any:
     return node._typed.cluster.state.namespaces[name]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("scheme", SCHEMES)
 async def test_each_strategy_admits_its_limit_and_reports_what_is_left(scheme: str) -> None:
     async with lone_node() as node:
@@ -104,6 +106,8 @@ async def test_each_strategy_admits_its_limit_and_reports_what_is_left(scheme: s
         assert await node.cache.get("page") == "kept"
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_strategies_count_apart_and_both_storages_count_together() -> None:
     async with lone_node() as node:
         storages = [storage_at(scheme, node.address) for scheme in SCHEMES]
@@ -121,6 +125,8 @@ async def test_strategies_count_apart_and_both_storages_count_together() -> None
         assert list(space_of(node).records) == ["fixed/session"]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_any_key_limit_and_period_of_limits_works() -> None:
     keys = ["", "ü", "a\0", "\ud800", "\ud801", "x" * 100_000, "x" * 100_000 + "y", "ü" * 1000]
     async with lone_node() as node:
@@ -138,6 +144,8 @@ async def test_any_key_limit_and_period_of_limits_works() -> None:
             assert int((await limiter.get_window_stats(ever)).reset_time) > time.time()
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("scheme", SCHEMES)
 async def test_times_are_by_this_hosts_clock(scheme: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(adapter, "time", SimpleNamespace(time=lambda: 5000.0))

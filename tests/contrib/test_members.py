@@ -104,6 +104,7 @@ def run(tmp_path):
     return run
 
 
+@pytest.mark.wide
 def test_tests_never_reach_the_server_and_a_script_with_a_test_client_does(tmp_path, run):
     with loopback_listener() as listener:
         address, port = address_of(listener), listener.fileno()

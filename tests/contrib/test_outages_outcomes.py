@@ -65,6 +65,8 @@ def test_a_wsgi_application_answers_unknown():
     assert outcomes == dict.fromkeys(CALLS, "unknown") | {"own": "definite"}
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_an_asgi_application_answers_unknown(monkeypatch):
     node = Node()
     monkeypatch.setattr(clients, "find_members", lambda *_: node)

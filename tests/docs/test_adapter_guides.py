@@ -86,6 +86,7 @@ def run_in_django_shell(terminal, code):
     return terminal.run("$ python manage.py shell -c 'import typed'")
 
 
+@pytest.mark.wide
 def test_the_task_of_the_celery_tutorial_outlives_a_restart_of_the_member(terminal):
     command = block(TUTORIAL, "Data directory")
     assert command.startswith(block("README.md", "$ rafthttp member"))
@@ -103,12 +104,14 @@ def test_the_task_of_the_celery_tutorial_outlives_a_restart_of_the_member(termin
     terminal.servers[-1].stop()  # before its member
 
 
+@pytest.mark.wide
 def test_the_test_of_a_celery_task_needs_no_member(terminal):
     save(terminal, "tasks.py", block(TUTORIAL, "def add"))
     save(terminal, "test_tasks.py", block(CELERY, "start_worker"))
     assert "1 passed" in terminal.run(block(CELERY, "$ pytest"))
 
 
+@pytest.mark.wide
 def test_celery_in_django_runs_on_three_hosts_of_which_one_is_lost(terminal):
     deploy = block(CELERY, "--members")
     assert block(TASKS, "--members") == deploy
@@ -124,6 +127,7 @@ def test_celery_in_django_runs_on_three_hosts_of_which_one_is_lost(terminal):
     terminal.servers[-1].stop()  # before its members
 
 
+@pytest.mark.wide
 def test_a_django_task_passes_its_test_and_runs_in_a_worker(terminal):
     start_project(terminal, TASKS, block(TASKS, "TASKS"))
     if django.VERSION < (6,):
@@ -143,6 +147,7 @@ def test_a_django_task_passes_its_test_and_runs_in_a_worker(terminal):
     assert worker.returncode == 0
 
 
+@pytest.mark.wide
 def test_a_chat_passes_its_test_and_connects_two_servers(terminal):
     def wait_for_web_servers():
         for server in terminal.servers[1:]:
@@ -160,6 +165,7 @@ def test_a_chat_passes_its_test_and_connects_two_servers(terminal):
     assert "Bob reads: hello" in output
 
 
+@pytest.mark.wide
 def test_an_application_for_redis_moves_by_a_module_of_settings(terminal):
     start_member(terminal, block(MOVE, "$ rafthttp member"))
     start_celery_project(terminal, REDIS_SETTINGS)
@@ -171,6 +177,7 @@ def test_an_application_for_redis_moves_by_a_module_of_settings(terminal):
     assert re.search(r"shop\S*thumbnails ", queues)
 
 
+@pytest.mark.wide
 def test_the_settings_of_the_readme_reach_its_member(terminal):
     start_member(terminal, block("README.md", "$ rafthttp member"))
     start_celery_project(terminal, block("README.md", "CELERY_BROKER_URL"))

@@ -27,6 +27,8 @@ def rows(page, table):
         return database.execute(f"select * from {table}").fetchall()
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_booking_gets_one_row_although_its_task_runs_twice(tmp_path, monkeypatch):
     theatre = await open_theatre(tmp_path, monkeypatch)
     async with theatre.node as node:
@@ -72,6 +74,8 @@ def test_the_modules_make_one_application(tmp_path):
         terminal.servers[0].wait_for("receipt for tea")
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_field_and_its_command_can_move_to_a_base_class(tmp_path):
     class Shop(StateMachine):
         orders: list[str]

@@ -51,6 +51,8 @@ def test_the_page_about_locks_has_their_shortest_ttl() -> None:
     assert f"at least {claims.TTL_SECONDS_MIN} seconds" in text
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_the_report_is_rendered_on_a_thread() -> None:
     async with Node(Empty) as node:
         code = block("docs/how-to/building/take-a-lock.md", "render_report")

@@ -51,6 +51,8 @@ def test_the_page_of_the_cache_begins_with_the_member_and_has_no_bold_text():
     assert "**" not in text
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_model_is_validated_when_it_is_created_and_not_again():
     code = block(STATE, "BaseModel") + "    orders = (await node.read()).orders\n"
     page = await run_python(code, Node=Node, StateMachine=StateMachine, command=command)
@@ -77,6 +79,7 @@ class TestPrograms:
     def test_a_subscriber_gets_a_broadcast(self, tmp_path):
         follow(tmp_path, block(BROADCAST, "asyncio.run"), block(BROADCAST, "$ python"))
 
+    @pytest.mark.wide
     def test_the_workers_share_a_count(self, tmp_path):
         follow(tmp_path, block(WORKERS, "workers=True"), block(WORKERS, "$ uvicorn"))
 
@@ -96,12 +99,14 @@ class TestPrograms:
                 (tmp_path / "release.py").write_text(terminal.local(program))
                 assert shown in terminal.run(line)
 
+    @pytest.mark.wide
     def test_the_first_test_passes(self, tmp_path):
         shutil.copy(ROOT / "examples" / "seats.py", tmp_path)
         (tmp_path / "test_seats.py").write_text(block(TESTS, "test_a_booking"))
         with Terminal(tmp_path) as terminal:
             terminal.run(block(TESTS, "$ pytest"))
 
+    @pytest.mark.wide
     def test_three_processes_print_each_report_once(self, tmp_path):
         (tmp_path / "reports.py").write_text(block(JOB, "report for"))
         line, _, shown = block(JOB, "$ rafthttp dev").partition("\n")

@@ -68,7 +68,7 @@ def test_the_fastapi_application_admits_three_requests(terminal, tmp_path):
     assert 'nullnullnull{"detail":"Too Many Requests"}' in output
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.process
 @pytest.mark.parametrize("has_node", [False, True], ids=["separate member", "own node"])
 def test_a_new_django_project_keeps_its_sessions_in_the_cache(terminal, tmp_path, has_node):
@@ -88,7 +88,7 @@ def test_a_new_django_project_keeps_its_sessions_in_the_cache(terminal, tmp_path
         assert terminal.run("$ curl -s -b jar -c jar http://127.0.0.1:8000/") == str(visits)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.process
 def test_the_flask_application_admits_three_requests(terminal, tmp_path):
     start_member(terminal)

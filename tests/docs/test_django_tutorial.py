@@ -26,6 +26,7 @@ def append(path: Path, text: str) -> None:
     path.write_text(f"{path.read_text()}\n{text}")
 
 
+@pytest.mark.wide
 @pytest.mark.timeout(600)  # it installs packages
 def test_from_startproject_to_three_hosts(tmp_path: Path) -> None:
     state, wsgi, urls = blocks(PAGE, "python")
@@ -66,6 +67,7 @@ def project(tmp_path: Path) -> Path:
     return shutil.copytree(ROOT / "examples/django_project", tmp_path / "theatre", ignore=leftovers)
 
 
+@pytest.mark.wide
 def test_the_commands_of_the_page_about_the_member(project: Path) -> None:
     plain = block(MEMBER, "theatre.raft:node -- gunicorn")
     listening = block(MEMBER, "theatre.raft:node --listen")
@@ -81,12 +83,14 @@ def test_the_commands_of_the_page_about_the_member(project: Path) -> None:
         assert "Applying seats.0001" in terminal.servers[1].output()
 
 
+@pytest.mark.wide
 def test_the_project_passes_its_own_tests(project: Path) -> None:
     with Terminal(project) as terminal:
         terminal.run("$ python manage.py makemigrations --check\nNo changes detected\n")
         assert "Ran 4 tests" in terminal.run("$ python manage.py test")
 
 
+@pytest.mark.wide
 def test_the_project_runs_as_its_first_lines_say(project: Path) -> None:
     def has_recorded_a_sale() -> bool:
         with closing(sqlite3.connect(project / "db.sqlite3")) as database:

@@ -14,7 +14,7 @@ from harness.waiting import wait_until
 ROOT = Path(__file__).parents[2]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_members_join_replicate_leave_and_stop(tmp_path):
     (tmp_path / "examples").symlink_to(ROOT / "examples")
     code = block("docs/how-to/extending/use-the-parts.md", "own_server.py")

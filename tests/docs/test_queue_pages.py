@@ -118,7 +118,7 @@ async def test_the_handler_of_a_closed_websocket_ends_quietly(caplog, monkeypatc
     assert [record.getMessage() for record in caplog.records if record.exc_info] == []
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.process
 def test_an_operator_revives_a_dead_letter_and_makes_room(tmp_path):
     (tmp_path / "shop.py").write_text(FAILING_SITE)
@@ -133,7 +133,7 @@ def test_an_operator_revives_a_dead_letter_and_makes_room(tmp_path):
         assert "134.2 MB" in terminal.run(block(OPERATING, "queue limit"))
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.process
 def test_a_task_runs_in_the_worker_beside_its_member(tmp_path):
     (tmp_path / "orders.py").write_text(block(TASK, "class Shop"))

@@ -9,6 +9,8 @@ from functools import cache
 from importlib import import_module
 from pathlib import Path
 
+import pytest
+
 from rafthttp.cli import COMMANDS, parser_of
 
 ROOT = Path(__file__).parents[2]
@@ -149,6 +151,8 @@ def test_every_linked_test_is_in_its_file() -> None:
     assert found(missing_tests) == {}
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_every_module_exists() -> None:
     assert found(missing_modules) == {}
 
@@ -157,6 +161,8 @@ def test_every_public_name_exists() -> None:
     assert found(missing_names, (page for page in PAGES if page not in RECORDS)) == {}
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_every_page_that_the_code_names_exists() -> None:
     missing: list[str] = []
     for top in ("src", "tests", "harness", "bench", "fuzz", "examples"):
@@ -166,6 +172,8 @@ def test_every_page_that_the_code_names_exists() -> None:
     assert not missing
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_the_page_of_the_command_line_has_exactly_the_options_there_are() -> None:
     page = text_of(ROOT / "docs" / "reference" / "command-line.md")
     option = re.compile(r"(?<![\w-])--[a-z][\w-]+")

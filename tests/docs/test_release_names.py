@@ -24,6 +24,8 @@ def test_the_page_of_formats_has_the_commit_and_the_formats_of_each_release():
     ]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_elsewhere_only_the_table_of_releases_names_their_commits():
     patterns = [f"-e{commit[:7]}" for commit in NUMBERS]
     places = ["*.md", "mkdocs.yml", "docs", "deploy", "examples", "src", f":!{FORMATS_PAGE}"]

@@ -56,6 +56,8 @@ def finish(members):
     return members.first.state
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_an_addition_can_be_used_after_the_activation():
     new = (await release(block(PAGE, "def pay"))).Shop
     members = await half_deployed(new)
@@ -66,6 +68,8 @@ async def test_an_addition_can_be_used_after_the_activation():
     assert shop.items[0].is_paid
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_renamed_parts_keep_their_values():
     new = (await release(block(PAGE, "in place of items"), without="items")).Shop
     members = await half_deployed(new)
@@ -73,6 +77,8 @@ async def test_renamed_parts_keep_their_values():
     assert [order.customer for order in finish(members).orders] == ["ann", "bob"]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_renamed_command_is_the_same_command():
     new = (await release(block(PAGE, "in place of add"), without="add")).Shop
     members = await half_deployed(new)
@@ -80,6 +86,8 @@ async def test_a_renamed_command_is_the_same_command():
     assert [order.name for order in finish(members).items] == ["ann", "bob"]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_removed_parts_work_until_the_activation():
     new = (await release(block(PAGE, "fax: Annotated[str, Removed]"))).Shop
     members = await half_deployed(new)
@@ -99,6 +107,8 @@ async def test_a_removed_command_works_until_the_activation():
         members.call(new.add_coupon, "june")
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_the_query_answers_before_and_after_the_index_is_filled():
     page = await release(INDEX, block(PAGE, "def orders_of"))
     members = await half_deployed(page.Shop)
@@ -109,6 +119,8 @@ async def test_the_query_answers_before_and_after_the_index_is_filled():
     assert [order.price for order in members.call(page.Shop.orders_of, "ann")] == [3, 4]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_the_release_without_marks_opens_only_migrated_data():
     clean = (await release(block(PAGE, "migrated=2"))).Shop
     members = await half_deployed((await release(NEW_TYPE)).Shop)

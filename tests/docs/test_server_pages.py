@@ -19,6 +19,7 @@ SERVERS = "docs/reference/servers.md"
 HOSTS = ("10.0.0.1:8101", "10.0.0.2:8101", "10.0.0.3:8101")
 
 
+@pytest.mark.wide
 def test_key_value_servers_form_a_cluster_lose_a_disk_and_are_backed_up(tmp_path: Path) -> None:
     def serve(number: int) -> None:
         terminal.directory = tmp_path / str(number)
@@ -78,6 +79,7 @@ def test_a_first_node_serves_and_waits_for_the_others(code, address, tmp_path):
         terminal.run(code, started=wait_for_node)
 
 
+@pytest.mark.wide
 def test_key_value_servers_and_clients_use_tls(tmp_path: Path) -> None:
     def wait_for_servers():
         terminal.run("$ until rafthttp status --url https://10.0.0.1:8101; do sleep 0.1; done")

@@ -42,6 +42,8 @@ def accounts(ledger, table="entries"):
     return [row["account"] for row in ledger.select(f"SELECT account FROM {table}")]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_the_example_reads_its_own_file_after_a_link_is_moved(load, tmp_path):
     link = tmp_path / "data"
     (tmp_path / "one").mkdir()
@@ -223,6 +225,8 @@ BAD_BODIES = [
 ]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_bad_input_is_refused_and_the_member_goes_on(load):
     async with (
         load() as example,
@@ -248,7 +252,7 @@ async def test_bad_input_is_refused_and_the_member_goes_on(load):
         assert accounts(example.ledger) == [name]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.process
 def test_rafthttp_dev_runs_the_example():
     with Terminal(ROOT, {"service:app": "service:app --port 8000"}) as terminal:
@@ -257,7 +261,7 @@ def test_rafthttp_dev_runs_the_example():
         terminal.run(block(PAGE, "account=bob"))
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.process
 def test_a_backup_a_restore_a_recovery_and_a_lost_file(tmp_path):
     shutil.copy(EXAMPLE, tmp_path)

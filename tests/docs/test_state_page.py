@@ -15,7 +15,7 @@ from harness.servers.typed_nodes import TypedNodes
 PAGE = "docs/how-to/building/look-at-the-state.md"
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.skipif(shutil.which("jq") is None, reason="jq is not installed")
 async def test_the_state_is_shown_exported_and_corrected(tmp_path, monkeypatch):
     method = textwrap.indent(block(PAGE, "def correct_customer"), "    ")

@@ -5,6 +5,7 @@ import asyncio
 import re
 from importlib.util import find_spec
 
+import pytest
 from fastapi import FastAPI
 
 from harness.pages.markdown import ROOT
@@ -53,6 +54,8 @@ def started_in(module):
             yield text, effects[method[1]] if is_probed else "restart"
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_the_page_lists_exactly_the_tasks_that_the_code_gives_to_a_supervisor():
     of_node, of_client = {}, {}
     for path in (ROOT / "src/rafthttp").rglob("*.py"):

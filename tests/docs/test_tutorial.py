@@ -33,6 +33,7 @@ def make_run(terminal: Terminal, code: str) -> None:
         terminal.environment[name], terminal.replace[name] = pid, f"${name}"
 
 
+@pytest.mark.wide
 def test_the_key_of_the_readme_survives_the_leader() -> None:
     with Terminal(ROOT, {"make test": "make --dry-run test"}) as terminal:
         make_run(terminal, block("README.md", "make run"))
@@ -40,6 +41,7 @@ def test_the_key_of_the_readme_survives_the_leader() -> None:
         terminal.run(block("README.md", "kill -9"))
 
 
+@pytest.mark.wide
 def test_the_application_of_the_readme_sells_a_seat_once() -> None:
     example = (ROOT / "examples" / "seats.py").read_text("utf-8")
     assert example.endswith(block("README.md", "class Seats"))
@@ -49,6 +51,7 @@ def test_the_application_of_the_readme_sells_a_seat_once() -> None:
         terminal.run(block("README.md", "user=bob"))
 
 
+@pytest.mark.wide
 def test_a_cluster_in_five_minutes() -> None:
     start, *steps = blocks(CLUSTER)
     with Terminal(ROOT) as terminal:
@@ -57,6 +60,7 @@ def test_a_cluster_in_five_minutes() -> None:
             terminal.run(step)
 
 
+@pytest.mark.wide
 @pytest.mark.timeout(600)  # it installs packages
 def test_your_own_application_from_a_new_environment_to_a_killed_process(tmp_path: Path) -> None:
     state, test, program = blocks(APPLICATION, "python")
@@ -82,6 +86,7 @@ def test_your_own_application_from_a_new_environment_to_a_killed_process(tmp_pat
         assert '"C3":"bob"' in terminal.run("$ curl http://127.0.0.1:8001/seats")
 
 
+@pytest.mark.wide
 @pytest.mark.timeout(600)  # it installs packages
 def test_flask_from_an_empty_directory_to_a_killed_process(tmp_path: Path) -> None:
     install, start, sell, go_on = blocks(FLASK, "console")
@@ -116,6 +121,7 @@ def test_flask_from_an_empty_directory_to_a_killed_process(tmp_path: Path) -> No
         assert not secret.parent.exists()
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("framework", ["FastAPI", "Flask"])
 def test_three_hosts(tmp_path: Path, framework: str) -> None:
     secret, start, check, wipe, read = blocks(HOSTS)

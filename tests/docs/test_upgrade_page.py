@@ -12,7 +12,7 @@ from harness.waiting import TIMEOUT_SECONDS, wait_until
 UPGRADE = "docs/how-to/operating/upgrade-early-releases.md"
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_an_operator_migrates_the_first_service(tmp_path: Path) -> None:
     with (
         first_service(tmp_path, size=3) as members,

@@ -30,6 +30,8 @@ async def test_only_keys_of_sessions_cause_it(outside_tests, caplog, namespace, 
     assert caplog.text.count("keeps sessions only in memory") == warnings
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_member_with_a_directory_does_not_warn(outside_tests, caplog, tmp_path):
     async with Node(data_dir=tmp_path) as node:
         await node.enqueue("bills", b"first")

@@ -34,6 +34,8 @@ def recorded(cluster: MixedCluster, dialler: str, target: str, name: str) -> Rec
     return Recording(target, asked + request, answered + golden(f"{name}.resp"), len(asked))
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_messages_are_counted_by_sender(cluster: MixedCluster) -> None:
     traffic = Traffic(
         cluster,

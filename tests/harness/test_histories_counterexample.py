@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import random
 
+import pytest
+
 from harness.histories.counterexample import smallest_counterexample
 from harness.histories.linearizability import Kind, Operation, is_linearizable
 
@@ -30,6 +32,8 @@ def right_history(rng: random.Random, count: int) -> list[Operation]:
     return history
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_stale_read_is_found_among_hundreds_of_operations() -> None:
     """Two writes and the read of the first, where nothing overlaps them."""
     for seed in range(10):

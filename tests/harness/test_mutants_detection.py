@@ -50,7 +50,7 @@ def test_a_crash_of_replicas_is_no_catch() -> None:
         caught_by_replicas(crashing(Count, "restore"))
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize(
     ("body", "code"), [("pass", 0), ("assert 1 == 2", run_test.CAUGHT), ("[].pop()", 1)]
 )

@@ -64,6 +64,8 @@ def run_python(folder, *arguments):
     return done.stdout
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_seed_that_passes_leaves_nothing(tmp_path):
     handler = signal.getsignal(signal.SIGALRM)
     assert main(ONE_SEED) == 0
@@ -109,6 +111,8 @@ def test_a_hang_is_saved_with_its_stack_and_the_next_seed_runs(monkeypatch, caps
     assert ["in hang\n" in text for text in saved_texts(output)] == [True, True]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_the_saved_events_are_bounded(monkeypatch, capsys):
     monkeypatch.setattr(Cluster, "_heal", broken)
     monkeypatch.setattr(failed_runs, "EVENTS_MAX", 5)
@@ -119,6 +123,8 @@ def test_the_saved_events_are_bounded(monkeypatch, capsys):
     assert "in broken\n" in texts[1]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_the_saved_checkout_restores_uncommitted_changes(monkeypatch, tmp_path):
     def git(*arguments):
         command = ["git", "-c", "user.name=a", "-c", "user.email=a@example.org", *arguments]
@@ -156,7 +162,7 @@ if __name__ == "__main__":
 """
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_worker_that_dies_leaves_its_seed_and_its_stack(tmp_path):
     (tmp_path / "dying.py").write_text(DYING_WORKER)
     output = run_python(tmp_path, "dying.py")

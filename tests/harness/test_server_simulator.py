@@ -25,6 +25,7 @@ EXPECTED_EVENTS = set(
 )
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize(
     "seeds",
     [
@@ -65,7 +66,7 @@ def simulate_until_seen(faults: Faults, *events: str, kind: str | None = None) -
     run_until_seen(run, events)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_servers_that_lost_their_disk_are_readmitted() -> None:
     """S8, S62: disks are wiped, or refused because of a flipped bit. Each server is readmitted."""
     faults = Faults(wipe_rate=3, flip_rate=3, crash_rate=1, snapshot_rate=5)
@@ -77,7 +78,7 @@ def test_a_server_refuses_an_older_copy_of_its_database_and_joins_again() -> Non
     simulate_until_seen(Faults(old_copy_rate=5, crash_rate=1), "set_back", kind="node")
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_separate_cluster_of_the_wiped_first_server_does_not_disturb_the_original() -> None:
     """S62: the cluster IDs differ, so that neither cluster accepts the other's streams."""
     simulate_until_seen(
@@ -109,7 +110,7 @@ def test_a_crash_keeps_some_of_several_writes_in_progress() -> None:
 
 
 @pytest.mark.parametrize("kind", ["raft", "node"])
-@pytest.mark.slow
+@pytest.mark.wide
 def test_without_faults_there_is_at_most_one_election(kind: str) -> None:
     """Without faults, only clients cause events."""
     report = simulate_servers(1, Faults(), kind=kind)
@@ -118,7 +119,7 @@ def test_without_faults_there_is_at_most_one_election(kind: str) -> None:
     assert report.acknowledged > 50
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_seed_gives_the_same_history_in_every_process() -> None:
     """Hashes of strings and memory addresses differ between the processes."""
     program = (

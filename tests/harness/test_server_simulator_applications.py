@@ -16,6 +16,7 @@ pytestmark = pytest.mark.slow
 SEEDS = [0, 1, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2, 100))]
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_lock_has_one_holder_and_each_run_of_a_job_counts_once(seed: int) -> None:
     seen = simulate_locks(seed)

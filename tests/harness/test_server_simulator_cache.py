@@ -14,7 +14,7 @@ from rafthttp.features.cache.namespace import Namespace
 from rafthttp.features.cache.state import CacheState
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("clock", ["ahead", "behind", "jumping"])
 def test_one_wrong_clock_breaks_no_promise_of_the_cache(clock):
     answers = [f"{kind} {found}" for kind in ("stale", "linearizable") for found in ("hit", "miss")]
@@ -27,7 +27,7 @@ def test_a_clock_may_be_wrong_from_the_first_write_on(clock):
     assert simulate_cache(0, clock, ("restart of all",), is_new=True)["stale hit"]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_keys_end_after_a_stop_of_all_members_although_a_clock_is_behind():
     for seed in range(5):
         assert simulate_cache(seed, "behind", ("restart of all",))["linearizable miss"]

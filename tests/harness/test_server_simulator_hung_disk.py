@@ -82,6 +82,8 @@ def test_the_leader_steps_down_within_twice_the_election_timeout(seed: int) -> N
     assert seconds_to_step_down(seed) < 2 * TIMEOUT
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.interpreted
 def test_the_simulator_detects_a_leader_that_does_not_step_down(
     monkeypatch: pytest.MonkeyPatch,

@@ -20,6 +20,7 @@ from rafthttp.raft.runtime.commands.applier import Applier
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.wide
 def test_no_fault_lets_a_host_read_an_old_value():
     seen = simulate_local_reads(0, "jumping")
     assert seen["local read"] > 1000
@@ -31,6 +32,7 @@ def test_no_fault_lets_a_host_read_an_old_value():
     run_until_seen(lambda seed: simulate_local_reads(seed, "jumping"), missing, first=1)
 
 
+@pytest.mark.wide
 def test_a_set_is_left_out_only_if_it_changes_nothing():
     seen = simulate_local_reads(0, "jumping", ("faults", "leap", "transfer") * 3)
     assert seen["set left out"] > 50

@@ -21,6 +21,8 @@ def missing(report, *cases: str) -> list[str]:
     return [case for case in cases if not report.seen[case]]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_migration_outlasts_the_kill_of_the_leader_in_its_trial() -> None:
     step = MarkedStep(MARKED, "together", "stop", strike="kill leader")
     seen = run_until_seen(
@@ -29,6 +31,8 @@ def test_a_migration_outlasts_the_kill_of_the_leader_in_its_trial() -> None:
     assert seen["strike: kill leader"]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_sole_member_goes_back_after_a_failed_trial_and_then_migrates() -> None:
     report = simulate_marks(1, [MarkedStep(MARKED, "together", "crash", flaw="set order")], 1)
     assert missing(report, "went back", "trial") == []
@@ -68,13 +72,13 @@ def test_a_copy_that_has_skipped_a_deleted_command_is_repaired() -> None:
     run_until_seen(lambda seed: simulate_marks(seed, [step]).seen, ["skipped a deleted command"])
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_the_earlier_release_heals_copies_that_have_all_skipped_a_call() -> None:
     step = MarkedStep(("delete",), "together", "stop", strands_call=True)
     run_until_seen(lambda seed: simulate_marks(seed, [step]).seen, [ALL_SKIPPED])
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_random_releases_with_marks_keep_every_value() -> None:
     report = simulate_mark_seeds(range(2))
     assert not report.failures
@@ -100,7 +104,7 @@ def test_many_seeds_meet_every_change_flaw_and_strike() -> None:
     assert 0 < report.seen[SOURCES_WERE_LATE] < report.seen["change: delete"] / 5
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_seed_with_marks_always_gives_the_same_run() -> None:
     steps = [MarkedStep(MARKED, "together", "crash", strike="kill all", moment="write")]
     assert simulate_marks(1, steps) == simulate_marks(1, steps)

@@ -12,6 +12,7 @@ from rafthttp.features.cache.local import loader, mirror
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("adder", ["write", "loader"])
 def test_overlapping_writes_leave_no_old_value(monkeypatch, adder):
     write = LocalReads._write

@@ -58,7 +58,7 @@ def test_a_burst_that_fits_its_timeout_is_stored(load):
     assert simulate_overload(0, "burst", load)["stored"] > 90
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_no_refused_command_is_applied_in_a_flood_with_faults():
     def run(seed):
         seen = simulate_overload(seed, "faults", LARGE_ON_DISKS)
@@ -89,7 +89,7 @@ def test_no_order_of_leaders_keeps_a_dead_holders_lock(seed):
     assert simulate_changing_leaders(seed) > 5
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_queue_without_admission_is_found(monkeypatch):
     call = Node.call
 

@@ -484,7 +484,7 @@ def _break(*_: Any) -> None:
     raise RuntimeError("broken")
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_every_error_says_how_to_repeat_it_and_the_other_seeds_still_run() -> None:
     with mock.patch.object(SimulatedCluster, "_check_kept", _break):
         with pytest.raises(RuntimeError) as caught:

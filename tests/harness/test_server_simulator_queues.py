@@ -16,6 +16,7 @@ from rafthttp.features.queues.subscription import _SubscriberInbox
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.wide
 def test_faults_break_no_promise_of_tasks_or_broadcasts():
     run_until_seen(
         lambda seed: simulate_queues(seed, "right") + simulate_queues(seed, "jumping"),

@@ -41,6 +41,7 @@ def test_another_limit_changes_no_acknowledged_order(step: Step) -> None:
     assert not report.seen[EXCUSED_ANSWERS]
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize(
     "seeds",
     [
@@ -67,7 +68,7 @@ def test_every_copy_that_answers_has_every_acknowledged_effect(seeds: range) -> 
     run_until_seen(lambda seed: simulate_releases(seed).seen, missing, first=seeds.stop)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize(
     ("step", "cases"),
     [

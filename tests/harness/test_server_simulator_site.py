@@ -40,6 +40,8 @@ def rename_a_task_until_a_start_is_refused():
     return follow_until_seen(plan, ["refused start"])
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_seeds_combine_each_kind_of_work_with_each_operation():
     plans = [draw_plan(random.Random(seed)) for seed in range(200)]
     pairs = {
@@ -55,7 +57,7 @@ def test_seeds_combine_each_kind_of_work_with_each_operation():
     assert {plan.members for plan in plans} == {1, 2, 3, 4, 5}
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("seed", [8, 250, 1083, 1156, 1176, 1177, 1504])
 def test_a_site_keeps_all_promises(seed):
     assert simulate_site(seed).acknowledged > 10
@@ -73,7 +75,7 @@ def test_an_earlier_clock_causes_no_false_alarm(seed):
     assert simulate_site(seed).acknowledged > 10
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_site_keeps_all_promises_while_every_store_is_full():
     plan = draw_plan(random.Random(1000))._replace(
         members=3,
@@ -95,13 +97,13 @@ def test_batches_stay_whole_and_in_order_through_restarts_and_outages():
     follow_until_seen(Plan(3, ("batches",), ("restart", "outage")), batches.EVENTS, first=1)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_wrong_clock_may_end_keys_early_while_a_restore_has_one_voter():
     plan = Plan(3, ("cache",), ("restore",), clock="ahead")
     follow_until_seen(plan, [WRONG_CLOCK])
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_keys_may_then_outlast_their_ttl_by_a_stop_of_all_members(monkeypatch):
     plan = Plan(3, ("cache",), ("restore", "outage", "restore"), clock="ahead")
     tried = []
@@ -125,7 +127,7 @@ def test_a_wrong_clock_that_ends_keys_early_among_three_voters_is_found(monkeypa
     assert first_failure(lambda seed: simulate_site(seed, plan), "InvariantError: early:")
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_all_kinds_of_work_go_on_through_all_operations():
     steps = [step for step in OPERATIONS if step != "aimed_faults"]
     plan = Plan(1, (*WORK, "pools"), ("poison", *steps))
@@ -133,14 +135,14 @@ def test_all_kinds_of_work_go_on_through_all_operations():
     follow_until_seen(plan, (*exercised, "stored"))
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_two_pools_go_on_through_bad_messages():
     exits = [f"worker's exit: {way}" for way in EXITS]
     exercised = ("report", "refused message", "task's timeout", "step of a chain", *exits)
     follow_until_seen(Plan(2, ("pools",), POOL_STEPS), exercised)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_locks_and_local_reads_go_on_through_the_faults_aimed_at_each_other():
     plan = Plan(3, ("locks", "local reads"), ("aimed_faults",))
     follow_until_seen(plan, ("takeover", "event of local reads"))
@@ -197,13 +199,15 @@ def test_a_refused_command_of_a_flood_that_is_applied_is_found(monkeypatch):
         simulate_site(0, Plan(1, (), ("flood",)))
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_task_that_outlasts_a_stop_is_found(monkeypatch):
     monkeypatch.setattr(Node, "stop", lambda _: asyncio.sleep(0))
     with pytest.raises(InvariantError, match=r"^stop: a/1 leaves"):
         simulate_site(0, Plan(1, (), ()))
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_seed_always_gives_the_same_run(capsys):
     report = simulate_site(1156)
     assert simulate_site(1156) == report

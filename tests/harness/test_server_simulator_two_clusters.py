@@ -9,6 +9,7 @@ from harness.server_simulator.two_clusters import STEPS, simulate_two_clusters
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize(
     "seed", [0, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(1, 100))]
 )

@@ -23,7 +23,7 @@ def _save_failures_elsewhere(monkeypatch, tmp_path):
     monkeypatch.setattr("harness.runs.failed_runs.ROOT", tmp_path)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_two_processes_do_the_seeds(capfd: pytest.CaptureFixture[str]) -> None:
     assert main(["--seeds", "30", "--first", "5", "--jobs", "2"]) == 0
     text = capfd.readouterr().out
@@ -75,14 +75,14 @@ def test_any_error_is_a_failure_and_the_other_seeds_still_run(
     assert "Traceback" not in printed.err
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_whole_servers_are_simulated(capfd: pytest.CaptureFixture[str]) -> None:
     assert main(["--servers", "--seeds", "4", "--jobs", "2"]) == 0
     text = capfd.readouterr().out
     assert re.fullmatch(r"4 seeds, \d+ seeds/s, \d+ events, 0 failures\n", text)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_failure_of_whole_servers_is_printed(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -120,6 +120,8 @@ def test_a_failure_of_a_release_is_printed_with_the_counts_of_limits(
     assert f"to repeat it: simulate_releases({failure.seed})\n" in printed
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_failure_that_does_not_repeat_is_reported(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -141,7 +143,7 @@ def test_nonsense_is_refused(capsys: pytest.CaptureFixture[str]) -> None:
         assert "must be at least 1" in capsys.readouterr().err
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_it_runs_as_a_module() -> None:
     done = Program.run(
         [sys.executable, "-m", "harness.simulate", "--seeds", "3"],

@@ -26,6 +26,7 @@ KINDS = set(
 )
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize(
     "seeds",
     [
@@ -68,7 +69,7 @@ def test_a_broken_snapshot_is_survived() -> None:
     assert seen > 0
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_disk_that_forgets_is_found_out_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """S6: it had said that it is durable; not only the next commit or the healing tells."""
     crash = SimDisk.crash

@@ -23,6 +23,7 @@ LEAST_PER_SEED = {
 }
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize(
     "seeds",
     [

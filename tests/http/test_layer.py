@@ -305,6 +305,8 @@ class Pki:
         self.server.verify_mode = ssl.CERT_REQUIRED
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_tls_both_ways_with_certificates(on_loop: ServerKind) -> None:
     pki = Pki()
     pki.demand_client_certificates()

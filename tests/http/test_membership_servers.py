@@ -94,6 +94,8 @@ async def running(*names: str) -> AsyncGenerator[list[Member]]:
             await member.stop()
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_joining_through_a_follower_and_leaving() -> None:
     async with running("n1", "n2", "n3") as (n1, n2, n3):
         await n2.layer.join(n2.id, n1.address, 10.0)
@@ -153,6 +155,8 @@ async def test_a_join_survives_the_end_of_the_leader(
         assert leader.members.has_vote(n4.id)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_server_that_cannot_catch_up_delays_no_other(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

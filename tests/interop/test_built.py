@@ -7,6 +7,7 @@ from harness.go_members.member import missing_go
 pytestmark = pytest.mark.interop
 
 
+@pytest.mark.gate
 def test_the_go_program_is_built() -> None:
     reason = missing_go()
     if reason is not None:

@@ -127,6 +127,7 @@ def test_logs_are_equal_after_kills(make_cluster: ClusterFactory, shape: str) ->
         writer.assert_kept(member)
 
 
+@pytest.mark.gate
 def test_a_command_is_in_the_log_at_the_acknowledged_index(make_cluster: ClusterFactory) -> None:
     """This includes empty commands and extensions. If a follower refuses, that is definite."""
     cluster = make_cluster("gp")

@@ -15,6 +15,7 @@ pytestmark = pytest.mark.interop
 ClusterFactory = Callable[..., MixedCluster]
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(
     ("shape", "joiner"),
     [
@@ -45,6 +46,7 @@ def test_a_member_joins_and_leaves_through_a_follower(
     assert cluster.wait_converged()["applied"] == 2
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(
     ("shape", "subject"),
     [("pgg", "g2"), ("gpp", "p2"), pytest.param("gpg", "p1", marks=pytest.mark.soak)],
@@ -75,6 +77,7 @@ def test_all_members_follow_changes_of_suffrage(
     assert all(other.servers() == leader.servers() for other in cluster.members)
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(("shape", "subject"), [("pgg", "g2"), ("gpp", "p2")])
 def test_a_member_keeps_its_data_at_a_new_address(
     make_cluster: ClusterFactory, shape: str, subject: str
@@ -94,6 +97,7 @@ def test_a_member_keeps_its_data_at_a_new_address(
     assert all(other.servers() == leader.servers() for other in cluster.members)
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("shape", ["pgg", "gpp"])
 def test_a_stale_previous_index_is_refused(make_cluster: ClusterFactory, shape: str) -> None:
     cluster = make_cluster(shape)
@@ -104,6 +108,7 @@ def test_a_stale_previous_index_is_refused(make_cluster: ClusterFactory, shape: 
     assert leader.servers()[third.id][1] == "voter"
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("shape", ["pgg", "gpp"])
 def test_a_removed_leader_steps_down(make_cluster: ClusterFactory, shape: str) -> None:
     """It steps down once its removal is committed, and the others elect a leader."""
@@ -119,6 +124,7 @@ def test_a_removed_leader_steps_down(make_cluster: ClusterFactory, shape: str) -
     cluster.assert_logs_equal()
 
 
+@pytest.mark.gate
 def test_a_member_in_go_is_refused_unless_its_network_is_trusted(
     make_cluster: ClusterFactory,
 ) -> None:

@@ -10,6 +10,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import NoReturn
 
+import pytest
+
 from harness.go_members.cluster import MixedCluster
 from harness.go_members.ledger import Ledger, command
 from harness.go_members.member import Member
@@ -42,6 +44,7 @@ def start_go(cluster: MixedCluster, **options: str | float) -> Member:
     return member
 
 
+@pytest.mark.gate
 def test_the_example_follows_a_cluster_and_may_lead_it(
     make_cluster: Callable[..., MixedCluster], tmp_path: Path
 ) -> None:
@@ -64,6 +67,7 @@ def test_the_example_follows_a_cluster_and_may_lead_it(
         process.close()
 
 
+@pytest.mark.gate
 async def test_the_log_of_a_server_without_snapshots_is_shortened_by_those_of_go(
     make_cluster: Callable[..., MixedCluster], tmp_path: Path
 ) -> None:
@@ -108,6 +112,7 @@ async def test_the_log_of_a_server_without_snapshots_is_shortened_by_those_of_go
         await raft.shutdown()
 
 
+@pytest.mark.gate
 async def test_asking_for_snapshots_during_concurrent_writes_does_not_block_the_pipeline_of_go(
     make_cluster, tmp_path
 ):

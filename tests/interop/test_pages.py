@@ -10,6 +10,8 @@ import shutil
 from collections.abc import Callable
 from pathlib import Path
 
+import pytest
+
 from harness.go_members.cluster import MixedCluster
 from harness.pages import ROOT, Terminal, block, run_python
 
@@ -41,6 +43,7 @@ def run_go(terminal: Terminal, imports: str, code: str) -> None:
     terminal.start("./page").wait_for("the program has succeeded")
 
 
+@pytest.mark.gate
 def test_the_go_member_of_the_page_joins(
     make_cluster: Callable[..., MixedCluster], tmp_path: Path
 ) -> None:
@@ -61,6 +64,7 @@ def test_the_go_member_of_the_page_joins(
         )
 
 
+@pytest.mark.gate
 def test_the_follower_of_the_page_prints_the_commands_of_a_go_cluster(tmp_path: Path) -> None:
     (tmp_path / "examples").symlink_to(ROOT / "examples")
     lead = """
@@ -77,6 +81,7 @@ def test_the_follower_of_the_page_prints_the_commands_of_a_go_cluster(tmp_path: 
         follower.wait_for("b'from Go'")
 
 
+@pytest.mark.gate
 def test_the_readme_test_of_a_killed_member_passes(
     make_cluster: Callable[..., MixedCluster],
 ) -> None:
@@ -84,6 +89,7 @@ def test_the_readme_test_of_a_killed_member_passes(
     page.test_a_killed_member_catches_up(make_cluster)
 
 
+@pytest.mark.gate
 def test_the_readme_test_of_recorded_traffic_passes(
     make_cluster: Callable[..., MixedCluster], tmp_path: Path
 ) -> None:

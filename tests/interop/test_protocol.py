@@ -82,6 +82,7 @@ def requests(version: int) -> dict[str, Request]:
     }
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("version", [0, 1, 4])
 @pytest.mark.parametrize("kind", list(requests(3)))
 def test_an_unknown_protocol_version_is_refused_as_in_go(
@@ -96,6 +97,7 @@ def test_an_unknown_protocol_version_is_refused_as_in_go(
         assert member.wait_serving()["term"] == 0
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("version", [2, 3])
 @pytest.mark.parametrize("kind", ["AppendEntries", "RequestVote", "RequestPreVote"])
 def test_versions_2_and_3_are_accepted(pair: MixedCluster, kind: str, version: int) -> None:
@@ -114,6 +116,7 @@ def test_versions_2_and_3_are_accepted(pair: MixedCluster, kind: str, version: i
 ClusterFactory = Callable[..., MixedCluster]
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("leads", ["go", "python"])
 def test_a_member_with_protocol_2_belongs_to_the_cluster(
     make_cluster: ClusterFactory, leads: str
@@ -133,6 +136,7 @@ def test_a_member_with_protocol_2_belongs_to_the_cluster(
     assert old.wait_serving()["raft"]["protocol_version"] == "2"
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("leader", ["g1", "p1"])
 def test_both_time_formats_mean_the_same_instants(
     make_cluster: ClusterFactory, leader: str
@@ -151,6 +155,7 @@ def test_both_time_formats_mean_the_same_instants(
     assert all(stamps)
 
 
+@pytest.mark.gate
 def test_nothing_is_forwarded_to_a_leader_in_go(make_cluster: ClusterFactory) -> None:
     """It answers 405, so a command or a linearizable read has a definite outcome."""
     cluster = make_cluster("gp")
@@ -166,6 +171,7 @@ def test_nothing_is_forwarded_to_a_leader_in_go(make_cluster: ClusterFactory) ->
     assert member.post("read")["index"] > 1
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("language", ["g", "p"])
 def test_both_programs_have_the_same_admin_api(make_cluster: ClusterFactory, language: str) -> None:
     """The tests use it for members in both languages."""

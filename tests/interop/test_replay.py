@@ -147,6 +147,7 @@ def replayed(
     return answers, fsm._table  # pyright: ignore[reportPrivateUsage]
 
 
+@pytest.mark.gate
 def test_sessions_and_request_ids_expire_at_the_same_time(tmp_path: Path) -> None:
     """A session expires after an hour, and a key after a day. A step counts at most 60 s."""
     script = Script()
@@ -187,6 +188,7 @@ def test_sessions_and_request_ids_expire_at_the_same_time(tmp_path: Path) -> Non
     assert table.sessions == {}
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("seed", range(4))
 def test_random_entries_over_days_have_the_same_results(tmp_path: Path, seed: int) -> None:
     """Most entries are a minute apart, so that sessions and keys expire all the time."""
@@ -246,6 +248,7 @@ def with_sessions(directory: Path, sizes: Sequence[int]) -> Path:
     return snapshot(directory, table)
 
 
+@pytest.mark.gate
 def test_a_full_session_refuses_new_requests(tmp_path: Path) -> None:
     """This begins at 64 MiB, and ends when its client needs some results no more."""
     begin = with_sessions(tmp_path, [SESSION_SIZE_BYTES_MAX - 1, SESSION_COST_BYTES])
@@ -314,6 +317,7 @@ def test_request_ids_are_refused_before_any_recent_one_is_evicted(tmp_path: Path
     assert [answers[0], answers[1], *answers[12:]] == ["1", refused, refused, "3", "1", "4", "5"]
 
 
+@pytest.mark.gate
 def test_the_oldest_large_result_is_forgotten_first(tmp_path: Path) -> None:
     """This begins at 64 MiB. The key itself is still remembered."""
     begin, held = with_keys(tmp_path, ANSWER_SIZE_BYTES_MAX)

@@ -24,6 +24,7 @@ def write(cluster: MixedCluster, prefix: str, count: int = 20) -> None:
         cluster.apply(command(f"{prefix}-{number}", b"v" * number), b"extra" * (number % 3))
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(
     "shape",
     ["pgg", "gpp", *(pytest.param(s, marks=pytest.mark.soak) for s in ("gggpp", "pppgg"))],
@@ -59,6 +60,7 @@ def test_a_mixed_cluster_survives_its_leader(make_cluster: ClusterFactory, shape
     cluster.assert_logs_equal()
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("shape", ["gp", "pg"])
 def test_a_restarted_mixed_cluster_has_all_entries(
     make_cluster: ClusterFactory, shape: str
@@ -76,6 +78,7 @@ def test_a_restarted_mixed_cluster_has_all_entries(
     cluster.assert_logs_equal()
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(
     ("shape", "name", "asks_first"),
     [
@@ -143,6 +146,7 @@ def transfer(cluster: MixedCluster, old: Member, new: Member) -> None:
     assert new.wait_serving()["term"] > term
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(
     ("shape", "to"),
     [("gpp", "p1"), ("pgg", "g1"), pytest.param("gpg", "p1", marks=pytest.mark.soak)],

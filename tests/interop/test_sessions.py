@@ -55,6 +55,7 @@ def assert_same_snapshots(cluster: MixedCluster) -> None:
     assert all(snapshot == taken[0] for snapshot in taken), taken
 
 
+@pytest.mark.gate
 def test_a_retry_over_a_change_of_leader(make_cluster: ClusterFactory) -> None:
     """Members in both languages remember the same result."""
     cluster = make_cluster("gp")
@@ -96,6 +97,7 @@ def random_envelope(rng: random.Random, number: int) -> bytes:
             return command
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("seed", [1])
 def test_random_envelopes_have_the_same_results(make_cluster: ClusterFactory, seed: int) -> None:
     """This includes damaged envelopes, and numbers that no client would use."""
@@ -112,6 +114,7 @@ def test_random_envelopes_have_the_same_results(make_cluster: ClusterFactory, se
     assert_same_snapshots(cluster)
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("shape", ["gpp", "pgg"])
 def test_a_wiped_follower_receives_the_sessions(make_cluster: ClusterFactory, shape: str) -> None:
     """It gets them with a snapshot from the other language, and recognizes a repeated request."""

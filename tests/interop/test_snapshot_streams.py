@@ -73,6 +73,7 @@ def test_a_snapshot_is_sent_again_after_its_stream_was_cut(
         assert len(set(again)) == 1, again
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("shape", ["gpp", "pgg"])
 def test_a_follower_adopts_the_configuration_of_a_snapshot(
     make_cluster: ClusterFactory, shape: str
@@ -110,6 +111,7 @@ def test_a_follower_adopts_the_configuration_of_a_snapshot(
     assert nonvoter.wait_serving()["state"] == "Follower"
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(
     ("shape", "rounds"),
     [
@@ -152,6 +154,7 @@ def test_a_follower_receives_a_snapshot_while_clients_write(
         writer.assert_kept(member)
 
 
+@pytest.mark.gate
 def test_a_wiped_voter_is_readmitted_with_its_id(make_cluster: ClusterFactory) -> None:
     """The leader in Go removes it at its own request, and then adds it as a new member."""
     cluster = make_cluster("gpp", options={"trailing_logs": 0})

@@ -15,6 +15,7 @@ from rafthttp.raft.types import Leader
 pytestmark = pytest.mark.interop
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("shape", ["gp", "pg"])
 def test_members_join_get_a_snapshot_fail_over_and_leave(make_cluster, tmp_path, shape):
     """Each join and leave goes through a follower, and every port demands a certificate."""
@@ -52,6 +53,7 @@ def test_members_join_get_a_snapshot_fail_over_and_leave(make_cluster, tmp_path,
     cluster.assert_logs_equal()
 
 
+@pytest.mark.gate
 @pytest.mark.proxy
 @pytest.mark.skipif("nginx" in missing_proxies(), reason="nginx is not installed")
 async def test_go_follows_the_redirect_of_a_handler_whose_proxy_ends_tls(make_cluster, tmp_path):

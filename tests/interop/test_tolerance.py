@@ -297,6 +297,7 @@ REFUSED_BY_PYTHON = {
 }
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("piece", [0, 1])
 @pytest.mark.parametrize("case", ACCEPTED)
 def test_python_accepts_what_go_accepts(pair: MixedCluster, case: str, piece: int) -> None:
@@ -310,6 +311,7 @@ def test_python_accepts_what_go_accepts(pair: MixedCluster, case: str, piece: in
     assert ours == go
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("case", ACCEPTED_TIMEOUT_NOW)
 def test_both_start_an_election_after_the_same_timeout_now(voters: MixedCluster, case: str) -> None:
     """The leader sends it to a voter."""
@@ -332,6 +334,7 @@ def lead(member: Member) -> int:
     return term
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("case", REFUSED)
 def test_both_close_the_connection_after_an_invalid_request(pair: MixedCluster, case: str) -> None:
     go, ours = (ask(member, REFUSED[case]) for member in pair.members)
@@ -339,6 +342,7 @@ def test_both_close_the_connection_after_an_invalid_request(pair: MixedCluster, 
     assert ours is None
 
 
+@pytest.mark.gate
 def test_go_logs_what_it_cannot_read(pair: MixedCluster) -> None:
     """So if its log has no such errors after another test, it could read everything."""
     before = len(errors_of_go_members(pair))
@@ -346,6 +350,7 @@ def test_go_logs_what_it_cannot_read(pair: MixedCluster) -> None:
     wait_until(lambda: len(errors_of_go_members(pair)) > before, "the Go server logs it")
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("case", REFUSED_BY_GO)
 def test_python_accepts_times_that_crash_a_stream_to_go(pair: MixedCluster, case: str) -> None:
     go, ours = (ask(member, REFUSED_BY_GO[case]) for member in pair.members)
@@ -353,6 +358,7 @@ def test_python_accepts_times_that_crash_a_stream_to_go(pair: MixedCluster, case
     assert ours[0] == b""
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("case", REFUSED_BY_PYTHON)
 def test_python_refuses_some_requests_that_go_accepts(pair: MixedCluster, case: str) -> None:
     go, ours = (ask(member, REFUSED_BY_PYTHON[case]) for member in pair.members)
@@ -449,6 +455,7 @@ ODD_ANSWERS: dict[str, Callable[[dict[str, Any]], bytes]] = {
 }
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("case", ODD_ANSWERS)
 @pytest.mark.parametrize("language", ["g", "p"])
 def test_a_candidate_accepts_unusual_encodings_of_replies(

@@ -62,6 +62,7 @@ def test_repeated_transfers_under_load_lose_no_write(make_cluster: ClusterFactor
         sessions.assert_kept(member)
 
 
+@pytest.mark.gate
 def test_the_dashboard_says_what_it_knows_of_members_in_go(make_cluster: ClusterFactory) -> None:
     cluster = make_cluster("gpg")
     cluster.start_all()

@@ -81,6 +81,8 @@ KEYS = [
 ]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_key_is_the_percent_decoded_path(services: Any) -> None:
     async with services() as (member,):
         for encoded, key in KEYS:
@@ -97,6 +99,8 @@ async def test_a_key_is_the_percent_decoded_path(services: Any) -> None:
         assert len(member.node.state.values) == len({key for _, key in KEYS})
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("prefix", ["/kv", "/a/kv/b", "/k%C3%B6/kv"])
 async def test_a_key_is_the_same_below_any_prefix(services: Any, prefix: str) -> None:
     """Behind a proxy that takes the prefix off, and in an application that is mounted there."""
@@ -134,6 +138,8 @@ REFUSED = [
 ]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_an_invalid_request_gets_400(services: Any) -> None:
     async with services() as (member,):
         for path, says in REFUSED:
@@ -143,6 +149,8 @@ async def test_an_invalid_request_gets_400(services: Any) -> None:
             assert b'"outcome":"definite"' in body
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_value_over_the_limit_gets_413(services: Any, http: Any) -> None:
     limit = 4900
     config = {"entry_size_bytes_max": limit}
@@ -161,6 +169,8 @@ async def test_a_value_over_the_limit_gets_413(services: Any, http: Any) -> None
         assert (await client.get("/kv/key")).content == b"x" * size_max
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_all_request_bodies_together_are_bounded(services: Any, http: Any) -> None:
     config = {"pending_bytes_max": 1000}
     async with services(config=config) as (member,), http(member) as client:
@@ -183,6 +193,8 @@ async def test_all_request_bodies_together_are_bounded(services: Any, http: Any)
         assert (await client.put("/kv/second", content=b"y" * 600)).status_code == 204
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_slow_bodies_are_refused_and_free_their_memory(
     services: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -194,6 +206,8 @@ async def test_slow_bodies_are_refused_and_free_their_memory(
                 assert (status, b"took more than" in body) == (400, True)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_lists_come_in_pages(services: Any, http: Any) -> None:
     async with services() as (member,), http(member) as client:
         for number in range(5):
@@ -271,6 +285,8 @@ async def test_the_status_describes_the_node_and_its_cluster(services: Any, http
         assert status["cluster_id"] == n1.node.cluster_id
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_the_openapi_description_has_every_route(services: Any, http: Any) -> None:
     async with services() as (member,), http(member) as client:
         described = (await client.get("/openapi.json")).json()
@@ -282,6 +298,8 @@ async def test_the_openapi_description_has_every_route(services: Any, http: Any)
         assert set(schema["required"]) <= set(status)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_everything_but_health_needs_the_token(services: Any, http: Any) -> None:
     async with services(token="s3cret") as (member,):
         for given in (None, "Bearer wrong", "Basic s3cret", "Bearer", "Bearer s3cret2"):
@@ -384,6 +402,8 @@ async def test_a_node_that_stops_lets_another_lead_first(services: Any) -> None:
             await client.put("k", b"v")
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_client_that_disconnects_within_its_body_leaves_no_trace(
     services: Any, http: Any
 ) -> None:

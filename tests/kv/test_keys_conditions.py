@@ -28,6 +28,8 @@ CASES = [
 ]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_write_is_done_only_if_its_condition_holds(services: Any, http: Any) -> None:
     async with services() as (member,), http(member) as client:
         for headers, if_old, if_missing in CASES:
@@ -39,6 +41,8 @@ async def test_a_write_is_done_only_if_its_condition_holds(services: Any, http: 
                     assert member.node.state.values.get("k") == (after if status == 204 else before)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_read_has_conditions_too(services: Any, http: Any) -> None:
     async with services() as (member,), http(member) as client:
         assert (await client.put("/kv/k", content=b"old")).headers["etag"] == OLD

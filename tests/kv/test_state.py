@@ -75,7 +75,7 @@ def test_pages_put_together_are_the_whole_list(keys: set[str], prefix: str, limi
     assert found == [KeyInfo(key, 1) for key in sorted(keys) if key.startswith(prefix)]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @settings(deadline=None)
 @given(st.dictionaries(TEXT, st.binary(max_size=20), max_size=20))
 def test_a_snapshot_restores_to_the_same(values: dict[str, bytes]) -> None:
@@ -94,7 +94,7 @@ def test_later_changes_are_not_in_a_snapshot() -> None:
     assert fsm.application.values == {"a": b"1"}
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_damaged_snapshot_is_refused_and_the_old_state_stays() -> None:
     whole, fsm = written(filled({"a": b"12345"})), filled({"old": b"state"})
     content = b"\x91\xa1a\x91\xc4\x0512345"
@@ -140,12 +140,16 @@ def test_snapshot_and_restore_need_no_copy_of_the_values(
     assert restored.application.values == fsm.application.values
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_low_entry_limit_spares_the_entry_that_describes_the_commands(services, http):
     async with services(config={"entry_size_bytes_max": 500}) as (member,), http(member) as client:
         assert (await client.put("/kv/key", content=bytes(100))).status_code == 204
         assert (await client.put("/kv/key", content=bytes(500))).status_code == 413
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_typed_client_cannot_store_what_the_http_api_refuses(services: Any) -> None:
     async with (
         services(config={"entry_size_bytes_max": 10_000}) as (member,),

@@ -24,6 +24,8 @@ from rafthttp.kv.state import KeyValues
 from rafthttp.state import changes
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_the_stream_is_as_the_documentation_shows(services: Any, http: Any) -> None:
     async with services() as (member,), http(member) as client:
         async with client.stream("GET", "/kv?watch&prefix=app/") as response:
@@ -113,7 +115,7 @@ async def test_writes_without_an_event_cause_no_reset(
 
 
 @pytest.mark.process
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_the_command_misses_nothing_when_its_node_is_killed(tmp_path: Path) -> None:
     with serve_cluster(tmp_path, 3) as cluster:
         cluster.start_all()
@@ -251,6 +253,8 @@ async def expiry_events(node, keys, prefixes):
     return [[key for key in task.result() if not key.endswith("end")] for task in tasks]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_an_expiry_in_any_order_reaches_exactly_the_watches_of_its_keys(services):
     rng = random.Random(0)
 

@@ -45,6 +45,8 @@ def make_node(storage):
     return Node(Tally, id="n1", config=Config("n1", trailing_logs=0), **storage)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("storage_in", [with_data_dir, with_own_stores])
 @pytest.mark.parametrize("new_release", ["empty", "a copy"])
 async def test_writes_and_snapshots_stay_in_the_directory_of_the_start(
@@ -165,6 +167,8 @@ async def test_a_hold_stays_if_the_link_is_moved_during_the_start(tmp_path, curr
         assert node.process.running.agreement.hold.is_held
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("is_left_behind", [True, False])
 async def test_the_next_start_warns_only_of_data_that_is_left_behind(
     tmp_path, current, caplog, is_left_behind

@@ -66,6 +66,8 @@ def counter(node: Node) -> Counter:
 # -- started again
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("sessions", [False, True])
 async def test_a_node_started_again_applies_each_command_once(
     tmp_path: Path, sessions: bool

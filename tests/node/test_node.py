@@ -121,6 +121,8 @@ def fsm(node: Node[Recorder]) -> Recorder:
     return node.state
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_apply_on_any_member_returns_the_state_machines_answer() -> None:
     async with cluster() as nodes:
         assert nodes[0].raft.state is State.LEADER
@@ -133,6 +135,8 @@ async def test_apply_on_any_member_returns_the_state_machines_answer() -> None:
         assert len(fsm(nodes[2]).commands) == count
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_read_on_any_member_includes_all_acknowledged_writes() -> None:
     async with cluster() as nodes:
         for number in range(20):
@@ -254,6 +258,8 @@ async def test_a_command_that_may_have_reached_the_leader_is_not_sent_again(
         assert fsm(nodes[0]).commands.count(msgpack.packb("once")) == 1
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_command_that_the_leader_refused_unread_is_sent_again() -> None:
     async with cluster() as nodes:
         handler = nodes[0].handler
@@ -373,6 +379,8 @@ async def test_a_node_works_without_a_web_framework_and_starts_again(tmp_path: P
         assert again.raft.current_term > term
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_node_that_joins_keeps_the_cluster_id(
     tmp_path: Path,
 ) -> None:

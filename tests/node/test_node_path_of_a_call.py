@@ -10,6 +10,7 @@ import sys
 from contextlib import AsyncExitStack
 from pathlib import Path
 
+import pytest
 from starlette.applications import Starlette
 
 import rafthttp
@@ -63,6 +64,8 @@ async def files_before_raft_apply(node):
     return list(dict.fromkeys(files))
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_call_on_a_follower_crosses_few_files():
     listeners = [loopback_listener() for _ in range(2)]
     addresses = [address_of(listener) for listener in listeners]

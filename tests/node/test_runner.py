@@ -58,6 +58,8 @@ def test_a_test_client_gets_a_fresh_node_in_its_own_process(tmp_path: Path) -> N
     assert node._host.uses_workers
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_test_client_reaches_a_node_that_is_mounted_without_a_copy(tmp_path: Path) -> None:
     with warnings.catch_warnings(action="ignore"):
         from fastapi.testclient import TestClient

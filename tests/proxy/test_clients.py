@@ -35,12 +35,14 @@ async def through_nginx(directory, settings):
                 yield caller
 
 
+@pytest.mark.gate
 async def test_calls_use_a_stream_which_has_no_limit_for_bodies(tmp_path):
     async with through_nginx(tmp_path, UPGRADES) as caller:
         assert await caller.call(Tally.add, bytes(2 << 20)) == 1
         await caller.use_stream()
 
 
+@pytest.mark.gate
 async def test_without_upgrades_calls_are_requests_and_the_limit_is_named(tmp_path):
     async with through_nginx(tmp_path, "") as caller:
         assert [await caller.call(Tally.add) for _ in range(20)] == list(range(1, 21))

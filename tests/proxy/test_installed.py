@@ -8,6 +8,7 @@ from harness.servers.proxies import missing_proxies, program_path
 pytestmark = pytest.mark.proxy
 
 
+@pytest.mark.gate
 def test_nginx_and_haproxy_are_installed() -> None:
     missing = " and ".join(missing_proxies())
     if missing:

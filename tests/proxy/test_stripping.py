@@ -16,6 +16,7 @@ pytestmark = pytest.mark.proxy
 WITHOUT_UPGRADE = "server { listen @LISTEN@; location / { proxy_pass http://@NODE@; } }"
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("carrier", ["raw", "websocket", "auto"])
 def test_a_joining_node_logs_that_a_proxy_removed_the_upgrade(tmp_path: Path, carrier: str) -> None:
     with closing(

@@ -14,6 +14,7 @@ pytestmark = pytest.mark.proxy
 Behind = Callable[..., tuple[ProxiedCluster, Proxy]]
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(
     ("template", "carrier"),
     [

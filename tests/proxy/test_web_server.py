@@ -28,6 +28,7 @@ from rafthttp.raft.types import ServerAddress
 pytestmark = pytest.mark.proxy
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("kind", ["nginx", "haproxy"])
 async def test_websocket_pings_keep_a_stream_open_behind_a_proxy(
     kind: Kind, tmp_path: Path
@@ -55,6 +56,7 @@ async def test_websocket_pings_keep_a_stream_open_behind_a_proxy(
             await handler.close()
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("carrier", ["raw", "websocket"])
 async def test_no_call_fails_after_nginx_closed_an_idle_stream(
     carrier: str, tmp_path: Path
@@ -72,6 +74,7 @@ async def test_no_call_fails_after_nginx_closed_an_idle_stream(
             pair.calls.close()
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("kind", ["nginx", "haproxy"])
 async def test_the_body_of_an_upgrade_request_stays_a_body(kind: Kind, tmp_path: Path) -> None:
     """As a request it would have no `X-Forwarded-For`, and `trust=` could admit it."""

@@ -70,6 +70,8 @@ async def outcome_of(raft: Raft, source: BinaryIO, size: int) -> RaftError | Non
     return None
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_every_server_gets_the_restored_backup_and_goes_on() -> None:
     async with cluster_of(3) as cluster:
         leader = await cluster.leader()
@@ -128,6 +130,8 @@ async def test_only_a_leader_restores() -> None:
         assert caught.value.outcome is Outcome.DEFINITE
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_commands_pending_meanwhile_are_aborted_and_new_ones_refused() -> None:
     async with cluster_of(3) as cluster:
         leader = await cluster.leader()
@@ -220,6 +224,8 @@ async def test_a_new_leader_restores_once_it_has_committed_something() -> None:
             other.cancel()
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_leadership_lost_while_it_copies_ends_it_definitely() -> None:
     async with cluster_of(3) as cluster:
         leader = await cluster.leader()
@@ -270,6 +276,8 @@ def refuse(cluster: MemoryCluster, server_id: ServerID, refuses: bool) -> None:
     cast("Refusing", cluster.fsms[server_id]).refuses = refuses
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("lease_reads", [False, True])
 @in_virtual_time
 async def test_a_read_waits_until_a_quorum_has_the_restored_backup(lease_reads: bool) -> None:
@@ -293,6 +301,8 @@ async def test_a_read_waits_until_a_quorum_has_the_restored_backup(lease_reads: 
         assert await reading == leader.commit_index
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @in_virtual_time
 async def test_a_member_whose_backup_was_never_committed_serves_no_read_from_it() -> None:
     async with MemoryCluster(3, make_fsm=Refusing) as cluster:
@@ -331,6 +341,8 @@ async def restored_alone(cluster: MemoryCluster) -> tuple[Raft, Raft]:
     return old, new
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("restarts", [False, True])
 async def test_no_write_is_lost_to_a_member_whose_backup_was_never_committed(
     restarts: bool,
@@ -355,6 +367,8 @@ async def test_no_write_is_lost_to_a_member_whose_backup_was_never_committed(
         assert recorded(cluster, old.id) == acknowledged
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_member_gives_up_a_backup_that_was_never_committed() -> None:
     async with cluster_of(3) as cluster:
         old, new = await restored_alone(cluster)

@@ -193,6 +193,8 @@ async def test_an_observer_can_be_registered_again() -> None:
         assert await anext(observer) == PeerObservation(new, removed=True)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_observers_get_changes_of_the_leader() -> None:
     async with MemoryCluster() as cluster:
         old = await cluster.leader()

@@ -43,6 +43,8 @@ def recorded(cluster: MemoryCluster, server_id: ServerID) -> list[bytes]:
     return cast("Recorder", cluster.fsms[server_id]).data
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_server_with_a_failed_disk_stops_serving() -> None:
     """S6: pending is unknown, later calls are definite, the others go on."""
     async with MemoryCluster(
@@ -66,6 +68,8 @@ async def test_a_server_with_a_failed_disk_stops_serving() -> None:
         assert refused.value.outcome is Outcome.DEFINITE
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @in_virtual_time
 async def test_a_hanging_disk_costs_leadership_within_the_disk_timeout(
     caplog: pytest.LogCaptureFixture,
@@ -141,6 +145,8 @@ def test_repeated_pauses_are_logged_only_if_they_can_change_the_leader(
     ]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_leader_with_a_slow_disk_commits_and_uses_bounded_memory() -> None:
     """S74: the others' copies commit, until too much waits for the leader's own disk."""
     config = replace(PATIENT, pending_bytes_max=5000)
@@ -190,6 +196,8 @@ async def test_hanging_disks_of_all_followers_stop_neither_the_leader_nor_reads(
         assert leader.current_term == term
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_no_client_waits_for_a_replay_from_a_hanging_disk() -> None:
     """S74: committed by the others, but what comes before it is still to be read from disk."""
     config = replace(PATIENT, disk_timeout=0.3)
@@ -209,6 +217,8 @@ async def test_no_client_waits_for_a_replay_from_a_hanging_disk() -> None:
         await cluster.converged()
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_commands_that_hanging_disks_keep_from_a_quorum_end_as_unknown() -> None:
     """S74, S35: the leader steps down in time, and says what it does not know."""
     config = replace(PATIENT, disk_timeout=0.3)
@@ -237,6 +247,8 @@ async def test_commands_that_hanging_disks_keep_from_a_quorum_end_as_unknown() -
         await cluster.converged()
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_cluster_has_all_commands_after_a_restart_of_all_servers(tmp_path: Path) -> None:
     """S3, S26, S72: sqlite on a real disk; replay comes before the reads."""
     ids = 3

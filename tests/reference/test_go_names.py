@@ -189,7 +189,7 @@ def exported() -> str:
     return "\n".join(made) + "\n"
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.interop
 def test_the_list_is_what_the_modules_export(request: pytest.FixtureRequest) -> None:
     if shutil.which("go") is None:

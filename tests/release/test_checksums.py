@@ -36,6 +36,7 @@ def run(tmp_path):
     return run
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize(
     "commits",
     [
@@ -62,6 +63,7 @@ def test_a_rolling_upgrade_and_its_replay_find_no_difference(commits, today, run
     assert checksums[-1] != upgraded[len(mixed)]  # the new checksums begin with the activation
 
 
+@pytest.mark.wide
 def test_both_versions_have_the_same_checksums_in_format_3(today, run):
     release = build(FIRST_WITH_QUEUES)
     old = run(release, "activate")
@@ -71,6 +73,7 @@ def test_both_versions_have_the_same_checksums_in_format_3(today, run):
     assert run(release, "replay") == mixed
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("commit", releases_since(FIRST_WITH_BEAT), ids=name_of)
 def test_a_release_replays_all_that_todays_code_writes_before_the_activation(commit, today, run):
     release = build(commit)
@@ -87,6 +90,7 @@ def test_a_release_replays_all_that_todays_code_writes_before_the_activation(com
         assert TOO_OLD in run(release, "replay")[-1]
 
 
+@pytest.mark.wide
 def test_tasks_keep_the_checksums_of_0_6_until_the_activation(today, run):
     release = build(FIRST_WITH_QUEUES)
     run(release, "activate")

@@ -23,7 +23,7 @@ from harness.releases.library import (
 from rafthttp import Client
 from rafthttp.version import VERSION
 
-pytestmark = [pytest.mark.slow, pytest.mark.process]
+pytestmark = [pytest.mark.wide, pytest.mark.process]
 
 
 def use_client(library, cluster):
@@ -82,6 +82,7 @@ def test_the_commands_of_each_version_work_with_members_of_the_other(release, to
             assert "correct" in cluster.command_line(server, member, "inspect", backup)
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("commit", [LAST_WITH_FORMAT_1, LAST_WITH_LARGE_SAMPLES], ids=name_of)
 def test_a_member_without_streams_for_clients_costs_one_handshake(commit, today, tmp_path):
     with TypedCluster(tmp_path, 1) as cluster:
@@ -92,6 +93,7 @@ def test_a_member_without_streams_for_clients_costs_one_handshake(commit, today,
         assert len(cluster.log_lines("Unsupported upgrade request")) <= 1  # of uvicorn
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(
     "commit", [FIRST_WITH_QUEUES, *releases_since(FIRST_WITH_REVOCATIONS)], ids=name_of
 )

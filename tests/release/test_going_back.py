@@ -11,7 +11,7 @@ from harness.releases.clusters import DIFFERS, TypedCluster
 from harness.releases.library import FIRST_WITH_QUEUES, build
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 
-pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.wide, pytest.mark.process, pytest.mark.timeout(600)]
 
 COURIER = {"IS_COURIER = False": "IS_COURIER = True"}
 STAMPS = {

@@ -11,7 +11,7 @@ from rafthttp import Client, Outcome, VersionError
 from rafthttp.client.features.queues import ClientConsumer
 from rafthttp.features.queues import calls
 
-pytestmark = [pytest.mark.slow, pytest.mark.process]
+pytestmark = [pytest.mark.wide, pytest.mark.process]
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ from harness.releases.clusters import DIFFERS, TOO_OLD, TypedCluster
 from harness.releases.library import LAST_WITH_FORMAT_1, build
 from harness.waiting import wait_until
 
-pytestmark = [pytest.mark.slow, pytest.mark.process]
+pytestmark = [pytest.mark.wide, pytest.mark.process]
 
 
 # The next release of the shop: a field, a command, and an attribute of a model and of a dataclass.
@@ -121,6 +121,7 @@ def test_a_copy_that_drifted_under_the_release_is_reported_with_a_remedy(
         cluster.check_copies()
 
 
+@pytest.mark.gate
 def test_an_entry_of_the_release_that_now_fails_validation_is_applied(release, today, tmp_path):
     with TypedCluster(tmp_path, 1, "theatre") as cluster:
         (member,) = cluster.members

@@ -5,7 +5,7 @@ import pytest
 from harness.releases.clusters import KeyValueCluster, TypedCluster
 from harness.releases.library import FORMATS
 
-pytestmark = [pytest.mark.slow, pytest.mark.process]
+pytestmark = [pytest.mark.wide, pytest.mark.process]
 
 
 @pytest.mark.parametrize("kind", [TypedCluster, KeyValueCluster])

@@ -11,7 +11,7 @@ from harness.releases.library import LAST_WITH_FORMAT_2, LAST_WITHOUT_CACHE, bui
 from harness.waiting import wait_until
 from rafthttp import Client, Outcome, VersionError
 
-pytestmark = [pytest.mark.slow, pytest.mark.process]
+pytestmark = [pytest.mark.wide, pytest.mark.process]
 
 
 def test_calls_are_refused_until_the_last_member_is_upgraded(today, tmp_path, monkeypatch):

@@ -5,7 +5,7 @@ import pytest
 from harness.releases.clusters import TypedCluster
 from harness.releases.library import LAST_WITH_FORMAT_2, build
 
-pytestmark = [pytest.mark.slow, pytest.mark.process]
+pytestmark = [pytest.mark.wide, pytest.mark.process]
 
 
 def test_status_tells_the_releases_apart_until_nobody_can_go_back(today, tmp_path):

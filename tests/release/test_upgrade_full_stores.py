@@ -12,7 +12,7 @@ from harness.releases.library import (
     releases_since,
 )
 
-pytestmark = [pytest.mark.slow, pytest.mark.process]
+pytestmark = [pytest.mark.wide, pytest.mark.process]
 
 
 @pytest.mark.parametrize("commit", releases_since(FIRST_WITH_BEAT), ids=name_of)

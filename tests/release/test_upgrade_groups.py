@@ -12,9 +12,10 @@ from rafthttp import Client
 from rafthttp.contrib.celery import batches
 from rafthttp.features.queues import calls, operations
 
-pytestmark = [pytest.mark.slow, pytest.mark.process]
+pytestmark = [pytest.mark.wide, pytest.mark.process]
 
 
+@pytest.mark.gate
 def test_a_group_has_batches_only_after_the_upgrade(today, tmp_path, monkeypatch, own_adapters):
     monkeypatch.setenv("RAFTHTTP_SECRET_FILE", str(tmp_path / "secret"))
     batched_counts = []

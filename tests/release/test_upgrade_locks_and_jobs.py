@@ -18,7 +18,7 @@ from harness.releases.library import FORMATS
 from harness.servers.ports import free_ports
 from harness.waiting import wait_until
 
-pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.wide, pytest.mark.process, pytest.mark.timeout(600)]
 
 
 class Depot(TypedCluster):

@@ -14,7 +14,7 @@ from harness.releases.library import (
 )
 from harness.waiting import wait_until
 
-pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.wide, pytest.mark.process, pytest.mark.timeout(600)]
 
 MARKED = {
     "class PostOffice(": "import typing, rafthttp\nclass PostOffice(",

@@ -20,7 +20,7 @@ from rafthttp.features.queues import calls
 from rafthttp.features.queues.operations import Join, Work
 from rafthttp.features.queues.records import CLAIM_PREFIX, LEASE_SECONDS_MAX
 
-pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.wide, pytest.mark.process, pytest.mark.timeout(600)]
 
 LOST = ["lost 5", "lost 4", "lost 3", "lost 2", "lost 1"]
 """Messages that lose so many consumers. In 0.6, the fifth loss makes a dead letter."""

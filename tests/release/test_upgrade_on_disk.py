@@ -7,7 +7,7 @@ import pytest
 from harness.releases.clusters import APPLICATIONS
 from harness.releases.library import FIRST_WITH_REVOCATIONS, build, name_of, releases_since
 
-pytestmark = [pytest.mark.slow, pytest.mark.process]
+pytestmark = [pytest.mark.wide, pytest.mark.process]
 
 
 @pytest.mark.parametrize("commit", releases_since(FIRST_WITH_REVOCATIONS), ids=name_of)

@@ -6,7 +6,7 @@ from harness.releases.clusters import TypedCluster
 from harness.releases.library import FIRST_WITH_QUEUES, build
 from harness.waiting import wait_until
 
-pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.wide, pytest.mark.process, pytest.mark.timeout(600)]
 
 
 def test_a_removal_is_refused_under_a_leader_of_either_release(today, tmp_path):

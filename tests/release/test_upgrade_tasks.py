@@ -19,7 +19,7 @@ from harness.releases.library import (
 )
 from harness.waiting import wait_until
 
-pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.wide, pytest.mark.process, pytest.mark.timeout(600)]
 
 
 class PostOffice(TypedCluster):
@@ -91,6 +91,7 @@ def check_filled(office, today, member):
     office.check_copies()
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("commit", releases_since(FIRST_WITH_QUEUES), ids=name_of)
 def test_a_log_a_snapshot_and_a_backup_of_the_release_open_whole(commit, today, tmp_path):
     release = build(commit)

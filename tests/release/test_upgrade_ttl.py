@@ -15,7 +15,7 @@ from harness.waiting import TIMEOUT_SECONDS
 from rafthttp import Outcome
 from rafthttp.kv.client import KVClient, ServiceError
 
-pytestmark = [pytest.mark.slow, pytest.mark.process]
+pytestmark = [pytest.mark.wide, pytest.mark.process]
 
 
 async def check_client_is_refused(member):

@@ -230,6 +230,8 @@ def check(machine, *, sessions=False, **options):
     simulate(make, commands, on_disk=True, state=rows, **options)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_state_machine_with_a_position_passes():
     check(Stock, seeds=1, commands=10)
 
@@ -309,6 +311,8 @@ def test_arguments_that_do_not_fit_are_refused(machine, options, message):
         simulate(machine, commands, **options)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_an_event_loop_may_be_running():
     check(Stock, seeds=1, commands=1)
 
@@ -344,7 +348,7 @@ def test_a_profiler_stays_in_place_and_hides_nothing():
         assert sys.getprofile() is profiler
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_the_example_passes_the_test_of_the_page(tmp_path, monkeypatch):
     monkeypatch.setenv("RAFTHTTP_DATA_DIR", str(tmp_path / "data"))
     monkeypatch.syspath_prepend(ROOT / "examples")

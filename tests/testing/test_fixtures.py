@@ -93,6 +93,7 @@ class Test(SimpleTestCase):
 PYTEST = ("pytest", "-q", "-p", "no:cacheprovider")
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize(
     ("backend", "scheme", "tests", "command", "line"),
     [

@@ -93,6 +93,7 @@ async def leader_of(client: httpx.AsyncClient, cluster: TestCluster, member: str
     return leader
 
 
+@pytest.mark.wide
 async def test_a_cluster_goes_on_through_a_kill_a_pause_and_a_partition() -> None:
     async with httpx.AsyncClient(timeout=30) as client, TestCluster(make_app, 3) as cluster:
 
@@ -135,6 +136,7 @@ async def test_a_cluster_goes_on_through_a_kill_a_pause_and_a_partition() -> Non
             await cluster.kill("n3")
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize(
     ("rule", "message"),
     [
@@ -152,6 +154,7 @@ async def test_a_command_that_breaks_the_rules_fails_the_test(rule: str, message
         await broken()
 
 
+@pytest.mark.wide
 async def test_a_query_that_changed_the_state_counts_after_its_member_was_killed() -> None:
     async def broken() -> None:
         async with httpx.AsyncClient(timeout=30) as client, TestCluster(make_app, 1) as cluster:
@@ -169,6 +172,7 @@ async def test_an_application_that_does_not_start_is_reported_with_its_last_line
         await TestCluster("no_such_module:app", 1).__aenter__()
 
 
+@pytest.mark.wide
 @pytest.mark.filterwarnings("ignore:Using `httpx`")  # newer releases of Starlette want another one
 async def test_the_examples_of_the_page_run(monkeypatch: pytest.MonkeyPatch) -> None:
     page = blocks("docs/how-to/building/test-your-application.md", "python")

@@ -120,7 +120,7 @@ def pids_of(cluster: TestCluster, name: str) -> list[int]:
     return [member.process.pid, member.member_pid, *member.worker_pids]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.process
 @pytest.mark.parametrize("app", [WSGI, pytest.param(ASGI, marks=pytest.mark.soak)])
 async def test_each_fault_reaches_the_processes_that_it_names(app: str) -> None:
@@ -170,7 +170,7 @@ async def test_each_fault_reaches_the_processes_that_it_names(app: str) -> None:
         await cluster.kill_member_process(leader)  # the comparison waits for the next one
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.process
 @pytest.mark.parametrize("app", [WSGI, ASGI])
 async def test_each_mistake_is_reported_once(app: str) -> None:
@@ -201,7 +201,7 @@ async def test_the_states_of_member_processes_are_compared(app: str) -> None:
         await broken()
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.process
 async def test_the_copy_of_each_worker_is_compared() -> None:
     async def broken() -> None:
@@ -229,7 +229,7 @@ asyncio.run(main())
 """
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.process
 @pytest.mark.parametrize("app", [WSGI, pytest.param(ASGI, marks=pytest.mark.soak)])
 async def test_no_process_of_a_paused_host_outlives_a_killed_test(app: str, tmp_path: Path) -> None:
@@ -255,7 +255,7 @@ async def test_a_missing_server_is_named(app: str, server: str, tmp_path: Path) 
         await TestCluster(f"hides:{name}", 1).__aenter__()
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.process
 async def test_an_application_without_its_node_is_reported() -> None:
     with pytest.raises(RuntimeError, match=r"404 at /raft/readyz: serve what node\.wsgi"):

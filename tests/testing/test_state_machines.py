@@ -136,6 +136,8 @@ def commands(rng: random.Random) -> bytes:
     return f"{rng.choice(['pears', 'plums', 'figs'])} {rng.randrange(-3, 9)}".encode()
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("machine", [Stock, Members])
 def test_a_deterministic_state_machine_passes(machine: type[FSM]) -> None:
     restored = 0

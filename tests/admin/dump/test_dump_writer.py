@@ -23,6 +23,8 @@ def shown(value, *, is_raw=True):
     return dumped(member_with(Store, last=value), "last", is_raw=is_raw)["last"]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize(
     "value",
     [
@@ -64,6 +66,8 @@ def test_keys_that_look_the_same_all_stay():
     assert list(found.values()) == list(range(len(keys)))
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_keys_stay_distinct_across_pieces_and_behind_masks(monkeypatch):
     monkeypatch.setattr(fields, "_ITEMS_MAX", 1)
     assert dumped(member_with(Store, by_key={1: 0, "1": 1}))["by_key"] == {"1": 0, "1#2": 1}
@@ -95,6 +99,8 @@ def test_each_item_of_a_field_is_whole_also_in_a_cycle(monkeypatch):
     assert found["items"][1]["body"][1] == {"$see": ["items", 0, "body", 1]}
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_sharing_at_every_level_does_not_multiply_the_output():
     value = []
     for _ in range(60):
@@ -108,6 +114,8 @@ def depth_of(value):
     return 1 + max(map(depth_of, value.values() if isinstance(value, dict) else value), default=0)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_long_chain_stays_within_the_depth_that_jq_reads():
     links = [Link(None)]
     for _ in range(1500):
@@ -178,6 +186,8 @@ def orders(count):
     return {number: Order(f"c{number}", Decimal("1.50"), NOON) for number in range(count)}
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_format_1_is_read_in_pieces_and_with_unusual_values():
     more = {(1, 2): 2**70, "text": "\ud800"} | dict.fromkeys(range(10_001))
     found = dumped(member_with(Shop, 1, orders=orders(1), more=more))
@@ -189,6 +199,8 @@ def test_format_1_is_read_in_pieces_and_with_unusual_values():
     assert len(found["more"]) == len(more)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_snapshot_of_a_hold_shows_the_active_fields_once():
     held = Members(Shop, NextShop).members[1]
     held.fsm.is_held = lambda: True

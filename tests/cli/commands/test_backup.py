@@ -76,6 +76,8 @@ async def test_a_backup_under_load_has_exactly_the_writes_up_to_its_index(tmp_pa
     assert found == {name: index for name, index in acknowledged.items() if index <= last}
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_fences_jobs_changes_and_versions_survive_a_restore(tmp_path: Path) -> None:
     runs: list[str] = []
 
@@ -222,6 +224,8 @@ async def test_a_backup_that_the_member_gives_up_leaves_no_file(
     assert not partial_files(tmp_path)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_status_takes_a_secret_or_the_token_of_a_dashboard(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -61,6 +61,7 @@ def answers(url: str) -> bool:
         return False
 
 
+@pytest.mark.wide
 def test_keys_kill_pause_and_restart_processes_while_requests_go_on() -> None:
     port = free_ports(3)[0]
     command = [sys.executable, "-m", "rafthttp", "dev", "seats:app", "--port", str(port)]
@@ -91,6 +92,7 @@ def test_keys_kill_pause_and_restart_processes_while_requests_go_on() -> None:
         httpx.get(urls[0])
 
 
+@pytest.mark.wide
 def test_no_process_outlives_a_killed_terminal_not_even_a_paused_one() -> None:
     port = free_ports(3)[0]
     command = [sys.executable, "-m", "rafthttp", "dev", "seats:app", "--port", str(port)]
@@ -146,6 +148,7 @@ urlpatterns = [
 }
 
 
+@pytest.mark.wide
 def test_keys_kill_a_worker_and_the_member_process_of_a_django_project(tmp_path: Path) -> None:
     (tmp_path / "mysite").mkdir()
     for name, text in DJANGO_PROJECT.items():
@@ -216,6 +219,7 @@ def is_free(port: int) -> bool:
         return probe.connect_ex(("127.0.0.1", port)) != 0
 
 
+@pytest.mark.wide
 def test_an_application_that_cannot_start_is_reported() -> None:
     command = [sys.executable, "-m", "rafthttp", "dev", "no_such_module:app"]
     with terminal(*command) as (process, _, output):

@@ -54,6 +54,8 @@ async def operating(directory, capsys, size=1):
         yield Operator(nodes, directory, capsys), nodes
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_an_operator_reads_revives_and_purges_and_sees_only_text(tmp_path, capsys):
     async with operating(tmp_path, capsys) as (operator, _):
         run, node = operator.run, operator.node
@@ -95,6 +97,8 @@ async def test_an_operator_reads_revives_and_purges_and_sees_only_text(tmp_path,
         assert (await run("queue", "limit", "1MB", "mial"))[0].startswith("There is no queue mial")
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_secrets_are_masked_in_text_and_json_unless_raw_is_given(tmp_path, capsys):
     async with operating(tmp_path, capsys) as (operator, _):
         body = write_body(["x" * 300, SecretStr("hunter2")], {"to": ODD})
@@ -111,6 +115,8 @@ async def test_secrets_are_masked_in_text_and_json_unless_raw_is_given(tmp_path,
         assert b64decode(json.loads(line)["body_base64"]) == body
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_number_finds_a_message_in_every_state_but_in_no_other_queue(tmp_path, capsys):
     async with operating(tmp_path, capsys) as (operator, _):
         node = operator.node

@@ -91,6 +91,8 @@ def data_of(data_dir: Path) -> dict[str, bytes | None]:
     return dict(fsm.application.values)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_recovery_prints_the_old_and_the_new_members(
     capsys: pytest.CaptureFixture[str], data_dir: Path, tmp_path: Path
 ) -> None:
@@ -211,6 +213,8 @@ def test_data_of_a_running_node_are_refused(
     assert "in use by process" in err
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("kept_as", ["log", "snapshot"])
 def test_without_its_packages_the_keys_of_the_service_are_left_unchanged(
     capsys, monkeypatch, data_dir, tmp_path, kept_as
@@ -255,7 +259,7 @@ def test_data_of_another_state_machine_are_left_unchanged(
     assert state(tmp_path / "data") == (members("n1", "n2", "n3"), 0)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_recovery_that_is_killed_can_be_repeated(
     capsys: pytest.CaptureFixture[str], data_dir: Path, tmp_path: Path
 ) -> None:

@@ -185,7 +185,7 @@ def test_the_commands_of_the_old_readme(start, run, tmp_path):
     assert run("kv", "get", "q/../x", "--url", url)[:2] == (0, "outside")
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.process
 def test_nodes_with_a_token_restart_without_flags_and_later_get_a_list(start, run, tmp_path):
     for name in ("token", "wrong"):

@@ -62,6 +62,8 @@ async def test_waiters_write_nothing_while_they_wait_and_are_served_in_order(mon
         assert order == list(range(120))
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_client_waits_for_more_locks_than_it_has_connections(monkeypatch):
     monkeypatch.setattr(remote_claims, "_WAITING_MAX", 2)
     names, served = [str(number) for number in range(5)], []
@@ -98,6 +100,8 @@ async def test_a_member_that_is_cut_off_answers_a_waiter_with_an_error(tmp_path)
             await ClientLocks(nodes.running[0]._typed.cluster).answer(Wait([10**6], 0), 0.1, "c")
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_claims_beyond_the_limit_are_refused_at_once(monkeypatch):
     monkeypatch.setattr(claims, "CLAIMS_MAX", 3)
     async with node_and_client() as (node, client):

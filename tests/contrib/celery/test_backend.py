@@ -36,6 +36,8 @@ def reads(monkeypatch):
     return done
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_results_expire_and_are_forgotten(member):
     app = app_with(result_expires=50, result_extended=True)
     app.backend.mark_as_done("a", {"b": 1}, Context(task="add", args=[1], kwargs={}))
@@ -59,6 +61,8 @@ def test_a_group_is_saved_and_restored_and_applications_stay_apart():
     assert pickle.loads(pickle.dumps(other.backend)).as_uri() == "rafthttp:///other"
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_results_are_evicted_beyond_their_limit_and_one_too_large_is_refused():
     app = app_with(result_backend_transport_options={"size_max": "4KiB"})
     for number in range(30):
@@ -74,6 +78,8 @@ def test_a_bad_limit_is_named(option):
         _ = app_with(result_backend_transport_options={option: 0}).backend
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("value", ["small", "large" * 5000], ids=["small", "large"])
 def test_a_waiter_gets_each_state_without_polling(reads, value):
     app, seen = app_with(), []
@@ -151,6 +157,8 @@ def test_writes_and_waits_go_on_after_an_outage(monkeypatch):
     assert "no leader" in str(late.value.__cause__)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_mget_returns_a_list_in_which_programs_of_0_6_still_find_their_keys():
     backend = app_with().backend
     backend.set("a", "1")

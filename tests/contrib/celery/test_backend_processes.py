@@ -63,6 +63,7 @@ def url_of(nodes):
     return "rafthttp://" + ",".join(node.address for node in nodes)
 
 
+@pytest.mark.wide
 def test_greenlets_get_their_results_after_their_member_the_leader_was_killed(cluster):
     leader = cluster.leader()
     url = url_of(sorted(cluster.nodes, key=lambda node: node is not leader))
@@ -78,6 +79,7 @@ def test_greenlets_get_their_results_after_their_member_the_leader_was_killed(cl
         assert waiters.communicate(timeout=TIMEOUT_SECONDS)[0] == "400\n"
 
 
+@pytest.mark.wide
 def test_a_chord_ends_although_its_worker_dies_as_it_sends_the_callback(cluster, tmp_path):
     url = url_of(cluster.nodes)
     (tmp_path / "site_app.py").write_text(DYING_SITE)

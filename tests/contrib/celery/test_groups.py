@@ -119,6 +119,8 @@ def hooked(app, number, function):
     return app.signature("work", [number, Hook(function)])
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize(
     ("count", "lengths"), [(1, [1]), (2, [1, 1]), (5, [1, 4]), (11, [1, 4, 4, 2])]
 )
@@ -129,6 +131,8 @@ def test_a_group_returns_once_all_is_stored_in_order(app, member, requests, coun
     assert len(result) == count
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize(
     "build",
     [
@@ -146,6 +150,8 @@ def test_the_groups_of_a_workflow_have_batches(app, member, requests, build):
     assert stored(member) == list(range(5))
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_each_task_keeps_its_queue_priority_and_delay(app, member, requests):
     group(
         *tasks(app, [0]),
@@ -159,6 +165,8 @@ def test_each_task_keeps_its_queue_priority_and_delay(app, member, requests):
     assert member.internals.ask(calls.read_stats("celery/celery"))[0].delayed == 1
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_task_for_several_queues_overtakes_no_other(app, member, requests):
     news = Exchange("news", "topic")
     app.conf.task_queues = [Queue("celery", news, "#"), Queue("audit", news, "audit")]
@@ -169,6 +177,8 @@ def test_a_task_for_several_queues_overtakes_no_other(app, member, requests):
     assert (stored(member), stored(member, "audit")) == (list(range(6)), [3])
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_large_tasks_make_shorter_batches(app, member, requests, monkeypatch):
     monkeypatch.setattr(batches, "_SIZE_BYTES_MAX", 25_000)
     group([app.signature("work", [number, "x" * 10_000]) for number in range(5)]).apply_async()
@@ -176,6 +186,8 @@ def test_large_tasks_make_shorter_batches(app, member, requests, monkeypatch):
     assert stored(member) == list(range(5))
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize(
     ("signal", "counts"),
     [
@@ -192,6 +204,8 @@ def test_a_signal_sees_each_earlier_task_stored(app, member, signal, counts):
     assert seen == counts
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_handler_that_is_connected_during_a_group_sees_its_tasks_stored(app, member):
     seen = []
     with ExitStack() as stack:
@@ -201,6 +215,8 @@ def test_a_handler_that_is_connected_during_a_group_sees_its_tasks_stored(app, m
     assert seen == [[0, 1, 2], [0, 1, 2, 3]]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_an_event_follows_its_stored_task(app, member, monkeypatch):
     app.conf.task_send_sent_event = True
     seen = []
@@ -212,6 +228,8 @@ def test_an_event_follows_its_stored_task(app, member, monkeypatch):
     assert seen == [1, 2, 3, 4]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_an_overridden_apply_async_returns_once_its_task_is_stored(app, member):
     seen = []
 
@@ -231,6 +249,8 @@ def wrap_send_task(app):
     app.send_task = wraps(send_task)(lambda *args, **options: send_task(*args, **options))
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize(
     "change",
     [
@@ -247,6 +267,8 @@ def test_an_application_with_its_own_way_to_send_has_no_batches(app, requests, c
     assert requests.lengths == [1] * 4
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize(
     "build",
     [
@@ -264,6 +286,8 @@ def test_other_groups_have_no_batches(app, member, requests, build):
     assert stored(member) == list(range(4))
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_table_of_routes_allows_batches(app, member, requests):
     app.conf.task_routes = {"work": {"queue": "other"}}
     group(tasks(app, range(5))).apply_async()
@@ -271,6 +295,8 @@ def test_a_table_of_routes_allows_batches(app, member, requests):
     assert stored(member, "other") == list(range(5))
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_other_tasks_are_stored_at_once_in_the_middle_of_a_group(app, member):
     seen = []
 
@@ -310,6 +336,8 @@ def test_a_full_queue_takes_the_same_tasks_as_without_batches(app, member, reque
     assert in_batches[0] == list(range(len(in_batches[0])))
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_small_queue_takes_a_group_as_long_as_its_workers_keep_up(app, member, requests):
     purged_counts = []
 
@@ -324,6 +352,8 @@ def test_a_small_queue_takes_a_group_as_long_as_its_workers_keep_up(app, member,
     assert sum(purged_counts) == 9
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("failing", [1, 2], ids=["full batch", "last batch"])
 def test_the_retry_policy_repeats_a_batch_that_was_not_stored(app, member, requests, failing):
     requests.faults = {failing: OUTAGE, failing + 1: OUTAGE}
@@ -331,6 +361,8 @@ def test_the_retry_policy_repeats_a_batch_that_was_not_stored(app, member, reque
     assert stored(member) == list(range(8))
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize(
     ("options", "attempts"), [({"retry": False}, 1), ({"retry_policy": {"max_retries": 1}}, 2)]
 )
@@ -342,6 +374,8 @@ def test_a_group_ends_when_its_retry_policy_does(app, member, requests, options,
     assert stored(member) == [0]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("kind", [TimedOutError, EntryTooLargeError])
 def test_a_batch_with_an_unknown_outcome_is_not_repeated(app, member, requests, kind):
     error = kind("the leader has failed")
@@ -364,6 +398,8 @@ def test_a_retry_of_celery_does_not_repeat_such_a_batch_either(member, requests)
     assert count_stored(member) == 3
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_policy_that_retries_any_error_repeats_only_one_task(app, member, requests):
     requests.faults = {1: raising(TimedOutError("late", outcome=Outcome.UNKNOWN), is_stored=True)}
     policy = {"retry_errors": (OperationalError,), "max_retries": 1}
@@ -371,6 +407,8 @@ def test_a_policy_that_retries_any_error_repeats_only_one_task(app, member, requ
     assert stored(member) == [0, 1, 1, 2, 3]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("error", [VersionError("too new"), EntryTooLargeError("too large")])
 def test_tasks_go_one_by_one_if_the_cluster_refuses_a_batch(app, member, requests, error):
     requests.faults = {1: raising(error), 4: OUTAGE}
@@ -379,6 +417,8 @@ def test_tasks_go_one_by_one_if_the_cluster_refuses_a_batch(app, member, request
     assert stored(member) == list(range(8))
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_the_tasks_before_one_that_cannot_be_encoded_are_stored(app, member):
     with pytest.raises(EncodeError):
         group(tasks(app, [0, 1, 2, object(), 4])).apply_async()
@@ -391,6 +431,8 @@ def test_an_error_says_if_those_tasks_could_not_be_stored_either(app, requests):
         group(tasks(app, [0, 1, 2, object(), 4])).apply_async()
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("error", [SoftTimeLimitExceeded, KeyboardInterrupt])
 def test_an_interrupted_group_sends_nothing_more(app, member, requests, error):
     requests.faults = {1: raising(error())}

@@ -44,6 +44,8 @@ def test_a_task_that_reaches_the_log_late_keeps_its_time(app, monkeypatch, way, 
     assert delays == [pytest.approx(570, abs=30)]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_task_that_waits_in_the_outbox_keeps_its_time(app, monkeypatch):
     outbox = []
     main_process = SimpleNamespace(event_exchange="celeryev", store=outbox.append)

@@ -44,6 +44,8 @@ def due_messages(app):
         ]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize(("protocol", "serializer"), [(2, "json"), (1, "pickle")])
 def test_each_way_to_revoke_marks_the_message(app, protocol, serializer):
     app.conf.update(task_protocol=protocol, task_serializer=serializer)
@@ -54,6 +56,8 @@ def test_each_way_to_revoke_marks_the_message(app, protocol, serializer):
         assert due_messages(app) == [(ID, True)], name
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("protocol", [1, 2])
 def test_a_revoked_task_without_an_eta_gives_up_its_place(app, protocol):
     app.conf.task_protocol = protocol
@@ -63,6 +67,8 @@ def test_a_revoked_task_without_an_eta_gives_up_its_place(app, protocol):
     assert due_messages(app) == [(urgent.id, False), (revoked.id, True)]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("protocol", [1, 2])
 def test_a_task_beyond_the_longest_delay_waits_until_it_is_revoked(app, protocol):
     app.conf.task_protocol = protocol
@@ -85,12 +91,16 @@ def test_an_unreadable_eta_in_protocol_1_is_left_to_the_worker(app):
     assert due_messages(app) == [(ID, False)]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_message_may_expire_beyond_the_longest_delay(app):
     with app.producer_or_acquire() as producer:
         producer.publish("text", routing_key="celery", correlation_id=ID, expiration=2000 * MONTH)
     assert due_messages(app) == [(ID, False)]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_worker_that_is_full_of_another_hosts_revocations_takes_the_mark(app, monkeypatch):
     class WorkerRequest(RequestMixin, Request):
         pass
@@ -111,6 +121,8 @@ def test_a_late_retry_does_not_replace_the_revoked_state(member):
             assert app.AsyncResult(task_id).state == expected
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_other_commands_and_applications_mark_nothing(app):
     app.send_task("work", task_id=ID, countdown=MONTH)
     app.control.revoke_by_stamped_headers({"task_id": ID})
@@ -122,6 +134,8 @@ def test_other_commands_and_applications_mark_nothing(app):
     assert due_messages(app) == []
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_until_all_members_know_ids_tasks_are_sent_without_them(app, monkeypatch):
     with monkeypatch.context() as patch, app.connection_for_write() as connection:
         patch.setattr(records, "FULL_QUEUES_SINCE", 10**6)

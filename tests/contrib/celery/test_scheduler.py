@@ -81,6 +81,8 @@ def fail_once(monkeypatch, kind, *, is_applied):
     monkeypatch.setattr(AdapterCluster, "ask", fail)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_of_missed_runs_only_the_latest_is_sent(beats):
     beat = beats.start()
     assert beats.tick(beat, seconds=59) == 0
@@ -90,6 +92,8 @@ def test_of_missed_runs_only_the_latest_is_sent(beats):
     assert beats.tick(beats.start()) == 2
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_beat_that_stands_by_publishes_nothing_and_continues_from_the_last_run(beats):
     first = beats.start()
     second = beats.start(schedule=120)
@@ -101,6 +105,8 @@ def test_a_beat_that_stands_by_publishes_nothing_and_continues_from_the_last_run
     assert beats.recorded == ["work", "work"]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_the_crontab_of_the_guide_follows_its_time_zone_into_summer_time(beats):
     settings = {}
     exec(block(PAGE, "crontab("), settings)
@@ -111,6 +117,8 @@ def test_the_crontab_of_the_guide_follows_its_time_zone_into_summer_time(beats):
     assert beats.tick(beat, minutes=1) == 2
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_successor_whose_clock_is_behind_does_not_repeat_a_run(beats, caplog):
     first = beats.start(crontab(minute=0))
     assert beats.tick(first, hours=1) == 1
@@ -122,6 +130,8 @@ def test_a_successor_whose_clock_is_behind_does_not_repeat_a_run(beats, caplog):
     assert beats.tick(second, hours=1) == 2
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("other", [{"broker_url": "rafthttp:///shop"}, {"main": "shop"}])
 def test_each_application_has_its_own_sender(beats, other):
     first = beats.start()
@@ -130,6 +140,8 @@ def test_each_application_has_its_own_sender(beats, other):
     assert beats.tick(second) == 2
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_entries_can_be_added_and_removed_and_have_any_name(beats):
     beat = beats.start()
     del beat.schedule["entry"]
@@ -139,6 +151,8 @@ def test_entries_can_be_added_and_removed_and_have_any_name(beats):
     assert beats.recorded == ["new"]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_schedule_that_is_always_due_sets_its_own_pace(beats):
     class Always(BaseSchedule):
         def is_due(self, last_run_at):
@@ -147,12 +161,16 @@ def test_a_schedule_that_is_always_due_sets_its_own_pace(beats):
     assert beats.tick(beats.start(Always())) == 1
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_back_end_without_expiry_is_cleaned_up(beats, tmp_path):
     beat = beats.start(backend=f"file://{tmp_path}", beat_schedule={}, result_expires=60)
     assert beats.tick(beat, days=1) == 1
     assert beats.recorded == ["celery.backend_cleanup"]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_run_waits_until_all_its_queues_have_room_and_holds_up_no_other(beats, caplog):
     queues = [Queue(name, Exchange("news", "topic"), "#") for name in "ab"]
     beat = beats.start(options={"queue": queues[0]})
@@ -168,6 +186,8 @@ def test_a_run_waits_until_all_its_queues_have_room_and_holds_up_no_other(beats,
     assert beats.recorded == ["work", "other"]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_later_run_replaces_one_that_a_full_queue_has_refused(beats):
     beat = beats.start()
     beats.ask(calls.set_limit("celery/celery", 1))
@@ -176,6 +196,8 @@ def test_a_later_run_replaces_one_that_a_full_queue_has_refused(beats):
     assert beats.tick(beat, minutes=5) == 1
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("is_applied", [False, True])
 def test_after_an_unknown_outcome_a_run_is_sent_and_recorded_once(
     beats, monkeypatch, caplog, is_applied
@@ -188,6 +210,8 @@ def test_after_an_unknown_outcome_a_run_is_sent_and_recorded_once(
     assert beats.tick(beat, minutes=1) == 2
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_run_with_a_countdown_keeps_its_time_while_beat_tries_again(beats, monkeypatch):
     beat = beats.start(options={"countdown": 1000})
     beats.now = datetime.now(UTC)
@@ -200,6 +224,8 @@ def test_a_run_with_a_countdown_keeps_its_time_while_beat_tries_again(beats, mon
     assert delays == [pytest.approx(570, abs=30)]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_an_outage_while_celery_publishes_loses_no_run(beats, monkeypatch, caplog):
     beat = beats.start(task_publish_retry=False)
     assert beats.tick(beat, minutes=1) == 1
@@ -225,6 +251,8 @@ def add_task(beat, copies):
     return applied
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize(("copies", "waiting"), [(0, 0), (3, 3), ("raises TypeError", 0)])
 def test_a_tasks_own_apply_async_is_called_once_for_a_run(beats, copies, waiting):
     beat = beats.start()
@@ -233,6 +261,8 @@ def test_a_tasks_own_apply_async_is_called_once_for_a_run(beats, copies, waiting
     assert applied == ["work"]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_broadcast_queue_gets_all_tasks_of_a_run_in_order(beats):
     beat = beats.start(options={"queue": Broadcast("all")})
     add_task(beat, 2)
@@ -254,12 +284,16 @@ def test_a_run_that_is_too_large_for_one_command_is_skipped_with_a_warning(beats
     assert caplog.text.count("beat skips this run") == 1
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_run_that_is_routed_to_no_queue_counts(beats):
     beat = beats.start(options={"exchange": "nowhere", "routing_key": "key"})
     assert beats.tick(beat, minutes=1) == 0
     assert beats.recorded == ["work"]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_beat_waits_until_all_members_know_schedules(beats, monkeypatch, caplog):
     with monkeypatch.context() as patch:
         patch.setattr(records, "SCHEDULES_SINCE", 1000)
@@ -280,6 +314,8 @@ def test_the_mixin_is_refused_without_a_database():
         SchedulerMixin(app)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_frequent_entry_does_not_make_beat_ask_the_others_as_often(beats, monkeypatch):
     entries = {
         "frequent": {"task": "work", "schedule": 1},

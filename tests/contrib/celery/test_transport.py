@@ -33,6 +33,8 @@ def dead_letters(member):
     return wait_until(lambda: member.internals.ask(calls.peek("celery/celery", dead=True)))
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize(("lowest_first", "order"), [(False, "cbda"), (True, "abdc")])
 def test_tasks_come_by_priority_and_then_by_age(app, lowest_first, order):
     app.conf.broker_transport_options = {"lowest_priority_first": lowest_first}
@@ -41,6 +43,8 @@ def test_tasks_come_by_priority_and_then_by_age(app, lowest_first, order):
     assert tasks_in(app) == [*order]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_task_waits_in_the_queue_until_its_eta(app, member):
     app.conf.timezone = "America/New_York"
     app.send_task("later", countdown=600)
@@ -50,6 +54,8 @@ def test_a_task_waits_in_the_queue_until_its_eta(app, member):
     assert app.control.purge() == 1
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_deleting_a_queue_if_it_is_empty_spares_its_delayed_tasks(app):
     app.send_task("later", countdown=600)
     with app.connection_for_write() as connection:
@@ -57,6 +63,8 @@ def test_deleting_a_queue_if_it_is_empty_spares_its_delayed_tasks(app):
     assert app.control.purge() == 1
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_exchanges_route_by_bindings_that_another_process_has_declared(app, caplog):
     topic, direct = Exchange("news", "topic"), Exchange("jobs")
     with app.connection_for_read() as other:
@@ -75,6 +83,8 @@ def test_exchanges_route_by_bindings_that_another_process_has_declared(app, capl
     assert "the task 'x' is dropped" in caplog.text
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_producer_stores_its_lost_binding_again(app, member):
     app.conf.task_queues = [Queue("celery", Exchange("news", "topic"), "a.*")]
     app.send_task("before", routing_key="a.b")
@@ -83,6 +93,8 @@ def test_a_producer_stores_its_lost_binding_again(app, member):
     assert tasks_in(app) == ["before", "after"]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_each_reader_of_a_broadcast_queue_gets_the_task(app, member, caplog):
     got = []
     with app.connection_for_read() as one, app.connection_for_read() as other:
@@ -96,6 +108,8 @@ def test_each_reader_of_a_broadcast_queue_gets_the_task(app, member, caplog):
     assert "dropped" not in caplog.text
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_private_queue_gets_its_messages_beside_a_stored_one(app):
     topic, got = Exchange("news", "topic"), []
     with app.connection_for_read() as one, app.connection_for_write() as other:
@@ -113,6 +127,8 @@ def test_tasks_migrate_from_another_broker(app):
         assert target.default_channel.basic_get("celery").decode()[0] == [1, "two"]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_applications_are_kept_apart(app):
     with Connection("rafthttp:///shop") as shop:
         app.send_task("of the shop", connection=shop)
@@ -120,6 +136,8 @@ def test_applications_are_kept_apart(app):
         assert shop.default_channel.basic_get("celery").headers["task"] == "of the shop"
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_task_that_is_requeued_too_often_becomes_a_dead_letter(app, member):
     app.send_task("a")
     with app.connection_for_read(transport_options={"deliveries_max": 2}) as connection:
@@ -130,6 +148,8 @@ def test_a_task_that_is_requeued_too_often_becomes_a_dead_letter(app, member):
     assert dead_letters(member)[0].error == "workers requeued it 2 times"
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_foreign_bytes_become_a_dead_letter(app, member):
     member.internals.ask(calls.put("celery/celery", b"[]\n"))
     app.send_task("a")

@@ -80,6 +80,8 @@ def last_states(result):
     return {last.state for last in results}
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize(
     ("shape", "backend", "protocol"),
     [
@@ -97,6 +99,8 @@ def test_the_last_results_of_a_workflow_fail(app, tmp_path, shape, backend, prot
     assert last_states(result) == {"FAILURE"}
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("shape", ["chain", "group", "chord", "chain in header"])
 def test_an_expired_task_ends_its_workflow(app, shape):
     result = build(app, SHAPES[shape]).delay()
@@ -105,6 +109,8 @@ def test_an_expired_task_ends_its_workflow(app, shape):
     assert last_states(result) == {"FAILURE" if shape == "chain in header" else "REVOKED"}
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_chain_goes_on_if_its_expired_task_had_succeeded(app):
     result = build(app, SHAPES["chain"]).delay()
     [request] = take_requests(app)
@@ -144,6 +150,8 @@ def test_the_error_callback_of_a_workflow_runs_once(app, shape):
     assert len(alarms) == 1
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_chord_fails_although_its_error_callback_exits(app):
     @app.task(shared=False)
     def leave(_request, _error, _traceback):
@@ -154,6 +162,8 @@ def test_a_chord_fails_although_its_error_callback_exits(app):
     assert result.state == "FAILURE"
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("has_chain", [False, True], ids=["task", "chain"])
 def test_each_error_callback_of_nested_chords_is_sent_once(member, request, has_chain):
     request.addfinalizer(pools.reset)

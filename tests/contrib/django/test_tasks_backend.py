@@ -120,6 +120,8 @@ def counts(backend):
     return next(((one.waiting, one.delayed, one.held, one.dead) for one in found), (0, 0, 0, 0))
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_result_follows_its_task_and_signals_tell_of_each_step(backend):
     seen = []
 
@@ -147,6 +149,8 @@ def test_a_result_follows_its_task_and_signals_tell_of_each_step(backend):
             backend.get_result(unknown)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_coroutine_enqueues_a_coroutine(backend):
     async def enqueue():
         return await doubled.aget_result((await doubled.aenqueue(21)).id)
@@ -167,6 +171,8 @@ def test_a_coroutine_without_a_thread_waits_and_loses_no_attempt(backend, monkey
     assert (len(refused), result.attempts, result.errors) == (3, 1, [])
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_tasks_run_by_priority_in_their_own_queue_and_not_before_their_time(backend):
     tomorrow = timezone.now() + timedelta(days=1)
     later = echo.using(run_after=tomorrow, priority=100).enqueue("later")
@@ -189,6 +195,8 @@ def test_a_task_keeps_its_time_although_its_sending_waits(backend, monkeypatch):
     assert delays == [pytest.approx(570, abs=30)]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize(
     ("error", "cause"), [(MemoryError, "it lacks memory"), (OSError, "threads has failed .OSError")]
 )
@@ -223,6 +231,8 @@ def test_a_worker_whose_consumer_keeps_failing_ends(backend, monkeypatch):
         DjangoWorker(backend, ["default"], 1).run()
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_failed_task_is_a_dead_letter_that_runs_again_when_it_is_revived(backend, caplog):
     with working(backend):
         result = reaches(fails_once.enqueue(), "FAILED")
@@ -238,6 +248,8 @@ def test_a_failed_task_is_a_dead_letter_that_runs_again_when_it_is_revived(backe
     assert [one.exc_info[0] for one in caplog.records if one.exc_info] == [ValueError]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize(
     ("how", "kind"), [("exit", SystemExit), ("object", TypeError), ("large", EntryTooLargeError)]
 )
@@ -248,6 +260,8 @@ def test_an_exit_or_a_value_that_cannot_be_stored_fails_only_its_task(backend, h
     assert counts(backend) == (0, 0, 0, 1)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_refused_task_leaves_nothing_behind(backend):
     with pytest.raises(TypeError):
         echo.enqueue(object())
@@ -261,6 +275,8 @@ def test_a_refused_task_leaves_nothing_behind(backend):
     assert counts(backend) == (0, 0, 0, 0)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_only_a_task_is_called_and_an_unknown_one_waits_for_a_release_that_has_it(
     backend, monkeypatch
 ):
@@ -286,6 +302,8 @@ def renew(worker):
     worker._consumer.fetch("nothing")
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_task_that_no_release_can_import_becomes_a_dead_letter(backend, monkeypatch):
     result = echo.enqueue()
     monkeypatch.delattr(THIS, "echo")
@@ -299,6 +317,8 @@ def test_a_task_that_no_release_can_import_becomes_a_dead_letter(backend, monkey
     assert (failed.status, failed.task.module_path) == ("FAILED", result.task.module_path)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_one_delivery_sets_aside_all_messages_of_a_renamed_task(backend, monkeypatch):
     for number in range(20):
         doubled.enqueue(number)
@@ -310,6 +330,8 @@ def test_one_delivery_sets_aside_all_messages_of_a_renamed_task(backend, monkeyp
     assert (figures.waiting, figures.failures) == (20, 1)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize(("stored", "shown"), [("RUNNING", "FAILED"), ("SUCCESSFUL",) * 2])
 def test_a_task_that_ends_its_workers_fails_unless_it_has_succeeded(backend, caplog, stored, shown):
     def crash(delivery):
@@ -336,6 +358,8 @@ def test_a_task_that_ends_its_workers_fails_unless_it_has_succeeded(backend, cap
         reaches(result, "SUCCESSFUL")
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_final_state_is_stored_without_arguments_that_do_not_fit(backend):
     backend.internals.results._cache = backend.internals.cluster.namespace(
         uuid.uuid4().hex, OUTLAST_OUTAGE, size_max="16KiB"
@@ -350,6 +374,8 @@ def test_a_final_state_is_stored_without_arguments_that_do_not_fit(backend):
     assert runs == ["x" * 100_000] * 2
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_full_queue_takes_the_next_step_of_a_task_but_not_all_that_it_sends(backend):
     result = sends.enqueue(["next", "more"])
     ask(backend, calls.set_limit, 1)
@@ -359,6 +385,8 @@ def test_a_full_queue_takes_the_next_step_of_a_task_but_not_all_that_it_sends(ba
     assert runs == [("next",)]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_stopped_worker_finishes_its_tasks_and_takes_no_more(backend):
     results = [held.enqueue() for _ in range(3)]
     with working(backend, concurrency=2):
@@ -375,6 +403,8 @@ def test_old_connections_are_closed_before_and_after_a_task(backend, monkeypatch
     assert runs == ["closed", (), "closed"]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_no_late_write_undoes_the_end_of_a_task(backend):
     result = echo.enqueue()
     first = backend.internals.results.load_record(result.id)
@@ -409,6 +439,8 @@ def lose_answers(monkeypatch, is_lost):
     monkeypatch.setattr(Sender, "_send_within_timeout", send_and_lose)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_task_and_what_it_sends_run_once_although_answers_are_lost(backend, monkeypatch):
     attempts = []
     result = sends.enqueue(["mail"])

@@ -171,6 +171,8 @@ def client_key(node):
     return role_key(node._runner.settings.secret_file.read_text().split()[0], Role.CLIENT)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_node_without_a_class_can_get_one_later(tmp_path):
     class Tally(StateMachine):
         count: int
@@ -188,6 +190,8 @@ async def test_a_node_that_cannot_have_a_cache_says_why():
         await Node(EmptyFSM()).cache.get("key")
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_write_wakes_nothing_that_waits_for_a_lock_or_a_job(tmp_path):
     async with Node(data_dir=tmp_path) as node:
         await node.cache.set("first", 1)

@@ -102,6 +102,8 @@ def test_entries_before_the_activation_keep_their_rule(monkeypatch, of_users, of
     assert count_kept(copies, of_users, users) == 5  # a quarter of the limit
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("version", [BY_SIZE - 1, BY_AGE - 1, BY_AGE, FAIR_SESSIONS - 1])
 @pytest.mark.parametrize("name", ["django/sessions", "django:1/sessions"])
 def test_the_activation_evicts_nothing_and_covers_existing_namespaces(monkeypatch, name, version):

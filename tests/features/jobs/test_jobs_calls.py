@@ -276,6 +276,7 @@ async def test_a_run_that_swallows_a_stop_is_not_done(tmp_path):
     assert len(calls) == 2
 
 
+@pytest.mark.slow
 async def test_a_run_that_ends_as_its_node_stops_is_recorded(tmp_path):
     node, calls, has_ended = Node(Empty, data_dir=tmp_path), [], asyncio.Event()
 

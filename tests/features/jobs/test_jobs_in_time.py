@@ -199,6 +199,7 @@ def test_without_retry_each_run_begins_in_time_and_no_line_promises_more(cluster
     }
 
 
+@pytest.mark.wide
 def test_servers_that_wait_for_their_first_leader_do_not_warn(cluster, caplog):
     async def main():
         first, *others = cluster.hosts.all
@@ -386,6 +387,7 @@ def test_a_server_that_has_restarted_does_not_show_its_old_attempt_as_running(cl
     assert (len(cluster.attempts), status.outcome, status.runs_on) == (1, "interrupted", None)
 
 
+@pytest.mark.wide
 def test_the_next_attempt_is_shown_when_a_new_leader_has_begun_the_pause_again(cluster):
     async def main():
         cluster.work = fail
@@ -451,6 +453,7 @@ async def request_run(cluster):
     await cluster.hosts.all[0].spawn(cluster.hosts.all[0].node._ask(JobRequest(RequestRun("job"))))
 
 
+@pytest.mark.wide
 def test_a_requested_run_begins_at_once_and_replaces_no_scheduled_one(cluster):
     async def main():
         await cluster.release(every=20)
@@ -481,6 +484,7 @@ def test_a_requested_run_follows_the_one_under_way_although_clocks_differ(cluste
     assert cluster.pauses() == pytest.approx([5.1], abs=0.1)
 
 
+@pytest.mark.wide
 def test_a_request_ends_the_pause_of_a_failed_run_and_adds_no_second_run(cluster):
     async def main():
         cluster.work = fail
@@ -499,6 +503,7 @@ def test_a_request_ends_the_pause_of_a_failed_run_and_adds_no_second_run(cluster
     assert (status.outcome, status.failures) == ("done", 0)
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("retry", [True, False])
 def test_a_requested_run_whose_member_dies_begins_again_like_any_other(cluster, retry):
     async def main():

@@ -195,6 +195,8 @@ async def test_exactly_one_of_many_attempts_gets_a_free_lock() -> None:
     assert len(refused) == 4
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_waiter_whose_claim_was_removed_goes_to_the_end_of_the_queue() -> None:
     held: list[Lock] = []
     async with Node(Empty) as node, asyncio.TaskGroup() as group:
@@ -253,6 +255,8 @@ async def test_waiters_get_an_error_when_their_node_stops_and_leave_the_queue() 
         assert not claims(node)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_waiter_sees_its_turn_in_a_snapshot() -> None:
     async with Node(Empty) as node:
         held: list[Lock] = []

@@ -61,6 +61,8 @@ async def open_member(is_old=False):
     await tasks.close()
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("is_old", [False, True])
 @pytest.mark.parametrize(("seed", "topic_count"), [(0, 1), (1, 3), (2, 10), (3, 200)])
 @in_virtual_time

@@ -159,6 +159,8 @@ def test_a_consumer_that_holds_many_replies_costs_other_queues_none(copy):
     assert stored(copy) == {"q": [], "a": [3], "b": [4]}
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("version", [records.FULL_QUEUES_SINCE, records.BUSY_QUEUES_SINCE - 1])
 def test_the_activation_drops_no_reply_and_an_excess_goes_in_steps(version, monkeypatch):
     monkeypatch.setattr(replies, "REMOVALS_MAX", 3)
@@ -206,6 +208,8 @@ def test_the_bytes_of_replies_add_up(copy, seed):
         assert state.delayed_bytes == 0
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_reply_to_a_full_room_does_not_look_at_every_queue(copy):
     copy.ask(calls.set_limit(None, 100 * 500))
     names = [f"caller-{number}" for number in range(100)]

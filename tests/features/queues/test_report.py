@@ -3,6 +3,7 @@
 import re
 
 import msgspec
+import pytest
 
 from harness.pages import ROOT
 from rafthttp.features.cluster_state import ClusterState
@@ -41,6 +42,8 @@ def test_queues_with_trouble_come_first_and_all_are_counted():
     assert max(map(len, metrics.values())) == 200
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_the_largest_summary_is_small_and_keeps_names_apart():
     state = state_with({f"{chr(1) * 495}{number}": queue(1) for number in range(QUEUES_MAX)})
     summary = summarize_queues(state, NOW)

@@ -118,6 +118,8 @@ def check_totals(state):
     assert state.dead_bytes == queue.dead_bytes == sum(dead_costs)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("version", [9, 10])
 def test_copies_with_other_bytes_for_equal_values_agree(version):
     members = shops(version)
@@ -126,6 +128,8 @@ def test_copies_with_other_bytes_for_equal_values_agree(version):
     assert agree(members)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_comparison_before_version_10_finds_other_differences_in_the_librarys_state():
     for name in ("last_message", "last_broadcast", "clock_ns", "queued_bytes_max"):
         members = shops(9)
@@ -133,6 +137,8 @@ def test_a_comparison_before_version_10_finds_other_differences_in_the_librarys_
         assert not agree(members), name
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_task_gets_exactly_what_the_comparison_leaves_out():
     members = shops()
     members.call(Shop.add, "pot", True)
@@ -150,6 +156,8 @@ def test_a_task_gets_exactly_what_the_comparison_leaves_out():
     assert profile.model_fields_set == {"name"}
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_limit_between_the_sizes_of_two_bodies_has_one_effect(monkeypatch):
     members = shops()
     members.call(Shop.check_out)
@@ -197,6 +205,8 @@ def test_copies_agree_after_any_history_with_an_upgrade(seed):
         check_totals(member.fsm.cluster)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_the_activation_keeps_the_bodies_of_earlier_messages_and_reads_none():
     members = shops(9)
     for ending in (None, "dead"):
@@ -217,6 +227,8 @@ def test_the_activation_keeps_the_bodies_of_earlier_messages_and_reads_none():
     check_totals(members.first.fsm.cluster)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_the_activation_removes_timers_that_only_some_copies_have_dropped():
     members = shops(9)
     for _ in range(75):
@@ -227,6 +239,8 @@ def test_the_activation_removes_timers_that_only_some_copies_have_dropped():
     assert [len(member.fsm.cluster.timers) for member in members.members] == [1, 1]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_key_is_the_same_whether_or_not_python_knows_its_characters(monkeypatch):
     members = shops(9)
     number = members.call(Shop.check_out, 0, "é")
@@ -294,6 +308,8 @@ def test_a_member_warns_once_of_a_new_attribute_that_a_task_does_not_get(caplog)
     assert agree(members)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_cluster_from_format_1_takes_what_its_snapshots_replace():
     class Name(str):
         __slots__ = ()
@@ -324,6 +340,8 @@ class Campaign(StateMachine):
         self.enqueue("count", lines)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("is_shared", [True, False])
 async def test_a_task_runs_whose_arguments_repeat_a_large_object(is_shared):
     node = Node(Campaign)
@@ -409,7 +427,7 @@ class Unsorted(StateMachine):
         self.enqueue("mail", list(set("abcdefghijklmnopqrstuvwxyz")))
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_simulate_finds_the_order_of_a_set_in_a_task_and_accepts_shared_objects():
     with pytest.raises(AssertionError, match="the task mail differently in a process with another"):
         simulate(Unsorted, lambda _: Unsorted.send, seeds=1, commands=3)

@@ -101,6 +101,8 @@ async def test_a_cancelled_wait_loses_nothing(caller):
         assert await anext(values) == 1
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_blocking_client_subscribes():
     def use():
         with Client(node) as client, client.subscribe("a") as values:

@@ -44,6 +44,8 @@ class Tables(StateMachine):
         self.count += 1
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_the_copy_has_a_command_when_its_call_returns() -> None:
     async with LinkedHost() as host:
         await host.start(Node(Seats))
@@ -84,6 +86,8 @@ async def test_a_refusal_of_the_leader_is_not_tried_again(monkeypatch) -> None:
         assert len(attempts) == 1
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_calls_of_one_iteration_get_their_own_answers() -> None:
     async with LinkedHost() as host:
         await host.start(Node(Seats))
@@ -101,6 +105,8 @@ async def test_a_worker_that_asks_for_nothing_follows_the_changes() -> None:
         await until(lambda: copy.state.taken == ["a"])
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_command_whose_answer_is_lost_with_the_member_is_applied_once(
     tmp_path: Path,
 ) -> None:
@@ -192,6 +198,8 @@ async def test_a_command_waits_for_a_new_member_that_starts_empty() -> None:
         await host.assert_equal(copy)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_waiting_command_does_not_stop_a_member_of_another_program() -> None:
     async with LinkedHost() as host:
         await host.start(Node(Seats))

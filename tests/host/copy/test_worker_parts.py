@@ -41,6 +41,8 @@ def outsider(directory: Path) -> WorkerNode:
     return WorkerNode(Empty, address=members[0], members=members, data_dir=directory)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_worker_has_the_values_of_its_member_and_refuses_its_parts() -> None:
     async with WorkerNode(Empty, id="seven") as node:
         await node.read()
@@ -60,6 +62,8 @@ async def test_a_worker_has_the_values_of_its_member_and_refuses_its_parts() -> 
         await node.read()
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_the_member_counts_each_command_of_a_worker_once() -> None:
     def counted() -> float:
         page = generate_latest(node.collector).decode()
@@ -87,6 +91,8 @@ async def test_the_probes_report_a_worker_that_cannot_work(monkeypatch, caplog) 
                 assert details(answer.text, caplog.text).endswith(": start it again")
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_errors_of_the_member_arrive_with_their_types_and_attributes(tmp_path: Path) -> None:
     async with outsider(tmp_path) as node:
         with pytest.raises(MembershipError, match="belongs to no cluster yet"):
@@ -100,6 +106,8 @@ async def test_errors_of_the_member_arrive_with_their_types_and_attributes(tmp_p
         assert obstacle.public_reason == "is not a member yet"
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_call_in_the_start_up_is_refused_if_it_needs_the_port(tmp_path: Path) -> None:
     async def start_up(node: WorkerNode) -> None:
         @asynccontextmanager

@@ -120,6 +120,7 @@ def running(server: str, settings: dict[str, str], project: Path) -> Generator[P
         yield process
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize(
     "server",
     [

@@ -82,6 +82,7 @@ def cluster(server: str, inside: str, tmp_path: Path) -> Generator[list[Served]]
         yield [followers[0], first, followers[1]]
 
 
+@pytest.mark.wide
 def test_a_cluster_over_websocket(
     server: str, inside: str, tmp_path: Path, hypercorns_own: Callable[[str], set[str]]
 ) -> None:
@@ -104,6 +105,7 @@ def test_a_cluster_over_websocket(
             assert "Traceback" not in log_text, log_text
 
 
+@pytest.mark.wide
 def test_each_member_ends_within_five_seconds_of_a_sigterm(
     server: str, inside: str, tmp_path: Path
 ) -> None:

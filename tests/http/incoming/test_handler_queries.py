@@ -36,6 +36,8 @@ def endpoint() -> Iterator[Endpoint]:
     made.close()
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @settings(deadline=None, max_examples=150)
 @given(
     st.sampled_from(SERVERS),

@@ -203,6 +203,8 @@ async def test_a_call_finds_a_member_that_has_restarted(on_loop: ServerKind) -> 
             n2.identity = Identity("n2", [SECRET])
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_calls_at_a_time_ask_once_who_the_member_is_also_while_it_restarts(
     on_loop: ServerKind,
 ) -> None:

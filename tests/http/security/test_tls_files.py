@@ -31,6 +31,8 @@ def issue(directory: Path, authority: trustme.CA) -> dict[str, str]:
     return {f"RAFTHTTP_TLS_{name.upper()}": str(directory / name) for name in ("ca", "cert", "key")}
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_changed_authority_admits_others_than_before(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -167,6 +167,8 @@ async def test_a_stop_ends_streams_and_refuses_waiting_upgrades() -> None:
         await layer.close()
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_stop_cuts_off_a_forward_that_hangs(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(adapter, "STOP_SECONDS", 0.05)
     entered = asyncio.Event()
@@ -242,7 +244,7 @@ web.run_app(app, host="127.0.0.1", port=port, print=None)
 """
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_two_nodes_under_run_app_stop_on_sigterm_within_five_seconds(tmp_path: Path) -> None:
     """With streams open both ways, and a handshake that nobody ends."""
     from harness.servers.ports import free_ports

@@ -110,6 +110,7 @@ def listen_at(port: int) -> socket.socket | None:
         return None
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize(("server", "carrier"), ROWS)
 async def test_a_stranger_at_a_dead_members_address_gets_no_secret_entry_or_stream(
     server: str, carrier: str, tmp_path: Path

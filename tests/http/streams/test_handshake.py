@@ -202,6 +202,8 @@ def test_an_early_end_is_an_error(response: bytes, status: int | None, delivery:
     assert ("closed" in str(caught.value)) == (status is None)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @given(st.binary(max_size=200))
 def test_any_response_raises_no_other_error_than_a_handshake_error(data: bytes) -> None:
     handshake = client()

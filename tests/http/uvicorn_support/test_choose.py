@@ -85,7 +85,7 @@ def test_a_changed_name_gives_plain_uvicorn_and_one_warning(name, tmp_path, monk
     assert WARNING in line
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("name", ["app_state", pytest.param("cycle", marks=pytest.mark.soak)])
 def test_the_service_still_forms_its_cluster(name, tmp_path, monkeypatch) -> None:
     rename(name, tmp_path, monkeypatch)

@@ -50,6 +50,8 @@ def dialogue(chance: random.Random) -> tuple[bytes, list[bytes]]:
     return sent + LAST + b"Content-Length: 1\r\n\r\nz", [*expected, b"/last 1 z"]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @PROTOCOLS
 async def test_no_request_hides_in_a_body_or_is_lost(protocol: Any, caplog: Any) -> None:
     async with uvicorn_server(echo, protocol, log_config=None) as (port, _):

@@ -46,6 +46,8 @@ async def write_old_log(directory, members):
             await node.apply(log.data)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_the_first_call_after_an_upgrade_is_exact_and_a_snapshot_follows(tmp_path, caplog):
     await write_old_log(tmp_path, Members(Notes, format_number=1))
     async with Node(Notes, data_dir=tmp_path) as node:

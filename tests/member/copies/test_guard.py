@@ -60,6 +60,8 @@ async def test_a_replay_that_differs_is_refused_and_changes_nothing(tmp_path, fi
         assert await orders(node) == expected
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_changed_effect_shows_although_no_command_raises_or_returns(tmp_path):
     await crash_after(tmp_path, release(), ("open_accounts", 1), ("pay", 0, 30))
     assert "Shop.pay()" in await refusal_of(release(fee=3), tmp_path)
@@ -82,6 +84,8 @@ async def test_an_operator_can_accept_a_replay_once(tmp_path, monkeypatch, caplo
         assert await orders(node) == ["small"]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("typed", ["yes", "1.5", "-3", "9" * 5000])
 async def test_a_malformed_acceptance_is_named(tmp_path, monkeypatch, typed):
     monkeypatch.setenv(ACCEPT, typed)
@@ -92,6 +96,8 @@ async def test_a_malformed_acceptance_is_named(tmp_path, monkeypatch, typed):
         assert await orders(node) == []
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_renamed_exception_is_no_difference(tmp_path, caplog):
     await crash_after(tmp_path, release(), ("order", "a", 3), ("order", "a", 4))
     async with Node(release(refusal=KeyError), data_dir=tmp_path) as node:
@@ -99,6 +105,8 @@ async def test_a_renamed_exception_is_no_difference(tmp_path, caplog):
     assert "replay" not in caplog.text
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_another_result_alone_gives_a_warning(tmp_path, caplog):
     await crash_after(tmp_path, release(), ("order", "a", 3))
     async with Node(release(receipt=str), data_dir=tmp_path) as node:
@@ -106,6 +114,8 @@ async def test_another_result_alone_gives_a_warning(tmp_path, caplog):
     assert "(Shop.order()) returned other results than the first time" in caplog.text
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_an_idle_member_stores_the_checkpoint_of_its_last_command(tmp_path):
     async with Node(release(), data_dir=tmp_path) as node:
         await call(node, "order", "a", 1)
@@ -119,6 +129,8 @@ async def test_an_idle_member_stores_the_checkpoint_of_its_last_command(tmp_path
         assert node.raft.last_index == index
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_recovery_checks_its_replay_too(tmp_path):
     await crash_after(tmp_path, release(), ("order", "large", 20))
 

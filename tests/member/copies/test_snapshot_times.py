@@ -18,6 +18,8 @@ from rafthttp.member.copies import snapshot_times
 from rafthttp.state.replica.snapshots import Snapshot
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_clean_stop_leaves_no_command_to_replay(tmp_path):
     acknowledged = []
 
@@ -35,6 +37,8 @@ async def test_a_clean_stop_leaves_no_command_to_replay(tmp_path):
         assert set(acknowledged) <= set(await orders(node))
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_node_that_ends_with_its_event_loop_takes_a_snapshot_too(tmp_path):
     async def serve(machine):
         node = Node(machine, data_dir=tmp_path)
@@ -46,6 +50,8 @@ def test_a_node_that_ends_with_its_event_loop_takes_a_snapshot_too(tmp_path):
     assert asyncio.run(serve(release())) == asyncio.run(serve(release(9))) == ["large"]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_stop_keeps_its_time_limit_and_logs_the_missing_snapshot(
     tmp_path, monkeypatch, caplog
 ):
@@ -85,6 +91,8 @@ class OnlyMoreNotes(Notes):
     oldest = 2
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_state_that_no_snapshot_can_keep_is_named_and_replayed(tmp_path, caplog):
     async with Node(Notes, data_dir=tmp_path) as node:
         await node.call(Notes.add_set)
@@ -94,6 +102,8 @@ async def test_a_state_that_no_snapshot_can_keep_is_named_and_replayed(tmp_path,
         assert (await node.read()).notes == [{1}]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_snapshot_follows_a_release(tmp_path, monkeypatch):
     compare_often(monkeypatch)
     async with Node(Notes, data_dir=tmp_path) as node:
@@ -103,6 +113,8 @@ async def test_a_snapshot_follows_a_release(tmp_path, monkeypatch):
         await until(lambda: 0 < fsm.activated_index <= snapshot_index(node), "a snapshot")
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_change_gets_into_a_snapshot_by_time_and_an_idle_state_does_not(
     tmp_path, monkeypatch
 ):
@@ -126,7 +138,7 @@ async def test_a_change_gets_into_a_snapshot_by_time_and_an_idle_state_does_not(
         assert snapshot_index(node) == taken
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("count", [1, 3])
 @pytest.mark.parametrize("application", [StateMachine, Notes])
 def test_the_librarys_commands_cause_no_snapshot_by_time_also_after_a_restart(count, application):
@@ -165,7 +177,7 @@ def test_a_command_that_was_replayed_after_a_crash_gets_its_snapshot_by_time():
     assert run_site(script, 1, Notes)[0].snapshots == 1
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_heartbeats_still_cause_a_snapshot_by_the_length_of_the_log():
     (written,) = run_site(lambda site: site.idle(minutes=180), 1)
     assert written.snapshots == written.entries // 8192 == 1

@@ -154,6 +154,8 @@ def test_a_malformed_request_is_refused(body: bytes) -> None:
         messages.decode_commands(body)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @given(st.binary(max_size=60))
 def test_arbitrary_bytes_are_decoded_or_refused(body: bytes) -> None:
     with contextlib.suppress(messages.ForwardFormatError):

@@ -128,6 +128,8 @@ async def test_an_answer_that_is_too_large_ends_the_stream() -> None:
         assert (await pair.call(b"next")).body == b"next"
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_few_streams_are_kept_and_only_to_the_latest_leader() -> None:
     async with listening() as pair, listening() as other:
         calls = [pair.call(b"slow") for _ in range(IDLE_CONNECTIONS_MAX + 3)]

@@ -316,6 +316,8 @@ async def test_a_database_set_back_to_an_older_copy_is_refused_and_its_server_jo
         await servers.holds("n3", [b"first", b"acknowledged"])
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_the_old_members_of_a_recovered_server_cannot_send_it_their_log(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

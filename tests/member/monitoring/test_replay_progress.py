@@ -4,6 +4,8 @@ import asyncio
 import re
 import time
 
+import pytest
+
 from rafthttp import Node, StateMachine, command
 from rafthttp.host.protocol.questions import Reply, decode, encode
 from rafthttp.member.obstacles import Obstacle, ReplayProgress
@@ -19,6 +21,8 @@ class Counter(StateMachine):
         self.count += 1
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_node_that_starts_names_a_growing_part_of_its_log(tmp_path, monkeypatch):
     times = "rafthttp.member.copies.snapshot_times.SnapshotTimes"
     monkeypatch.setattr(f"{times}.take_at_shutdown", lambda *_: None)

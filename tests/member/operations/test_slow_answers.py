@@ -68,6 +68,8 @@ async def silent_member(store):
             yield raft, cluster.fsms["n1"], backups
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("op", ["backup", "snapshot"])
 @in_virtual_time
 async def test_no_request_of_a_slow_backup_is_silent_for_long(op):

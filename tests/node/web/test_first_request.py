@@ -39,6 +39,8 @@ def client_of(app):
     return httpx.AsyncClient(transport=httpx.ASGITransport(app), base_url="http://127.0.0.1")
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_mounted_sub_application_starts_its_node_and_its_jobs_once():
     node, outer, listener = Node(Count, path="/api/raft"), FastAPI(), loopback_listener()
     user, seen = contextvars.ContextVar("user", default=None), []
@@ -86,6 +88,8 @@ async def test_the_program_may_still_start_the_node_and_a_stop_is_final(caplog):
     assert "it was stopped" in details(answer.text, caplog.text)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_failed_start_is_logged_once_hidden_in_answers_and_tried_again(
     tmp_path, caplog, monkeypatch
 ):

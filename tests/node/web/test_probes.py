@@ -6,6 +6,7 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 
 import httpx
+import pytest
 from aiohttp import web
 from fastapi import FastAPI
 
@@ -37,6 +38,8 @@ async def test_a_node_that_runs_alone_works_but_is_not_ready(caplog) -> None:
         assert "RAFTHTTP_MEMBERS" in details(text, caplog.text)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_member_is_ready_while_it_reaches_a_majority(tmp_path: Path, caplog) -> None:
     """After it has left, it says how it can come back."""
     listeners = [loopback_listener() for _ in range(2)]

@@ -79,6 +79,8 @@ def put(port, body, **options):
         return response.status, response.read()
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("wrap", [lambda app: app, Counting], ids=["direct", "wrapped"])
 def test_bodies_of_any_size_and_framing_reach_the_member(wrap):
     choices = random.Random(31)

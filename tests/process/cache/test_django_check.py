@@ -25,6 +25,7 @@ def run_check(directory, cache, command=("check",), **settings):
     )
 
 
+@pytest.mark.gate
 def test_each_option_for_redis_gives_one_warning_without_its_value(tmp_path):
     options = {
         "CLIENT_CLASS": "",
@@ -41,6 +42,7 @@ def test_each_option_for_redis_gives_one_warning_without_its_value(tmp_path):
     assert "hunter2" not in result.stderr
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(
     ("cache", "message"),
     [
@@ -74,6 +76,7 @@ def run_without_keys(directory, *command):
     )
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("command", ["migrate", "check --fail-level WARNING"])
 def test_a_build_step_only_warns_of_each_missing_key(tmp_path, command):
     result = run_without_keys(tmp_path, *command.split())
@@ -81,7 +84,7 @@ def test_a_build_step_only_warns_of_each_missing_key(tmp_path, command):
     assert [result.stderr.count(f"{name}.key") for name in ("cache", "layer", "tasks")] == [1, 1, 1]
 
 
-@pytest.mark.slow
+@pytest.mark.gate
 @pytest.mark.parametrize(
     ("command", "key_file"),
     [

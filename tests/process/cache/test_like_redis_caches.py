@@ -285,6 +285,7 @@ def observe_call(side, case):
     return {"result": result, "round trips": round_trips.count, **stored}
 
 
+@pytest.mark.gate
 def test_each_call_does_the_same_except_for_the_stated_differences(adapter, sides):
     unexpected = []
     for case in CASES[adapter]:
@@ -301,6 +302,7 @@ def test_each_call_does_the_same_except_for_the_stated_differences(adapter, side
     assert not unexpected, "\n".join(unexpected)
 
 
+@pytest.mark.gate
 def test_keys_and_values_of_every_type_come_back_the_same(sides):
     generator = random.Random(0)
     for value in VALUES:
@@ -313,18 +315,21 @@ def test_keys_and_values_of_every_type_come_back_the_same(sides):
                 assert repr(here) == repr(with_redis), case
 
 
+@pytest.mark.gate
 def test_clear_succeeds_on_an_empty_cache(adapter, sides):
     with_redis, here = (side.cache.clear() for side in sides)
     assert with_redis is (adapter == "Django's cache")
     assert here is True
 
 
+@pytest.mark.gate
 def test_the_cases_cover_every_public_method(adapter, sides):
     covered = {case.method for case in CASES[adapter]}
     covered.add("factory")  # Flask-Caching has created both sides with it
     assert list_public_methods(type(sides[0].cache)) - covered == set()
 
 
+@pytest.mark.gate
 def test_the_manual_names_each_method_that_differs(adapter):
     table = MANUAL.read_text("utf-8").partition("## Differences from Redis")[2]
     rows = [line.split("|") for line in table.splitlines() if line.startswith("|")]

@@ -12,6 +12,7 @@ from bench.peers.base import MissingPeerError
 pytestmark = [pytest.mark.process, pytest.mark.usefixtures("real_starts")]
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(("goal", "is_met"), [(4.9, True), (5.1, False), (None, None)])
 def test_a_ratio_compares_the_total_times_of_the_same_round(goal, is_met) -> None:
     rounds = [
@@ -25,12 +26,14 @@ def test_a_ratio_compares_the_total_times_of_the_same_round(goal, is_met) -> Non
     assert row == ["get", "90 %", "20", "80", "5.00"]
 
 
+@pytest.mark.gate
 def test_a_read_that_bypasses_shared_memory_is_no_hit_and_a_second_look_counts() -> None:
     before = Lookups(hits=100, misses=10)
     assert Lookups(105, 10).share_since(before, reads=10) == 0.5
     assert Lookups(115, 15).share_since(before, reads=10) == 0.75
 
 
+@pytest.mark.gate
 def test_a_second_stall_misses_the_goal_even_if_it_is_short() -> None:
     longest, stalls = lease_faults.stall_lines("killed", [[100, 2], [90, 2, 80]], has_goal=True)
     assert (longest.measured, longest.met) == ("100 / 90 ms", True)

@@ -98,6 +98,7 @@ def applied(host: Host) -> float:
     return float(re.findall(r"(?m)^raft_apply_total (.+)", host.request("GET", path).text)[0])
 
 
+@pytest.mark.gate
 def test_the_pages_show_the_member_and_the_jobs_of_its_workers(host: Host) -> None:
     status = host.request("GET", "/admin/status").value()
     assert (status["pid"], status["state"]) == (host.member(), "leader")
@@ -114,6 +115,7 @@ def test_the_pages_show_the_member_and_the_jobs_of_its_workers(host: Host) -> No
     assert {*wait_until(lambda: host.call("job_runs"))} <= {*host.workers()}
 
 
+@pytest.mark.gate
 def test_a_counter_has_the_commands_of_all_workers_and_never_falls(host: Host) -> None:
     seen = [applied(host)]
     for number in range(30):
@@ -123,6 +125,7 @@ def test_a_counter_has_the_commands_of_all_workers_and_never_falls(host: Host) -
     wait_until(lambda: applied(host) >= seen[0] + 30)
 
 
+@pytest.mark.gate
 def test_a_script_uses_the_running_member_and_does_not_replace_it(host: Host) -> None:
     member, count = host.member(), len(host.read())
     script = host.run("-c", f"import os; os.environ['RAFTHTTP_OTHER'] = '1'\n{SCRIPT}")
@@ -130,11 +133,13 @@ def test_a_script_uses_the_running_member_and_does_not_replace_it(host: Host) ->
     assert host.members() == [member]
 
 
+@pytest.mark.gate
 def test_a_test_client_is_kept_from_the_data_directory_of_the_running_member(host: Host) -> None:
     assert "a test would change its state" in host.run("-c", TEST).stderr
     assert "test" not in host.read()
 
 
+@pytest.mark.gate
 def test_changes_end_when_the_server_stops_and_a_script_then_runs_the_member(host: Host) -> None:
     with closing(http.client.HTTPConnection("127.0.0.1", host.port, TIMEOUT_SECONDS)) as page:
         page.request("GET", "/changes")
@@ -151,6 +156,7 @@ def test_changes_end_when_the_server_stops_and_a_script_then_runs_the_member(hos
     assert not host.processes()
 
 
+@pytest.mark.gate
 def test_a_wsgi_worker_has_the_members_metrics_and_refuses_what_needs_a_copy(
     tmp_path: Path,
 ) -> None:
@@ -242,6 +248,7 @@ def test_workers_without_a_copy_call_the_member_which_runs_the_jobs(tmp_path: Pa
         wait_until(lambda: "no copy of the state" in details(refused.text, one.output()))
 
 
+@pytest.mark.gate
 def test_rafthttp_serve_ignores_the_variable(tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setenv("RAFTHTTP_WORKERS", "1")
     with closing(ServeCluster(tmp_path, 1)) as cluster:

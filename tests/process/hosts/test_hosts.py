@@ -15,6 +15,7 @@ from harness.waiting import wait_until
 pytestmark = pytest.mark.process
 
 
+@pytest.mark.gate
 def test_a_process_that_is_left_fails_the_test_and_is_killed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -36,6 +37,7 @@ with Hosts(pathlib.Path(sys.argv[1]), single(), size=1, starts=False) as (host,)
 """
 
 
+@pytest.mark.gate
 def test_the_hosts_of_a_test_that_is_killed_end_too(tmp_path: Path) -> None:
     assert Program.run([sys.executable, "-c", KILLED_TEST, tmp_path]).returncode == -9
     wait_until(lambda: not working_in(tmp_path.resolve()), "the server ends")

@@ -9,6 +9,7 @@ from bench.figures.workers import ASGI, CASES, WSGI, Case, measure, time_line
 pytestmark = [pytest.mark.process, pytest.mark.usefixtures("real_starts")]
 
 
+@pytest.mark.gate
 def test_only_an_asgi_worker_has_a_goal_and_a_read_has_the_stricter_one() -> None:
     ms, single_ms = [1.4, 14.0, 9.0], [1.0, 10.0, 2.0]
     write, read = Case("write", "the leader", False), Case("read", "the leader", False)

@@ -51,6 +51,7 @@ def fails(check: Callable[[], None], error: type[AssertionError], text: str) -> 
     return False
 
 
+@pytest.mark.gate
 def test_the_checks_find_bugs_that_are_planted_in_an_application(tmp_path: Path) -> None:
     with Hosts(tmp_path, single(), size=1, starts=False) as hosts:
         (host,) = hosts
@@ -75,6 +76,7 @@ def put(status: int, text: str = "") -> list[Call]:
     return [Call("n1", PUT, "key", "a", Reply(status, text), 0.0, 1.0)]
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(
     ("calls", "ledger", "error"),
     [
@@ -90,6 +92,7 @@ def test_a_write_that_is_lost_repeated_or_refused_and_applied_is_found(calls, le
         check_writes(calls, ledger)
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("status", [504, NO_ANSWER])
 @pytest.mark.parametrize("ledger", [[], ["a"]])
 def test_a_write_whose_outcome_is_unknown_may_be_applied_or_not(status, ledger):
@@ -97,11 +100,13 @@ def test_a_write_whose_outcome_is_unknown_may_be_applied_or_not(status, ledger):
     check_writes(put(status), ledger)
 
 
+@pytest.mark.gate
 def test_an_error_without_an_outcome_is_found() -> None:
     with pytest.raises(HistoryError, match="unexpected status"):
         check_statuses(put(500))
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("notes", ["1 5 a\n3 5 a\n2 6 b", "1 5 a\n2 5 b", "1 6 a\n2 5 b"])
 def test_holders_that_overlap_or_whose_fence_does_not_rise_are_found(notes: str) -> None:
     check_holders("1 5 a\n3 6 b\n2 5 a")

@@ -119,12 +119,14 @@ def peer(request, tmp_path_factory):
     assert not re.search(r"Traceback|ERROR|ResourceWarning", hosts[0].output()), hosts[0].output()
 
 
+@pytest.mark.gate
 def test_the_page_has_the_tested_servers():
     section = PAGE.read_text("utf-8").partition("## Several workers")[2].partition("\n## ")[0]
     rows = dict(re.findall(r"^\| (.+) \| (ok|501) \|$", section, re.MULTILINE))
     assert rows == dict.fromkeys(ACCEPTED, "ok") | dict.fromkeys(REFUSED, "501")
 
 
+@pytest.mark.gate
 def test_probes_are_answered_and_end_the_connection(peer):
     assert peer.exchange(head("GET", "/raft/healthz", ("Connection", "keep-alive"))).text == b"ok\n"
     assert peer.exchange(head("GET", "/raft/readyz?a=%20", version="1.0")).text == b"ok\n"
@@ -132,6 +134,7 @@ def test_probes_are_answered_and_end_the_connection(peer):
     assert peer.host.request("GET", "/raft/other").status == 404
 
 
+@pytest.mark.gate
 def test_the_guards_of_the_endpoint_hold(peer):
     body = padded_call(10)
     call = peer.put(body)
@@ -147,6 +150,7 @@ def test_the_guards_of_the_endpoint_hold(peer):
     assert peer.exchange(twice + body).status == 403
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("carrier", ["auto", "websocket"])
 async def test_a_clients_call_stream_reaches_the_member(peer, carrier):
     async with client_layer(role_key(peer.identity.secrets[0], Role.CLIENT), carrier) as layer:
@@ -155,12 +159,14 @@ async def test_a_clients_call_stream_reaches_the_member(peer, carrier):
             assert (await stream.call(padded_call(size_bytes)))[0] == 200
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("size_bytes", [0, 3000, 8000, 70_000, 3 << 20])
 def test_a_body_arrives_whole_however_much_the_server_has_read(peer, size_bytes):
     body = padded_call(size_bytes)
     assert peer.exchange(peer.put(body) + body).status == 200
 
 
+@pytest.mark.gate
 def test_a_chunked_body_arrives_or_the_answer_asks_for_a_length(peer):
     body = padded_call(100_000)
     pieces = [body[start : start + 7001] for start in range(0, len(body), 7001)]
@@ -169,6 +175,7 @@ def test_a_chunked_body_arrives_or_the_answer_asks_for_a_length(peer):
     assert response.status == (411 if "uwsgi" in peer.name else 200)
 
 
+@pytest.mark.gate
 def test_a_client_that_expects_100_gets_it(peer):
     body = padded_call(10)
     call = peer.put(body, ("Content-Length", str(len(body))), ("Expect", "100-continue"))
@@ -179,11 +186,13 @@ def test_a_client_that_expects_100_gets_it(peer):
         assert response_on(sock).status == 200
 
 
+@pytest.mark.gate
 def test_a_body_past_the_limit_is_refused(peer):
     body = bytes(20 << 20)
     assert peer.exchange(peer.put(body) + body).status == 413
 
 
+@pytest.mark.gate
 def test_a_slow_body_arrives_and_occupies_no_worker(peer):
     body = padded_call(1000)
     call = peer.put(body)
@@ -201,6 +210,7 @@ def test_a_body_that_does_not_end_gets_408(peer):
     assert peer.exchange(peer.put(body) + body[:500]).status == 408
 
 
+@pytest.mark.gate
 def test_a_kept_connection_serves_the_application_first_and_nothing_behind(peer):
     count = peer.host.call("count")
     write = head("POST", "/call/write", ("Content-Length", "5")) + b'["a"]'
@@ -214,6 +224,7 @@ def test_a_kept_connection_serves_the_application_first_and_nothing_behind(peer)
     assert peer.host.call("count") == count
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("fields", [UPGRADE, WEBSOCKET], ids=["raw", "websocket"])
 def test_an_upgrade_becomes_a_stream_of_the_member_alone(peer, fields):
     upgrade = head("GET", "/raft", *peer.signed("GET", ""), *fields)
@@ -235,6 +246,7 @@ def has_connection(pid, sock):
     return any(one.raddr == sock.getsockname() for one in psutil.Process(pid).net_connections())
 
 
+@pytest.mark.gate
 def test_no_descriptor_is_left_and_no_line_in_the_access_log(peer):
     def descriptors():
         return sum(psutil.Process(pid).num_fds() for pid in peer.host.processes())
@@ -251,6 +263,7 @@ def test_no_descriptor_is_left_and_no_line_in_the_access_log(peer):
     assert "?quiet" not in peer.host.output()
 
 
+@pytest.mark.gate
 def test_a_stopped_member_gives_a_definite_503_and_never_serves_that_request(peer):
     body = padded_call(1 << 20)
     call = peer.put(body) + body
@@ -265,6 +278,7 @@ def test_a_stopped_member_gives_a_definite_503_and_never_serves_that_request(pee
     assert peer.exchange(call).status == 200  # it would be 409 the second time
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("app", [FLASK, pytest.param(FASTAPI, marks=pytest.mark.soak)])
 def test_a_unix_socket_and_a_prefix_work(tmp_path, tmp_path_factory, app):
     address = str(tmp_path_factory.mktemp("s") / "s")
@@ -278,6 +292,7 @@ def test_a_unix_socket_and_a_prefix_work(tmp_path, tmp_path_factory, app):
         assert peer.exchange(peer.put(body, path=f"{prefix}/raft") + body).status == 200
 
 
+@pytest.mark.gate
 def test_the_503_of_a_member_that_cannot_start_leads_to_the_reason(tmp_path):
     with Hosts(tmp_path, gunicorn(workers=1), size=1, starts=False) as (host,):
         failing = 'import sys\nassert "gunicorn" in sys.modules, "no such table"\nnode = '
@@ -290,6 +305,7 @@ def test_the_503_of_a_member_that_cannot_start_leads_to_the_reason(tmp_path):
         assert host.request("GET", "/process").status == 200
 
 
+@pytest.mark.gate
 def test_a_raft_error_of_a_django_view_gives_503_or_504(tmp_path):
     with Hosts(tmp_path, gunicorn(app=DJANGO, workers=1), size=1, starts=False) as (host,):
         host.edit("threaded.py", "import Client", "import Client, Outcome, RaftError")
@@ -303,6 +319,7 @@ def test_a_raft_error_of_a_django_view_gives_503_or_504(tmp_path):
             assert (status, json.loads(text)) == (expected, fields(text, outcome))
 
 
+@pytest.mark.gate
 def test_the_test_client_of_flask_finds_a_member_without_settings(tmp_path):
     program = (
         "from flask_app import app; client = app.test_client();"
@@ -337,6 +354,7 @@ def test_a_server_without_a_plain_socket_answers_501_with_the_remedy(tmp_path, n
             assert (status, "rafthttp member MODULE:NODE --listen" in text) == (501, True)
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("app", [FLASK, pytest.param(FASTAPI, marks=pytest.mark.soak)])
 def test_tls_that_ends_in_the_worker_gets_501(tmp_path, app):
     tls = TlsFiles.create(tmp_path)

@@ -5,6 +5,8 @@ This only hides those modules and functions. `tools/try_windows.py` runs on Wind
 
 import sys
 
+import pytest
+
 from harness.processes.program import Program
 
 WITHOUT_POSIX = """
@@ -46,11 +48,13 @@ assert "rafthttp.contrib.celery.worker" in sys.modules
 """
 
 
+@pytest.mark.gate
 def test_without_posix_a_node_runs_alone_and_a_member_is_refused() -> None:
     done = Program.run([sys.executable, "-c", WITHOUT_POSIX + NODE], capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
 
 
+@pytest.mark.gate
 def test_without_posix_every_adapter_can_be_imported() -> None:
     program = LIBRARIES + WITHOUT_POSIX + ADAPTERS
     done = Program.run([sys.executable, "-c", program], capture_output=True, text=True)

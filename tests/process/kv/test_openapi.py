@@ -93,6 +93,7 @@ def check_operation(described: Any, served: ServeCluster, name: str, examples: i
     assert statuses, name
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("name", OPERATIONS)
 def test_responses_match_the_openapi_description(
     described: Any, served: ServeCluster, name: str
@@ -108,6 +109,7 @@ def test_many_responses_match_the_openapi_description(
     check_operation(described, served, name, SOAK_EXAMPLES)
 
 
+@pytest.mark.gate
 def test_every_described_operation_is_tested(described: Any) -> None:
     found = {
         f"{result.ok().method.upper()} {result.ok().path}"

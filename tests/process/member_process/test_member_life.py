@@ -66,9 +66,7 @@ def shorten_limit(host, seconds):
     "server",
     [
         pytest.param(gunicorn(workers=2), id="gunicorn"),
-        pytest.param(
-            uvicorn("--timeout-worker-healthcheck", "60", workers=2), id="uvicorn", marks=soak
-        ),
+        pytest.param(uvicorn("--timeout-worker-healthcheck", "60", workers=2), id="uvicorn"),
     ],
 )
 def test_a_reload_replaces_the_member_only_if_new_code_can_be_imported(tmp_path, server):
@@ -175,6 +173,7 @@ SERVERS = {
 }
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(
     ("name", "number"),
     [
@@ -250,6 +249,7 @@ def test_a_child_that_a_job_has_forked_does_not_hide_the_members_end(tmp_path):
         wait_until(lambda: not psutil.pid_exists(member), "the worker collects its exit status")
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(
     "way", ["module", pytest.param("django", marks=soak), pytest.param("uvicorn", marks=soak)]
 )

@@ -292,6 +292,7 @@ def test_a_reload_warns_that_the_data_directory_is_in_the_old_release(host, link
     assert host.read() == ["a long text"]
 
 
+@pytest.mark.gate
 def test_the_reload_of_another_process_is_refused(host):
     refused = host.run("-m", "rafthttp", "reload", str(os.getpid()))
     assert (refused.returncode, "is no `rafthttp member`" in refused.stderr) == (1, True)

@@ -36,6 +36,7 @@ def works_after_a_kill(cluster: ServeCluster, leader: ServeProcess) -> None:
     assert cluster.http.get(f"{survivor.url}/kv/k2").content == b"v"
 
 
+@pytest.mark.gate
 def test_a_cluster_uses_ipv6(cluster: ServeCluster) -> None:
     with socket.socket(socket.AF_INET6) as probe:
         probe.bind(("::1", 0))
@@ -46,6 +47,7 @@ def test_a_cluster_uses_ipv6(cluster: ServeCluster) -> None:
     works_after_a_kill(cluster, leader)
 
 
+@pytest.mark.gate
 def test_nodes_advertise_another_address_than_they_listen_at(cluster: ServeCluster) -> None:
     """Bound to 127.0.0.1, known to the others as localhost."""
     for node in cluster.nodes:
@@ -60,6 +62,7 @@ def test_nodes_advertise_another_address_than_they_listen_at(cluster: ServeClust
     works_after_a_kill(cluster, leader)
 
 
+@pytest.mark.gate
 def test_a_node_that_comes_back_at_another_address_is_followed(cluster: ServeCluster) -> None:
     """S57: it joins again under its id; the configuration follows, its log stays."""
     leader = cluster.start_all()

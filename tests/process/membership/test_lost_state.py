@@ -69,6 +69,7 @@ def test_a_wiped_node_joins_again_without_help(patient_cluster: ServeCluster) ->
     wait_until(lambda: f"{wiped.id}: a member of cluster" in wiped.output(), "it knows of it")
 
 
+@pytest.mark.gate
 def test_a_second_node_under_a_members_id_is_refused(cluster: ServeCluster) -> None:
     """A wrong --id is no reason to take the place of who has it."""
     leader = cluster.leader()

@@ -142,6 +142,7 @@ def test_a_port_in_use_is_reported_in_one_line(tmp_path: Path) -> None:
         assert "address already in use; choose another with --port (make run PORT=...)" in line
 
 
+@pytest.mark.gate
 def test_the_members_secret_is_in_no_command_line(tmp_path: Path) -> None:
     """Other users of the machine can read the command lines, but not the file."""
     with running_cluster(tmp_path, "--data-dir", str(tmp_path / "data")) as running:

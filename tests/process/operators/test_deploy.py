@@ -105,6 +105,7 @@ def manifests(members: str = MEMBER_MANIFEST) -> dict[str, Any]:
     return {f"{one['kind'].lower()}/{one['metadata']['name']}": one for one in objects}
 
 
+@pytest.mark.gate
 def test_the_manifests_are_valid_and_fit_together(tmp_path: Path) -> None:
     files = f"{ROOT}/{MEMBER_MANIFEST} {ROOT}/deploy/kubernetes/restore.yaml"
     with Terminal(tmp_path) as terminal:
@@ -137,6 +138,7 @@ esac
 """
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(
     ("down", "broken", "deleted"),
     [(0, None, 3), (5, None, 3), (1000, None, 0), (0, 0, 1), (0, 2, 3)],
@@ -248,6 +250,7 @@ def test_the_manifests_start_and_restore_a_cluster(tmp_path: Path, application: 
         assert write(terminal, tmp_path / "tokens", application=application) in {409, 412}
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("folder", ["gunicorn", "systemd"])
 def test_the_unit_of_the_tasks_fits_that_of_the_member(folder: str) -> None:
     def read_settings(*patterns: str) -> dict[str, str]:
@@ -265,6 +268,7 @@ def test_the_unit_of_the_tasks_fits_that_of_the_member(folder: str) -> None:
     assert int(worker["TimeoutStopSec"]) >= int(worker["RAFTHTTP_TASK_STOP_TIMEOUT"]) + _END_SECONDS
 
 
+@pytest.mark.gate
 def test_all_units_run_as_the_static_user_that_the_page_creates(tmp_path):
     if shutil.which("systemd-sysusers") is None:
         pytest.skip("systemd is not installed")
@@ -283,6 +287,7 @@ def test_all_units_run_as_the_static_user_that_the_page_creates(tmp_path):
         assert not any(line.startswith("DynamicUser") for line in lines), unit
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("file", ["celery/kubernetes.yaml", "gunicorn/kubernetes.yaml"])
 def test_the_grace_period_outlasts_the_stops_of_all_containers(file):
     members = next(yaml.safe_load_all((ROOT / "deploy" / file).read_text()))
@@ -303,6 +308,7 @@ def test_the_grace_period_outlasts_the_stops_of_all_containers(file):
     assert pod["terminationGracePeriodSeconds"] > stop_seconds
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("file", ["systemd/application.conf", "gunicorn/rafthttp.service"])
 def test_the_stop_timeout_outlasts_the_web_server_and_the_member(file):
     (seconds,) = re.findall(r"(?m)^TimeoutStopSec=(.*)", (ROOT / "deploy" / file).read_text())

@@ -102,6 +102,7 @@ def servers_to_ruin(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServeC
     yield from run_servers(tmp_path_factory.mktemp("night"))
 
 
+@pytest.mark.gate
 def test_the_leader_has_exactly_the_documented_metrics(servers: ServeCluster) -> None:
     leader = servers.wait_until_whole()
     follower = next(node for node in servers.nodes if node is not leader)
@@ -124,6 +125,7 @@ def test_the_leader_has_exactly_the_documented_metrics(servers: ServeCluster) ->
         assert set() < named <= {name.partition("{")[0] for name in exported}
 
 
+@pytest.mark.gate
 def test_a_write_is_counted_where_it_is_called_and_timed_on_the_leader(
     servers: ServeCluster,
 ) -> None:
@@ -168,6 +170,7 @@ def prometheus(cluster: ServeCluster) -> Generator[str]:
         yield f"http://{address}/api/v1/query"
 
 
+@pytest.mark.gate
 def test_prometheus_has_data_for_every_panel_of_grafana(servers: ServeCluster) -> None:
     panels = json.loads((ROOT / "deploy/grafana.json").read_text())["panels"]
     use_the_cache_and_a_queue(servers)
@@ -245,6 +248,7 @@ def break_a_disk(cluster: ServeCluster) -> None:
     wait_for_line(cluster, "has stopped serving")
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(("timeout", "text"), [(0, "must be above 0"), (1, "cannot listen")])
 def test_the_error_that_ends_a_server_is_json_too(
     servers: ServeCluster, timeout: int, text: str

@@ -28,6 +28,7 @@ def refused(*arguments: str) -> str:
     return line.removeprefix("rafthttp: ")
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(
     ("arguments", "says"),
     [
@@ -85,6 +86,7 @@ def test_a_port_in_use_is_refused_before_anything_is_written(
     assert not (tmp_path / "n9").exists(), "nothing is written before the port is there"
 
 
+@pytest.mark.gate
 def test_a_voter_without_a_disk_logs_a_warning(tmp_path: Path) -> None:
     (port,) = free_ports(1)
     address = f"127.0.0.1:{port}"
@@ -118,6 +120,7 @@ def test_a_node_stops_at_once_while_a_write_waits(
     assert "Traceback" not in n1.output()
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("guard", [("--insecure",), ("--allow", "127.0.0.0/8")])
 def test_an_access_option_allows_a_port_that_others_can_reach(
     clusters: Callable[..., ServeCluster], guard: tuple[str, ...]

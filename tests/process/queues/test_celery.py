@@ -36,6 +36,7 @@ TWO_DELIVERIES = {"broker_transport_options": {"deliveries_max": 2}}
 open_site = celery_sites.open_site
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("pool", ["prefork", "threads", "gevent", "solo"])
 def test_a_worker_runs_tasks_and_obeys_commands(open_site, pool):
     site = open_site()
@@ -68,6 +69,7 @@ def test_a_worker_runs_tasks_and_obeys_commands(open_site, pool):
     assert not {"expired", "revoked"} & {*site.runs()}
 
 
+@pytest.mark.gate
 def test_a_monitor_sees_the_tasks_of_beat_and_a_new_worker_learns_of_revocations(open_site):
     site = open_site()
     control, events = site.app.control, []
@@ -88,6 +90,7 @@ def test_a_monitor_sees_the_tasks_of_beat_and_a_new_worker_learns_of_revocations
     assert revoked == {"two@test": ["revoked"]}
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("pool", POOLS)
 def test_a_warm_shutdown_finishes_the_running_task_and_returns_the_others(open_site, pool):
     site = open_site()
@@ -107,6 +110,7 @@ def test_a_warm_shutdown_finishes_the_running_task_and_returns_the_others(open_s
     assert (figures.held, figures.consumers, figures.failures) == (0, 0, 0)
 
 
+@pytest.mark.gate
 def test_the_tasks_of_a_killed_worker_run_again(open_site):
     site = open_site()
     with site.holding("running") as running:
@@ -166,6 +170,7 @@ def test_no_task_is_lost_or_repeated_when_the_leader_and_then_all_members_die(op
     assert worker.poll() is None
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("pool", POOLS[:2])
 def test_a_chain_goes_on_after_an_outage_and_into_a_full_queue(open_site, pool):
     site = open_site()
@@ -213,6 +218,7 @@ def test_a_task_that_kills_its_worker_becomes_a_dead_letter_and_takes_no_other_a
     site.wait_for(dead=1, held=0, waiting=0)
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("pool", EVERY_POOL)
 def test_a_dead_letter_fails_its_chord_and_chain_and_a_revival_runs_it_again(open_site, pool):
     site = open_site()
@@ -254,6 +260,7 @@ def test_a_dead_letter_fails_its_chord_and_chain_and_a_revival_runs_it_again(ope
     assert "body" not in site.runs()
 
 
+@pytest.mark.gate
 @pytest.mark.varying
 @pytest.mark.parametrize("backend", ["disabled", "rpc://", "file://{}"])
 def test_a_dead_letter_is_reported_to_any_back_end_beside_the_loop(open_site, tmp_path, backend):
@@ -275,6 +282,7 @@ def test_a_dead_letter_is_reported_to_any_back_end_beside_the_loop(open_site, tm
     site.wait_for(dead=1, waiting=0, held=0, delayed=0)
 
 
+@pytest.mark.gate
 def test_a_finished_task_does_not_run_again_because_its_end_cannot_be_stored(open_site, tmp_path):
     site = open_site()
     url = f"file://{tmp_path}"
@@ -288,12 +296,14 @@ def test_a_finished_task_does_not_run_again_because_its_end_cannot_be_stored(ope
     assert sorted(site.runs()) == ["hook", "hooked", "mail"]
 
 
+@pytest.mark.gate
 def test_a_task_that_was_acknowledged_early_fails_if_it_asks_to_be_requeued(open_site):
     site = open_site()
     site.worker("solo", task_acks_late=False)
     assert isinstance(failure(site.send("misbehave", "requeues")), Reject)
 
 
+@pytest.mark.gate
 def test_messages_that_wait_for_a_rate_limit_leave_the_pool_to_others_after_a_kill(open_site):
     site = open_site()
     settings = {"task_annotations": {"clock": {"rate_limit": "1/h"}}, **SHORT_LEASE}
@@ -307,6 +317,7 @@ def test_messages_that_wait_for_a_rate_limit_leave_the_pool_to_others_after_a_ki
     assert value(site.send("work", "harmless")) == "harmless"
 
 
+@pytest.mark.gate
 def test_a_report_is_repeated_until_the_back_end_takes_it(open_site, tmp_path):
     site = open_site()
     url = f"file://{tmp_path}"
@@ -320,6 +331,7 @@ def test_a_report_is_repeated_until_the_back_end_takes_it(open_site, tmp_path):
     assert worker.poll() is None
 
 
+@pytest.mark.gate
 @pytest.mark.varying
 def test_a_damaged_message_is_a_dead_letter_and_ends_no_worker(open_site):
     site = open_site()
@@ -338,6 +350,7 @@ def test_a_damaged_message_is_a_dead_letter_and_ends_no_worker(open_site):
     assert value(site.send("work", "later")) == "later"
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("pool", EVERY_POOL)
 def test_an_exit_fails_its_task_and_a_memory_error_counts_as_a_loss(open_site, pool):
     site = open_site()
@@ -353,6 +366,7 @@ def test_an_exit_fails_its_task_and_a_memory_error_counts_as_a_loss(open_site, p
         assert site.runs().count("exhausts") == 5
 
 
+@pytest.mark.gate
 @pytest.mark.varying
 def test_a_restart_of_the_consumer_counts_only_for_the_task_that_has_begun(open_site):
     site = open_site()
@@ -365,6 +379,7 @@ def test_a_restart_of_the_consumer_counts_only_for_the_task_that_has_begun(open_
         assert site.losses() == [1, 0]
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(
     ("pool", "way"),
     [("solo", "TERM"), ("gevent", "TERM"), ("threads", "command"), ("prefork", "QUIT")],
@@ -390,6 +405,7 @@ def test_a_requested_stop_counts_for_no_task_even_if_a_kill_follows(open_site, p
     assert (message.losses, message.attempts) == (0, 0)
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("pool", [EVERY_POOL[0], "gevent"])
 def test_a_task_that_always_exceeds_its_time_limit_becomes_a_dead_letter(open_site, pool):
     site = open_site()
@@ -401,6 +417,7 @@ def test_a_task_that_always_exceeds_its_time_limit_becomes_a_dead_letter(open_si
     assert site.ask(calls.peek("celery/celery", dead=True))[0].attempts == 2
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("way", ["pool_grow", "autoscale"])
 def test_suspects_fill_the_pool_as_it_grows_and_are_not_prefetched(open_site, way):
     site = open_site()
@@ -420,6 +437,7 @@ def test_suspects_fill_the_pool_as_it_grows_and_are_not_prefetched(open_site, wa
     site.wait_for(held=3, waiting=3)
 
 
+@pytest.mark.gate
 @pytest.mark.varying
 def test_no_size_ends_a_worker_or_leaves_a_task_pending(open_site):
     site = open_site()
@@ -464,6 +482,7 @@ def test_views_send_tasks_through_the_node_of_their_site(open_site, tmp_path, na
     assert [value(site.app.AsyncResult(one.text)) for one in replies] == ["web"] * 4
 
 
+@pytest.mark.gate
 def test_a_worker_finds_the_member_of_its_host(open_site, tmp_path):
     command = tuple(one.replace("shared:", "celery_web:") for one in MEMBER.command)
     site = open_site(hosts=Hosts(tmp_path, replace(MEMBER, command=command), 1))

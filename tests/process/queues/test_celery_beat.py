@@ -64,6 +64,7 @@ def stop(beat):
     assert beat.wait(TIMEOUT_SECONDS) == 0
 
 
+@pytest.mark.gate
 def test_others_take_over_from_a_paused_and_a_killed_beat_and_no_run_is_doubled(open_site):
     site = open_site()
     first = start_beat(site, "first", SENDS)
@@ -83,6 +84,7 @@ def test_others_take_over_from_a_paused_and_a_killed_beat_and_no_run_is_doubled(
         assert not released.lost
 
 
+@pytest.mark.gate
 def test_beat_goes_on_after_an_outage(open_site):
     site = open_site()
     beat = start_beat(site, "beat", SENDS, broker_transport_options={"timeout": 2})
@@ -94,6 +96,7 @@ def test_beat_goes_on_after_an_outage(open_site):
     stop(beat)
 
 
+@pytest.mark.gate
 def test_a_worker_runs_the_tasks_of_its_own_beat(open_site):
     site = open_site()
     worker = start_beat(site, "worker", SENDS, ("worker", "-B", "-c", "1", *ALONE))
@@ -128,6 +131,7 @@ def run_python(*arguments):
     return Program.check_output(command, text=True, timeout=4 * TIMEOUT_SECONDS)
 
 
+@pytest.mark.gate
 def test_the_beat_of_a_killed_worker_hands_over_and_status_names_its_successor(open_site):
     site = open_site()
     worker = start_beat(site, "worker", SENDS, ("worker", "-B", "-P", "solo", *ALONE))

@@ -17,6 +17,7 @@ MONTH = 30 * 86400
 open_site = celery_sites.open_site
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("protocol", [2, pytest.param(1, marks=pytest.mark.soak)])
 @pytest.mark.parametrize("pool", POOLS)
 def test_a_revoked_task_never_runs_and_its_workflow_follows(open_site, pool, protocol):

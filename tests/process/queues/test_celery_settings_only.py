@@ -67,6 +67,7 @@ def test_a_producer_beat_inspect_and_flower_work(site):
     wait_until(has_seen_success)
 
 
+@pytest.mark.gate
 def test_a_starting_node_learns_from_the_settings_that_views_may_block_its_loop():
     program = """
 import celery
@@ -81,6 +82,7 @@ assert callers.guess(Occasion.LIFESPAN, ProgramKind.WEB_SERVER).blocks_loop
     Program.run([sys.executable, "-c", program], check=True, timeout=TIMEOUT_SECONDS)
 
 
+@pytest.mark.gate
 def test_a_worker_that_cannot_read_the_key_for_its_results_takes_no_task(site, monkeypatch, capfd):
     site.send("note_patience")
     monkeypatch.setenv("RAFTHTTP_ROLE", "client")  # tests need no key
@@ -91,6 +93,7 @@ def test_a_worker_that_cannot_read_the_key_for_its_results_takes_no_task(site, m
     assert "missing.key" in capfd.readouterr().err
 
 
+@pytest.mark.gate
 def test_a_worker_that_cannot_read_the_key_for_its_broker_stops(site, monkeypatch):
     monkeypatch.setenv("RAFTHTTP_CLIENT_KEY_FILE", "missing.key")
     worker = site.worker("solo", "--logfile", "log", result_backend="cache+memory://")

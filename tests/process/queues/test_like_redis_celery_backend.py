@@ -194,6 +194,7 @@ def make_keys(backend):
 SCENARIOS = [use_keys, store_states, wait_for_results, store_groups, finish_chords, convert_values]
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("scenario", SCENARIOS)
 def test_calls_have_the_same_outcomes(apps, scenario):
     recordings = [Recording(describe), Recording(describe)]
@@ -203,11 +204,13 @@ def test_calls_have_the_same_outcomes(apps, scenario):
     assert_alike(*recordings, ROUND_TRIPS_MAX)
 
 
+@pytest.mark.gate
 def test_keys_are_text_where_redis_has_bytes(apps):
     redis, here = apps
     assert make_keys(here.backend) == [key.decode() for key in make_keys(redis.backend)]
 
 
+@pytest.mark.gate
 def test_values_have_the_same_lifetimes(apps, member):
     for app in apps:
         app.backend.mark_as_done("done", 1)
@@ -218,6 +221,7 @@ def test_values_have_the_same_lifetimes(apps, member):
         assert [math.ceil(store.ttl(key) / 1000) for key in keys] == [6, 60, 3]
 
 
+@pytest.mark.gate
 def test_every_public_method_is_compared():
     compared = list_used_attributes([*SCENARIOS, make_keys], "backend")
     assert list_public_methods(RedisBackend) - compared == ONLY_WITH_REDIS

@@ -201,6 +201,7 @@ SCENARIOS = [
 ]
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("scenario", SCENARIOS)
 def test_calls_have_the_same_outcomes(connections, scenario):
     recordings = [Recording(describe), Recording(describe)]
@@ -209,6 +210,7 @@ def test_calls_have_the_same_outcomes(connections, scenario):
     assert_alike(*recordings, ROUND_TRIPS_MAX)
 
 
+@pytest.mark.gate
 def test_the_differences_are_those_of_the_manual(connections):
     redis, here = (connection.default_channel for connection in connections)
     with pytest.raises(ChannelError):
@@ -228,6 +230,7 @@ def test_the_differences_are_those_of_the_manual(connections):
     assert here.basic_consume("empty", True, print, "tag") == "tag"
 
 
+@pytest.mark.gate
 def test_every_public_method_is_compared():
     compared = list_used_attributes([*SCENARIOS, publish], "channel")
     assert list_public_methods(redis_transport.Channel) - compared == ONLY_WITH_REDIS

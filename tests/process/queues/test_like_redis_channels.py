@@ -80,6 +80,7 @@ async def read_all(layer, channel):
     return messages
 
 
+@pytest.mark.gate
 def test_every_public_method_is_compared_or_shared_or_in_the_table():
     def list_parameters(method):
         parameters = inspect.signature(method).parameters.values()
@@ -99,12 +100,14 @@ def test_every_public_method_is_compared_or_shared_or_in_the_table():
     assert Layer.extensions == RedisChannelLayer.extensions
 
 
+@pytest.mark.gate
 def test_the_options_have_the_same_names_and_defaults():
     parameters = inspect.signature(RedisChannelLayer).parameters
     names = parameters.keys() - {"hosts", "random_prefix_length"}
     assert {name: parameters[name].default for name in names} == DEFAULTS
 
 
+@pytest.mark.gate
 async def test_random_calls_deliver_the_same_messages_in_order(server):
     choose = random.Random(1).choice
     async with server as make_layer:
@@ -137,6 +140,7 @@ async def test_random_calls_deliver_the_same_messages_in_order(server):
             assert await read_all(layer, channel) == expected[channel]
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(
     ("config", "value", "received_value"),
     [
@@ -162,6 +166,7 @@ async def test_values_arrive_with_the_same_types(server, config, value, received
                     await layer.send(channel, {"value": unsupported})
 
 
+@pytest.mark.gate
 async def test_wrong_names_raise_the_same_errors(server):
     async with server as make_layer:
         layer = make_layer()
@@ -182,6 +187,7 @@ async def test_wrong_names_raise_the_same_errors(server):
             await layer.receive(foreign_channel)
 
 
+@pytest.mark.gate
 async def test_unusual_arguments_differ_as_the_table_says(server, is_redis):
     def expect(*, redis=None, here=None):
         error = redis if is_redis else here
@@ -211,6 +217,7 @@ async def test_unusual_arguments_differ_as_the_table_says(server, is_redis):
             assert await layer.receive("numbers") == {1: 2}
 
 
+@pytest.mark.gate
 async def test_a_full_channel_refuses_a_send_and_drops_a_group_send(server, is_redis, monkeypatch):
     monkeypatch.setattr("rafthttp.contrib.channels.layer._RECEIPT_SECONDS", TIMEOUT_SECONDS)
     config = {"capacity": 1, "channel_capacity": {"glob*": 2, re.compile("re.ex"): 3}}
@@ -231,6 +238,7 @@ async def test_a_full_channel_refuses_a_send_and_drops_a_group_send(server, is_r
                 await sender.send(channel, MESSAGE)
 
 
+@pytest.mark.gate
 async def test_messages_and_memberships_expire(server):
     async with server as make_layer:
         brief = make_layer(expiry=1, group_expiry=1)
@@ -242,6 +250,7 @@ async def test_messages_and_memberships_expire(server):
         assert await read_all(layer, "jobs") == []
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("prefix", ["", "shop", "shop:é *"])
 async def test_prefixes_keep_layers_apart_and_flush_removes_all(server, is_redis, prefix):
     async with server as make_layer:
@@ -261,6 +270,7 @@ async def test_prefixes_keep_layers_apart_and_flush_removes_all(server, is_redis
         assert await read_all(longer, "jobs") == ([] if is_redis else [{"type": "staging"}])
 
 
+@pytest.mark.gate
 async def test_all_forms_of_hosts_reach_the_server_and_its_database(server):
     async with server as make_layer:
         for make_host in (
@@ -275,6 +285,7 @@ async def test_all_forms_of_hosts_reach_the_server_and_its_database(server):
         assert await read_all(make_layer(lambda url, port: f"{url}/2"), "jobs") == [MESSAGE] * 2
 
 
+@pytest.mark.gate
 async def test_only_a_layer_with_the_key_reads_an_encrypted_message(server):
     async with server as make_layer:
         old = make_layer(symmetric_encryption_keys=["old"])
@@ -288,6 +299,7 @@ async def test_only_a_layer_with_the_key_reads_an_encrypted_message(server):
             await old.receive(channel)
 
 
+@pytest.mark.gate
 async def test_a_subclass_can_send_further_types(server):
     class WithDates:
         def serialize(self, message):
@@ -307,6 +319,7 @@ async def test_a_subclass_can_send_further_types(server):
             assert await layer.receive(channel) == {"day": date.max}
 
 
+@pytest.mark.gate
 async def test_the_round_trips_of_each_call(server, is_redis):
     """The client's own thread reads plain channels and broadcasts, which the count leaves out."""
 

@@ -26,6 +26,7 @@ def assert_transfers(cluster: ServeCluster, *, named: bool) -> None:
     assert not named or new is target
 
 
+@pytest.mark.gate
 def test_the_command_line_transfers_leadership(patient_cluster: ServeCluster) -> None:
     """Any node may be asked; who cannot lead is refused, and the old leader leads on."""
     cluster = patient_cluster
@@ -36,6 +37,7 @@ def test_the_command_line_transfers_leadership(patient_cluster: ServeCluster) ->
     assert "the next leader must be a voter of this cluster" in refused.stderr
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("hand_over", [True, False])
 def test_a_leader_stops_promptly(clusters: Callable[..., ServeCluster], hand_over: bool) -> None:
     cluster = clusters(options=() if hand_over else ("--hand-over", "0"))
@@ -43,6 +45,7 @@ def test_a_leader_stops_promptly(clusters: Callable[..., ServeCluster], hand_ove
     assert cluster.wait_until_whole().terminate() < PROMPT_SECONDS_MAX
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("hand_over", [True, False])
 def test_a_leader_transfers_leadership_before_it_stops(
     clusters: Callable[..., ServeCluster], hand_over: bool

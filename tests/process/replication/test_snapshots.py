@@ -79,6 +79,7 @@ def test_a_wiped_node_and_a_restarted_cluster_have_all_keys(
         holds(cluster, node, 95)
 
 
+@pytest.mark.gate
 def test_a_node_whose_log_is_gone_while_its_snapshots_are_there_does_not_start(
     clusters: Callable[..., ServeCluster],
 ) -> None:

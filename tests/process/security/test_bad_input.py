@@ -141,6 +141,7 @@ UPGRADES = {
 }
 
 
+@pytest.mark.gate
 def test_malformed_upgrades_are_refused(target: Target) -> None:
     with target.calm():
         for name, head in UPGRADES.items():
@@ -154,6 +155,7 @@ def test_malformed_upgrades_are_refused(target: Target) -> None:
             assert len(sentence.split()) > 3, (name, answer)
 
 
+@pytest.mark.gate
 def test_requests_that_are_not_http_are_refused(target: Target) -> None:
     with target.calm():
         for request in (
@@ -170,6 +172,7 @@ def test_requests_that_are_not_http_are_refused(target: Target) -> None:
             assert status_of(exchange(target.victim.address, request)) in (400, 403), request
 
 
+@pytest.mark.gate
 def test_unsupported_methods_are_refused(target: Target) -> None:
     with target.calm():
         for method in (b"PATCH", b"OPTIONS", b"HEAD", b"TRACE"):
@@ -199,6 +202,7 @@ ADDRESSES = [
 ]
 
 
+@pytest.mark.gate
 def test_invalid_ids_and_addresses_are_refused(target: Target) -> None:
     with target.calm():
         queries = [f"id={quote(name, safe='')}&address={ADDRESS}" for name in NAMES]
@@ -219,6 +223,7 @@ def test_invalid_ids_and_addresses_are_refused(target: Target) -> None:
         assert "X: y" not in target.victim.output()
 
 
+@pytest.mark.gate
 def test_a_handshake_that_does_not_finish_is_closed(target: Target) -> None:
     """A request's head may take ten seconds; then the server closes the connection."""
     begin = time.monotonic()
@@ -316,6 +321,7 @@ GARBAGE = {
 }
 
 
+@pytest.mark.gate
 def test_invalid_bytes_after_an_upgrade_close_only_that_connection(target: Target) -> None:
     """The log names the address of the sender, and cannot be filled: ten such lines a minute."""
     logged = 0
@@ -339,6 +345,7 @@ def test_invalid_bytes_after_an_upgrade_close_only_that_connection(target: Targe
     assert 0 < logged <= 10
 
 
+@pytest.mark.gate
 def test_truncated_messages_change_nothing(target: Target) -> None:
     frame = encode_request(vote(1))
     with target.calm():
@@ -365,6 +372,7 @@ def terms_of(frames: list[Request], target: Target) -> None:
                 continue
 
 
+@pytest.mark.gate
 def test_vote_requests_of_a_stranger_do_not_depose_the_leader(target: Target) -> None:
     """Whatever log and term it claims, transfer or not: a live leader stays, the term too."""
     ahead = RequestVoteRequest(header(), 1 << 30, ADDRESS, 1 << 30, 1 << 30, True)
@@ -380,6 +388,7 @@ def test_vote_requests_of_a_stranger_do_not_depose_the_leader(target: Target) ->
         )
 
 
+@pytest.mark.gate
 def test_forged_messages_of_a_leader_lose_no_acknowledged_write(
     target: Target,
 ) -> None:
@@ -418,6 +427,7 @@ def test_forged_messages_of_a_leader_lose_no_acknowledged_write(
         assert cluster.http.put(f"{node.url}/kv/after", content=b"v").status_code == 204
 
 
+@pytest.mark.gate
 def test_malformed_requests_cannot_fill_the_log(target: Target) -> None:
     for _ in range(100):
         exchange(target.victim.address, b"\0\r\n\r\n")

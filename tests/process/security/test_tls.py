@@ -193,6 +193,7 @@ class CertificateRecorder:
                     self.serials.append(int(str(certificate["serialNumber"]), 16))
 
 
+@pytest.mark.gate
 def test_a_node_dials_with_the_new_certificate(tmp_path: Path, files: Files) -> None:
     with (
         CertificateRecorder(files) as recorder,
@@ -210,6 +211,7 @@ def test_a_node_dials_with_the_new_certificate(tmp_path: Path, files: Files) -> 
         assert node.running
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(
     ("options", "sentence"),
     [
@@ -231,6 +233,7 @@ def test_unusable_tls_files_are_refused(files: Files, options: list[str], senten
     assert len(result.stderr.splitlines()) == 1
 
 
+@pytest.mark.gate
 def test_tls_without_an_authority_is_no_access_control(files: Files) -> None:
     node = ["serve", "--id", "n1", "--listen", "0.0.0.0:1", "--advertise", "127.0.0.1:1"]
     result = run_cli(*node, "--in-memory", "--members", "127.0.0.1:1", *files.options[:4])

@@ -16,6 +16,7 @@ pytestmark = pytest.mark.process
 ClusterFactory = Callable[..., ServeCluster]
 
 
+@pytest.mark.gate
 def test_every_token_in_the_file_is_accepted_and_a_change_needs_no_restart(
     clusters: ClusterFactory, tmp_path: Path
 ) -> None:

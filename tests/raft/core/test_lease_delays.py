@@ -21,6 +21,8 @@ def write_for(leader, seconds, gap_ms=10, rows=(1,)):
     return delays_ms
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("size", [3, 5])
 def test_a_throttled_follower_stalls_a_few_writes_and_is_barred_until_it_recovers(size):
     leader = Leader(B, C, size=size)

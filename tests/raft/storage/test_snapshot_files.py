@@ -362,7 +362,7 @@ def test_open_newest_fails_if_all_snapshots_are_damaged(tmp_path: Path) -> None:
         open_newest(store)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_every_flipped_bit_is_noticed(tmp_path: Path) -> None:
     """In either file: the snapshot is not listed, or cannot be opened."""
     store = snapshots(tmp_path)

@@ -99,7 +99,7 @@ def killed_at_random(directory: Path, rounds: int, seed: int) -> int:
     return newest
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_no_snapshot_is_lost_or_incomplete_when_a_process_is_killed(tmp_path: Path) -> None:
     """S41, S49: at random moments. No unfinished snapshot is left after the next start."""
     assert killed_at_random(tmp_path, ROUNDS, seed=11) > ROUNDS
@@ -210,6 +210,8 @@ def attempt(store: FileSnapshotStore, index: int, size: int) -> bool:
     return True
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_snapshot_that_does_not_fit_leaves_the_old_one(disk: Path) -> None:
     """With every amount of free space, in blocks, up to what is needed."""
     store = FileSnapshotStore(disk / "snapshots", 1)

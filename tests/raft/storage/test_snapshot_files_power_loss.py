@@ -321,7 +321,7 @@ def try_losses(events: Sequence[Event], seed: int) -> Counter[str]:
     return outcomes
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("seeds", [1, pytest.param(25, marks=pytest.mark.soak)])
 def test_the_newest_snapshot_is_not_lost_by_a_power_loss_at_any_write(
     tmp_path: Path, seeds: int

@@ -196,7 +196,7 @@ def attempt(read: Callable[[], object]) -> object:
         return error
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_no_flipped_bit_in_the_database_leads_to_wrong_data(made: Path, tmp_path: Path) -> None:
     """The store reports the damage, or the data are right."""
     sound = (made / DATABASE_FILE).read_bytes()

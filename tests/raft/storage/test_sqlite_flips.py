@@ -160,7 +160,7 @@ def flips(made: Path, count: int, chosen: random.Random) -> list[tuple[Path, int
     return [(file, chosen.randrange(sizes[file])) for file in each]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize(
     ("count", "seed"), [(180, 1), pytest.param(10_000, 2, marks=pytest.mark.soak)]
 )

@@ -149,4 +149,4 @@ class LogMachine(RuleBasedStateMachine):
 
 LogMachine.TestCase.settings = settings(max_examples=80, stateful_step_count=25, deadline=None)
 TestLog = LogMachine.TestCase
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.wide

@@ -217,6 +217,8 @@ HOLDER = dedent("""
 """)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_the_error_for_a_directory_in_use_names_the_process(tmp_path: Path) -> None:
     with Program(
         [sys.executable, "-c", HOLDER, str(tmp_path)],
@@ -239,6 +241,8 @@ FORKER = HOLDER.replace(
 ).replace("import sys", "import os, sys")
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_forked_child_that_outlives_its_parent_does_not_hold_the_directory(
     tmp_path: Path,
 ) -> None:

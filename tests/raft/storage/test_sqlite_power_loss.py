@@ -350,7 +350,7 @@ def try_losses(
     return outcomes
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_nothing_acknowledged_is_lost_by_a_power_loss_at_many_writes(
     record: Callable[[int], Record],
 ) -> None:

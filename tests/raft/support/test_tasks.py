@@ -3,6 +3,8 @@
 import asyncio
 import inspect
 
+import pytest
+
 from harness.servers.typed_nodes import TypedNodes
 from harness.waiting import until
 from rafthttp import StateMachine, command
@@ -46,6 +48,8 @@ async def test_a_task_comes_from_the_factory_and_can_be_cancelled_before_it_begi
     assert inspect.getcoroutinestate(unwanted) == inspect.CORO_CLOSED
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_commands_reads_snapshots_locks_and_jobs_work_with_eager_tasks(tmp_path):
     def declare(_, node):
         @node.job(once=True)

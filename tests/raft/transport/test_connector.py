@@ -244,6 +244,8 @@ async def test_the_error_says_why_no_address_could_be_connected_to(names: Names)
                 await reach(connector, name)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_ipv6_and_ipv4_addresses_are_tried_alternately(
     names: Names, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -128,6 +128,8 @@ def test_an_invalid_record_is_refused(record: bytes) -> None:
         decode_log(record)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @given(st.binary(max_size=120))
 def test_random_bytes_give_a_value_or_a_protocol_error(data: bytes) -> None:
     with contextlib.suppress(ProtocolError):

@@ -91,7 +91,7 @@ _LARGE_REQUESTS: dict[str, Callable[[int], bytes]] = {
 }
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @settings(deadline=None, max_examples=60)
 @given(
     st.sampled_from(sorted(_LARGE_REQUESTS)),
@@ -163,7 +163,7 @@ _LARGE_RESPONSES: dict[str, tuple[int, Callable[[int], bytes]]] = {
 }
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @settings(deadline=None, max_examples=60)
 @given(
     st.sampled_from(sorted(_LARGE_RESPONSES)),

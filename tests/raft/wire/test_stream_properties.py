@@ -237,7 +237,7 @@ def test_random_bytes_are_decoded_alike_from_pieces_of_any_size(
     st.lists(_REQUESTS, min_size=1, max_size=3),
     st.lists(st.integers(0, 10**6), max_size=10),
 )
-@pytest.mark.slow
+@pytest.mark.wide
 def test_damaged_requests_are_decoded_alike_from_pieces_of_any_size(
     data: st.DataObject, requests: list[Request], cuts: list[int]
 ) -> None:
@@ -334,7 +334,7 @@ def _integer_forms(value: int) -> list[bytes]:
 
 @settings(deadline=None, max_examples=150)
 @given(st.data(), _appends())
-@pytest.mark.slow
+@pytest.mark.wide
 def test_requests_in_random_forms_are_decoded_alike(
     data: st.DataObject, request: AppendEntriesRequest
 ) -> None:

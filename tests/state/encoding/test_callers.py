@@ -80,6 +80,7 @@ def serving(kind):
     return node, served(node.mount(FastAPI()), listener)
 
 
+@pytest.mark.slow
 async def test_an_older_client_gets_its_own_classes():
     new, old = seats(Reservation), seats(Old)
     node, server = serving(new)
@@ -93,6 +94,7 @@ async def test_an_older_client_gets_its_own_classes():
         assert raised.value.args == (Old("bob"),)
 
 
+@pytest.mark.slow
 async def test_a_newer_client_cannot_use_an_attribute_that_the_members_lack():
     new, old = seats(Reservation), seats(Old)
     node, server = serving(old)
@@ -123,6 +125,7 @@ class Shop(Orders, Carts):
     pass
 
 
+@pytest.mark.slow
 async def test_a_call_that_would_run_another_command_is_refused():
     node, server = serving(Shop)
     async with server, AsyncClient([node.address]) as client:

@@ -100,6 +100,7 @@ def test_a_varying_default_is_found_wherever_it_stands(load, place):
     assert varying(load(PLACES[place] % "FIXED")) == []
 
 
+@pytest.mark.slow
 def test_clocks_and_random_values_are_found_and_constants_are_not(load):
     now = datetime.now()  # noqa: DTZ005 - as the programs write it
     by_chance = [f"dt.{repr(now).removeprefix('datetime.')}", f"dt.date{now.timetuple()[:3]}"]

@@ -136,6 +136,7 @@ def change_format(members):
     assert members.first.fsm.rules.is_format_2
 
 
+@pytest.mark.slow
 def test_a_value_that_format_1_changes_is_logged_and_is_exact_after_the_change(caplog):
     members = Members(Bank, format_number=1)
     at = PAST.astimezone(timezone(timedelta(hours=2)))

@@ -130,6 +130,8 @@ def test_a_struct_must_do_without_its_default():
     assert member.restarted(shop_with(declare(annotation, msgspec.Struct))).fsm.rules.needs_trial
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_model_may_store_the_values_of_its_new_enum():
     state = Enum("State", {"NEW": "new"})
     config = pydantic.ConfigDict(use_enum_values=True)
@@ -152,6 +154,8 @@ def test_a_model_may_store_the_values_of_its_new_enum():
     assert members.call(marked.add, order_class(price="new")) == "new"
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_limits_of_a_retyped_attribute_must_be_named_for_the_earlier_type():
     earlier = Annotated[int, pydantic.AfterValidator(abs)]
     unclear = stripping_model(Annotated[Decimal, pydantic.AfterValidator(abs), Was(int)])

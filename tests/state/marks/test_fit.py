@@ -48,6 +48,8 @@ def test_both_releases_apply_the_same_log_until_the_activation():
     assert vars(new.restarted(FirstShop).state) == vars(old.state)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_the_activation_migrates_and_drops_on_every_copy():
     members = second_release()
 
@@ -59,6 +61,8 @@ def test_the_activation_migrates_and_drops_on_every_copy():
         assert member.fsm.history.checksum == members.first.fsm.history.checksum
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_the_release_without_marks_runs_beside_the_one_with_them():
     members = second_release()
     marked = members.first
@@ -72,6 +76,8 @@ def test_the_release_without_marks_runs_beside_the_one_with_them():
     assert clean.fsm.history.checksum == marked.fsm.history.checksum
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("machine", [MarkedShop, CleanShop])
 def test_a_call_from_before_the_activation_is_applied_or_refused_after_it(machine):
     members = first_release()
@@ -107,6 +113,8 @@ def test_data_that_need_a_deleted_migration_name_the_version_that_opens_them():
         first_release().first.restarted(CleanShop)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_migration_that_is_deleted_without_a_trace_is_refused():
     class Shop(StateMachine):
         version = 2
@@ -142,6 +150,8 @@ def test_a_refused_release_lists_all_faults_with_their_marks():
     assert text.count("Was(int") == 2
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_name_can_be_given_to_another_field_with_another_type():
     class One(StateMachine):
         count: int = 0
@@ -200,6 +210,8 @@ def test_skipped_versions_run_their_migrations_in_order():
     assert members.first.state.steps == [2, 3]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_late_call_with_the_earlier_type_is_refused_on_every_copy():
     class One(StateMachine):
         prices: list[str]
@@ -232,6 +244,8 @@ def test_a_late_call_with_the_earlier_type_is_refused_on_every_copy():
     assert members.first.state.prices == ["2", "3.5"]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_write_to_a_removed_field_raises_and_is_dropped():
     class One(StateMachine):
         notes: list[str]
@@ -277,6 +291,8 @@ def test_only_an_argument_that_is_left_out_gets_the_earlier_default():
     assert members.first.state.amounts == ["5", "500"]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_an_int_does_not_pass_for_the_float_that_has_replaced_it():
     class One(StateMachine):
         prices: list[int]
@@ -335,6 +351,8 @@ def test_a_typed_dictionary_may_have_an_empty_key():
     assert members.first.restarted().state.labels == [{"": 1}]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_the_earlier_release_is_refused_after_a_removal_without_a_new_version():
     class One(StateMachine):
         notes: list[str]
@@ -354,6 +372,8 @@ def test_the_earlier_release_is_refused_after_a_removal_without_a_new_version():
     assert members.first.restarted(Again).fsm.rules.differ
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_program_without_the_migration_stops_before_its_activation():
     with pytest.raises(ReplicaFailedError, match="version 2 of FirstShop is active"):
         second_release().replayed(FirstShop)

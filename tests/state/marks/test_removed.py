@@ -147,6 +147,8 @@ def machines(request):
     return releases(KINDS[request.param])
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("count", [1, 40], ids=["rows", "columns"])
 def test_three_releases_keep_every_value(machines, count):
     first, marked, clean = machines
@@ -179,6 +181,8 @@ def test_three_releases_keep_every_value(machines, count):
     assert members.first.fsm.history.checksum == members.members[1].fsm.history.checksum
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_a_write_to_a_removed_attribute_raises(machines):
     first, marked, _ = machines
     members = Members(first, first)

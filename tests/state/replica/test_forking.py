@@ -107,6 +107,8 @@ async def bookings_after_restart(node, directory):
         return len((await again.read()).halls["main"])
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_small_state_is_captured_in_this_process(tmp_path, children):
     async with Node(Seats, data_dir=tmp_path) as node:
         await node.call(Seats.book, 0, 10)
@@ -114,6 +116,8 @@ async def test_a_small_state_is_captured_in_this_process(tmp_path, children):
     assert not children
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_commands_go_on_and_the_snapshot_has_the_bytes_of_its_moment(
     tmp_path, children, monkeypatch
 ):

@@ -124,6 +124,7 @@ def test_copies_are_equal_after_an_activation_wherever_they_took_snapshots(monke
     assert [one.state.last.fee for one in cluster.members] == [3, 3, 3]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("library", ["dataclass", "model"])
 def test_an_attribute_is_reset_in_every_place(library):
     cluster = Members(release(library, 0), release(library, 1))
@@ -239,6 +240,7 @@ def test_the_state_is_not_read_if_no_attribute_is_new(monkeypatch):
     assert "count" in cluster.first.fsm.rules.of[""].fields
 
 
+@pytest.mark.slow
 def test_copies_agree_and_answer_alike_while_an_old_command_fills_a_new_attribute():
     def program(kind, make):
         class Plans(StateMachine):

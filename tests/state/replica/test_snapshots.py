@@ -129,6 +129,7 @@ def snapshot_with_all_fields(member):
     return file
 
 
+@pytest.mark.slow
 def test_new_fields_in_a_snapshot_of_0_3_stay_if_an_activation_of_0_3_follows():
     members = under_version_5(First, Canary)
     restored = Member(Canary)
@@ -138,6 +139,7 @@ def test_new_fields_in_a_snapshot_of_0_3_stay_if_an_activation_of_0_3_follows():
     assert restored.restarted().state.credit == 1003
 
 
+@pytest.mark.slow
 def test_a_successor_opens_a_snapshot_of_0_3_with_a_class_of_the_withdrawn_release():
     members = under_version_5(First, Canary)
     members.call(First.order, "a")
@@ -181,6 +183,7 @@ class Open(BaseModel, extra="allow"):
     name: str
 
 
+@pytest.mark.slow
 def test_an_extra_field_that_a_release_declares_keeps_its_value():
     declared = create_model("Open", __base__=Open, note=(str, ""))
     members = Members(shop(Open, lambda n: Open(name="a", note=f"note {n}")))

@@ -165,6 +165,8 @@ def image(fsm: SessionFSM) -> bytes:
     return sink.getvalue()
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_restart_restores_only_the_table_if_the_state_machine_keeps_its_state(
     tmp_path: Path,
 ) -> None:

@@ -229,6 +229,8 @@ async def open_receipts(caller, **options):
             yield {"node": node, "async client": client, "client": on_thread}[caller]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @spoils_state
 async def test_each_command_is_applied_once_whatever_fails(caller, faults):
     choices = random.Random(2).choices
@@ -268,6 +270,8 @@ async def test_a_client_with_a_timeout_of_its_own_does_not_wait(caller, faults):
             await shop.call(Receipts.add)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @spoils_state
 async def test_a_command_waits_only_while_its_lock_is_held(caller, faults, monkeypatch):
     async with open_receipts(caller) as shop, Node() as keeper, keeper.lock("till", ttl=600):

@@ -68,6 +68,7 @@ def test_another_newest_item_is_found(factory, count, changed):
     assert all(a != b for a, b in zip(compared(stock(1)), compared(stock(changed)), strict=True))
 
 
+@pytest.mark.slow
 def test_the_samples_of_a_large_one_ignore_reads_too():
     plain = defaultdict(int, dict.fromkeys(range(2 * FILLED_MAX), 1))
     read = plain.copy()

@@ -169,6 +169,7 @@ def test_no_step_makes_frees_packs_or_unpacks_much_of_a_nested_field(measured_st
     assert 0 < max(sizes) <= 600
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("length", [5000, 50_000])
 @pytest.mark.parametrize(
     "nest",
@@ -195,6 +196,7 @@ def test_a_snapshot_holds_no_copy_of_the_texts(tmp_path, nest, length):
     assert peak_bytes < size_bytes / 2
 
 
+@pytest.mark.slow
 def test_checking_a_large_piece_starts_no_collections(request):
     thresholds = gc.get_threshold()
     request.addfinalizer(lambda: gc.set_threshold(*thresholds))

@@ -38,6 +38,7 @@ def outcome(function, data):
         return "refused"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("run_bytes", [32, 100, 1000])
 def test_steps_give_the_same_bytes_and_values(monkeypatch, run_bytes):
     monkeypatch.setattr(large_trees, "_RUN_BYTES", run_bytes)
@@ -52,6 +53,7 @@ def test_steps_give_the_same_bytes_and_values(monkeypatch, run_bytes):
         assert repr(unpack_in_steps(data)) == repr(unpack(data))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("length", [0xFFFF, 0x10000])
 def test_the_longest_lengths_are_written_and_read(length):
     tree = [[7] * length, "x" * length, b"x" * length, "\ud800" + "x" * length]
@@ -61,6 +63,7 @@ def test_the_longest_lengths_are_written_and_read(length):
     assert unpack_in_steps(data) == tree
 
 
+@pytest.mark.slow
 def test_damaged_data_is_refused_or_read_as_by_one_call(monkeypatch):
     monkeypatch.setattr(large_trees, "_RUN_BYTES", 32)
     rng = random.Random(0)

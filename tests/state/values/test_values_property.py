@@ -88,7 +88,7 @@ def run_property(number, examples):
     holds()
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("count", [30, pytest.param(80, marks=pytest.mark.slow)])
 def test_all_ways_to_a_state_give_the_same_values_and_call_no_hook(count):
     run_property(0, count)

@@ -56,6 +56,8 @@ def test_a_change_names_its_keys_in_any_envelope(size):
     assert effect(data[:-1]) == EntryEffect(NEVER, keys=None)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_other_entries():
     share = entry_of(ClusterState.share_cache, ["n"])
     assert is_share(share)

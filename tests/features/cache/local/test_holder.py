@@ -36,6 +36,8 @@ def metrics(node):
     return {one.name: sum(sample[-1] for sample in one.samples) for one in families}
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("kind", [Node, WorkerNode] if sys.platform == "linux" else [Node])
 async def test_each_kind_of_write_is_seen_by_the_next_read(kind, tmp_path):
     async with kind(Empty, data_dir=tmp_path) as node:
@@ -60,6 +62,8 @@ async def test_each_kind_of_write_is_seen_by_the_next_read(kind, tmp_path):
         await local(node).get("k")
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_clients_read_the_table_and_the_metrics_count_each_read(tmp_path):
     async with Node(Empty, data_dir=tmp_path) as node, AsyncClient(node) as on_loop:
         await local(node).set("k", 1)
@@ -76,6 +80,8 @@ async def test_clients_read_the_table_and_the_metrics_count_each_read(tmp_path):
         await until(lambda: metrics(node)["cache_lease"])
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_hit_lets_other_tasks_run(tmp_path):
     async with Node(Empty, data_dir=tmp_path) as node:
         await warm(node, "k")
@@ -85,6 +91,8 @@ async def test_a_hit_lets_other_tasks_run(tmp_path):
         assert ran
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_burst_of_large_reads_costs_the_member_no_more_than_one(tmp_path, monkeypatch):
     async with Node(Empty, data_dir=tmp_path) as node:
         await local(node).set_many(dict.fromkeys("ab", bytes(600_000)))
@@ -113,6 +121,8 @@ async def test_a_burst_of_large_reads_costs_the_member_no_more_than_one(tmp_path
         assert len(added) == 257
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_namespace_beyond_the_limit_is_read_as_usual_and_named(
     tmp_path, monkeypatch, caplog
 ):
@@ -124,6 +134,8 @@ async def test_a_namespace_beyond_the_limit_is_read_as_usual_and_named(
         await until(lambda: "'more' gets no local reads" in caplog.text)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_an_evicted_key_leaves_the_table_alone(tmp_path):
     async with Node(Empty, data_dir=tmp_path) as node:
         cache = local(node, size_max=500)
@@ -134,6 +146,8 @@ async def test_an_evicted_key_leaves_the_table_alone(tmp_path):
         assert await cache.get("old") is None
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_restore_and_a_withheld_copy_empty_the_table(tmp_path):
     async with Node(Empty, data_dir=tmp_path) as node:
         await local(node).set("k", "saved")
@@ -152,6 +166,8 @@ async def test_a_restore_and_a_withheld_copy_empty_the_table(tmp_path):
         assert await leases_of(node.raft).request(1 << 63) is None
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_without_a_local_read_nothing_is_shared(tmp_path):
     async with Node(Empty, data_dir=tmp_path) as node:
         await local(node).set("k", 1)

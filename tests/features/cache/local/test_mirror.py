@@ -56,6 +56,8 @@ def added(monkeypatch):
     return keys
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_write_to_a_shared_namespace_is_in_the_table_when_it_returns(tmp_path):
     async with Node(Empty, data_dir=tmp_path) as node:
         table = await load(node, "n")
@@ -67,6 +69,8 @@ async def test_a_write_to_a_shared_namespace_is_in_the_table_when_it_returns(tmp
         assert not has(table, "private", "a")
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_new_table_is_loaded_in_steps_from_the_newest_key_on(tmp_path, added):
     async with Node(Empty, data_dir=tmp_path) as node:
         await node.cache.namespace("n").set_many(dict.fromkeys(KEYS, 1))
@@ -79,6 +83,8 @@ async def test_a_new_table_is_loaded_in_steps_from_the_newest_key_on(tmp_path, a
         assert added == KEYS[::-1]
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_load_ends_although_writes_never_pause(tmp_path, monkeypatch):
     monkeypatch.setattr(mirror, "_WRITES_COST", 0)
     async with Node(Empty, data_dir=tmp_path) as node, asyncio.TaskGroup() as group:
@@ -96,6 +102,8 @@ async def test_a_load_ends_although_writes_never_pause(tmp_path, monkeypatch):
         await until(lambda: has(table, "n", KEYS))
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_the_rest_of_a_burst_of_writes_is_loaded_afterwards(tmp_path, added):
     async with Node(Empty, data_dir=tmp_path) as node:
         table = await load(node, "n")
@@ -130,6 +138,8 @@ async def test_an_expired_key_frees_its_room(tmp_path, added):
         await until(lambda: table.used_bytes == used_bytes)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_restored_state_is_loaded_and_mirrored(tmp_path):
     async with Node(Empty, data_dir=tmp_path) as node:
         table = await load(node, "n")
@@ -143,6 +153,8 @@ async def test_a_restored_state_is_loaded_and_mirrored(tmp_path):
         assert has(table, "n", "a")
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_restarted_member_loads_before_its_first_reader(tmp_path):
     async with Node(Empty, data_dir=tmp_path) as node:
         await load(node, "n")
@@ -150,6 +162,8 @@ async def test_a_restarted_member_loads_before_its_first_reader(tmp_path):
         await until(lambda: has(keeper_of(node).table, "n", "k"))
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_table_without_a_reader_is_freed_until_one_comes(tmp_path, monkeypatch):
     monkeypatch.setattr(keeper, "_FIRST_READER_SECONDS", 0)
     async with Node(Empty, data_dir=tmp_path) as node:
@@ -160,6 +174,8 @@ async def test_a_table_without_a_reader_is_freed_until_one_comes(tmp_path, monke
         await until(lambda: has(table, "n", "k"))
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize(("count", "size"), [(200, 5000), (100, 10_000), (1, 1_000_000)])
 async def test_one_miss_adds_a_whole_read_of_a_megabyte(tmp_path, monkeypatch, count, size):
     monkeypatch.setattr(mirror, "boot_ns", lambda: 0)

@@ -32,6 +32,8 @@ def send(member):
     pools.reset()
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("serializer", ["json", "msgpack", "pickle"])
 def test_every_serializer_and_compression_gives_the_same_text(send, serializer):
     kwargs = {"tokens": ["a']", HIDDEN], "n": 1}
@@ -41,6 +43,8 @@ def test_every_serializer_and_compression_gives_the_same_text(send, serializer):
         assert describe_message(QUEUE, message) == ("shop.mail", shown, MASKED_ERROR)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("serializer", ["json", "pickle"])
 def test_what_the_sender_has_hidden_stays_hidden(send, serializer):
     options = {"argsrepr": "(ada, <card>)", "kwargsrepr": "<more>", "serializer": serializer}
@@ -49,6 +53,8 @@ def test_what_the_sender_has_hidden_stays_hidden(send, serializer):
     assert describe_message(QUEUE, message) == ("shop.mail", "(ada, <card>) <more>", MASKED_ERROR)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @pytest.mark.parametrize("serializer", ["json", "pickle"])
 def test_quotes_and_backslashes_in_a_secret_uncover_nothing(send, serializer):
     for secret in ("zq\\", "zq', zq", "zq\\' zq", b"zq' zq", "zq" * 900):
@@ -56,6 +62,8 @@ def test_quotes_and_backslashes_in_a_secret_uncover_nothing(send, serializer):
         assert "zq" not in str(describe_message(QUEUE, message))
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_protocol_1_has_the_task_in_the_body(send):
     message = send(("ada",), {"password": HIDDEN}, protocol=1, compression="gzip")
     assert describe_message(QUEUE, message) == ("shop.mail", "('ada', password=***)", MASKED_ERROR)
@@ -72,6 +80,8 @@ def test_nothing_is_unpickled(send, tmp_path, protocol):
     assert not (tmp_path / "unpickled").exists()
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 def test_only_the_class_of_the_error_is_shown_beside_unknown_arguments(send):
     message = send(("ada",), compression="gzip")
     cut = replace(message, body=message.body[:200])

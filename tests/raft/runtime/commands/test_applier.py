@@ -303,6 +303,8 @@ async def test_after_an_earlier_state_was_restored_all_later_entries_are_applied
     assert [log.index for log in fsm.logs] == list(range(1, 31))
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_follower_applies_committed_entries_while_its_disk_hangs() -> None:
     disk_works = threading.Event()
 

@@ -9,6 +9,8 @@ import copy
 from pathlib import Path
 from typing import cast
 
+import pytest
+
 from harness.raft.memory_cluster import MemoryCluster, Recorder
 from harness.waiting import until
 from rafthttp.raft.raft import Raft
@@ -20,6 +22,8 @@ from rafthttp.raft.transport.memory import InmemNetwork
 from rafthttp.raft.types import LogPosition, ServerID, State
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 async def test_a_start_after_a_shutdown_applies_everything_committed(tmp_path: Path) -> None:
     def make_store(name: ServerID) -> SqliteStore:
         return SqliteStore.open(tmp_path / name, name)

@@ -77,6 +77,8 @@ async def test_a_leader_without_snapshots_says_that_its_log_grows(
         await until(lambda: "its state machine takes no snapshots" in caplog.text)
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @in_virtual_time
 async def test_a_cluster_without_snapshots_goes_on() -> None:
     """Nobody can send one: each server accepts entries again, and asks more and more seldom."""
@@ -92,6 +94,8 @@ async def test_a_cluster_without_snapshots_goes_on() -> None:
             assert recorded(cluster, server_id) == commands
 
 
+@pytest.mark.slow
+@pytest.mark.varying
 @in_virtual_time
 async def test_an_internal_error_after_a_received_snapshot_stops_the_server() -> None:
     async with MemoryCluster(3, make_fsm=MaybeReader, config=CONFIG) as cluster:

@@ -136,7 +136,7 @@ def tell(process: Program) -> None:
 @pytest.mark.parametrize(
     ("size_mib", "extra_mib_max"), [(64, 32), pytest.param(256, 64, marks=pytest.mark.soak)]
 )
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_large_snapshot_takes_bounded_memory_on_both_sides(
     tmp_path: Path, size_mib: int, extra_mib_max: int
 ) -> None:

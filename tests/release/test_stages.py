@@ -50,7 +50,7 @@ def ci_run(tmp_path):
     for name in ("make", "go", "apt-get", "sudo", "python3", "python3.11", "python3.14"):
         (programs / name).write_text(_RECORDER)
         (programs / name).chmod(0o755)
-    for name in ("bash", "dirname", "env", "grep", "id", "mkdir", "rm", "tee"):
+    for name in ("bash", "dirname", "env", "grep", "id", "mkdir", "rm", "sort", "tee"):
         (programs / name).symlink_to(shutil.which(name))
     calls = tmp_path / "calls"
 

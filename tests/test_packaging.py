@@ -33,7 +33,7 @@ def test_members_report_the_version_of_the_package() -> None:
     assert PROJECT["version"] == VERSION
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.varying
 def test_an_application_imports_exactly_the_packages_that_are_always_installed() -> None:
     done = run(

@@ -150,7 +150,7 @@ async def test_a_restart_does_not_warn_of_the_evictions_in_the_log(tmp_path, cap
     assert [one.values["namespace"] for one in warnings(caplog)] == ["new"]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_hits_are_summed_over_the_members_and_a_backup_is_inspected_without_values(
     tmp_path, caplog
 ):

@@ -151,6 +151,7 @@ async def run(program: str, environment: dict[str, str]) -> tuple[int | None, st
     return process.returncode, errors.decode()
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize(
     "start",
     [
@@ -168,6 +169,7 @@ async def test_greenlets_share_clients_and_locks(start: str, tmp_path: Path) -> 
     assert "Traceback" not in errors
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("options", [pytest.param([], marks=pytest.mark.soak), ["--preload"]])
 async def test_django_keeps_its_database_in_a_worker_of_gunicorn(
     options: list[str], tmp_path: Path
@@ -195,6 +197,7 @@ async def ask_gunicorn(options: list[str], environment: dict[str, str], tmp_path
         await asyncio.to_thread(server.shut_down)
 
 
+@pytest.mark.wide
 async def test_eventlet_is_refused_by_name() -> None:
     program = f"import eventlet; eventlet.monkey_patch(){STATE}client.call(Counter.add)"
     _, errors = await run(program, dict(os.environ))

@@ -39,7 +39,7 @@ def nested_locks(client):
         lock(client)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("use", [call, lock, nested_locks])
 async def test_a_client_works_after_an_exception_at_any_step(use, monkeypatch):
     monkeypatch.setattr(streams, "CONNECTIONS_MAX", 0)  # so the thread gets every call

@@ -524,7 +524,7 @@ async def test_close_puts_back_what_a_reader_has_read_ahead(monkeypatch):
         assert await unread(other, "jobs") == [4, 5, 6]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_reader_whose_calls_time_out_gets_its_messages_in_order(monkeypatch):
     monkeypatch.setattr(readers, "BATCH_MAX", 3)
     monkeypatch.setattr(readers, "_PROMPT_SECONDS", math.inf)
@@ -564,7 +564,7 @@ def read_and_leave_the_loop():
 """
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.varying
 @pytest.mark.parametrize(
     "call",

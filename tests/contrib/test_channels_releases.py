@@ -55,6 +55,7 @@ def start_peer(library, cluster):
         process.communicate()  # it ends with its input
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("commit", releases_since(FIRST_WITH_QUEUES), ids=name_of)
 def test_sockets_and_workers_of_both_releases_get_all_during_an_upgrade(commit, tmp_path):
     (tmp_path / "peer.py").write_text(PEER)

@@ -71,7 +71,7 @@ def test_another_thread_may_release_only_a_lock_that_is_not_thread_local(cache):
         assert (own.locked(), shared.locked()) == (True, False)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_an_exception_at_any_step_of_a_block_leaves_the_lock_free(cache):
     def use_lock():
         with cache.lock("import", blocking_timeout=TIMEOUT_SECONDS):

@@ -145,6 +145,7 @@ def test_a_call_during_start_up_is_named_as_such(run, place):
     assert "cannot be used during start-up" in output.splitlines()[-1]
 
 
+@pytest.mark.wide
 def test_an_asgi_server_is_told_to_mount_the_node(run):
     program = (
         "import django.core.asgi; django.setup();"
@@ -153,6 +154,7 @@ def test_an_asgi_server_is_told_to_mount_the_node(run):
     assert "`node.mount(application)` in asgi.py" in run("-c", program)[1]
 
 
+@pytest.mark.wide
 def test_a_node_is_found_in_an_asgi_module_that_no_setting_names(tmp_path, run):
     (tmp_path / "wsgi.py").write_text("")
     (tmp_path / "asgi.py").write_text("import rafthttp; node = rafthttp.Node()")

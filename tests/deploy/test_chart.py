@@ -336,6 +336,7 @@ def test_the_reference_lists_exactly_the_values():
     assert set(re.findall("`(.*?)`", first_cells)) == set(list_names(defaults))
 
 
+@pytest.mark.wide
 def test_the_guides_name_only_objects_that_their_values_and_flags_render():
     values = {}
     for code in blocks(GUIDE, "yaml") + blocks(REPAIR, "yaml"):

@@ -60,7 +60,7 @@ async def test_a_row_of_the_outbox_frees_its_seat_once(tmp_path, monkeypatch):
         assert (await node.read()).taken == {"A1": "bob"}
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.process
 def test_the_modules_make_one_application(tmp_path):
     (tmp_path / "shop").mkdir()
@@ -94,7 +94,7 @@ async def test_a_field_and_its_command_can_move_to_a_base_class(tmp_path):
         assert (await node.read()).counts == {"tea": 3}
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.process
 def test_the_tests_that_do_not_wait_pass(tmp_path):
     application, *tests = blocks(WAITING, "python")

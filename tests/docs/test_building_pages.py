@@ -83,13 +83,16 @@ class TestPrograms:
     def test_the_workers_share_a_count(self, tmp_path):
         follow(tmp_path, block(WORKERS, "workers=True"), block(WORKERS, "$ uvicorn"))
 
+    @pytest.mark.wide
     def test_a_repeated_payment_is_made_once(self, tmp_path):
         follow(tmp_path, block(RETRY, "call_once"), block(RETRY, "$ uvicorn"))
 
+    @pytest.mark.wide
     def test_a_script_writes_an_invoice(self, tmp_path):
         shutil.copytree(ROOT / "examples" / "invoices", tmp_path, dirs_exist_ok=True)
         follow(tmp_path, block(CLIENT, "import Client"), block(CLIENT, "$ uvicorn"))
 
+    @pytest.mark.wide
     def test_the_new_rule_applies_only_to_new_commands(self, tmp_path):
         new = block(RELEASE, "# new")
         old = re.sub(r".*# new\n", "", new)

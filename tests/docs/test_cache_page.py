@@ -57,7 +57,7 @@ def start_member(terminal):
     )
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.process
 def test_the_fastapi_application_admits_three_requests(terminal, tmp_path):
     start_member(terminal)
@@ -135,7 +135,7 @@ results += [browser.get(path).text for path in ("/", "/page")]
 """
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.process
 async def test_flask_keeps_pages_and_sessions_apart_in_the_cache(terminal):
     start_member(terminal)

@@ -135,7 +135,7 @@ async def test_the_release_without_marks_opens_only_migrated_data():
     ]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_view_and_a_waiting_task_outlast_the_change_of_a_type(tmp_path, monkeypatch):
     page = await release()
     tasks = []

@@ -59,6 +59,7 @@ def test_key_value_servers_form_a_cluster_lose_a_disk_and_are_backed_up(tmp_path
         )
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize(
     ("code", "address"),
     [
@@ -95,6 +96,7 @@ def test_key_value_servers_and_clients_use_tls(tmp_path: Path) -> None:
         terminal.run("$ rafthttp kv get greeting --url https://10.0.0.2:8101\nhello\n")
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize(
     "code",
     [

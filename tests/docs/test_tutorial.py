@@ -148,6 +148,7 @@ def test_three_hosts(tmp_path: Path, framework: str) -> None:
         terminal.run(read)
 
 
+@pytest.mark.wide
 def test_the_commands_that_start_the_test_suite_exist() -> None:
     """Only as dry runs, because the suite cannot run itself."""
     dry = {"$ make": "$ make --dry-run", ".venv/bin/python -m pytest": "pytest --collect-only"}

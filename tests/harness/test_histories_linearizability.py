@@ -94,7 +94,7 @@ def random_history(rng: random.Random) -> list[Operation]:
     return history
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_it_agrees_with_brute_force() -> None:
     rng = random.Random(1)
     found = {True: 0, False: 0}

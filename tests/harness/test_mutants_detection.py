@@ -44,7 +44,7 @@ def test_a_crash_in_a_link_check_is_no_catch() -> None:
         caught_by_link_check(mutant)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_crash_of_replicas_is_no_catch() -> None:
     with pytest.raises(AssertionError, match="a crash"):
         caught_by_replicas(crashing(Count, "restore"))
@@ -64,7 +64,7 @@ def test_only_a_failed_assertion_of_a_test_is_a_catch(tmp_path: Path, body: str,
     assert done.returncode == code, done.stdout + done.stderr
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_test_that_does_not_run_is_no_catch() -> None:
     with pytest.raises(RuntimeError, match="no assertion decided on unknown"):
         caught_by_test(Mutant("unknown", lambda _: None, failing_test="any"))

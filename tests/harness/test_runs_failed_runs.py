@@ -199,7 +199,7 @@ def test_death(monkeypatch):
 """
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_only_failed_tests_of_simulators_are_saved(tmp_path):
     (tmp_path / "pytest.ini").touch()
     (tmp_path / "test_runs.py").write_text(TESTS)

@@ -73,7 +73,7 @@ def test_servers_that_lost_their_disk_are_readmitted() -> None:
     simulate_until_seen(faults, "wipe", "flip", kind="node")
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_server_refuses_an_older_copy_of_its_database_and_joins_again() -> None:
     simulate_until_seen(Faults(old_copy_rate=5, crash_rate=1), "set_back", kind="node")
 
@@ -102,7 +102,7 @@ def test_the_cluster_survives_snapshots_that_cannot_be_written() -> None:
     simulate_until_seen(faults, *(f"failed_snapshot_{at}" for at in ("create", "write", "close")))
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_crash_keeps_some_of_several_writes_in_progress() -> None:
     """S7. Slow disks make it likely that several writes are in progress when a process dies."""
     faults = Faults(torn_write_chance=1, crash_rate=10, fsync_ns_max=20_000_000)
@@ -140,7 +140,7 @@ def test_a_seed_gives_the_same_history_in_every_process() -> None:
     assert len(set(next(iter(printed)).split())) == 3
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_member_catches_up_soon_after_the_faults_have_ended() -> None:
     """In this history, the leader must dial an unreachable member at every heartbeat."""
     simulate_servers(603065)

@@ -24,11 +24,13 @@ def test_a_lock_has_one_holder_and_each_run_of_a_job_counts_once(seed: int) -> N
     assert seen["task_fault"]
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_rolling_upgrade_keeps_the_copies_equal_and_loses_nothing(seed: int) -> None:
     assert simulate_upgrade(seed)["rollback"]
 
 
+@pytest.mark.wide
 def test_a_holder_that_relies_on_its_lock_for_too_long_is_found(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -36,6 +38,7 @@ def test_a_holder_that_relies_on_its_lock_for_too_long_is_found(
     assert first_failure(simulate_locks, "InvariantError: .*two holders")
 
 
+@pytest.mark.wide
 def test_a_deadline_that_ends_with_the_renewing_task_is_found(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -52,11 +55,13 @@ def test_a_deadline_that_ends_with_the_renewing_task_is_found(
     assert first_failure(simulate_locks, "InvariantError: .*two holders")
 
 
+@pytest.mark.wide
 def test_a_task_that_ends_unseen_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(BackgroundTasks, "_is_expected", lambda *_: True)
     assert first_failure(simulate_locks, "InvariantError: .*seems healthy without .*renews locks")
 
 
+@pytest.mark.wide
 def test_a_snapshot_that_splits_a_shared_object_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     def number_again(writer: Writer, _: object) -> None:
         writer.count += 1
@@ -65,6 +70,7 @@ def test_a_snapshot_that_splits_a_shared_object_is_found(monkeypatch: pytest.Mon
     assert first_failure(simulate_upgrade, "InvariantError: .*(they differ|do not share)")
 
 
+@pytest.mark.wide
 def test_a_call_that_old_servers_do_not_understand_is_found(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -23,6 +23,7 @@ def simulate(patch, rule, members=1, seed=0):
     return simulate_site(seed, Plan(members, ("broadcasts",), steps)).seen
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("rule", broadcast_trials.TRIALS)
 def test_a_site_passes_each_trial(monkeypatch, rule):
     assert simulate(monkeypatch, rule, 3)[f"trial: {rule}"]

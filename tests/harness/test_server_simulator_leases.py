@@ -125,7 +125,7 @@ def distance(patch, site, host):
         patch.setitem(site.network.distances, (other.host, host.host), 0.01)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("is_idle", [False, True])
 @pytest.mark.parametrize("fault", [slow_disk, distance])
 def test_a_slow_member_has_no_lease_until_it_is_mended(run, caplog, fault, is_idle):
@@ -156,7 +156,7 @@ async def throttle(site, host, pauses):
         await asyncio.sleep(0.15)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_throttled_follower_has_no_lease_until_it_recovers(run):
     async def scenario(site, leader, follower):
         stalls, _ = await asyncio.gather(site.stalls(leader, 6), throttle(site, follower, 30))
@@ -191,7 +191,7 @@ def test_a_restarted_holder_soon_has_its_lease_again(run):
     run(scenario)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_host_with_rare_reads_has_no_lease_until_it_becomes_busy(run):
     async def scenario(site, leader, follower):
         cache = follower.node.cache.namespace("sessions", local_reads=True)

@@ -114,6 +114,7 @@ def overlook_polls_of_the_clocks(patch):
     overlook(patch, b"raft.report_clock")
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize(
     ("plant", "event", "rule"),
     [

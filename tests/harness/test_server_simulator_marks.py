@@ -21,7 +21,7 @@ def missing(report, *cases: str) -> list[str]:
     return [case for case in cases if not report.seen[case]]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.varying
 def test_a_migration_outlasts_the_kill_of_the_leader_in_its_trial() -> None:
     step = MarkedStep(MARKED, "together", "stop", strike="kill leader")
@@ -38,7 +38,7 @@ def test_a_sole_member_goes_back_after_a_failed_trial_and_then_migrates() -> Non
     assert missing(report, "went back", "trial") == []
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize(
     ("step", "cases"),
     [

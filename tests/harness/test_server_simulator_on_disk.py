@@ -33,6 +33,7 @@ SITUATIONS = {
 }
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("step", STEPS)
 def test_each_command_is_applied_once_in_every_situation_of_a_step(step):
     run_until_seen(lambda seed: simulate_on_disk(seed, [step]), SITUATIONS[step])

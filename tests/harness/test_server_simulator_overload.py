@@ -45,7 +45,7 @@ def broken_rules(scenario, load):
     return rules_in(str(caught.value).splitlines())
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("load", LOADS, ids=name_of)
 def test_a_flood_is_refused_and_other_work_goes_on(load):
     seen = simulate_overload(0, "flood", load)

@@ -412,7 +412,7 @@ def _change_at_any_time(self: Leadership) -> bool:
     return self.accepts_proposals
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.interpreted
 @pytest.mark.parametrize(
     ("found", "kind", "faults", "owner", "name", "mutant"),

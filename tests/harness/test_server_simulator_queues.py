@@ -88,6 +88,7 @@ def hide_gaps(patch):
     )
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize(
     ("plant", "rule"),
     [

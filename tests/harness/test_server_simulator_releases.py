@@ -86,7 +86,7 @@ def test_the_cluster_heals_after_each_limit_and_way_out(step: Step, cases: set[s
     run_until_seen(lambda seed: simulate_releases(seed, [step]).seen, cases)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_seed_always_gives_the_same_run() -> None:
     steps = [Step(("limit", "field"), "rolling", "mixed")]
     assert simulate_releases(1, steps) == simulate_releases(1, steps)

@@ -18,6 +18,7 @@ VARIANTS = {
 }
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("step", STEPS)
 def test_the_verdicts_are_true_in_every_variant_of_a_step(step):
     events = {step, *VARIANTS.get(step, ())}

@@ -92,7 +92,7 @@ def test_a_site_keeps_all_promises_while_every_store_is_full():
     run_until_seen(run, exercised, first=1000)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_batches_stay_whole_and_in_order_through_restarts_and_outages():
     follow_until_seen(Plan(3, ("batches",), ("restart", "outage")), batches.EVENTS, first=1)
 

@@ -70,7 +70,7 @@ def simulate(seed: int) -> None:
         loop.close()
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.varying
 @pytest.mark.parametrize("seeds", [8, pytest.param(300, marks=pytest.mark.soak)])
 def test_disks_that_turn_slow_cost_no_leadership(seeds: int) -> None:

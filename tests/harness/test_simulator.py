@@ -53,7 +53,7 @@ def test_many_seeds_keep_every_property(batch: int) -> None:
     assert not simulate_seeds(range(first, first + 500)).failures
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_broken_snapshot_is_survived() -> None:
     """S41, S44: compacted to the tip, and every other snapshot breaks on its way."""
     faults = Faults(
@@ -96,7 +96,7 @@ def test_the_swarm_draws_each_fault_and_leaves_each_out() -> None:
         assert 0 < sum(field.name in kinds for kinds in drawn) < len(drawn)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_one_seed_is_one_history_in_every_process() -> None:
     """Sets and dictionaries of names hash differently there; nothing may follow their order."""
     program = (

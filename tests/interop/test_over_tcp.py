@@ -67,7 +67,6 @@ def test_the_example_follows_a_cluster_and_may_lead_it(
         process.close()
 
 
-@pytest.mark.gate
 async def test_the_log_of_a_server_without_snapshots_is_shortened_by_those_of_go(
     make_cluster: Callable[..., MixedCluster], tmp_path: Path
 ) -> None:
@@ -112,7 +111,6 @@ async def test_the_log_of_a_server_without_snapshots_is_shortened_by_those_of_go
         await raft.shutdown()
 
 
-@pytest.mark.gate
 async def test_asking_for_snapshots_during_concurrent_writes_does_not_block_the_pipeline_of_go(
     make_cluster, tmp_path
 ):

@@ -43,7 +43,6 @@ def run_go(terminal: Terminal, imports: str, code: str) -> None:
     terminal.start("./page").wait_for("the program has succeeded")
 
 
-@pytest.mark.gate
 def test_the_go_member_of_the_page_joins(
     make_cluster: Callable[..., MixedCluster], tmp_path: Path
 ) -> None:
@@ -64,7 +63,6 @@ def test_the_go_member_of_the_page_joins(
         )
 
 
-@pytest.mark.gate
 def test_the_follower_of_the_page_prints_the_commands_of_a_go_cluster(tmp_path: Path) -> None:
     (tmp_path / "examples").symlink_to(ROOT / "examples")
     lead = """
@@ -81,7 +79,6 @@ def test_the_follower_of_the_page_prints_the_commands_of_a_go_cluster(tmp_path: 
         follower.wait_for("b'from Go'")
 
 
-@pytest.mark.gate
 def test_the_readme_test_of_a_killed_member_passes(
     make_cluster: Callable[..., MixedCluster],
 ) -> None:

@@ -317,7 +317,6 @@ def test_request_ids_are_refused_before_any_recent_one_is_evicted(tmp_path: Path
     assert [answers[0], answers[1], *answers[12:]] == ["1", refused, refused, "3", "1", "4", "5"]
 
 
-@pytest.mark.gate
 def test_the_oldest_large_result_is_forgotten_first(tmp_path: Path) -> None:
     """This begins at 64 MiB. The key itself is still remembered."""
     begin, held = with_keys(tmp_path, ANSWER_SIZE_BYTES_MAX)

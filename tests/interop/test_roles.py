@@ -78,7 +78,6 @@ def test_a_restarted_mixed_cluster_has_all_entries(
     cluster.assert_logs_equal()
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize(
     ("shape", "name", "asks_first"),
     [

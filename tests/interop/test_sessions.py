@@ -97,7 +97,6 @@ def random_envelope(rng: random.Random, number: int) -> bytes:
             return command
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize("seed", [1])
 def test_random_envelopes_have_the_same_results(make_cluster: ClusterFactory, seed: int) -> None:
     """This includes damaged envelopes, and numbers that no client would use."""

@@ -73,7 +73,6 @@ def test_a_snapshot_is_sent_again_after_its_stream_was_cut(
         assert len(set(again)) == 1, again
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize("shape", ["gpp", "pgg"])
 def test_a_follower_adopts_the_configuration_of_a_snapshot(
     make_cluster: ClusterFactory, shape: str
@@ -111,7 +110,6 @@ def test_a_follower_adopts_the_configuration_of_a_snapshot(
     assert nonvoter.wait_serving()["state"] == "Follower"
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize(
     ("shape", "rounds"),
     [

@@ -15,7 +15,6 @@ from rafthttp.raft.types import Leader
 pytestmark = pytest.mark.interop
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize("shape", ["gp", "pg"])
 def test_members_join_get_a_snapshot_fail_over_and_leave(make_cluster, tmp_path, shape):
     """Each join and leave goes through a follower, and every port demands a certificate."""

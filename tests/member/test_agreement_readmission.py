@@ -34,6 +34,7 @@ def run_with_two_canaries(scenario):
         loop.run(main(Shops(loop, rng)))
 
 
+@pytest.mark.wide
 def test_a_release_waits_for_a_member_that_rejoins_with_the_old_one():
     async def scenario(shops, last):
         last.wipe()
@@ -49,6 +50,7 @@ def test_a_release_waits_for_a_member_that_rejoins_with_the_old_one():
     run_with_two_canaries(scenario)
 
 
+@pytest.mark.wide
 def test_a_readmitted_server_that_never_joins_delays_a_release_only_for_a_while(monkeypatch):
     monkeypatch.setattr(polling, "_REJOIN_SECONDS", 3.0)
 

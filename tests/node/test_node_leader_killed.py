@@ -21,7 +21,7 @@ def written(cluster: ServeCluster, key: str) -> bool:
     return answer.status_code == 204
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.varying
 def test_no_acknowledged_write_is_lost_when_the_leader_is_killed(tmp_path: Path) -> None:
     with serve_cluster(tmp_path) as cluster:

@@ -18,7 +18,6 @@ from rafthttp.http import Listener
 pytestmark = pytest.mark.proxy
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize("template", ["nginx.conf", "haproxy.cfg"])
 async def test_reloads_of_a_proxy_fail_no_forwarded_command(template: str, tmp_path: Path) -> None:
     public = [f"127.0.0.1:{port}" for port in free_ports(3)]

@@ -17,7 +17,6 @@ Behind = Callable[..., tuple[ProxiedCluster, Proxy]]
 KEY = "a b//c%2Fd/é?#"
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize(
     ("template", "carrier"),
     [

@@ -14,7 +14,6 @@ pytestmark = pytest.mark.proxy
 Behind = Callable[..., tuple[ProxiedCluster, Proxy]]
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize(
     ("template", "carrier"),
     [

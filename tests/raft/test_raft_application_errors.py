@@ -280,7 +280,7 @@ faults = st.lists(
 @given(commands, faults, st.booleans(), st.booleans())
 @example([b"plain"] * 4, [Fault(0, "get_records", 1, WITHOUT_TEXT)], False, False)
 @example([b"plain"] * 4, [Fault(1, "get_records", 1, WITHOUT_TEXT)], False, True)
-@pytest.mark.slow
+@pytest.mark.wide
 def test_after_any_application_error_all_servers_agree_or_one_reports_why_it_stopped(
     kinds: list[bytes], faults: list[Fault], sessions: bool, blocking: bool
 ) -> None:

@@ -278,7 +278,7 @@ def test_a_cluster_has_all_commands_after_a_restart_of_all_servers(tmp_path: Pat
     asyncio.run(second())
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_lagging_follower_gets_entries_from_the_leaders_disk(tmp_path: Path) -> None:
     """What the cache no longer holds comes from the store, in order with what it does."""
     async with MemoryCluster(

@@ -244,7 +244,7 @@ async def test_no_process_of_a_paused_host_outlives_a_killed_test(app: str, tmp_
     await until(lambda: not states_of(pids), "none is left")
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.process
 @pytest.mark.parametrize(("app", "server"), [(WSGI, "gunicorn"), (ASGI, "uvicorn")])
 async def test_a_missing_server_is_named(app: str, server: str, tmp_path: Path) -> None:
@@ -262,7 +262,7 @@ async def test_an_application_without_its_node_is_reported() -> None:
         await TestCluster("site_flask:without_node", 1).__aenter__()
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.process
 async def test_a_single_process_has_no_worker_to_kill() -> None:
     async with TestCluster(ASGI, 1) as cluster:

@@ -88,7 +88,7 @@ def with_mistake(method):
     return lambda rng: (method, "B7") if rng.random() < 0.3 else calls(rng)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_correct_state_machine_passes_with_times_exceptions_and_shared_constants():
     simulate(Seats, calls, seeds=3, commands=60)
 
@@ -112,7 +112,7 @@ def test_the_error_names_the_call(method, message):
         simulate(Seats, with_mistake(method), seeds=2, commands=40)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize(
     ("method", "message"),
     [
@@ -138,7 +138,7 @@ def test_what_is_kept_outside_the_fields_is_missed_after_a_restart():
         simulate(Forgets, lambda _: Forgets.count, seeds=5, commands=60)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_function_may_return_the_fields_that_must_be_equal():
     workload = with_mistake(Seats.clock)
     simulate(Seats, workload, seeds=1, commands=40, state=lambda seats: seats.held)

@@ -46,7 +46,7 @@ def at(node: Node[Ledger], directory: Path) -> tuple[str | Path, ...]:
     return "--url", node.address, "--secret-file", directory / "secret"
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_backup_under_load_has_exactly_the_writes_up_to_its_index(tmp_path: Path) -> None:
     file, numbers = tmp_path / "backup", itertools.count()
     acknowledged: dict[str, int] = {}

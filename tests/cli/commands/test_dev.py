@@ -199,6 +199,7 @@ async def both() -> None:
 """
 
 
+@pytest.mark.wide
 def test_mistakes_of_commands_and_queries_are_shown(tmp_path: Path) -> None:
     (tmp_path / "tags.py").write_text(MISTAKES)
     port = str(free_ports(1)[0])

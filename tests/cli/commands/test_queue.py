@@ -179,7 +179,7 @@ async def test_a_pipe_gets_the_largest_body_exactly_and_a_terminal_only_text(
         assert await show_raw(ODD.encode()) == f"{SHOWN}\n".encode()
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.process
 def test_a_member_of_release_0_6_gives_beginnings_without_secrets(tmp_path, capsys, monkeypatch):
     monkeypatch.setenv("RAFTHTTP_SECRET_FILE", str(tmp_path / "secret"))
@@ -241,7 +241,7 @@ async def test_limit_says_when_that_of_all_queues_is_lower(tmp_path, capsys):
             assert text in (await operator.run("queue", "limit", *arguments))[-1]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_the_list_has_all_pages_and_nothing_is_done_without_a_quorum(tmp_path, capsys):
     async with operating(tmp_path, capsys, 3) as (operator, nodes):
         names = [f"{number:04}" for number in range(1001)]

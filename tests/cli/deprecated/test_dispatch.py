@@ -57,7 +57,7 @@ def plain(value):
     return str(value) if isinstance(value, Path) else value or None
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_every_option_of_the_old_parser_has_the_same_value_and_default(tmp_path):
     (tmp_path / "walk.py").write_text(WALK)
     release = build(FIRST)

@@ -104,7 +104,7 @@ async def inject_fault(cluster, caller, may_restart):
         cluster.loop.at(cluster.loop.now + rng.random() * 0.003, leader.crash)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("seed", range(8))
 def test_it_does_what_a_dictionary_with_a_clock_does(seed):
     """A call takes time, so none is made while a deadline is uncertain."""

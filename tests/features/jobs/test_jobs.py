@@ -52,7 +52,7 @@ async def test_a_job_runs_on_one_node_and_a_clean_stop_hands_it_over(tmp_path: P
         assert fences == sorted(set(fences))
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.usefixtures("both_modes")
 async def test_a_job_with_once_is_repeated_until_it_ends_and_never_again(tmp_path: Path) -> None:
     begun: list[int] = []

@@ -116,6 +116,7 @@ def test_the_pauses_hold_for_the_whole_cluster_although_clocks_differ(cluster, o
     ]
 
 
+@pytest.mark.wide
 def test_no_run_is_repeated_after_a_clock_that_was_ahead_is_corrected(cluster):
     async def main():
         ahead = cluster.hosts.all[0]
@@ -131,6 +132,7 @@ def test_no_run_is_repeated_after_a_clock_that_was_ahead_is_corrected(cluster):
     assert timely.began - early.began == pytest.approx(12, abs=0.1)
 
 
+@pytest.mark.wide
 def test_a_pause_is_not_cut_short_by_a_restart_of_all_servers(cluster):
     async def main():
         cluster.work = fail
@@ -212,6 +214,7 @@ def test_servers_that_wait_for_their_first_leader_do_not_warn(cluster, caplog):
     assert lines(caplog) == []
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize(
     "before",
     [{}, {"once": True}, {"every": 3600}, {"cron": "0 22 * * *", "timezone": "Asia/Tokyo"}],
@@ -227,6 +230,7 @@ def test_a_new_schedule_waits_for_its_next_time(cluster, before):
     assert [due for due in cluster.dues() if due] == ["30:05"]
 
 
+@pytest.mark.wide
 def test_a_rollback_does_not_make_up_for_a_time_of_the_old_schedule(cluster):
     async def main():
         await cluster.release(cron="2,6,9 30 * * * *")
@@ -253,6 +257,7 @@ def test_the_latest_run_is_made_up_for_if_all_were_down(cluster):
     assert cluster.dues() == ["30:06"]
 
 
+@pytest.mark.wide
 def test_while_servers_have_two_schedules_each_time_of_either_runs_once(cluster):
     async def main():
         canary = cluster.hosts.all[0]
@@ -281,6 +286,7 @@ def test_a_run_that_a_release_interrupts_begins_again_with_the_same_due(cluster)
     assert {f"{one.due}" for one in cluster.attempts} == {"2023-11-15 07:30:02+09:00"}
 
 
+@pytest.mark.wide
 def test_a_run_that_has_failed_ends_with_its_schedule(cluster):
     async def fail():
         raise KeyError
@@ -306,6 +312,7 @@ def hang():
     return asyncio.Event().wait()
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize(
     ("work", "releases"),
     [
@@ -405,6 +412,7 @@ def test_the_next_attempt_is_shown_when_a_new_leader_has_begun_the_pause_again(c
     assert before.next_run == pytest.approx(after.last_run, abs=0.2)
 
 
+@pytest.mark.wide
 def test_a_job_that_becomes_once_runs_once_and_never_again(cluster):
     async def main():
         for _ in range(2):
@@ -422,6 +430,7 @@ def test_a_job_that_becomes_once_runs_once_and_never_again(cluster):
     assert len(dues) == len(set(dues))
 
 
+@pytest.mark.wide
 def test_a_new_cluster_starts_1000_standing_jobs_at_once_and_without_a_warning(cluster, caplog):
     running = []
 
@@ -467,6 +476,7 @@ def test_a_requested_run_begins_at_once_and_replaces_no_scheduled_one(cluster):
     assert cluster.dues() == ["30:20", "30:25", "30:40"]
 
 
+@pytest.mark.wide
 def test_a_requested_run_follows_the_one_under_way_although_clocks_differ(cluster):
     async def main():
         for host, error in zip(cluster.hosts.all, (-20, 0, 20), strict=True):

@@ -300,7 +300,7 @@ def test_the_random_schedules_find_a_planted_bug(bug: str) -> None:
     assert find_failure(range(seed, seed + 40), faults, **rules) is not None
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_the_random_schedules_find_a_lock_without_a_margin(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

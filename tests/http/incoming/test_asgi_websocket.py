@@ -79,6 +79,7 @@ def growth(pid: int, before: int, *, has_peak: bool) -> int:
 SERVERS = ["uvicorn", "hypercorn", "granian"]
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("server", SERVERS)
 async def test_a_peer_that_does_not_read_pauses_the_application(
     server: str, tmp_path: Path
@@ -100,6 +101,7 @@ async def test_a_peer_that_does_not_read_pauses_the_application(
         await until(lambda: pump.ended)
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("server", SERVERS)
 async def test_an_application_that_does_not_read_pauses_its_peer(
     server: str, tmp_path: Path

@@ -151,6 +151,7 @@ def outsiders(node: ServedNode) -> list[Identity | None]:
     return [None, Identity("n2", ["another secret " * 3]), node.identity("n2", Role.CLIENT)]
 
 
+@pytest.mark.wide
 async def test_only_a_member_can_lead_or_send_a_snapshot(node: ServedNode) -> None:
     async with unharmed(node):
         for identity in (*outsiders(node), node.identity("n2", Role.ADMIN)):

@@ -85,7 +85,7 @@ async def followers(leader: int) -> AsyncGenerator[list[Node]]:
 
 
 @pytest.mark.parametrize("server", list(COMMANDS))
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_leader_hands_over_while_its_server_waits_for_an_open_response(
     server: str, tmp_path: Path
 ) -> None:

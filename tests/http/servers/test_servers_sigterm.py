@@ -71,6 +71,7 @@ def test_with_raw_and_websocket_handshakes(name: str, tmp_path: Path) -> None:
     assert "ERROR" not in log, log
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("server", list(COMMANDS))
 def test_with_websocket_handshakes(
     server: str, tmp_path: Path, hypercorns_own: Callable[[str], set[str]]

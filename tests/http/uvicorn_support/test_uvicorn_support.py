@@ -62,7 +62,7 @@ def internals_in(source):
                 yield from {text} - LOGGERS
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.varying
 def test_no_module_outside_the_folder_uses_them():
     sources = {path: path.read_text("utf-8") for path in PACKAGE.rglob("*.py")}

@@ -91,7 +91,7 @@ def run_program(library, home, *arguments):
     return library.run(environment, "first_kv_program", *arguments)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize(
     ("client", "service"),
     [("first", "today"), pytest.param("first", "first", marks=pytest.mark.soak)],
@@ -102,7 +102,7 @@ def test_a_program_with_the_first_client_works_with_the_first_flags(tmp_path, cl
         assert run_program(libraries[client], tmp_path, members[0].url) == OUTPUT
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_with_todays_flags_only_the_members_secret_changes_the_cluster(tmp_path):
     with serve_cluster(tmp_path, 2) as cluster:
         leader = cluster.start_all()

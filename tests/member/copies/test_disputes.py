@@ -285,7 +285,7 @@ async def test_an_outvoted_member_that_has_answered_stays_also_when_it_is_down(t
         assert not await command_line(second, "remove", "n1", "--force"), capsys.readouterr()
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_neither_a_removal_nor_a_join_breaks_a_tie(tmp_path, caplog):
     async with cluster(tmp_path, RIGHT, RIGHT, WRONG, WRONG) as nodes:
         first = nodes.running[0]

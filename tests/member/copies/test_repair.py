@@ -170,6 +170,7 @@ async def test_a_repair_under_writes_loses_none_of_them(tmp_path):
         await until_healthy(nodes)
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("way_out", ["go back", "accept"])
 async def test_if_every_replay_differs_the_members_vote_and_answer_nothing(
     tmp_path, monkeypatch, way_out
@@ -218,6 +219,7 @@ async def test_two_replays_that_no_sample_refutes_yield_to_the_member_without_on
         assert "differs from that of a majority" not in caplog.text
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("change", [{"limit": 9}, {"fee": 3}], ids=["raises", "only a sample"])
 async def test_a_member_that_has_missed_the_commands_repairs_no_replay(tmp_path, change):
     async with TypedNodes(tmp_path, release()) as nodes:
@@ -279,6 +281,7 @@ async def test_followers_that_stopped_before_the_leader_yield_to_its_snapshot(tm
             assert await orders(node) == ["small", "large"]
 
 
+@pytest.mark.wide
 async def test_an_accepted_replay_does_not_undo_the_snapshot_of_another_member(
     tmp_path, monkeypatch
 ):
@@ -483,6 +486,7 @@ async def outvoted_leader(nodes):
     return first, others
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("decision", ["keep the order", "drop it"])
 async def test_an_outvoted_leader_does_not_follow_the_majority_with_its_release(tmp_path, decision):
     async with TypedNodes(tmp_path, release()) as nodes:
@@ -525,6 +529,7 @@ async def test_a_recovery_refuses_a_copy_that_was_outvoted(tmp_path, monkeypatch
         assert await orders(node) == ["small"]
 
 
+@pytest.mark.wide
 async def test_a_majority_that_is_wrong_gets_the_state_of_the_minority(tmp_path, caplog):
     async with TypedNodes(tmp_path, release()) as nodes:
         first, others = await outvoted_leader(nodes)

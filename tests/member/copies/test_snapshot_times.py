@@ -204,7 +204,7 @@ async def empty(nodes, number, tmp_path, machine):
     return await nodes.start(number, machine)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("has_older", [False, True], ids=["first", "behind an older one"])
 async def test_an_emptied_member_gets_a_snapshot_that_was_taken_for_it(tmp_path, has_older):
     async with TypedNodes(tmp_path, release()) as nodes:
@@ -246,7 +246,7 @@ async def test_no_further_snapshots_are_taken_for_a_member_that_is_down(tmp_path
         assert await orders(await nodes.start(number)) == await orders(leader)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_release_with_oldest_starts_on_a_new_disk(tmp_path, monkeypatch):
     compare_often(monkeypatch)
     async with TypedNodes[Any](tmp_path, Notes) as nodes:

@@ -63,7 +63,7 @@ def test_a_sole_server_compares_only_once_another_is_configured(long_sweeps):
     run_site(script, 1, Seats)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_large_state_is_compared_again_after_a_command_or_many_heartbeats(long_sweeps):
     async def script(site):
         await site.on_leader(book_and_snapshot)
@@ -79,7 +79,7 @@ def test_a_large_state_is_compared_again_after_a_command_or_many_heartbeats(long
     run_site(script, 3, Seats)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_large_state_is_compared_again_after_a_release(long_sweeps):
     async def script(site):
         for member in site.members:

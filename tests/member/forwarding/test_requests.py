@@ -230,7 +230,7 @@ async def test_a_command_without_an_answer_at_its_deadline_has_an_unknown_outcom
         assert await applied(members) == [b"first", b"a", b"b"]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_64_clients_get_every_answer_while_leaders_fail() -> None:
     """S35: with sessions no outcome is unknown, and each command is applied once."""
     # 64 clients and 5 servers share one event loop. On a busy machine it stands still for

@@ -118,7 +118,7 @@ async def test_copies_of_a_running_cluster_elect_no_leader(tmp_path, at, caplog)
         await settled(nodes)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.usefixtures("impatient")
 async def test_without_all_members_the_log_and_the_probe_name_a_repair(tmp_path, at, caplog):
     async with running(tmp_path, at[:3], state=KeyValues) as nodes:

@@ -204,7 +204,7 @@ async def servers_in(directory: Path) -> AsyncGenerator[Servers]:
         await servers.close()
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @patch.object(OwnRemoval, "compare", lambda *_: None)  # as if no leader answered its question
 async def test_a_wiped_server_does_not_vote_for_one_that_was_removed_unnoticed(
     tmp_path: Path, may_join: asyncio.Event

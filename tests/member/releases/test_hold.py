@@ -116,7 +116,7 @@ async def test_several_members_do_not_wait_for_a_use(tmp_path):
         await until(lambda: not is_waiting(node), "the release is active")
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_member_that_was_down_or_has_lost_its_disk_gets_the_hold(tmp_path, run):
     async with TypedNodes(tmp_path, Seats) as nodes:
         await call(nodes.running[0], "book", "a")
@@ -221,7 +221,7 @@ async def test_no_write_is_discarded_that_comes_during_the_activation(
         assert (await node.read()).boxes == ["box"]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_hold_that_one_member_cannot_end_stays_for_all(tmp_path, run, monkeypatch):
     def store_except_on_n2(data_dir, *, is_held):
         if data_dir.name == "n2":

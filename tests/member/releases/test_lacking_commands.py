@@ -70,6 +70,7 @@ async def test_the_start_warns_and_the_leader_refuses_the_calls(tmp_path, caplog
     assert "@command(removed=True)" in caplog.text
 
 
+@pytest.mark.wide
 async def test_copies_that_meet_a_call_are_withheld_and_repaired(tmp_path, caplog, monkeypatch):
     caplog.set_level(logging.WARNING)
     monkeypatch.setattr(LackingCommands, "note", lambda *_: None)
@@ -134,6 +135,7 @@ async def let_all_skip(nodes, entry):
     await until(lambda: all(guard.withheld() for guard in guards), "all copies are withheld")
 
 
+@pytest.mark.wide
 async def test_a_member_that_needs_a_snapshot_is_not_asked_to_lead(tmp_path, caplog, monkeypatch):
     monkeypatch.setattr(LackingCommands, "note", lambda *_: None)
     monkeypatch.setattr(repair, "_STEP_SECONDS", 1.0)
@@ -159,6 +161,7 @@ async def test_a_member_that_needs_a_snapshot_is_not_asked_to_lead(tmp_path, cap
     caplog.clear()
 
 
+@pytest.mark.wide
 async def test_a_member_that_goes_back_knows_the_commands_before_its_skip(
     tmp_path, caplog, monkeypatch
 ):

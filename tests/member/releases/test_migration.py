@@ -102,7 +102,7 @@ def is_migrated(nodes):
     return all(type(node.state.total) is Decimal for node in nodes.running.values())
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_rolling_deployment_migrates_without_a_failed_call(tmp_path):
     async with TypedNodes(tmp_path, FirstShop) as nodes:
         await nodes.running[0].call(FirstShop.add, "ann", 3, "555")
@@ -154,7 +154,7 @@ async def test_the_first_read_after_a_start_of_all_members_has_the_new_shape(tmp
         assert await asyncio.gather(*map(start_and_read, range(size))) == [{"ann": [0]}] * size
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("machine", FAULTS, ids=lambda machine: machine.__name__)
 @pytest.mark.parametrize("size", [1, 3])
 async def test_a_failed_trial_leaves_calls_going_on_and_the_way_back(
@@ -187,7 +187,7 @@ class Slow(MarkedShop):
         MarkedShop.to_decimal(self)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_a_long_pause_waits_for_the_operator(tmp_path, run):
     def shorten_timeout(_, node):
         node._runner.arguments = dataclasses.replace(node._runner.arguments, call_timeout=1.0)
@@ -213,7 +213,7 @@ async def patiently(function, *arguments):
     raise AssertionError("the cluster has no leader")
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("size", [1, 3])
 async def test_under_a_hold_requests_get_the_old_state_and_activate_names_a_failure(
     tmp_path, run, size
@@ -267,7 +267,7 @@ async def test_without_memory_or_disk_the_operator_can_go_on(tmp_path, run, monk
         assert (await node.read()).by_customer == {"ann": [0]}
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_only_the_newest_three_backups_stay(tmp_path):
     class Counter(StateMachine):
         count: int = 0

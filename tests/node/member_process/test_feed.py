@@ -93,7 +93,7 @@ async def test_a_new_member_gives_old_workers_time_to_come_back(
         await until(lambda: is_active(node))
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("leads", [True, False])
 async def test_no_release_is_activated_while_a_worker_runs_the_old_program(
     leads: bool, tmp_path: Path, monkeypatch, caplog

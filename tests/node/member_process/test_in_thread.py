@@ -137,7 +137,7 @@ with node:
 """
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize(
     ("arguments", "last_line"),
     [

@@ -167,7 +167,6 @@ def web_server(directory, address):
         server.shut_down()
 
 
-@pytest.mark.gate
 def test_a_member_behind_a_web_server_is_found_by_its_own_address(start, tmp_path):
     (address,) = make_addresses(1)
     try:
@@ -248,7 +247,6 @@ async def test_clients_without_the_tls_of_the_members_work_and_warn_once(start, 
     assert caplog.text.count(f"cannot use the member at {addresses[1]}") == 1
 
 
-@pytest.mark.gate
 def test_runworker_is_a_guest_of_the_member_process(start, tmp_path):
     start(*make_addresses(1), "data", "shop:node")
     variables = os.environ | {"RAFTHTTP_DATA_DIR": "data", "RAFTHTTP_ROLE": "worker"}
@@ -256,7 +254,6 @@ def test_runworker_is_a_guest_of_the_member_process(start, tmp_path):
     assert Program.check_output(command, cwd=tmp_path, env=variables, timeout=60) == b"guest 1\n"
 
 
-@pytest.mark.gate
 async def test_many_clients_leave_the_member_descriptors_and_go_on_by_http(start):
     (address,) = make_addresses(1)
     (member,) = psutil.Process(start(address, "data").pid).children()
@@ -268,7 +265,6 @@ async def test_many_clients_leave_the_member_descriptors_and_go_on_by_http(start
     assert member.num_fds() < 240
 
 
-@pytest.mark.gate
 def test_idle_clients_give_their_places_to_a_busy_one_and_lose_no_call(start):
     (address,) = make_addresses(1)
     (member,) = psutil.Process(start(address, "data").pid).children()

@@ -71,7 +71,6 @@ def test_celery_commands_and_scripts_use_the_member_of_their_host_and_start_none
         assert host.write("again") == 0  # the state and the session were in memory
 
 
-@pytest.mark.gate
 def test_the_test_client_of_flask_works_in_a_process_that_gevent_has_patched(tmp_path):
     with Hosts(tmp_path, gunicorn(), size=1, has_settings=False, starts=False) as (host,):
         done = host.run("-c", PATCHED)

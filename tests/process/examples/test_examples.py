@@ -61,7 +61,6 @@ def test_the_counter_example_has_under_40_lines() -> None:
     assert sum(1 for line in code.splitlines() if line.strip()) < 40
 
 
-@pytest.mark.gate
 def test_the_counter_counts_on_every_replica_and_survives_a_kill(
     start: Callable[[str], list[Replica]],
 ) -> None:
@@ -93,7 +92,6 @@ def test_the_counter_counts_on_every_replica_and_survives_a_kill(
         assert client.post(f"http://{replicas[2].address}/add/4").json() == 10
 
 
-@pytest.mark.gate
 def test_a_repeated_payment_is_made_once(
     start: Callable[[str], list[Replica]],
 ) -> None:
@@ -124,7 +122,6 @@ def test_a_repeated_payment_is_made_once(
             assert balance(replica) == "150"
 
 
-@pytest.mark.gate
 def test_one_replica_works_and_another_takes_over(
     start: Callable[[str], list[Replica]],
 ) -> None:
@@ -142,7 +139,6 @@ def test_one_replica_works_and_another_takes_over(
     assert all("Traceback" not in replica.output() for replica in replicas)
 
 
-@pytest.mark.gate
 def test_one_owner_holds_a_lock_also_after_a_kill(start: Callable[[str], list[Replica]]) -> None:
     replicas = start("aiohttp_lock.py")
     with httpx.Client(timeout=15, trust_env=False) as client:

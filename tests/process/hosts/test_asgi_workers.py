@@ -98,7 +98,6 @@ def applied(host: Host) -> float:
     return float(re.findall(r"(?m)^raft_apply_total (.+)", host.request("GET", path).text)[0])
 
 
-@pytest.mark.gate
 def test_the_pages_show_the_member_and_the_jobs_of_its_workers(host: Host) -> None:
     status = host.request("GET", "/admin/status").value()
     assert (status["pid"], status["state"]) == (host.member(), "leader")
@@ -133,7 +132,6 @@ def test_a_script_uses_the_running_member_and_does_not_replace_it(host: Host) ->
     assert host.members() == [member]
 
 
-@pytest.mark.gate
 def test_a_test_client_is_kept_from_the_data_directory_of_the_running_member(host: Host) -> None:
     assert "a test would change its state" in host.run("-c", TEST).stderr
     assert "test" not in host.read()
@@ -156,7 +154,6 @@ def test_changes_end_when_the_server_stops_and_a_script_then_runs_the_member(hos
     assert not host.processes()
 
 
-@pytest.mark.gate
 def test_a_wsgi_worker_has_the_members_metrics_and_refuses_what_needs_a_copy(
     tmp_path: Path,
 ) -> None:

@@ -37,7 +37,6 @@ with Hosts(pathlib.Path(sys.argv[1]), single(), size=1, starts=False) as (host,)
 """
 
 
-@pytest.mark.gate
 def test_the_hosts_of_a_test_that_is_killed_end_too(tmp_path: Path) -> None:
     assert Program.run([sys.executable, "-c", KILLED_TEST, tmp_path]).returncode == -9
     wait_until(lambda: not working_in(tmp_path.resolve()), "the server ends")

@@ -126,7 +126,6 @@ def test_the_page_has_the_tested_servers():
     assert rows == dict.fromkeys(ACCEPTED, "ok") | dict.fromkeys(REFUSED, "501")
 
 
-@pytest.mark.gate
 def test_probes_are_answered_and_end_the_connection(peer):
     assert peer.exchange(head("GET", "/raft/healthz", ("Connection", "keep-alive"))).text == b"ok\n"
     assert peer.exchange(head("GET", "/raft/readyz?a=%20", version="1.0")).text == b"ok\n"
@@ -278,7 +277,6 @@ def test_a_stopped_member_gives_a_definite_503_and_never_serves_that_request(pee
     assert peer.exchange(call).status == 200  # it would be 409 the second time
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize("app", [FLASK, pytest.param(FASTAPI, marks=pytest.mark.soak)])
 def test_a_unix_socket_and_a_prefix_work(tmp_path, tmp_path_factory, app):
     address = str(tmp_path_factory.mktemp("s") / "s")
@@ -305,7 +303,6 @@ def test_the_503_of_a_member_that_cannot_start_leads_to_the_reason(tmp_path):
         assert host.request("GET", "/process").status == 200
 
 
-@pytest.mark.gate
 def test_a_raft_error_of_a_django_view_gives_503_or_504(tmp_path):
     with Hosts(tmp_path, gunicorn(app=DJANGO, workers=1), size=1, starts=False) as (host,):
         host.edit("threaded.py", "import Client", "import Client, Outcome, RaftError")
@@ -354,7 +351,6 @@ def test_a_server_without_a_plain_socket_answers_501_with_the_remedy(tmp_path, n
             assert (status, "rafthttp member MODULE:NODE --listen" in text) == (501, True)
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize("app", [FLASK, pytest.param(FASTAPI, marks=pytest.mark.soak)])
 def test_tls_that_ends_in_the_worker_gets_501(tmp_path, app):
     tls = TlsFiles.create(tmp_path)

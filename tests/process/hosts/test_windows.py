@@ -54,7 +54,6 @@ def test_without_posix_a_node_runs_alone_and_a_member_is_refused() -> None:
     assert done.returncode == 0, done.stderr
 
 
-@pytest.mark.gate
 def test_without_posix_every_adapter_can_be_imported() -> None:
     program = LIBRARIES + WITHOUT_POSIX + ADAPTERS
     done = Program.run([sys.executable, "-c", program], capture_output=True, text=True)

@@ -33,7 +33,6 @@ GUNICORN = "gunicorn --no-control-socket -k uvicorn.workers.UvicornWorker -b 127
 AT_ADDRESS = "another process already runs a node at "
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize(
     ("server", "reason"),
     [
@@ -64,7 +63,6 @@ def test_a_second_worker_is_refused_with_the_remedy(
         assert terminal.local(reason) in running.output()
 
 
-@pytest.mark.gate
 def test_a_worker_that_replaces_a_dead_one_starts_and_so_does_one_at_another_port(
     tmp_path: Path,
 ) -> None:

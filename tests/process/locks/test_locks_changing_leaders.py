@@ -26,7 +26,6 @@ with rafthttp.Client().lock("x", ttl={TTL_SECONDS}):
 """
 
 
-@pytest.mark.gate
 def test_a_killed_holders_lock_is_freed_while_leaders_keep_changing(tmp_path, monkeypatch):
     def take():
         with Client() as client, client.lock("x", timeout=TIMEOUT_SECONDS):

@@ -60,7 +60,6 @@ STUCK = {
 }
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize(
     "kind", ["thread", "GIL", *(pytest.param(one, marks=soak) for one in ("loop", "program"))]
 )
@@ -88,7 +87,6 @@ def test_a_new_server_kills_a_member_that_does_not_answer(tmp_path):
         assert f"the member process {member} of an earlier start" in host.output()
 
 
-@pytest.mark.gate
 def test_files_that_were_only_copied_bring_no_reload(tmp_path):
     with Hosts(tmp_path, gunicorn("--preload", workers=1), size=1) as (host,):
         member = host.member()
@@ -140,7 +138,6 @@ def test_a_script_with_a_test_client_starts_no_member_on_real_data(tmp_path):
         assert not (host.data_dir / "raft.db").exists()
 
 
-@pytest.mark.gate
 def test_django_imports_its_views_on_the_thread_of_a_request(tmp_path):
     with one_host(tmp_path, gunicorn(app=DJANGO, workers=1)) as (host,):
         note = "import threading\nprint('views on', threading.current_thread().name)\n"

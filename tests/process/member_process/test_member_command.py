@@ -129,7 +129,6 @@ def test_each_signal_arrives_once_and_systemd_learns_of_the_start_and_the_reload
     assert (host.output().count("got "), host.process.returncode) == (3, 128 + signal.SIGTERM)
 
 
-@pytest.mark.gate
 def test_a_logger_from_before_its_exec_gets_every_line_and_nohup_holds_for_the_command(host):
     logger = "exec > >(sleep 3; cat > logged; touch ended)"
     command = "sh -c 'kill -HUP $$; seq 100'"
@@ -157,7 +156,6 @@ def has_taken_interrupt(pid):
     return not int(waiting, 16) & 1 << signal.SIGINT - 1
 
 
-@pytest.mark.gate
 def test_in_a_terminal_the_command_prompts_gets_each_signal_once_and_ends_after_a_kill(host):
     keyboard, terminal = os.openpty()
     server = supervised(Server((sys.executable, "-c", PROMPT), 0))
@@ -182,7 +180,6 @@ def test_in_a_terminal_the_command_prompts_gets_each_signal_once_and_ends_after_
     assert host.output().count("got INT") == 2
 
 
-@pytest.mark.gate
 def test_as_the_first_process_of_a_container_it_collects_orphans_and_stops(host):
     inner = shell("(sleep 0.1 &); echo began; exec sleep 600")
     namespace = ("unshare", "--user", "--map-root-user", "--pid", "--fork", "--mount-proc")
@@ -285,7 +282,6 @@ def test_a_service_takes_the_member_from_a_one_off_command_and_never_gives_it_ba
         assert service.read() == ["a"]
 
 
-@pytest.mark.gate
 def test_no_member_begins_empty_after_the_data_were_removed(host):
     host.start()
     host.wait_ready()
@@ -332,7 +328,6 @@ def test_settings_that_only_the_server_has_give_no_second_member(tmp_path, serve
         ]
 
 
-@pytest.mark.gate
 def test_a_blocked_member_gets_its_stop_and_logs_after_a_configuration_that_disables(host):
     job = """
 import logging.config, pathlib, time

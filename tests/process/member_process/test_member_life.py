@@ -173,7 +173,6 @@ SERVERS = {
 }
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize(
     ("name", "number"),
     [
@@ -249,7 +248,6 @@ def test_a_child_that_a_job_has_forked_does_not_hide_the_members_end(tmp_path):
         wait_until(lambda: not psutil.pid_exists(member), "the worker collects its exit status")
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize(
     "way", ["module", pytest.param("django", marks=soak), pytest.param("uvicorn", marks=soak)]
 )

@@ -43,7 +43,6 @@ def one_host(tmp_path, server, **options):
     return Hosts(tmp_path, server, size=1, starts=False, **options)
 
 
-@pytest.mark.gate
 def test_the_servers_signals_spare_the_member_but_not_its_children(tmp_path):
     with one_host(tmp_path, gunicorn(workers=1)) as (host,):
         host.edit("shared.py", "# more methods", CHILDREN)
@@ -58,7 +57,6 @@ def test_the_servers_signals_spare_the_member_but_not_its_children(tmp_path):
         assert f"in use by process {member}. Stop the web server" in refused.stderr
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize(
     ("setting", "app"),
     [

@@ -92,7 +92,6 @@ def test_it_ends_with_its_supervisor_and_finds_its_data_from_another_directory(t
     assert count_visit(terminal) == 2
 
 
-@pytest.mark.gate
 def test_clients_need_not_reach_the_address_that_it_has_in_a_container(terminal, tmp_path):
     terminal.replace["0.0.0.0:8100"] = "10.0.0.2:8101 --advertise 127.0.0.1:8101"
     server = run_block(terminal, block(PAGE, "--listen 0.0.0.0"))

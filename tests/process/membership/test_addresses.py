@@ -47,7 +47,6 @@ def test_a_cluster_uses_ipv6(cluster: ServeCluster) -> None:
     works_after_a_kill(cluster, leader)
 
 
-@pytest.mark.gate
 def test_nodes_advertise_another_address_than_they_listen_at(cluster: ServeCluster) -> None:
     """Bound to 127.0.0.1, known to the others as localhost."""
     for node in cluster.nodes:
@@ -62,7 +61,6 @@ def test_nodes_advertise_another_address_than_they_listen_at(cluster: ServeClust
     works_after_a_kill(cluster, leader)
 
 
-@pytest.mark.gate
 def test_a_node_that_comes_back_at_another_address_is_followed(cluster: ServeCluster) -> None:
     """S57: it joins again under its id; the configuration follows, its log stays."""
     leader = cluster.start_all()

@@ -41,7 +41,6 @@ def put(cluster: ServeCluster, node: ServeProcess, key: str, **options: Any) -> 
     return cluster.http.put(f"{node.url}/kv/{key}", content=key.encode(), **options).status_code
 
 
-@pytest.mark.gate
 def test_a_follower_redirects_a_join_to_the_leader(patient_cluster: ServeCluster) -> None:
     cluster = patient_cluster
     leader = cluster.leader()
@@ -52,7 +51,6 @@ def test_a_follower_redirects_a_join_to_the_leader(patient_cluster: ServeCluster
     assert f"location: {leader.url}/raft?{query}\r\n".encode() in answer.replace(b"Loc", b"loc")
 
 
-@pytest.mark.gate
 def test_a_follower_leaves_and_comes_back(cluster: ServeCluster) -> None:
     n3 = cluster["n3"]
     assert put(cluster, n3, "before") == 204
@@ -72,7 +70,6 @@ def test_a_follower_leaves_and_comes_back(cluster: ServeCluster) -> None:
         assert cluster.http.get(f"{n3.url}/kv/{key}").text == key
 
 
-@pytest.mark.gate
 def test_the_leader_leaves_itself_and_comes_back(cluster: ServeCluster) -> None:
     leader = cluster.leader()
     assert put(cluster, leader, "before") == 204
@@ -93,7 +90,6 @@ def test_the_leader_leaves_itself_and_comes_back(cluster: ServeCluster) -> None:
     assert cluster.http.get(f"{leader.url}/kv/after").text == "after"
 
 
-@pytest.mark.gate
 def test_one_that_left_and_restarts_with_its_data_stays_out_and_harms_nobody(
     patient_cluster: ServeCluster,
 ) -> None:
@@ -118,7 +114,6 @@ def test_one_that_left_and_restarts_with_its_data_stays_out_and_harms_nobody(
     assert "To add it again" in status_output
 
 
-@pytest.mark.gate
 def test_status_tells_of_every_member_and_marks_who_does_not_answer(
     patient_cluster: ServeCluster,
 ) -> None:
@@ -144,7 +139,6 @@ def guarded(clusters: ClusterFactory, tmp_path: Path) -> ServeCluster:
     return cluster
 
 
-@pytest.mark.gate
 def test_the_token_guards_everything_but_healthz(guarded: ServeCluster, tmp_path: Path) -> None:
     n1, n2 = guarded.nodes
     assert put(guarded, n2, "secret") == 204
@@ -178,7 +172,6 @@ def test_the_token_guards_everything_but_healthz(guarded: ServeCluster, tmp_path
         assert len(done.stderr.splitlines()) == code
 
 
-@pytest.mark.gate
 def test_a_joiner_without_the_secret_is_refused_and_the_cluster_unchanged(
     cluster: ServeCluster, tmp_path: Path
 ) -> None:

@@ -170,7 +170,6 @@ def prometheus(cluster: ServeCluster) -> Generator[str]:
         yield f"http://{address}/api/v1/query"
 
 
-@pytest.mark.gate
 def test_prometheus_has_data_for_every_panel_of_grafana(servers: ServeCluster) -> None:
     panels = json.loads((ROOT / "deploy/grafana.json").read_text())["panels"]
     use_the_cache_and_a_queue(servers)

@@ -120,7 +120,6 @@ def test_a_node_stops_at_once_while_a_write_waits(
     assert "Traceback" not in n1.output()
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize("guard", [("--insecure",), ("--allow", "127.0.0.0/8")])
 def test_an_access_option_allows_a_port_that_others_can_reach(
     clusters: Callable[..., ServeCluster], guard: tuple[str, ...]

@@ -105,7 +105,6 @@ def test_two_restored_servers_wait_until_one_is_emptied(
     assert cluster.http.get(f"{first.url}/kv/k").content == b"saved"
 
 
-@pytest.mark.gate
 def test_servers_that_were_each_recovered_alone_report_the_conflict(
     cluster: ServeCluster, tmp_path: Path
 ) -> None:

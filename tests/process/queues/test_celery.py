@@ -36,7 +36,6 @@ TWO_DELIVERIES = {"broker_transport_options": {"deliveries_max": 2}}
 open_site = celery_sites.open_site
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize("pool", ["prefork", "threads", "gevent", "solo"])
 def test_a_worker_runs_tasks_and_obeys_commands(open_site, pool):
     site = open_site()
@@ -69,7 +68,6 @@ def test_a_worker_runs_tasks_and_obeys_commands(open_site, pool):
     assert not {"expired", "revoked"} & {*site.runs()}
 
 
-@pytest.mark.gate
 def test_a_monitor_sees_the_tasks_of_beat_and_a_new_worker_learns_of_revocations(open_site):
     site = open_site()
     control, events = site.app.control, []
@@ -170,7 +168,6 @@ def test_no_task_is_lost_or_repeated_when_the_leader_and_then_all_members_die(op
     assert worker.poll() is None
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize("pool", POOLS[:2])
 def test_a_chain_goes_on_after_an_outage_and_into_a_full_queue(open_site, pool):
     site = open_site()
@@ -218,7 +215,6 @@ def test_a_task_that_kills_its_worker_becomes_a_dead_letter_and_takes_no_other_a
     site.wait_for(dead=1, held=0, waiting=0)
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize("pool", EVERY_POOL)
 def test_a_dead_letter_fails_its_chord_and_chain_and_a_revival_runs_it_again(open_site, pool):
     site = open_site()
@@ -350,7 +346,6 @@ def test_a_damaged_message_is_a_dead_letter_and_ends_no_worker(open_site):
     assert value(site.send("work", "later")) == "later"
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize("pool", EVERY_POOL)
 def test_an_exit_fails_its_task_and_a_memory_error_counts_as_a_loss(open_site, pool):
     site = open_site()
@@ -379,7 +374,6 @@ def test_a_restart_of_the_consumer_counts_only_for_the_task_that_has_begun(open_
         assert site.losses() == [1, 0]
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize(
     ("pool", "way"),
     [("solo", "TERM"), ("gevent", "TERM"), ("threads", "command"), ("prefork", "QUIT")],
@@ -405,7 +399,6 @@ def test_a_requested_stop_counts_for_no_task_even_if_a_kill_follows(open_site, p
     assert (message.losses, message.attempts) == (0, 0)
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize("pool", [EVERY_POOL[0], "gevent"])
 def test_a_task_that_always_exceeds_its_time_limit_becomes_a_dead_letter(open_site, pool):
     site = open_site()
@@ -437,7 +430,6 @@ def test_suspects_fill_the_pool_as_it_grows_and_are_not_prefetched(open_site, wa
     site.wait_for(held=3, waiting=3)
 
 
-@pytest.mark.gate
 @pytest.mark.varying
 def test_no_size_ends_a_worker_or_leaves_a_task_pending(open_site):
     site = open_site()
@@ -482,7 +474,6 @@ def test_views_send_tasks_through_the_node_of_their_site(open_site, tmp_path, na
     assert [value(site.app.AsyncResult(one.text)) for one in replies] == ["web"] * 4
 
 
-@pytest.mark.gate
 def test_a_worker_finds_the_member_of_its_host(open_site, tmp_path):
     command = tuple(one.replace("shared:", "celery_web:") for one in MEMBER.command)
     site = open_site(hosts=Hosts(tmp_path, replace(MEMBER, command=command), 1))

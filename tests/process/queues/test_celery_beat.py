@@ -64,7 +64,6 @@ def stop(beat):
     assert beat.wait(TIMEOUT_SECONDS) == 0
 
 
-@pytest.mark.gate
 def test_others_take_over_from_a_paused_and_a_killed_beat_and_no_run_is_doubled(open_site):
     site = open_site()
     first = start_beat(site, "first", SENDS)
@@ -84,7 +83,6 @@ def test_others_take_over_from_a_paused_and_a_killed_beat_and_no_run_is_doubled(
         assert not released.lost
 
 
-@pytest.mark.gate
 def test_beat_goes_on_after_an_outage(open_site):
     site = open_site()
     beat = start_beat(site, "beat", SENDS, broker_transport_options={"timeout": 2})
@@ -96,7 +94,6 @@ def test_beat_goes_on_after_an_outage(open_site):
     stop(beat)
 
 
-@pytest.mark.gate
 def test_a_worker_runs_the_tasks_of_its_own_beat(open_site):
     site = open_site()
     worker = start_beat(site, "worker", SENDS, ("worker", "-B", "-c", "1", *ALONE))

@@ -14,7 +14,6 @@ pytestmark = [pytest.mark.slow, pytest.mark.process]
 open_site = celery_sites.open_site
 
 
-@pytest.mark.gate
 def test_a_chord_runs_each_task_once_and_in_order_if_the_leader_dies(open_site, monkeypatch):
     monkeypatch.setattr(outages, "_ELECTION_SECONDS", TIMEOUT_SECONDS)  # a slow one is no outage
     site = open_site(3)

@@ -52,7 +52,6 @@ def test_what_a_task_sends_without_a_quorum_arrives_once(open_site, pool):
     assert value(result) == count_mails(site)
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize("pool", ["prefork", "gevent"])
 def test_a_time_limit_ends_a_task_in_an_outage_and_its_failure_is_stored_later(open_site, pool):
     site = open_site()
@@ -130,7 +129,6 @@ def test_a_full_queue_refuses_fan_out_but_no_step_of_accepted_work(open_site, po
     wait_until(lambda: {"added", "errback", "linked", "linked-too", "unlocked"} <= {*site.runs()})
 
 
-@pytest.mark.gate
 def test_a_slow_error_callback_holds_up_no_other_task_and_ends_before_its_worker(open_site):
     site = open_site()
     worker = start_worker(site, "prefork")

@@ -82,7 +82,6 @@ assert callers.guess(Occasion.LIFESPAN, ProgramKind.WEB_SERVER).blocks_loop
     Program.run([sys.executable, "-c", program], check=True, timeout=TIMEOUT_SECONDS)
 
 
-@pytest.mark.gate
 def test_a_worker_that_cannot_read_the_key_for_its_results_takes_no_task(site, monkeypatch, capfd):
     site.send("note_patience")
     monkeypatch.setenv("RAFTHTTP_ROLE", "client")  # tests need no key
@@ -93,7 +92,6 @@ def test_a_worker_that_cannot_read_the_key_for_its_results_takes_no_task(site, m
     assert "missing.key" in capfd.readouterr().err
 
 
-@pytest.mark.gate
 def test_a_worker_that_cannot_read_the_key_for_its_broker_stops(site, monkeypatch):
     monkeypatch.setenv("RAFTHTTP_CLIENT_KEY_FILE", "missing.key")
     worker = site.worker("solo", "--logfile", "log", result_backend="cache+memory://")

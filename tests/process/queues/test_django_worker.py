@@ -152,7 +152,6 @@ def test_a_worker_and_an_operator_find_the_member_on_a_host_of_rafthttp_member(t
         assert worker.returncode == 0
 
 
-@pytest.mark.gate
 def test_a_signal_that_reaches_the_thread_of_a_task_stops_the_worker(site):
     path = site.directory / "shop.py"
     kill = "import signal, threading; signal.pthread_kill(threading.get_ident(), signal.SIGTERM)"

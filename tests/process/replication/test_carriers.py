@@ -14,7 +14,6 @@ from harness.waiting import wait_until
 pytestmark = pytest.mark.process
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize(
     ("carrier", "upgrades"),
     [

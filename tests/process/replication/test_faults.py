@@ -80,7 +80,6 @@ async def requests_at_once(
     return answers[:READS], dict(zip(keys, answers[READS:], strict=True))
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize("rounds", [1, pytest.param(10, marks=pytest.mark.soak)])
 def test_a_leader_that_was_stopped_serves_no_stale_read(cluster: ServeCluster, rounds: int) -> None:
     """S69, S71: what the next leader acknowledged meanwhile is what the old one answers, or 503.
@@ -142,7 +141,6 @@ def unread_sockets(address: str) -> int:
 # -- a lost quorum
 
 
-@pytest.mark.gate
 def test_the_last_node_refuses_writes_until_a_quorum_is_back(cluster: ServeCluster) -> None:
     leader = cluster.leader()
     first, second = (node for node in cluster.nodes if node is not leader)
@@ -307,7 +305,6 @@ def test_a_gigabyte_of_garbage_costs_little_memory(patient_cluster: ServeCluster
 # -- the end
 
 
-@pytest.mark.gate
 def test_a_node_stops_at_once_with_every_kind_of_open_connection(cluster: ServeCluster) -> None:
     """It waits for no timeout, logs no traceback, and exits with code 0."""
     member = FaultyMember(cluster.secret_file, "n9")

@@ -26,7 +26,6 @@ def assert_transfers(cluster: ServeCluster, *, named: bool) -> None:
     assert not named or new is target
 
 
-@pytest.mark.gate
 def test_the_command_line_transfers_leadership(patient_cluster: ServeCluster) -> None:
     """Any node may be asked; who cannot lead is refused, and the old leader leads on."""
     cluster = patient_cluster
@@ -45,7 +44,6 @@ def test_a_leader_stops_promptly(clusters: Callable[..., ServeCluster], hand_ove
     assert cluster.wait_until_whole().terminate() < PROMPT_SECONDS_MAX
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize("hand_over", [True, False])
 def test_a_leader_transfers_leadership_before_it_stops(
     clusters: Callable[..., ServeCluster], hand_over: bool

@@ -18,7 +18,6 @@ pytestmark = pytest.mark.process
 KEEP_ALIVE_SECONDS = 5  # uvicorn's default
 
 
-@pytest.mark.gate
 def test_a_leader_that_was_paused_serves_no_stale_read(
     clusters: Callable[..., ServeCluster],
 ) -> None:

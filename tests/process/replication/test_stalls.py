@@ -76,7 +76,6 @@ def block_in_handlers(cluster: ServeServers, servers: Sequence[Server]) -> list[
         return list(pool.map(ask, servers))
 
 
-@pytest.mark.gate
 def test_a_leader_whose_disk_hangs_steps_down(cluster: ServeServers) -> None:
     """S74: within the disk timeout, which begins with the first write that hangs."""
     key = "after"
@@ -137,7 +136,6 @@ def test_the_next_leader_does_what_was_pending_on_a_blocked_one(cluster: ServeSe
     assert_kept(cluster, old, answers, keys, [f"{prefix}before", f"{prefix}of-the-new"])
 
 
-@pytest.mark.gate
 def test_a_leader_blocked_by_a_handler_is_replaced(cluster: ServeServers) -> None:
     """S75, S35: the same if a request handler blocks the leader while writes are pending.
 

@@ -45,7 +45,6 @@ def test_half_open_connections_leave_room_for_clients_and_members(
         assert (status["state"], status["term"]) == ("leader", term)
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize(
     "server",
     [

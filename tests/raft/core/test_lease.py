@@ -121,7 +121,7 @@ def test_heartbeats_sent_before_a_suspend_do_not_renew_a_lease() -> None:
     assert not lease.holds(1100, [b, c], 1)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("batch", range(4))
 def test_random_histories_serve_no_stale_read(
     batch: int, lease_history: Callable[[int], HistoryLike]

@@ -50,7 +50,7 @@ def test_pauses_of_any_rhythm_delay_writes_for_a_fiftieth_of_the_time(pauses_ms,
     assert sum(write_for(leader, 20, gap_ms)) <= 20_000 / 50
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_follower_that_delays_many_of_few_writes_is_barred():
     leader = Leader(C)
     leader.pauses_ms[C] = 300, 500

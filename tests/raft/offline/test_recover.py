@@ -440,7 +440,7 @@ def fork_and_die(tmp_path: Path) -> None:
     raise AssertionError("it never ends")
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_recovery_killed_before_any_step_can_be_repeated(tmp_path: Path) -> None:
     """S49: old or new, whole; and a second try completes either."""
     command = [sys.executable, __file__, str(tmp_path)]

@@ -476,7 +476,7 @@ def test_a_snapshot_succeeds_even_if_old_ones_cannot_be_removed(
     assert names(store) == [newest]
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_there_is_a_snapshot_at_every_moment_while_a_newer_one_replaces_it(
     tmp_path: Path,
 ) -> None:

@@ -139,7 +139,7 @@ def run(disk: Disk) -> str:
         return f"{failed} failed"
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.parametrize("full", [False, True], ids=["EIO", "ENOSPC"])
 def test_a_snapshot_is_complete_or_absent_whichever_system_call_fails(full: bool) -> None:
     """S41, S49."""

@@ -218,6 +218,7 @@ def loop(data_dir: Path, kills: int, seed: int) -> dict[str, Any]:
     return {"kills": kills, "operations": kinds, "outcomes": outcomes}
 
 
+@pytest.mark.wide
 @pytest.mark.timeout(3000)
 @pytest.mark.parametrize(
     ("kills", "seed"),

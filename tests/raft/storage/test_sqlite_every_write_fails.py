@@ -302,7 +302,7 @@ def holds(state: Any, index: int) -> bool:
 
 
 # This is how apsw reports errors that sqlite ignores, such as those while closing.
-@pytest.mark.slow
+@pytest.mark.wide
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 @pytest.mark.parametrize("full", [False, True], ids=["EIO", "ENOSPC"])
 @pytest.mark.parametrize(

@@ -352,7 +352,7 @@ def test_terms_that_fall_are_noticed(made: Path) -> None:
         SqliteStore.open(made, N1)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 def test_a_store_with_a_million_entries_opens_at_once(tmp_path: Path) -> None:
     """Whether a row has many entries or one."""
     store = SqliteStore.open(tmp_path, N1)

@@ -132,7 +132,7 @@ def _cut(data: bytes, cuts: list[int]) -> list[bytes]:
 
 @settings(deadline=None, max_examples=200)
 @given(st.lists(_REQUESTS, max_size=6), st.lists(st.integers(0, 10**6), max_size=30), _FLAGS)
-@pytest.mark.slow
+@pytest.mark.wide
 def test_requests_are_decoded_from_pieces_of_any_size(
     requests: list[Request], cuts: list[int], bytewise: bool
 ) -> None:

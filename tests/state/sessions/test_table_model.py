@@ -177,7 +177,7 @@ COMMANDS = [b"raise it", *map(msgpack.packb, VALUES)]
 
 @settings(max_examples=300, deadline=None)
 @given(seed=st.integers(0, 1 << 32), count=st.integers(1, 120))
-@pytest.mark.slow
+@pytest.mark.wide
 def test_replicas_agree_whatever_batches_and_snapshots_they_had(
     new_replica: Callable[[], Any],
     restored: Callable[[bytes], Any],

@@ -65,7 +65,7 @@ async def flushes_beside(callback_seconds: float) -> int:
     return done
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_the_disk_thread_runs_beside_a_busy_loop() -> None:
     """S74, S75: a healthy disk must not look like one that hangs."""
     assert await flushes_beside(CALLBACK_SECONDS) >= FLUSHES_MIN

@@ -4,6 +4,7 @@ import random
 import traceback
 
 import pytest
+from aiohttp import test_utils, web
 
 from harness.servers.ports import free_ports
 from rafthttp import Client, Node, RaftHttpError, cli
@@ -99,6 +100,45 @@ async def test_the_key_value_client_names_no_password_that_reads_as_a_port(digit
         with pytest.raises(ServiceError) as raised:
             await client.get("key")
     assert digits not in "".join(traceback.format_exception(raised.value))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("rest", [",ab", ";ab", "/ab", "#ab", "?ab"])
+@pytest.mark.parametrize(
+    ("status", "fields"), [(200, {}), (404, {}), (400, {}), (421, {"outcome": "definite"})]
+)
+async def test_no_password_is_named_if_a_server_answers_at_its_digits(rest, status, fields, caplog):
+    statuses = iter([status])
+
+    async def quote_host(request):
+        return web.json_response({"error": request.host} | fields, status=next(statuses, 403))
+
+    async def refuse(_):
+        return web.Response(status=403)
+
+    async with (
+        test_utils.RawTestServer(quote_host) as stranger,
+        test_utils.RawTestServer(refuse) as meant,
+    ):
+        url = f"http://127.0.0.1:{stranger.port}{rest}@127.0.0.1:{meant.port}"
+        async with KVClient(url) as client:
+            with pytest.raises(ServiceError) as raised:
+                await client.status()
+    assert raised.value.status == (403 if status == 421 else status)
+    warnings = [text for name, _, text in caplog.record_tuples if name.startswith("rafthttp")]
+    assert bool(warnings) == (status == 421)
+    assert f":{stranger.port}" not in str([traceback.format_exception(raised.value), warnings])
+
+
+@pytest.mark.slow
+async def test_a_server_before_an_entry_with_a_login_is_still_used():
+    async def answer(_):
+        return web.Response(body=b"value")
+
+    async with test_utils.RawTestServer(answer) as server:
+        urls = f"http://127.0.0.1:{server.port},me:x@127.0.0.1:{free_ports(1)[0]}"
+        async with KVClient(urls, discover=False) as client:
+            assert await client.get("key") == b"value"
 
 
 @pytest.mark.slow

@@ -78,7 +78,7 @@ def parse_location(location: str | Sequence[str] | None) -> Location:
     try:
         return _parse_cluster_url(text)
     except ConfigError:
-        if not login_pieces(text):
+        if "@" not in text or not login_pieces(text):
             raise
     raise ConfigError(
         "the URL is not valid, and is not shown because its @ may end a password. Write"

@@ -6,8 +6,9 @@ People paste passwords without percent-encoding, so any text before an `@` may b
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from typing import Final
+from urllib.parse import urlsplit
 
 from rafthttp.support.secrecy import Secret
 
@@ -17,6 +18,7 @@ HIDDEN_ENTRY: Final = (
 SECRET_NAME: Final = re.compile(r"(?i)(pass(word|wd)?|pwd|secret|token|keys?)=")
 _BEFORE_SECRETS: Final = re.compile(rf"{SECRET_NAME.pattern}|\?")
 _PATH_OPTION: Final = re.compile(r"(?i)[?&](key_file|path)=[^&]*")
+_WORD: Final = re.compile(r"""[^\s,;"'/?#@]+""")
 _BETWEEN_URLS: Final = re.compile(r"""\n|[\s,;"'](?=(?:https?|rafthttp)://)""")
 
 
@@ -73,8 +75,15 @@ def login_pieces(urls: str) -> list[Secret]:
 
     A parser takes some of them for servers, such as `ann:12` in `http://ann:12,ab@host`.
     """
-    logins = [_PATH_OPTION.sub("", url).rpartition("@")[0] for url in _BETWEEN_URLS.split(urls)]
-    return [Secret(word) for login in logins for word in re.findall(r"""[^\s,;"'/?#@]+""", login)]
+    text = "\n".join(_PATH_OPTION.sub("", url) for url in _BETWEEN_URLS.split(urls))
+    words = mark_password_pieces(_WORD.findall(text), text)
+    return [word for word in words if isinstance(word, Secret)]
+
+
+def shown_url(url: str, pieces: Container[str]) -> str:
+    """Return a URL without its login, or `HIDDEN_ENTRY` if its server is among `login_pieces`."""
+    server = urlsplit(url).netloc.rpartition("@")[2]
+    return HIDDEN_ENTRY if server in pieces else without_login(url)
 
 
 def without_login_pieces(message: str, urls: str) -> str:

@@ -17,8 +17,11 @@ import httpx
 import msgspec
 
 from rafthttp import Outcome, RaftHttpError
-from rafthttp.http.passwords import HIDDEN_ENTRY, without_login
+from rafthttp.http.passwords import HIDDEN_ENTRY, shown_url, without_login
 from rafthttp.kv.model import KeyInfo
+
+IS_URL_HIDDEN: Final = "rafthttp.is_url_hidden"
+"""This extension of a request is true if its server's address may be a piece of a password."""
 
 # Another node may answer these requests, or the same node later. A proxy answers 502 to 504 for a
 # node that is down.
@@ -115,17 +118,25 @@ def is_of_another_cluster(response: httpx.Response) -> bool:
 def error_text(response: httpx.Response, url: str) -> str:
     """Return the error text of the service, or say that the response is not from it."""
     status = response.status_code
+    shown = _shown_server(response, url)
     answer = _json(response)
     error = answer.get("error") if _is_object(answer) else None
     if status == 405 and "ttl" in response.request.url.params and _is_ours(response):
         return (
-            f"{without_login(url)} runs an earlier release of raft-http, whose keys cannot"
+            f"{shown} runs an earlier release of raft-http, whose keys cannot"
             " expire. A ttl can be used soon after the last member was started with this release"
         )
     is_key_missing = status == 404  # the service sends it for reads only, where it is not an error
     if isinstance(error, str) and not is_key_missing:
-        return error
-    return f"{without_login(url)} answered {status}" + ("" if status in _PLAIN else f": {_STRANGE}")
+        if shown != HIDDEN_ENTRY:
+            return error
+        if _is_ours(response):  # another server may quote any part of the URL
+            return error.replace(response.request.headers["host"], HIDDEN_ENTRY)
+    return f"{shown} answered {status}" + ("" if status in _PLAIN else f": {_STRANGE}")
+
+
+def _shown_server(response: httpx.Response, url: str) -> str:
+    return HIDDEN_ENTRY if response.request.extensions.get(IS_URL_HIDDEN) else without_login(url)
 
 
 def refusal(response: httpx.Response, url: str) -> ServiceError:
@@ -171,9 +182,10 @@ def explain_silence(
     url: str, error: Exception, login_pieces: Container[str]
 ) -> tuple[str, Exception | None]:
     """Return the text and the cause of the error for a URL that gave no response."""
-    if urlsplit(url).netloc.rpartition("@")[2] in login_pieces:
+    shown = shown_url(url, login_pieces)
+    if shown == HIDDEN_ENTRY:
         return f"{HIDDEN_ENTRY}: {type(error).__name__}", None  # the error names the address
-    return f"{without_login(url)}: {sentence(error)}", error
+    return f"{shown}: {sentence(error)}", error
 
 
 def sentence(error: Exception) -> str:
@@ -257,6 +269,6 @@ def strange(response: httpx.Response) -> ServiceError:
     url = response.request.url
     root = str(url.copy_with(query=None)).removesuffix(url.path)
     return ServiceError(
-        f"{without_login(root)} answered {response.status_code}: {_STRANGE}",
+        f"{_shown_server(response, root)} answered {response.status_code}: {_STRANGE}",
         status=response.status_code,
     )

@@ -20,7 +20,7 @@ import httpx
 
 from rafthttp import ClientSession, SessionRequest
 from rafthttp.http.address_lists import split_list
-from rafthttp.http.passwords import login_pieces, quoted
+from rafthttp.http.passwords import HIDDEN_ENTRY, login_pieces, quoted, shown_url
 from rafthttp.kv import answers
 from rafthttp.kv.answers import IdRefusedError, ServiceError
 from rafthttp.kv.client_cluster import ClientCluster
@@ -89,7 +89,7 @@ class KVClient:
         self._timeout = seconds_of(timeout, "timeout")
         self._discover_at = -math.inf if discover else math.inf
         """When to ask again who the members are, on the event loop's clock."""
-        self._cluster = ClientCluster(partial(self._call, "GET"))
+        self._cluster = ClientCluster(partial(self._call, "GET"), self._login_pieces)
         self._numbering = Numbering()
         self._opening = asyncio.Lock()
         self._has_written = False
@@ -392,7 +392,10 @@ class KVClient:
         When a request is cancelled, httpcore 1.0 can lose its connection, which then counts as used
         for ever. After 100 of them, the client could not send anything.
         """
-        call = asyncio.create_task(self._send(self._http.build_request(method, url, **options)))
+        request = self._http.build_request(method, url, **options)
+        if self._login_pieces and shown_url(url, self._login_pieces) == HIDDEN_ENTRY:
+            request.extensions[answers.IS_URL_HIDDEN] = True
+        call = asyncio.create_task(self._send(request))
         self._calls.add(call)
         call.add_done_callback(self._calls.discard)
         # If the caller was cancelled, this retrieves the error, so that asyncio does not log it.

@@ -7,14 +7,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Container, Sequence
 from typing import Final
 
 import httpx
 import msgspec
 
 from rafthttp.http.cluster_view import LEADERLESS_SECONDS, SAMPLES
-from rafthttp.http.passwords import without_login
+from rafthttp.http.passwords import shown_url
 from rafthttp.kv.model import ANY_CLUSTER, CLUSTER_HEADER
 from rafthttp.raft.support.log_limit import REMINDER_SECONDS, LogLimit
 from rafthttp.support.secrecy import hides_variables
@@ -40,10 +40,14 @@ class ClientCluster:
 
     Args:
         get: Sends a GET to a URL, without the header.
+        login_pieces: Warnings do not name these servers, which may be pieces of a password.
     """
 
-    def __init__(self, get: Callable[[str], Awaitable[httpx.Response]]) -> None:
+    def __init__(
+        self, get: Callable[[str], Awaitable[httpx.Response]], login_pieces: Container[str] = ()
+    ) -> None:
         self._get = get
+        self._login_pieces = login_pieces
         self._id = ANY_CLUSTER
         self._searching = asyncio.Lock()
         self._log_limit = LogLimit(REMINDER_SECONDS)
@@ -66,7 +70,7 @@ class ClientCluster:
         if self._log_limit.allow(url):
             _log.warning(
                 "%s is no member of the cluster %s, and gets no request",
-                without_login(url),
+                shown_url(url, self._login_pieces),
                 self._id,
             )
 
@@ -99,7 +103,7 @@ class ClientCluster:
                 " %s, of which no node with a leader answers. That is expected after a restore, a"
                 " recovery or a start without data. The new cluster may lack earlier writes",
                 cluster_id,
-                without_login(url),
+                shown_url(url, self._login_pieces),
                 self._id,
             )
             self._id = cluster_id

@@ -173,7 +173,9 @@ def _either_way(today: Any, old: str, is_old: _IsOld) -> Any:
         return today(*args, **kwargs)
 
     async def call_and_wait(*args: Any, **kwargs: Any) -> Any:
-        return await call(*args, **kwargs)
+        waiting = call(*args, **kwargs)
+        del args, kwargs  # an error report would show them, and they may have a password
+        return await waiting
 
     return wraps(today)(call_and_wait if iscoroutinefunction(today) else call)
 

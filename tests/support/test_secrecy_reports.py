@@ -6,8 +6,9 @@ The secrets are global and computed, so neither the variables nor the lines of a
 import asyncio
 import hashlib
 import io
+import logging
 import traceback
-from contextlib import nullcontext
+from contextlib import AsyncExitStack, nullcontext
 from unittest.mock import AsyncMock, Mock
 
 import celery
@@ -23,6 +24,7 @@ from starlette.applications import Starlette
 from starlette.routing import Route
 
 from harness.servers.ports import free_ports
+from harness.waiting import until
 from rafthttp import AsyncClient, Client, ConfigError, Node, RaftHttpError, StateMachine, cli, http
 from rafthttp.admin import admin_app
 from rafthttp.contrib import cachelib, channels, flask_caching, limits
@@ -35,11 +37,16 @@ from rafthttp.kv.state import KeyValues
 from rafthttp.node.web.asgi_passing import AsgiPasser
 from rafthttp.node.web.wsgi import WsgiFront
 from rafthttp.raft.transport.socket_stream import TransportStream
+from rafthttp.raft.types import Configuration, Server
 
 pytestmark = pytest.mark.usefixtures("own_adapters")
 
 SECRET = hashlib.sha256(b"a secret, token or password").hexdigest()
-NEVER_SHOWN = [*(http.role_key(SECRET, role)[:12] for role in http.Role), "PRIVATE KEY-"]
+OTHER_SECRET = hashlib.sha256(b"the secret of a peer").hexdigest()
+NEVER_SHOWN = [
+    *(http.role_key(secret, role)[:12] for secret in (SECRET, OTHER_SECRET) for role in http.Role),
+    "PRIVATE KEY-",
+]
 REDIS = f"redis://:{SECRET}@127.0.0.1:1/0"
 WITH_LOGIN = f"rafthttp://me:{SECRET},{SECRET};{SECRET}@127.0.0.1:1"
 SECONDS = 0.2
@@ -390,12 +397,63 @@ async def test_a_layer_shows_no_login_in_place_of_an_address(name, leaks):
     assert not leaks(raised.value)
 
 
+RAFT_CALLS_WITH_LOGIN = {
+    "add_voter": lambda raft: raft.add_voter("n2", LOGIN),
+    "add_staging": lambda raft: raft.add_staging("n2", LOGIN),
+    "add_nonvoter": lambda raft: raft.add_nonvoter("n2", LOGIN, prev_index=99),
+    "identify": lambda raft: raft.identify(Server("n2", LOGIN), timeout=SECONDS),
+    "transfer": lambda raft: raft.leadership_transfer_to_server(raft.id, LOGIN),
+    "bootstrap": lambda raft: raft.bootstrap_cluster(Configuration((Server(raft.id, LOGIN),))),
+}
+
+
+@pytest.mark.parametrize("name", RAFT_CALLS_WITH_LOGIN)
+async def test_a_raft_server_shows_no_login_in_place_of_an_address(name, leaks):
+    async with Node() as node:
+        await node.read_index()
+        with pytest.raises(RaftHttpError, match=r"\.\.\.@127.0.0.1:1|not 99|already") as raised:
+            await RAFT_CALLS_WITH_LOGIN[name](node.raft)
+    assert not leaks(raised.value)
+
+
 @pytest.mark.parametrize("file", ["too-short", "malformed"])
 async def test_a_node_that_cannot_start_shows_no_secret(file, address, leaks):
     with pytest.raises(ConfigError, match=file) as raised:
         async with Node(address=address, secret_file=file):
             pass
     assert not leaks(raised.value)
+
+
+@pytest.mark.slow
+async def test_members_that_start_with_different_secrets_show_neither(
+    leaks, caplog, tmp_path, monkeypatch
+):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    caplog.set_level(logging.DEBUG, "rafthttp")
+    http.write_secret("other", OTHER_SECRET)
+    ports = free_ports(2)
+    members = [f"127.0.0.1:{port}" for port in ports]
+    nodes = []
+    async with AsyncExitStack() as stack:
+        for port, member, file in zip(ports, members, ["secret", "other"], strict=True):
+            node = Node(
+                address=member,
+                members=members,
+                secret_file=file,
+                data_dir=tmp_path / f"data-{port}",
+                call_timeout=SECONDS,
+            )
+            nodes.append(await stack.enter_async_context(node))
+            await stack.enter_async_context(http.Listener(node.handler, "127.0.0.1", port))
+        await until(lambda: all("secret" in (node.join_error or "") for node in nodes))
+        texts = [node.join_error for node in nodes]
+        with pytest.raises(RaftHttpError) as raised:
+            await nodes[0].read()
+    assert "secret" in " ".join(caplog.messages)
+    texts += [caplog.text, *(repr(record.args) for record in caplog.records)]
+    assert not [text for text in texts for secret in NEVER_SHOWN if secret in text]
+    logged = [record.exc_info[1] for record in caplog.records if record.exc_info]
+    assert not [leak for error in [raised.value, *logged] for leak in leaks(error)]
 
 
 def test_a_stream_whose_receiver_fails_shows_no_token(leaks):
@@ -431,6 +489,15 @@ async def test_the_key_value_server_shows_no_token(leaks, monkeypatch):
         with pytest.raises(BrokenPipeError) as raised:
             await app.state.answer_small(make_scope("/kv/key"), b"")
         assert not leaks(raised.value)
+
+
+async def test_a_failed_upload_shows_no_token(leaks):
+    node = Node(KeyValues)
+    app = create_app(node, token=SECRET)
+    async with node:
+        with pytest.raises(BrokenPipeError) as raised:
+            await app(make_scope("/kv/key") | {"method": "PUT"}, disconnect, disconnect)
+    assert not leaks(raised.value)
 
 
 async def test_outer_middleware_can_encode_the_headers_of_an_answered_request():

@@ -100,7 +100,7 @@ class AccessMiddleware:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Serve one ASGI connection."""
-        hide_headers(scope)
+        hide_headers(scope)  # before any error, because routes copy values into their variables
         await self._serve(scope, receive, send)
         reveal_headers(scope)
 

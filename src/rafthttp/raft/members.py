@@ -33,6 +33,7 @@ from rafthttp.raft.types import (
     ServerID,
     State,
     Suffrage,
+    shown_address,
 )
 
 # For a dial and one reply if the caller sets no timeout; as in `NetworkTransport`.
@@ -129,7 +130,15 @@ class Members:
         """Dial a server, and return the id with which it answers."""
         timeout = seconds_of(timeout, "timeout")
         self._calls.begin(timeout)
-        return (await self._transport.identify(server, timeout)).id
+        try:
+            return (await self._transport.identify(server, timeout)).id
+        except TransportError as error:
+            shown = shown_address(server.address)
+            if shown != server.address:  # the transport's errors may quote any part of the login
+                error.args = (f"no server answers at {shown}; write the address without a login",)
+                error.__cause__ = None
+                error.__context__ = None
+            raise
 
     async def wait_changeable(
         self, deadline: float | None, is_free: Callable[[], bool] = lambda: True
@@ -203,11 +212,12 @@ class Members:
             found = await self.identify(server, timeout)
         except TransportError as error:
             raise ConfigurationChangeError(
-                f"{server.address} cannot be reached from server {self._id}: {error}"
+                f"{shown_address(server.address)} cannot be reached from server {self._id}: {error}"
             ) from error
         if found != server.id:
             raise ConfigurationChangeError(
-                f"the server at {server.address} has the id {found[:100]!r}, not {server.id!r}"
+                f"the server at {shown_address(server.address)} has the id {found[:100]!r},"
+                f" not {server.id!r}"
             )
 
     async def _check_moved(self, known: Server, deadline: float | None) -> None:
@@ -310,7 +320,7 @@ def _with(configuration: Configuration, server: Server) -> Configuration:
     owner = configuration.by_address(server.address)
     if owner is not None and owner.id != server.id:
         raise ConfigurationChangeError(
-            f"address {server.address} already belongs to server {owner.id}"
+            f"address {shown_address(server.address)} already belongs to server {owner.id}"
         )
     if owner is None:
         check_advertised(server.address)

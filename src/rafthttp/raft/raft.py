@@ -50,6 +50,7 @@ from rafthttp.raft.support.collector import CollectionTimer
 from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.raft.support.refusals import refusable
 from rafthttp.raft.support.tasks import start_task
+from rafthttp.raft.support.variables import hides_variables
 from rafthttp.raft.transport.protocols import Transport
 from rafthttp.raft.types import (
     Configuration,
@@ -336,6 +337,7 @@ class Raft:
 
     # -- members
 
+    @hides_variables
     @refusable
     async def add_voter(
         self,
@@ -374,6 +376,7 @@ class Raft:
         change = members.voter(server_id, address)
         return await self._members.change(change, prev_index, timeout, None if force else server_id)
 
+    @hides_variables
     @refusable
     async def add_nonvoter(
         self,
@@ -389,6 +392,7 @@ class Raft:
         """
         return await self._members.change(members.nonvoter(server_id, address), prev_index, timeout)
 
+    @hides_variables
     @refusable
     async def add_staging(
         self,
@@ -451,6 +455,7 @@ class Raft:
         """
         await self._members.wait_caught_up(server_id, timeout)
 
+    @hides_variables
     @refusable
     async def identify(self, server: Server, *, timeout: Duration) -> ServerID:
         """Dial a server at its Raft address, and return the id with which it answers.
@@ -462,6 +467,7 @@ class Raft:
 
     # -- a new cluster
 
+    @hides_variables
     @refusable
     async def bootstrap_cluster(self, configuration: Configuration) -> None:
         """Start a new cluster with this running server, which must have no state yet.
@@ -506,6 +512,7 @@ class Raft:
         """
         return await self._transfer(None, None, timeout)
 
+    @hides_variables
     @refusable
     async def leadership_transfer_to_server(
         self, server_id: ServerID, address: ServerAddress, *, timeout: Duration | None = None

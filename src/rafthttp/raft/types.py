@@ -90,6 +90,12 @@ class Leader(NamedTuple):
     address: ServerAddress
 
 
+def shown_address(address: str) -> str:
+    """Return an address for a message. If it is a URL with a login, leave the login out."""
+    login, _, host = str(address).rpartition("@")
+    return f"...@{host}" if ":" in login else address
+
+
 def id_and_address(server: Server | Leader) -> str:
     """Return `ID at ADDRESS` for a message; or only the id if it is the address, as by default."""
     return server.id if server.id == str(server.address) else f"{server.id} at {server.address}"

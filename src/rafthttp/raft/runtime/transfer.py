@@ -19,7 +19,7 @@ from rafthttp.raft.errors import (
     TimedOutError,
 )
 from rafthttp.raft.runtime.driver import Driver
-from rafthttp.raft.types import Leader, ServerAddress, ServerID, State
+from rafthttp.raft.types import Leader, ServerAddress, ServerID, State, shown_address
 
 
 async def hand_over(
@@ -115,5 +115,6 @@ def _check_address(driver: Driver, target: ServerID, address: ServerAddress) -> 
     server = driver.core.configuration.get(target)
     if server is not None and server.address != address:
         raise LeadershipTransferError(
-            f"the address of {target} is {server.address}, not {address}", leader=driver.leader
+            f"the address of {target} is {server.address}, not {shown_address(address)}",
+            leader=driver.leader,
         )

@@ -43,6 +43,7 @@ from rafthttp.state.encoding.definition import COMMAND, KIND, OWNER, QUERY, Defi
 from rafthttp.state.encoding.methods import IS_REMOVED, LOG_NAME
 from rafthttp.state.encoding.migrations import MIGRATED, MIGRATION, Migration
 from rafthttp.state.encoding.wrong_calls import NO_SELF, refuse_self
+from rafthttp.state.source.files import keep_sources
 
 _logger: Final = logging.getLogger("rafthttp.node")
 
@@ -280,6 +281,7 @@ class StateMachine:
                 f"{cls.__name__} has an __init__: give its fields defaults in the class instead"
             )
         cls._prefix = prefix or cls._prefix
+        keep_sources(cls)
         cls._decimals = ProgramDecimals()
         # A mixin behind `StateMachine` may have an `enqueue` that is older than that of this class.
         own = (vars(base) for base in cls.__mro__ if base is not StateMachine)

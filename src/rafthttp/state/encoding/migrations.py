@@ -6,6 +6,9 @@ import inspect
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
+from rafthttp.state.source.scopes import NoSourceError
+from rafthttp.state.source.used_code import UsedCode
+
 MIGRATION: Final = "_raft_migration"
 """Attribute of a function that is a migration: its `Migration`."""
 MIGRATED: Final = "_raft_migrated"
@@ -13,16 +16,26 @@ MIGRATED: Final = "_raft_migrated"
 
 
 class Migration(NamedTuple):
-    """One method with `@migration`, and the arguments of that."""
+    """One method with `@migration`, and the arguments of that.
+
+    Attributes:
+        source: the checksum of its body, or no text if this process lacks the source.
+    """
 
     function: Callable[[Any], object]
     version: int
     timeout_seconds: float
+    source: str = ""
+
+    @property
+    def name(self) -> str:
+        """The name of its method."""
+        return self.function.__name__
 
     @property
     def label(self) -> str:
         """Its name, for people."""
-        return f"{self.function.__name__}()"
+        return f"{self.name}()"
 
 
 class Migrations(NamedTuple):
@@ -70,5 +83,9 @@ def find_migrations(machine: Any) -> Migrations:
                 f"{where}, which is not above {max(deleted_version, 1)}. Raise the version of the"
                 " class and of the migration, or delete a migration that `migrated` covers"
             )
-        found[declared.version] = declared._replace(function=function)
+        try:
+            source = UsedCode(machine).checksum_of_body(declared.function)
+        except NoSourceError:
+            source = ""
+        found[declared.version] = declared._replace(function=function, source=source)
     return Migrations(dict(sorted(found.items())), deleted_version)

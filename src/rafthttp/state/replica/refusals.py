@@ -6,9 +6,12 @@ The text is the same whether the program finds that in a snapshot, in its log or
 from __future__ import annotations
 
 from collections.abc import Sequence
+from os import PathLike
 from typing import Final
 
 from rafthttp.raft.errors import ReplicaFailedError
+from rafthttp.state.marks.fit import Fit
+from rafthttp.state.marks.older import seems_older
 
 CANNOT_GO_ON: Final = "this program cannot go on with the state of its cluster"
 
@@ -31,6 +34,29 @@ def list_faults(faults: Sequence[str]) -> str:
     if len(faults) == 1:
         return faults[0]
     return " ".join(f"({number}) {fault}." for number, fault in enumerate(faults, 1))[:-1]
+
+
+def explain_misfit(fit: Fit, faults: Sequence[str]) -> str:
+    """Return the faults of a program as one line. If it is older than its data, say that first."""
+    version = fit.describe().version
+    if version < fit.active.version:
+        return f"it is older than its data: {list_faults(faults)}"
+    if version == fit.active.version and seems_older(fit):
+        return (
+            "it seems to be older than its data, and an active release cannot be rolled back. If it"
+            f" is a new release: {list_faults(faults)}"
+        )
+    return list_faults(faults)
+
+
+def advise_new_beginning(error: Exception, data_dir: PathLike[str] | str) -> None:
+    """End the refusal of a sole member with how to begin anew. Leave other errors as they are."""
+    if CANNOT_GO_ON in str(error):
+        advice = (
+            f"To begin anew in development, stop the program and remove the directory {data_dir}."
+            " This deletes all data"
+        )
+        error.args = (f"{error}. {advice}",)
 
 
 def library_refusal(cause: str) -> str:

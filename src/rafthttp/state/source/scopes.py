@@ -1,0 +1,85 @@
+"""`Scope`: which statements of a module, a class or a function give a name its value."""
+
+from __future__ import annotations
+
+import ast
+import warnings
+from collections.abc import Iterator
+from functools import cached_property, lru_cache
+from typing import Final
+
+from rafthttp.state.source.files import Namespace, read_source
+
+_DEFINITIONS: Final = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)
+
+
+class NoSourceError(Exception):
+    """This process lacks the source of some code of the application."""
+
+
+class Scope:
+    """The source of a module, or of a class or a function in the scope `outer`."""
+
+    def __init__(self, node: ast.AST, module: Namespace, outer: Scope | None = None) -> None:
+        self.node = node
+        self.module = module
+        self.outer = outer
+
+    @classmethod
+    def of_module(cls, module: Namespace) -> Scope:
+        """Return the scope of a module, or raise `NoSourceError`."""
+        is_bare_folder = "__path__" in module and not module.get("__file__")
+        text = b"" if is_bare_folder else read_source(module)
+        if text is None:
+            raise NoSourceError
+        try:
+            return cls(_parse(text), module)
+        except (SyntaxError, ValueError, RecursionError) as error:
+            raise NoSourceError from error
+
+    @cached_property
+    def bindings(self) -> dict[str, list[ast.AST]]:
+        """By name, the statements that define, assign or import it, in any branch."""
+        bindings: dict[str, list[ast.AST]] = {}
+        waiting = list(ast.iter_child_nodes(self.node))
+        for node in waiting:
+            for name in _names_bound_by(node):
+                bindings.setdefault(name, []).append(node)
+            if not isinstance(node, (*_DEFINITIONS, ast.expr)):
+                waiting += ast.iter_child_nodes(node)
+        return bindings
+
+    def find(self, qualified_name: str) -> list[Scope]:
+        """Return the classes or functions in this scope that have a `__qualname__`."""
+        scopes = [self]
+        for name in qualified_name.replace(".<locals>", "").split("."):
+            scopes = [
+                Scope(node, self.module, scope)
+                for scope in scopes
+                for node in scope.bindings.get(name, ())
+                if isinstance(node, _DEFINITIONS)
+            ]
+        return scopes
+
+
+@lru_cache(maxsize=1)  # the migrations of a class are mostly in one module
+def _parse(text: bytes) -> ast.Module:
+    with warnings.catch_warnings(action="ignore"):  # the import has shown them
+        return ast.parse(text)
+
+
+def _names_bound_by(node: ast.AST) -> Iterator[str]:
+    if isinstance(node, _DEFINITIONS):
+        yield node.name
+    elif isinstance(node, ast.Import | ast.ImportFrom):
+        yield from map(imported_name, node.names)
+    elif isinstance(node, ast.Assign | ast.AnnAssign | ast.AugAssign):
+        for target in node.targets if isinstance(node, ast.Assign) else [node.target]:
+            yield from (name.id for name in ast.walk(target) if isinstance(name, ast.Name))
+    elif isinstance(alias := getattr(node, "name", None), ast.Name):  # the statement `type`
+        yield alias.id
+
+
+def imported_name(alias: ast.alias) -> str:
+    """Return the name that one item of an import statement binds."""
+    return alias.asname or alias.name.partition(".")[0]

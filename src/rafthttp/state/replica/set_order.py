@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import ctypes
 import sys
+import threading
 from collections.abc import Generator, Iterator
 from contextlib import contextmanager
 from itertools import product
@@ -30,9 +31,27 @@ _HIGH_HASH_BIT: Final = 1 << (sys.hash_info.width - 2)
 _IterFunction: Final = ctypes.PYFUNCTYPE(ctypes.py_object, ctypes.py_object)
 _PLAIN_ITERATORS: Final[dict[type, Any]] = {set: set.__iter__, frozenset: frozenset.__iter__}
 
+_ONE_BLOCK: Final = threading.RLock()
+"""The slots belong to the whole process, so the blocks of two threads take turns."""
+_BY_THREAD: Final[dict[int, SetReversal]] = {}
+
+
+@_IterFunction
+def _iterate(values: Any) -> Iterator[Any]:
+    """Take the place of `tp_iter`. Another thread may still be in here when a block has ended."""
+    plain: Iterator[Any] = _PLAIN_ITERATORS[set if isinstance(values, set) else frozenset](values)
+    reversal = _BY_THREAD.get(threading.get_ident())
+    if reversal is None:
+        return plain
+    items = list(plain)
+    if _has_fixed_order(items):
+        return iter(items)
+    reversal.has_reversed = True
+    return reversed(items)
+
 
 class SetReversal:
-    """Reverses the order of all sets in this process, for some blocks. Only CPython can do that.
+    """Reverses the order of all sets for the thread that is in a block. It needs CPython.
 
     Python's own shortcuts keep the order, and only another process shows those. From Python 3.13
     on, `list` has one, too. So a set that is passed to it gets another order for good.
@@ -43,28 +62,24 @@ class SetReversal:
 
     def __init__(self) -> None:
         self.has_reversed = False
-        self._function = _IterFunction(self._iterate)
-
-    def _iterate(self, values: Any) -> Iterator[Any]:
-        items: list[object] = list(
-            _PLAIN_ITERATORS[set if isinstance(values, set) else frozenset](values)
-        )
-        if _has_fixed_order(items):
-            return iter(items)
-        self.has_reversed = True
-        return reversed(items)
 
     @contextmanager
     def block(self) -> Generator[None]:
-        """Let sets iterate backwards."""
+        """Let sets iterate backwards in this thread."""
+        with _ONE_BLOCK, self._replacing_slots(), self._watching_calls():
+            yield
+
+    @contextmanager
+    def _replacing_slots(self) -> Generator[None]:
         slots = [_find_iter_slot(kind) for kind in _PLAIN_ITERATORS] if _is_cpython() else []
         plain = [slot.value for slot in slots]
         for slot in slots:
-            slot.value = ctypes.cast(self._function, ctypes.c_void_p).value
+            slot.value = ctypes.cast(_iterate, ctypes.c_void_p).value
+        _BY_THREAD[threading.get_ident()] = self
         try:
-            with self._watching_calls():
-                yield
+            yield
         finally:
+            del _BY_THREAD[threading.get_ident()]
             for slot, function in zip(slots, plain, strict=True):
                 slot.value = function
 
@@ -78,7 +93,8 @@ class SetReversal:
         def on_call(_: object, __: int, function: object, first: object) -> object:
             if not any(function is one for one in (list, sorted)):
                 return monitoring.DISABLE
-            if type(first) is set and not _has_fixed_order(list(first)):
+            is_in_block = threading.get_ident() in _BY_THREAD
+            if is_in_block and type(first) is set and not _has_fixed_order(list(first)):
                 self.has_reversed = True
                 _reorder(first)
             return None

@@ -21,11 +21,12 @@ from msgspec.structs import astuple
 
 from rafthttp.features.jobs.job import check_name
 from rafthttp.features.queues import calls
-from rafthttp.features.queues.earlier_arguments import EarlierArguments
+from rafthttp.features.queues.earlier_arguments import EarlierArguments, EarlierTypeError
 from rafthttp.features.queues.operations import Cancel, Put
 from rafthttp.features.queues.parts import check_parts, drop_shared_defaults, parts_in
 from rafthttp.features.queues.running import claim_room
 from rafthttp.raft.support.durations import Duration
+from rafthttp.state.encoding.context import DecimalSettings
 from rafthttp.state.encoding.methods import Method, MethodSignature
 from rafthttp.state.encoding.wrong_calls import why_no_task
 from rafthttp.state.marks.fit import Fit
@@ -73,7 +74,7 @@ class TaskSignature:
         self.name = name
         self._function = function
         self._types = Types()
-        self._earlier: tuple[Fit | None, EarlierArguments] | None = None
+        self._earlier: tuple[Fit | None, DecimalSettings | None, EarlierArguments] | None = None
         """What adapts messages under the latest rules."""
 
     @cached_property
@@ -110,6 +111,7 @@ class TaskSignature:
         *,
         is_strict: bool = True,
         fit: Fit | None = None,
+        decimals: DecimalSettings | None = None,
     ) -> tuple[Any, ...]:
         """Return all arguments in a body by position, or raise `TypeError` if they do not fit.
 
@@ -118,18 +120,23 @@ class TaskSignature:
             state_table: The state machine's table of classes decodes a body from a command.
             is_strict: If true, a body of another release is refused if a value would change.
             fit: The state machine's fit knows the earlier names and types of its classes.
+            decimals: Without a fit, converters compute with these settings.
         """
         method = self.method
-        earlier = self._find_earlier(fit)
+        earlier = self._find_earlier(fit, decimals)
         try:
             source, trees, kwargs, parts = unpack(body)
             table = state_table if source == _SOURCE_COMMAND else method.table
             if earlier and source != _SOURCE_COMMAND:
                 table, parts = earlier.adapt(table, [trees, kwargs], parts)
+            elif earlier:
+                table = earlier.adapt_for_command(table, [trees, kwargs])
             reader = ValueReader(table)
             args = [reader.value(tree) for tree in trees]
             reader.values(kwargs)
             check_parts(parts if is_strict else {}, method.table)
+        except EarlierTypeError:
+            raise
         except (UnreadableError, ValueError, TypeError, AttributeError, LookupError) as error:
             raise TypeError(f"the message cannot be read: {error}") from error
         if earlier:
@@ -145,15 +152,20 @@ class TaskSignature:
         """Raise `EarlierTypeError` if a message of any task has an object with an earlier type."""
         source, trees, kwargs, parts = unpack(body)
         earlier = self._find_earlier(fit)
-        table = fit.table
-        if source != _SOURCE_COMMAND:
+        if source == _SOURCE_COMMAND:
+            table = earlier.adapt_for_command(fit.table, [trees, kwargs])
+        else:
             table, _ = earlier.adapt(fit.definition.table, [trees, kwargs], parts)
         earlier.convert({"values": _read_known(table, [trees, list(kwargs.values())])})
 
-    def _find_earlier(self, fit: Fit | None) -> EarlierArguments:
-        if self._earlier is None or self._earlier[0] is not fit:
-            self._earlier = fit, EarlierArguments(self.method, self._types, fit)
-        return self._earlier[1]
+    def _find_earlier(
+        self, fit: Fit | None, decimals: DecimalSettings | None = None
+    ) -> EarlierArguments:
+        latest = self._earlier
+        if latest is None or latest[:2] != (fit, decimals):
+            latest = fit, decimals, EarlierArguments(self.method, self._types, fit, decimals)
+            self._earlier = latest
+        return latest[2]
 
 
 def _read_known(table: ClassTable, tree: Any) -> Any:
@@ -278,7 +290,7 @@ def write_body(args: Sequence[Any], kwargs: Mapping[str, Any]) -> bytes:
 
 
 @lru_cache(maxsize=256)
-def build_value_reader(kind: Any) -> Callable[[bytes], Any]:
+def build_value_reader(kind: Any) -> Callable[..., Any]:
     """Return a function that decodes a broadcast's body as a `kind`, or raises `TypeError`."""
 
     # A broadcast is read like the only argument of a task. Errors name this function.
@@ -287,7 +299,11 @@ def build_value_reader(kind: Any) -> Callable[[bytes], Any]:
     subscribe.__annotations__ = {"value": kind}
     signature = TaskSignature("subscribe", subscribe)
     table = signature.method.table
-    return lambda body: signature.read(body, table, is_strict=False)[0]
+
+    def read(body: bytes, decimals: DecimalSettings | None = None) -> Any:
+        return signature.read(body, table, is_strict=False, decimals=decimals)[0]
+
+    return read
 
 
 @lru_cache(maxsize=256)

@@ -23,6 +23,7 @@ from rafthttp.features.queues.refusals import time_refused_ns
 from rafthttp.features.queues.ring import ANSWER_BYTES, AT_ONCE, LAYER_PREFIX, BroadcastBatch
 from rafthttp.features.queues.state import ANY_TOPIC, QueueState
 from rafthttp.features.queues.subscription import ListenerLoop
+from rafthttp.features.queues.unserved import UnservedWatch
 from rafthttp.raft.errors import VersionError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.support.tasks import post
@@ -70,15 +71,19 @@ class QueueFeature(Feature):
         self._features[LockFeature].hidden.append(lambda: self._state.consumers)
         self.listeners = Listeners(self._features.node._ask, tasks)
         self._loop = asyncio.get_running_loop()
-        self._fullness = FullnessWatch(tasks.owner if raft is None else raft.id)
+        node_id = tasks.owner if raft is None else raft.id
+        self._fullness = FullnessWatch(node_id)
+        self._unserved = UnservedWatch(node_id)
 
     async def lead(self, members: Mapping[str, bool | None]) -> None:
-        """Warn of queues that are nearly full, or lose replies (`Feature.lead`)."""
+        """Warn of queues that are nearly full, lose replies or lack a worker (`Feature.lead`)."""
         self._fullness.look(self._state)
+        self._unserved.look(self._state, time.monotonic())
 
     def get_listener_loop(self, timeout: float) -> ListenerLoop:
         """Return access to the event loop on which the subscriptions of the node run."""
-        return ListenerLoop(self.listeners, partial(post, self._loop), call, timeout)
+        decimals = self._cluster.fsm.application._decimals.settings()
+        return ListenerLoop(self.listeners, partial(post, self._loop), call, timeout, decimals)
 
     def abandon(self) -> None:
         """End the subscriptions."""

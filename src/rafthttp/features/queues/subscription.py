@@ -15,6 +15,7 @@ from rafthttp.features.queues.arguments import build_value_reader, write_body
 from rafthttp.features.queues.listeners import Listeners, TopicListener
 from rafthttp.raft.errors import MissedBroadcastsError, ShutdownError, one_line
 from rafthttp.raft.support import green_threads
+from rafthttp.state.encoding.context import DecimalSettings
 from rafthttp.support.waiters import Waiters
 
 _TOPIC_PREFIX: Final = "app/"
@@ -43,12 +44,14 @@ class ListenerLoop(NamedTuple):
         run: This runs a coroutine function on the loop. For a blocking client it returns the
             result, and otherwise an awaitable.
         timeout: A subscription may take this many seconds to begin.
+        decimals: On a node, converters compute with these settings, as its commands do.
     """
 
     listeners: Listeners
     post: Callable[[Callable[[], object]], object]
     run: Callable[[Callable[[], Coroutine[Any, Any, Any]]], Any]
     timeout: float
+    decimals: DecimalSettings | None = None
 
 
 class _Arrival(Struct, gc=False):
@@ -168,8 +171,9 @@ class _BaseSubscription(Generic[_T]):
                 " subscriber was too slow or was cut off, or its member was restarted. Read the"
                 " present state, and iterate on"
             )
+        decimals = None if self._listener_loop is None else self._listener_loop.decimals
         try:
-            value: _T = self._read_value(body)
+            value: _T = self._read_value(body, decimals)
         except TypeError as error:
             raise TypeError(
                 f"a broadcast of {one_line(self._topic)} was skipped: {error}. Pass its type to"

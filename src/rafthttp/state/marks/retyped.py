@@ -6,8 +6,8 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Any, Final
 
 from rafthttp.state.marks.fit import Fit
+from rafthttp.state.marks.part_conversion import stores_enum_values
 from rafthttp.state.values.annotations.admission import ShapeCheck
-from rafthttp.state.values.annotations.declared import is_validated, pydantic_config
 from rafthttp.state.values.annotations.descriptions import Field, Typed
 
 _LACKING: Final = object()
@@ -25,7 +25,7 @@ class RetypedParts:
         for kind, names in fit.by_class(fit.retyped).items():
             active = fit.active_parts(fit.table.names[kind])
             self._attributes[kind] = {name: active[name] for name in sorted(names)}
-        self._with_enum_values = set(filter(_stores_enum_values, self._attributes))
+        self._with_enum_values = set(filter(stores_enum_values, self._attributes))
         self._search = fit.search_for(self._attributes)
 
     def may_be_in(self, parts: Mapping[str, Typed]) -> bool:
@@ -61,10 +61,6 @@ class RetypedParts:
                 default = known.defaults.get(name, _LACKING)
                 if not _is_exempt(value, default) and not admits(field.shape, value):
                     yield f"{known.name}.{name}", type(value)
-
-
-def _stores_enum_values(kind: type) -> bool:
-    return is_validated(kind) and bool(pydantic_config(kind).get("use_enum_values"))
 
 
 def _is_exempt(value: Any, default: Any) -> bool:

@@ -81,6 +81,8 @@ def try_activation(
     """
     prefix = fsm.application._prefix
     before = fsm.rules.of[prefix].fit
+    if before is not None and before.order_fault is not None:
+        return TrialResult([before.order_fault])
     index = max(order.index, fsm.history.index) + 1
     activation = fsm.rules.activation(PassedTrial(order.index, order.time_ns, index))
     fsm.replay = None

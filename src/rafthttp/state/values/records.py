@@ -8,6 +8,7 @@ from __future__ import annotations
 import gc
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from types import BuiltinFunctionType, GetSetDescriptorType, MemberDescriptorType
 from typing import Any, Final
@@ -187,6 +188,23 @@ class Record:
             object.__setattr__(value, name, item)
         else:
             self.own_dict.__get__(value)[name] = item
+
+    @property
+    def has_caches(self) -> bool:
+        """Whether objects may keep their hash, or the result of a cached property."""
+        return self.has_hash or bool(self.caches - {ORIG_CLASS, _ATTRS_HASH})
+
+    def put_and_clear_caches(self, value: Any, name: str, item: Any) -> None:
+        """Do the same as `put`, and drop what the object has computed from its fields."""
+        self.put(value, name, item)
+        for cache in self.caches - {ORIG_CLASS, _ATTRS_HASH}:
+            if type(slot := getattr(self.kind, cache, None)) is MemberDescriptorType:
+                with suppress(AttributeError):
+                    slot.__delete__(value)
+            else:
+                getattr(value, "__dict__", {}).pop(cache, None)
+        if self.has_hash:
+            object.__setattr__(value, _ATTRS_HASH, None)
 
     def fill(self, made: Any, attributes: dict[str, Any]) -> None:
         """Give a new object its attributes. It may keep the dictionary as its own."""

@@ -17,6 +17,7 @@ from enum import Enum
 from typing import Any, Final, TypeAlias
 
 from rafthttp.state.values import library, limits
+from rafthttp.state.values.annotations.marks import Was
 from rafthttp.state.values.conversion import ENCODER, make_decoder
 from rafthttp.state.values.packing import SCALARS
 from rafthttp.state.values.stand_ins import stand_in
@@ -85,12 +86,19 @@ class Kind:
     Attributes:
         annotation: as it was written.
         free: the scalar types whose values fit without a further check.
+        conversion: for the earlier type of a `Was` with `convert`: that mark, and the new type.
     """
+
+    conversion: tuple[Was, Kind] | None = None
 
     def __init__(self, annotation: Any, parts: Sequence[Kind] = ()) -> None:
         self.annotation = annotation
         self.parts = parts
         self.free = _NONE
+
+    def has_conversion(self) -> bool:
+        """Return whether this type, or a parameter or alternative in it, has a `conversion`."""
+        return self.conversion is not None or any(part.has_conversion() for part in self.parts)
 
     def shape(self, names: Names) -> Shape:
         """Return the type as data, with the stored names of classes."""

@@ -34,7 +34,7 @@ KeyNames: TypeAlias = Callable[[type, Collection[str]], Mapping[str, str | None]
 ChooseItems: TypeAlias = Callable[[Any], Iterable[Any]]
 """Returns those items of a container, and those keys of a dictionary, that a search enters."""
 
-_Kinds: TypeAlias = tuple[Kind, ...]
+Kinds: TypeAlias = tuple[Kind, ...]
 
 
 def all_items(container: Any) -> Iterable[Any]:
@@ -43,7 +43,8 @@ def all_items(container: Any) -> Iterable[Any]:
     return items if keys is None else keys
 
 
-def _same_keys(kind: type, keys: Collection[str]) -> Mapping[str, str | None]:
+def same_keys(kind: type, keys: Collection[str]) -> Mapping[str, str | None]:
+    """Rename no key (`KeyNames`)."""
     return {}
 
 
@@ -68,8 +69,8 @@ class ObjectSearch:
         """The classes whose objects may be, or may hold, a wanted one."""
         self._has_objects = any(not issubclass(kind, dict) for kind in wanted)
         self._add_leading_classes()
-        self._alternatives: dict[_Kinds, _Kinds] = {}
-        self._fields: dict[ClassKind, list[tuple[str, _Kinds]]] = {}
+        self._alternatives: dict[Kinds, Kinds] = {}
+        self._fields: dict[ClassKind, list[tuple[str, Kinds]]] = {}
 
     def _add_leading_classes(self) -> None:
         while more := {
@@ -92,7 +93,7 @@ class ObjectSearch:
         self,
         roots: Roots,
         *,
-        key_names: KeyNames = _same_keys,
+        key_names: KeyNames = same_keys,
         choose: ChooseItems = all_items,
         count_max: int = sys.maxsize,
     ) -> Iterator[tuple[type, Any]]:
@@ -137,21 +138,21 @@ class ObjectSearch:
         else:
             self._records[kind].put(holder, name, value)
 
-    def _choices(self, kinds: _Kinds) -> _Kinds:
+    def _choices(self, kinds: Kinds) -> Kinds:
         """Return the alternatives of annotations without unions, or none if all are in vain."""
         if kinds not in self._alternatives:
             flat = tuple(dict.fromkeys(flattened(kinds)))
             self._alternatives[kinds] = flat if any(map(self.may_hold, flat)) else ()
         return self._alternatives[kinds]
 
-    def _leading_fields(self, known: ClassKind) -> list[tuple[str, _Kinds]]:
+    def _leading_fields(self, known: ClassKind) -> list[tuple[str, Kinds]]:
         if known not in self._fields:
             fields = known.fields or self._classes[known.kind].fields
             choices = ((name, self._choices((kind,))) for name, kind in fields.items())
             self._fields[known] = [(name, kinds) for name, kinds in choices if kinds]
         return self._fields[known]
 
-    def _class_of(self, kinds: _Kinds, value: Any, key_names: KeyNames) -> ClassKind | None:
+    def _class_of(self, kinds: Kinds, value: Any, key_names: KeyNames) -> ClassKind | None:
         kind = type(value)
         if isinstance(value, dict):
             return _typed_dictionary(kinds, value, key_names)
@@ -163,8 +164,8 @@ class ObjectSearch:
         return self._classes.get(kind)
 
     def _items(
-        self, kinds: _Kinds, container: Any, choose: ChooseItems
-    ) -> Iterator[tuple[_Kinds, Any]]:
+        self, kinds: Kinds, container: Any, choose: ChooseItems
+    ) -> Iterator[tuple[Kinds, Any]]:
         anything = [kind for kind in kinds if isinstance(kind, AnyKind)]
         if isinstance(container, dict):
             maps = [kind for kind in kinds if isinstance(kind, MapKind)]
@@ -194,7 +195,7 @@ def flattened(kinds: Iterable[Kind]) -> Iterator[Kind]:
             yield kind
 
 
-def _typed_dictionary(kinds: _Kinds, value: Any, key_names: KeyNames) -> ClassKind | None:
+def _typed_dictionary(kinds: Kinds, value: Any, key_names: KeyNames) -> ClassKind | None:
     """Return which typed dictionary among some alternatives a dictionary is, if any."""
     typed = [kind for kind in kinds if isinstance(kind, ClassKind) and issubclass(kind.kind, dict)]
     if len(typed) == 1 and not any(isinstance(kind, MapKind | AnyKind) for kind in kinds):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 from collections import Counter, abc, deque
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
@@ -11,6 +12,7 @@ from typing import Annotated, Any, Final, Literal, TypeVar, Union, get_args, get
 
 from rafthttp.state.values import library, limits
 from rafthttp.state.values.annotations.aliases import value_of
+from rafthttp.state.values.annotations.conversion_checks import check_distinct, check_moves
 from rafthttp.state.values.annotations.declared import (
     NO_DEFAULT,
     Form,
@@ -179,6 +181,8 @@ class Types:
         origin, args = get_origin(annotation) or annotation, get_args(annotation)
         if origin is Annotated and place.is_earlier:
             was = next((mark for mark in args[1:] if isinstance(mark, Was)), None)
+            if was is not None and was.convert is not None:
+                return self._converted_kind(args[0], was, place)
             return self._kind(args[0] if was is None else was.earlier_type, place)
         if origin is Annotated:
             self._is_custom = self._is_custom or limits.has_serializer(args[1:])
@@ -206,6 +210,15 @@ class Types:
                     self._kind(bound, inner)
             return place.variables.get(origin, self.anything)
         return self.anything
+
+    def _converted_kind(self, declared: Any, was: Was, place: _AnnotationPlace) -> Kind:
+        """Return the earlier type of a mark with `convert`."""
+        present = self._kind(declared, replace(place, is_earlier=False))
+        earlier = copy.copy(self._kind(was.earlier_type, place))  # a class has one for all places
+        names = unique_names(self.classes, ())
+        check_distinct(present.shape(names), earlier.shape(names))
+        earlier.conversion = (was, present)
+        return earlier
 
     def _limited(
         self, annotation: Any, inner: Any, marks: list[Any], place: _AnnotationPlace
@@ -274,6 +287,10 @@ class Types:
         if not args or len(place.inside) > _GENERIC_DEPTH_MAX:
             return self._kinds[origin]
         parts = [self._kind(one, place) for one in args]
+        if any(part.has_conversion() for part in parts):
+            raise RefusedError(
+                f" has convert= in a parameter of {origin.__name__}. Put the mark on the whole type"
+            )
         kind = ClassKind(annotation, origin, parts, self.anything)
         kind.is_validated = is_validated(origin)
         kind.required_keys = self.classes[origin].kind.required_keys
@@ -348,6 +365,7 @@ def _check_marks(known: Class) -> None:
             )
         if marks.was is not None and marks.was.for_tasks is not None and known.form == "tuple":
             raise TypeError(f"{known.name}.{name} cannot have for_tasks: a tuple never changes")
+    check_moves(known.marks, known.defaults, known.name)
 
 
 def unique_names(classes: Mapping[type, Class], taken: Iterable[str]) -> dict[type, str]:

@@ -1,0 +1,97 @@
+"""`MovedValues`: keeps the values of moved attributes in a task that a command has enqueued.
+
+The state's own table skips every removed attribute. A task must get a moved one, or be refused.
+"""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Any
+
+from rafthttp.state.marks.fit import Fit
+from rafthttp.state.values.annotations.descriptions import default_checksum
+from rafthttp.state.values.library import Value
+from rafthttp.state.values.packing import UnreadableError
+from rafthttp.state.values.reader import ValueReader
+
+
+class MovedValues:
+    """Follows the active record of moved attributes.
+
+    Attributes:
+        table: reads those that still have their mark.
+    """
+
+    def __init__(self, fit: Fit) -> None:
+        self._fit = fit
+        self._unmarked: dict[str, list[str]] = {}
+        """By stored class, the stored names of the moved attributes whose marks are deleted."""
+        self.table = copy.copy(fit.table)
+        self.table.present_names = dict(fit.table.present_names)
+        self.table.rows = dict(fit.table.rows)
+        for owner in fit.moved.keys() & fit.active.classes.keys():
+            marked = {}
+            for stored_name in fit.active.moved[owner]:
+                name = fit.last_name(owner, stored_name)
+                if name in fit.parts[owner].removed:
+                    marked[stored_name] = name
+                else:
+                    self._unmarked.setdefault(owner, []).append(stored_name)
+            self._keep(fit.table.classes[owner], marked)
+
+    def _keep(self, kind: type, names: dict[str, str]) -> None:
+        table = self.table
+        table.present_names[kind] = {**table.present_names[kind], **names}
+        if isinstance(row := table.rows.get(kind), Value):  # a named tuple
+            items = [names.get(stored_name) for stored_name in table.stored_items[kind]]
+            build = partial(_build_with_items, row.build, items)
+            table.rows[kind] = Value(table.names[kind], row.parts, build, False)
+
+    def has_name(self, kind: type, name: str) -> bool:
+        """Return whether a moved attribute without a mark has had this name in any release."""
+        owner = self.table.names.get(kind, "")
+        return any(
+            name in (stored_name, *self._fit.active.names[owner][stored_name])
+            for stored_name in self._unmarked.get(owner, ())
+        )
+
+    def find_unmarked(self, trees: Any) -> Iterator[str]:
+        """Yield the moved attributes without a mark for which encoded values have a value."""
+        fit = self._fit
+        for tree in walk_dictionaries(trees) if self._unmarked else ():
+            owner = tree.get("", "")
+            for stored_name in self._unmarked.get(owner, ()):
+                parts = tree
+                if fit.active.classes[owner].form == "tuple":
+                    items = zip(fit.active.classes[owner].values, tree["v"], strict=False)
+                    parts = {name: item for name, item in items if item is not None}
+                checksum = fit.active.moved[owner][stored_name]
+                if stored_name in parts and not self._has_checksum(parts[stored_name], checksum):
+                    yield fit.name_part(owner, fit.last_name(owner, stored_name))
+
+    def _has_checksum(self, tree: Any, checksum: int | None) -> bool:
+        try:
+            value = ValueReader(self.table).value(copy.deepcopy(tree))
+        except UnreadableError:
+            return False
+        return default_checksum(value, self.table) == checksum
+
+
+def _build_with_items(build: Callable[..., Any], names: list[str | None], *stored: Any) -> Any:
+    """Build a named tuple with its moved items. A later message has None in their positions."""
+    items = zip(names, stored, strict=False)
+    moved = {name: item for name, item in items if name is not None and item is not None}
+    return build(*stored)._replace(**moved)
+
+
+def walk_dictionaries(trees: Any) -> Iterator[dict[str, Any]]:
+    """Yield each dictionary in encoded values. That of an object has its class under the key ""."""
+    waiting = [trees]
+    while waiting:
+        tree = waiting.pop()
+        items = tree.values() if type(tree) is dict else tree
+        waiting += [child for child in items if type(child) in (dict, list)]
+        if type(tree) is dict:
+            yield tree

@@ -1,0 +1,104 @@
+"""Decide which of the parts that a release removes have moved, and which are just dropped.
+
+A mark can declare either. Otherwise a part has moved if a migration that is due names it. The
+leader's decision goes into the activation, so all copies follow it, whatever their Python.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from rafthttp.state.marks.mentions import READING_ALL, find_mentions
+from rafthttp.state.values.annotations.names import FIELDS
+
+if TYPE_CHECKING:
+    from rafthttp.state.marks.fit import Fit
+
+_DECLARE: Final = 'Declare it with Removed(into="NEW_NAME") or Removed(dropped=True)'
+
+
+class Removal(NamedTuple):
+    """The decision about one part.
+
+    Attributes:
+        owner: of the part.
+        name: of the part.
+        is_moved: whether its values live on elsewhere.
+        reason: for the log. It is empty if the mark says all.
+        is_doubtful: whether values may be lost against the user's intent.
+    """
+
+    owner: str
+    name: str
+    is_moved: bool
+    reason: str = ""
+    is_doubtful: bool = False
+
+
+def judge_removals(fit: Fit) -> list[Removal]:
+    """Return the decision about each part that the activation of a program would remove."""
+    removed = [
+        (owner, name)
+        for owner, names in sorted(fit.pending.items())
+        for name in sorted(names)
+        if fit.marks_of(owner)[name].is_removed
+    ]
+    if not removed:
+        return []
+    classes = [fit.definition.machine, *fit.definition.types.classes]
+    mentions = {one.label: find_mentions(one.function, classes) for one in fit.migrations}
+    stored = [
+        _judge_stored(fit, owner, name, mentions)
+        for owner, name in removed
+        if not owner.endswith("()")
+    ]
+    arguments = [
+        _judge_argument(fit, owner, name, stored) for owner, name in removed if owner.endswith("()")
+    ]
+    return stored + arguments
+
+
+def _judge_stored(fit: Fit, owner: str, name: str, mentions: dict[str, set[str]]) -> Removal:
+    marks = fit.marks_of(owner)[name]
+    if marks.into and marks.conversion is None and not mentions:
+        reason = "but it has no convert=, and no migration is due. Its stored values are dropped"
+        return Removal(owner, name, True, reason, is_doubtful=True)
+    if marks.into is not None:
+        return Removal(owner, name, bool(marks.into))
+    for label, names in mentions.items():
+        if name in names:
+            return Removal(owner, name, True, f"because the migration {label} names it")
+    for label, names in mentions.items():
+        if owner != FIELDS and (ways := sorted(names & READING_ALL)):  # no call has a field
+            reason = (
+                f"but the migration {label} may read it with {ways[0]}. If so, late calls and"
+                f" waiting tasks lose its value. {_DECLARE}"
+            )
+            return Removal(owner, name, False, reason, is_doubtful=True)
+    return Removal(owner, name, False, "because no migration names it")
+
+
+def _judge_argument(fit: Fit, owner: str, name: str, stored: list[Removal]) -> Removal:
+    """Judge an argument by the fields and attributes that its command may have put it in."""
+    into = fit.marks_of(owner)[name].into
+    if into is not None:
+        return Removal(owner, name, bool(into))
+    moved = {removal.name for removal in stored if removal.is_moved}
+    if name in moved:
+        return Removal(owner, name, True, "because a stored part with that name moves")
+    if moved and all(removal.name != name for removal in stored):
+        function = fit.definition.methods[owner.removesuffix("()")].function
+        if fit.added_parts(owner) or moved & find_mentions(function, [fit.definition.machine]):
+            return Removal(owner, name, True, "because its command may store it in a moved part")
+    return Removal(owner, name, False, "because no moved part seems to get its value")
+
+
+def explain_removals(fit: Fit) -> list[tuple[str, bool]]:
+    """Return a line for the log about each undeclared removal, and whether it is a warning."""
+    lines = []
+    for removal in fit.removals:
+        if removal.reason:
+            place = fit.name_part(removal.owner, removal.name)
+            decision = "moved" if removal.is_moved else "dropped"
+            lines.append((f"{place} counts as {decision}, {removal.reason}", removal.is_doubtful))
+    return lines

@@ -1,0 +1,262 @@
+"""`Retyping`: converts one value as the marks `Was(convert=...)` in its annotation say.
+
+A value's own type tells whether it is converted already, so a second pass changes nothing.
+"""
+
+from __future__ import annotations
+
+import copy
+from collections import defaultdict, deque
+from collections.abc import Iterable
+from datetime import date, datetime
+from enum import Enum
+from itertools import repeat
+from typing import Any, Final, TypeAlias
+
+from rafthttp.state.values import library
+from rafthttp.state.values.annotations.kinds import (
+    Kind,
+    LeafKind,
+    LimitedKind,
+    RetypedKind,
+    UnionKind,
+    present_kind,
+)
+from rafthttp.state.values.annotations.marks import Was
+from rafthttp.state.values.annotations.nested_kinds import ClassKind, ListKind, MapKind, TupleKind
+from rafthttp.state.values.annotations.search import flattened
+from rafthttp.state.values.packing import SCALARS
+
+Converted: TypeAlias = dict[tuple[int, Any], tuple[Any, Any]]
+"""By the id of an object and what has converted it: that object, and the result."""
+
+NO_CONVERT: Final = "has a value from before a release, and no mark with convert="
+NO_BACK: Final = "has changed in a release, and has no mark with back="
+NO_WAY_BACK: Final = "cannot have this value in the earlier release"
+EQUAL_KEYS: Final = "makes keys of a dictionary equal: merge their items in a @migration"
+
+
+class ShapeError(TypeError):
+    """A value cannot get the shape that its reader expects. The text has no data."""
+
+
+class Retyping:
+    """Converts the values of one annotation, or of one parameter or alternative in it.
+
+    Args:
+        present: the type that is declared.
+        earlier: the same, with the types that its marks name. Without a mark, it is `present`.
+        takes_enum_values: whether the value of an enum's member stands for the member.
+    """
+
+    def __init__(self, present: Kind, earlier: Kind, *, takes_enum_values: bool = False) -> None:
+        self._mark: Was | None = None
+        self._is_mark_deleted = earlier is present
+        if earlier.conversion is not None:
+            self._mark, present = earlier.conversion
+        while isinstance(present, LimitedKind):
+            present = present.parts[0]
+        self._present = present
+        self._earlier = earlier
+        self._takes_enum_values = takes_enum_values
+        self._present_classes = _plain_classes(present)
+        self._earlier_classes = _plain_classes(earlier) - self._present_classes
+        if takes_enum_values and any(issubclass(one, Enum) for one in self._present_classes):
+            self._earlier_classes = set()
+        self._inner: list[Retyping] = []
+        if self._mark is None and earlier.has_conversion():
+            self._inner = [
+                Retyping(*pair, takes_enum_values=takes_enum_values)
+                for pair in zip(present.parts, earlier.parts, strict=True)
+            ]
+        self._functions: Any = (
+            self._mark.convert if self._mark else tuple(inner._functions for inner in self._inner)
+        )
+
+    @classmethod
+    def of(cls, kind: Kind, *, takes_enum_values: bool = False) -> Retyping:
+        """Return what converts a part with this annotation, which may have lost its mark."""
+        earlier = kind.earlier if isinstance(kind, RetypedKind) else kind
+        return cls(present_kind(kind), earlier, takes_enum_values=takes_enum_values)
+
+    def is_present(self, value: Any) -> bool:
+        """Return whether a value has the declared type."""
+        if type(value) in self._present_classes:
+            return True
+        if type(value) in self._earlier_classes:  # also a `bool`, where an `int` is declared
+            return False
+        if self._inner and isinstance(self._present, UnionKind):
+            return any(inner.is_present(value) for inner in self._inner)
+        if self._inner:
+            return self._present.accepts(value) and all(
+                not inner._is_changed or inner.is_present(item)
+                for inner, item in _pair_items(self._present, self._inner, value)
+            )
+        return self._has_type(self._present, value, is_exact=True)
+
+    def admits(self, value: Any) -> bool:
+        """Do the same as `is_present`, but take an `int` for a `float`, as attributes do."""
+        if type(value) in self._present_classes:
+            return True
+        return self._has_type(self._present, value, is_exact=False)
+
+    @property
+    def _is_changed(self) -> bool:
+        return bool(self._functions) or self._present.annotation != self._earlier.annotation
+
+    def to_present(self, value: Any, converted: Converted) -> Any:
+        """Return a value in the declared type, or raise `ShapeError`."""
+        if type(value) in self._earlier_classes and self._mark is not None:
+            return self._checked(self._mark.convert(value))
+        if self.is_present(value) and not (self._inner and isinstance(value, defaultdict)):
+            return value
+        key = (id(value), self._functions)
+        if key in converted:
+            return converted[key][1]
+        if self._mark is not None:
+            result = self._checked(self._mark.convert(value))
+        elif not self._inner:
+            raise ShapeError(NO_CONVERT)
+        elif isinstance(self._present, UnionKind):
+            result = self._find_alternative(value).to_present(value, converted)
+        else:
+            items = [
+                inner.to_present(item, converted) if inner._is_changed else item
+                for inner, item in _pair_items(self._present, self._inner, value)
+            ]
+            result = _with_items(value, items)
+            self._convert_factory(result)
+        if has_identity(value):
+            converted[key] = (value, result)
+        return result
+
+    def to_earlier(self, value: Any, converted: Converted) -> Any:
+        """Return a value in the earlier type, or raise `ShapeError` if that would lose anything."""
+        if not self.is_present(value) or self._has_both_types(value):
+            return value
+        key = (id(value), self._functions)
+        if key in converted:
+            return converted[key][1]
+        if self._mark is not None and self._mark.back is not None:
+            result = self._mark.back(value)
+            if not self._has_type(self._earlier, result, is_exact=False):
+                raise ShapeError(f"has a back= that returns a {type(result).__name__}")
+            if self.to_present(copy.deepcopy(result), {}) != value:
+                raise ShapeError(NO_WAY_BACK)
+        elif not self._inner:
+            raise ShapeError(NO_BACK)
+        elif isinstance(self._present, UnionKind):
+            inner = next(inner for inner in self._inner if inner.is_present(value))
+            result = inner.to_earlier(value, converted) if inner._is_changed else value
+        else:
+            items = [
+                inner.to_earlier(item, converted) if inner._is_changed else item
+                for inner, item in _pair_items(self._present, self._inner, value)
+            ]
+            result = _with_items(value, items)
+        if has_identity(value):
+            converted[key] = (value, result)
+        return result
+
+    def _has_both_types(self, value: Any) -> bool:
+        """Return whether a value of the declared type needs no way back, as None often does."""
+        if self._is_mark_deleted:
+            return value is None
+        if type(value) in self._present_classes:
+            return type(value) in _plain_classes(self._earlier)
+        return not self._inner and self._has_type(self._earlier, value, is_exact=True)
+
+    def _convert_factory(self, container: Any) -> None:
+        """Let a `defaultdict(int)` make its missing items in the new type, too."""
+        items = self._inner[-1]
+        if not isinstance(container, defaultdict) or container.default_factory is None:
+            return
+        if items._functions and not items.is_present(empty := container.default_factory()):
+            new_empty = items.to_present(empty, {})
+            if type(new_empty)() != new_empty:
+                raise ShapeError("is a defaultdict that needs another factory: use a @migration")
+            container.default_factory = type(new_empty)
+
+    def _checked(self, result: Any) -> Any:
+        if type(result) in self._present_classes or self.is_present(result):
+            return result
+        raise ShapeError(f"has a convert= whose {type(result).__name__} lacks the new type")
+
+    def _find_alternative(self, value: Any) -> Retyping:
+        for inner in self._inner:
+            if inner._functions and self._has_type(inner._earlier, value, is_exact=False):
+                return inner
+        for inner in self._inner:  # a migration has converted some items
+            if inner._inner and inner._present.accepts(value):
+                return inner
+        raise ShapeError(NO_CONVERT)
+
+    def _has_type(self, kind: Kind, value: Any, *, is_exact: bool) -> bool:
+        """Check a type. With `is_exact`, no `int` is a `float`, and no `datetime` a `date`."""
+        if isinstance(kind, UnionKind | LimitedKind):
+            return any(self._has_type(part, value, is_exact=is_exact) for part in kind.parts)
+        if (kind.annotation, type(value)) in ((float, int), (date, datetime)):
+            return not is_exact
+        if isinstance(kind, ClassKind):
+            return self._has_class(kind, value)
+        if not kind.accepts(value):
+            return False
+        if isinstance(kind, ListKind | MapKind | TupleKind):
+            pairs = _pair_items(kind, list(kind.parts), value)
+            return all(self._has_type(*pair, is_exact=is_exact) for pair in pairs)
+        return True
+
+    def _has_class(self, kind: ClassKind, value: Any) -> bool:
+        if self._takes_enum_values and issubclass(kind.kind, Enum):
+            return any(value in (member, member.value) for member in kind.kind)
+        if not kind.accepts(value):
+            return False
+        if isinstance(value, dict):
+            parts = value
+        elif kind.parts:  # only its attributes tell a `Box[int]` from a `Box[str]`
+            parts = {name: getattr(value, name) for name in kind.fields}
+        else:
+            return True
+        return all(
+            name in kind.fields and self._has_type(kind.fields[name], item, is_exact=False)
+            for name, item in parts.items()
+        )
+
+
+def has_identity(value: Any) -> bool:
+    """Return whether all copies of a state agree on which places share this value."""
+    if type(value) in SCALARS or isinstance(value, tuple | Enum | str | int | float | bytes):
+        return False
+    return isinstance(value, dict | list | deque) or library.name_of(type(value)) is None
+
+
+def _plain_classes(kind: Kind) -> set[type]:
+    """Return the alternatives of a type that have no values inside."""
+    alternatives = list(flattened([kind]))
+    classes = [one.kind for one in alternatives if isinstance(one, ClassKind)]
+    leaves = {one.annotation for one in alternatives if isinstance(one, LeafKind)}
+    return leaves | {one for one in classes if issubclass(one, Enum)}
+
+
+def _pair_items(kind: Kind, parameters: list[Any], container: Any) -> Iterable[tuple[Any, Any]]:
+    """Pair each item of a container with its parameter. A dictionary's keys come first."""
+    if isinstance(kind, TupleKind):
+        return zip(parameters, container, strict=True)
+    keys, items = library.keys_and_items(container)
+    return [*zip(repeat(parameters[0]), keys or ()), *zip(repeat(parameters[-1]), items)]
+
+
+def _with_items(container: Any, items: list[Any]) -> Any:
+    """Return a copy of a container with other items, which have the order of `_pair_items`."""
+    if isinstance(container, tuple):
+        return tuple.__new__(type(container), items)
+    made = copy.copy(container)  # a part without the mark may share the container
+    made.clear()
+    if not isinstance(container, dict):
+        made.extend(items)
+        return made
+    count = len(container)
+    library.put_all(made, zip(items[:count], items[count:], strict=True))
+    if len(made) < count:
+        raise ShapeError(EQUAL_KEYS)
+    return made

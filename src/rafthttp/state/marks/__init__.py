@@ -13,4 +13,5 @@
 7. The activation records which removed parts have moved. Such a value is converted or refused.
 
 `fit` compares a program with the active description, and the other modules act on the result.
+`versions` knows which migrations have run, and `older` recognizes a program older than its data.
 """

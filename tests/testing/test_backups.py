@@ -1,6 +1,7 @@
 """`open_backup` returns the state under this release, or says all that stands in the way."""
 
 import uuid
+from concurrent.futures import ThreadPoolExecutor
 from decimal import Decimal
 
 import pytest
@@ -59,6 +60,27 @@ def test_the_state_is_migrated_and_takes_calls_and_the_file_stays(backup):
 def test_a_release_whose_trial_would_fail_raises_with_all_causes(backup, machine, faults):
     with pytest.raises(ReplicaFailedError, match=faults):
         open_backup(machine, backup)
+
+
+@pytest.mark.slow
+def test_only_the_thread_of_the_migration_sees_sets_reversed(backup):
+    names = {"ann", "bob", "eve"}
+    plain = list(names)
+    here = []
+    elsewhere = []
+
+    class Watching(MarkedShop):
+        @migration(version=2)
+        def to_decimal(self) -> None:
+            MarkedShop.to_decimal(self)
+            here.append(list(iter(names)))
+            elsewhere.append(pool.submit(lambda: list(names)).result())
+
+    with ThreadPoolExecutor(1) as pool:
+        open_backup(Watching, backup)
+
+    assert here == [plain[::-1], plain]
+    assert elsewhere == [plain, plain]
 
 
 def test_a_file_that_is_cut_short_or_arguments_in_the_wrong_order_are_named(backup):

@@ -25,6 +25,7 @@ from rafthttp.member.given_state import TypedState, Withheld
 from rafthttp.raft.errors import ReplicaFailedError, ShutdownError
 from rafthttp.raft.raft import Raft, applied_reader, copy_control, is_only_voter
 from rafthttp.raft.types import Index
+from rafthttp.state.marks.constructors import advise_on_constructors
 from rafthttp.state.replica.dispute import Dispute, voter_ids
 from rafthttp.state.replica.replay import CHECKPOINTS, Checkpoint, Difference, ReplayCheck, Stored
 
@@ -392,7 +393,7 @@ class CopyGuard:
         text = (
             f"{self._raft.id} answers no reads, because its state differs from that of a majority"
             f" since log index {since}, or a later one. It {answers} callers from that state."
-            f" {REPAIR_ADVICE}. {self._advice_if_alone}"
+            f" {REPAIR_ADVICE}.{self._advice_on_marks} {self._advice_if_alone}"
         )
         if not self.dispute:  # the verdict is from a leader of 0.6
             configuration = self._raft.get_configuration().configuration
@@ -409,7 +410,13 @@ class CopyGuard:
         this member's restart than at first. `cause` explains that in the log and in errors.
         """
         self._stored.refuted_since = since
-        self._withhold_until_repair(since, f"{cause}. {self._advice_if_alone}")
+        self._withhold_until_repair(
+            since, f"{cause}.{self._advice_on_marks} {self._advice_if_alone}"
+        )
+
+    @property
+    def _advice_on_marks(self) -> str:
+        return advise_on_constructors(self._fsm.rules.of[self._fsm.application._prefix].fit)
 
     @property
     def _advice_if_alone(self) -> str:
@@ -421,7 +428,10 @@ class CopyGuard:
     def _note_replay_difference(self, difference: Difference) -> None:
         """Withhold the copy because its replay has not matched this member's own checkpoints."""
         self._difference = difference
-        self._withhold_until_repair(difference.first, difference.explain())
+        cause = difference.explain()
+        if advice := self._advice_on_marks:
+            cause += f".{advice.removesuffix('.')}"
+        self._withhold_until_repair(difference.first, cause)
 
     def _note_skipped(self, index: Index, cause: str) -> bool:
         """Withhold the copy, whose program cannot apply an entry (`TypedFSM.can_be_repaired`)."""

@@ -10,16 +10,21 @@ from __future__ import annotations
 import copy
 import functools
 import inspect
-from collections.abc import Callable, Iterator, Mapping
+import sys
+from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Annotated, Any, Final, get_origin
 
 import msgspec
 
-from rafthttp.state.marks.earlier_schemas import EarlierPart, with_earlier_parts
+from rafthttp.state.marks.earlier_schemas import EarlierPart
 from rafthttp.state.marks.fit import Fit
+from rafthttp.state.marks.pydantic_switches import RUNNING as RUNNING_MODELS
+from rafthttp.state.marks.pydantic_switches import EarlierModels
 from rafthttp.state.values.annotations.declared import NO_DEFAULT, is_validated
-from rafthttp.state.values.annotations.marks import earlier_default, is_mark
+from rafthttp.state.values.annotations.earlier import earlier_annotation
+from rafthttp.state.values.annotations.marks import is_mark
+from rafthttp.state.values.annotations.types import Class
 from rafthttp.state.values.records import is_model
 
 _RUNNING: Final = ContextVar["EarlierConstructors | None"]("rafthttp_constructors", default=None)
@@ -33,47 +38,57 @@ class EarlierConstructors:
 
     Attributes:
         defaults: by class, the earlier defaults of the parameters whose default has changed.
-        validators: by class, what pydantic uses in place of its own validator.
         faults: each names an attribute that no constructor can build as the active release does.
     """
 
     def __init__(self, fit: Fit) -> None:
         self.defaults: dict[type, dict[str, Any]] = {}
-        self.validators: dict[type, Any] = {}
         self.faults: list[str] = []
-        classes = fit.definition.types.classes
-        parts: dict[type, dict[str, EarlierPart]] = {}
-        for kind, names in fit.by_class(fit.earlier_types).items():
-            known = classes[kind]
-            parts[kind] = {}
-            for name in sorted(names):
-                marks = known.marks[name]
-                assert marks.was is not None, "it has its earlier type"
-                present = known.defaults.get(name, NO_DEFAULT)
-                earlier = earlier_default(marks, present)
-                parts[kind][name] = EarlierPart(marks.was.earlier_type, earlier)
-                if is_validated(kind) and _lacks_earlier_limits(kind, name, marks.was.earlier_type):
-                    self.faults.append(
-                        f"{known.name}.{name} has limits or validators: give its mark those of the"
-                        " earlier type, as in Was(Annotated[int, Field(gt=0)]), or an empty Field()"
-                    )
-                is_same = type(earlier) is type(present) and earlier == present
-                if not is_same and not is_validated(kind) and not issubclass(kind, dict):
-                    self._add_default(kind, known.name, name, earlier)
-        for kind in filter(is_validated, classes if parts else ()):
-            for one in _with_parametrized(kind):
-                self._add_validator(one, parts)
+        parts: dict[type, dict[str, EarlierPart]] = {kind: {} for kind in fit.table.names}
+        has_same_version = fit.describe().version == fit.active.version
+        for owner, defaults in fit.earlier_defaults.items():
+            for name, default in sorted(defaults.items()):
+                is_retyped = name in fit.earlier_types.get(owner, ())
+                called = owner
+                if owner in fit.active.classes:
+                    kind = fit.table.classes[owner]
+                    called = kind.__name__
+                    known = fit.definition.types.classes[kind]
+                    annotation = earlier_annotation(known.kind.fields[name].annotation)
+                    parts[kind][name] = EarlierPart(annotation, default, is_retyped)
+                    self._add_part(kind, known, name, parts[kind][name])
+                if has_same_version and not is_retyped:
+                    self.faults.append(f"{called}.{name} has another default: raise `version`")
+        self._has_parts = any(parts.values())
+        self._models = EarlierModels(parts)
+        if self._has_parts and _has_pydantic_2():
+            self._models.add_switches()
 
     def __bool__(self) -> bool:
-        return bool(self.defaults or self.validators)
+        return self._has_parts
 
     def run(self, function: Callable[..., Any], *arguments: Any) -> Any:
         """Run a command, and return its result."""
         token = _RUNNING.set(self)
+        models_token = RUNNING_MODELS.set(self._models)
         try:
             return function(*arguments)
         finally:
+            RUNNING_MODELS.reset(models_token)
             _RUNNING.reset(token)
+
+    def _add_part(self, kind: type, known: Class, name: str, part: EarlierPart) -> None:
+        if is_validated(kind):
+            if part.is_retyped and _lacks_earlier_limits(kind, name, known.marks[name].was):
+                self.faults.append(
+                    f"{known.name}.{name} has limits or validators: give its mark those of the"
+                    " earlier type, as in Was(Annotated[int, Field(gt=0)]), or an empty Field()"
+                )
+            return
+        present = known.defaults.get(name, NO_DEFAULT)
+        is_same = type(part.default) is type(present) and part.default == present
+        if not is_same and not issubclass(kind, dict):
+            self._add_default(kind, known.name, name, part.default)
 
     def _add_default(self, kind: Any, class_name: str, name: str, default: Any) -> None:
         method = "__new__" if issubclass(kind, tuple) else "__init__"
@@ -81,7 +96,7 @@ class EarlierConstructors:
         is_python = not issubclass(kind, msgspec.Struct) and inspect.isfunction(constructor)
         if not is_python or name not in inspect.signature(constructor).parameters:
             self.faults.append(
-                f"{class_name}.{name} has a default of its new type, which commands must not store"
+                f"{class_name}.{name} has a new default, which commands must not store"
                 " before the activation: give it no default in this release"
             )
             return
@@ -89,36 +104,27 @@ class EarlierConstructors:
         if not getattr(vars(kind).get(method) and constructor, _HAS_SWITCH, False):
             setattr(kind, method, _with_switch(kind, constructor))
 
-    def _add_validator(self, kind: Any, parts: Mapping[type, Mapping[str, EarlierPart]]) -> None:
-        from pydantic_core import SchemaValidator
 
-        schema = with_earlier_parts(kind.__pydantic_core_schema__, parts)
-        if schema is not None:
-            if not isinstance(vars(kind).get("__pydantic_validator__"), _ValidatorSwitch):
-                kind.__pydantic_validator__ = _ValidatorSwitch(kind)
-            self.validators[kind] = functools.cache(lambda: SchemaValidator(schema))
-
-
-class _ValidatorSwitch:
-    """Stands for the validator of a class of pydantic, as those of its plugins do."""
-
-    _own: Any = None  # `copy` looks for attributes before it has set any
-
-    def __init__(self, kind: Any) -> None:
-        self._kind = kind
-        self._own = kind.__pydantic_validator__
-
-    def __getattr__(self, name: str) -> Any:
-        running = _RUNNING.get()
-        earlier = None if running is None else running.validators.get(self._kind)
-        return getattr(self._own if earlier is None else earlier(), name)
+def advise_on_constructors(fit: Fit | None) -> str:
+    """Return what the error of a copy that differs adds while a `Was` is pending, or nothing."""
+    if fit is None or not fit.by_class(fit.earlier_defaults) or not _has_pydantic_2():
+        return ""
+    return (
+        " A mark Was is not active yet, and some uses of pydantic in a command already give the new"
+        " type and default: validate_call, the marked type outside of its class, a dataclass that"
+        " is defined after the start, and a TypedDict in early versions of pydantic."
+    )
 
 
-def _lacks_earlier_limits(kind: Any, name: str, earlier_type: Any) -> bool:
+def _has_pydantic_2() -> bool:
+    return hasattr(sys.modules.get("pydantic"), "TypeAdapter")
+
+
+def _lacks_earlier_limits(kind: Any, name: str, was: Any) -> bool:
     """Return whether it is unclear which limits of a validated field the active release has."""
     field = (kind.model_fields if is_model(kind) else kind.__pydantic_fields__).get(name)
     has_limits = field is not None and not all(map(is_mark, field.metadata))
-    return has_limits and get_origin(earlier_type) is not Annotated
+    return has_limits and get_origin(was.earlier_type) is not Annotated
 
 
 def _with_switch(kind: type, constructor: Callable[..., Any]) -> Callable[..., Any]:
@@ -137,11 +143,3 @@ def _with_switch(kind: type, constructor: Callable[..., Any]) -> Callable[..., A
 
     setattr(construct, _HAS_SWITCH, True)
     return construct
-
-
-def _with_parametrized(kind: Any) -> Iterator[type]:
-    """Yield a class, and those that pydantic has made of it, such as `Page[int]`."""
-    yield kind
-    for subclass in kind.__subclasses__():
-        if getattr(subclass, "__pydantic_generic_metadata__", {}).get("origin") is kind:
-            yield subclass

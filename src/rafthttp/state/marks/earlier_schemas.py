@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from types import GenericAlias
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeAlias
 
-from rafthttp.state.values.annotations.declared import NO_DEFAULT, pydantic_config
+from rafthttp.state.values.annotations.declared import NO_DEFAULT, is_validated, pydantic_config
 
-_WITH_FIELDS: Final = ("model-fields", "dataclass-args", "typed-dict")
+_WITH_FIELDS: Final = ("model-fields", "dataclass-args", "typed-dict", "named-tuple")
 _NO_SCHEMAS: Final = frozenset({"default", "expected", "members", "metadata", "serialization"})
 """These keys of a schema hold values, or what no validator uses."""
 
@@ -18,22 +18,30 @@ class EarlierPart(NamedTuple):
 
     annotation: Any
     default: Any
+    is_retyped: bool
 
 
-def with_earlier_parts(schema: Any, parts: Mapping[type, Mapping[str, EarlierPart]]) -> Any:
+PartsOf: TypeAlias = Callable[[type], Mapping[str, EarlierPart]]
+
+
+def with_earlier_parts(schema: Any, parts_of: PartsOf) -> Any:
     """Return a schema in which the parts of some classes are the earlier ones, or None if alike."""
+    if not any(map(parts_of, classes_in(schema))):
+        return None
     copied = _copy(schema)
-    found = [
-        (node, parts[kind])
-        for node in _walk(copied)
-        if (kind := _declared_class(node.get("cls"))) in parts
-    ]
-    for node, own_parts in found:
-        config = pydantic_config(node["cls"])
+    found = [(node, kind) for node in _walk(copied) if (kind := _class_of(node)) is not None]
+    for node, kind in found:
+        parts = parts_of(kind)
+        config = pydantic_config(kind) if is_validated(kind) else None
         for name, field in _fields_of(node):
-            if name in own_parts:
-                field["schema"] = _replace(field["schema"], own_parts[name], config)
-    return copied if found else None
+            if name in parts:
+                field["schema"] = _replace(field["schema"], parts[name], config)
+    return copied
+
+
+def classes_in(schema: Any) -> list[type]:
+    """Return the classes whose objects a schema builds."""
+    return [kind for node in _walk(schema) if (kind := _class_of(node)) is not None]
 
 
 def _copy(node: Any) -> Any:
@@ -57,16 +65,17 @@ def _walk(node: Any) -> Iterator[dict[str, Any]]:
             yield from _walk(child)
 
 
-def _declared_class(kind: Any) -> Any:
-    if not isinstance(kind, type):
-        return None
-    return getattr(kind, "__pydantic_generic_metadata__", {}).get("origin") or kind
+def _class_of(node: dict[str, Any]) -> type | None:
+    kind = node.get("function" if node.get("type") == "call" else "cls")
+    return kind if isinstance(kind, type) else None
 
 
 def _fields_of(node: dict[str, Any]) -> list[tuple[str, dict[str, Any]]]:
     """Return the fields in the schema of a class, which its validators may enclose."""
     if node.get("root_model"):
         return [("root", node)]
+    if node["type"] == "call":  # a named tuple
+        return [(one["name"], one) for one in node["arguments_schema"].get("arguments_schema", ())]
     while node["type"] not in _WITH_FIELDS:
         if "schema" not in node:
             return []
@@ -83,17 +92,24 @@ def _replace(node: dict[str, Any], part: EarlierPart, config: Any) -> dict[str, 
             node = {key: node[key] for key in node if not key.startswith("default_factory")}
             node["default"] = part.default
         return node
+    if not part.is_retyped:
+        return node
     function = node.get("function", {}).get("function") if "schema" in node else None
     if isinstance(getattr(function, "__self__", None), type):
         return node | {"schema": _replace(node["schema"], part, config)}
     from pydantic import TypeAdapter
-    from pydantic_core import core_schema
+    from pydantic_core import core_schema, to_json
 
     # For a bare class with fields, an adapter takes no configuration.
     in_tuple: Any = GenericAlias(tuple, (part.annotation,))
     adapter = TypeAdapter[Any](in_tuple, config=config)
+    schema: Any = adapter.core_schema
+    if not any("ref" in one for one in _walk(schema)):  # the outer schema may define the same
+        return dict(schema["items_schema"][0])
 
-    def validate(value: Any) -> Any:
-        return adapter.validate_python((value,))[0]
+    def validate(value: Any, info: Any) -> Any:
+        if info.mode == "json":  # in which a strict model takes, say, the value of an enum
+            return adapter.validate_json(to_json([value]), context=info.context)[0]
+        return adapter.validate_python((value,), context=info.context)[0]
 
-    return dict(core_schema.no_info_plain_validator_function(validate))
+    return dict(core_schema.with_info_plain_validator_function(validate))

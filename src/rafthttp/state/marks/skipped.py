@@ -6,6 +6,7 @@ refused. `replica.earlier_parts` gives all others the values that each release w
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
@@ -80,12 +81,23 @@ def find_skip_faults(fit: Fit, version: int) -> list[str]:
         marks = part.typed.marks
         if fit.migrations:
             is_unclear = marks.is_removed or version > fit.active.version + 1
-        else:  # no converter runs without a trial
-            is_unclear = names_default(part.typed) and part.owner in fit.parts
-            is_unclear = is_unclear and not fit.needs_trial
+        else:  # the activation runs no converter without a trial
+            is_stored = part.owner in fit.parts
+            is_unclear = is_stored and not fit.needs_trial and _converts_to_other_default(part)
         if marks.conversion is not None and is_unclear:
             faults.append(
                 f"the data lack {part.place}, which has a mark with convert=: first open them with"
                 " the release before that mark. If the part is new, give it no mark"
             )
     return faults
+
+
+def _converts_to_other_default(part: StatePart) -> bool:
+    """Return whether the default that a `Was` names does not become the present one."""
+    was = part.typed.marks.was
+    if was is None or was.convert is None or not names_default(part.typed):
+        return False
+    try:
+        return bool(was.convert(copy.deepcopy(was.default)) != part.typed.default)
+    except Exception:  # noqa: BLE001 - the trial of the release with the mark reports it
+        return True

@@ -26,6 +26,7 @@ from rafthttp.state.values.resets import with_defaults
 from rafthttp.state.values.writer import dump
 
 _Around: TypeAlias = Callable[[], AbstractContextManager[None]]
+_Found: TypeAlias = list[tuple[Any, Any]]
 
 
 class EarlierParts:
@@ -48,6 +49,8 @@ class EarlierParts:
         """The same for the new parts that get their present type or default at once."""
         self._changed: list[tuple[StatePart, Any]] = []
         """The same for the parts that get it, and are not new."""
+        self._converted: set[tuple[str, str]] = set()
+        """The owners and names of the parts that a migration has given their present type."""
         if after.fit is None:
             return
         self._fit = after.fit
@@ -91,7 +94,7 @@ class EarlierParts:
             if has_converter:
                 with around():
                     self._convert(part, trial)
-            if not all(self._has_present_type(part, value) for _, value in self._find(part)):
+            if not self._are_converted(part, self._find(part)):
                 raise MigrationFailedError(
                     f"{part.place} does not have its new type: convert it in a @migration, or first"
                     " open the data with the release before its mark. If it is new, give it no mark"
@@ -117,7 +120,10 @@ class EarlierParts:
         self._check.takes_enum_values = bool(config.get("use_enum_values"))
         return self._check.admits_exactly(part.typed.kind.shape(self._fit.table.names), value)
 
-    def _find(self, part: StatePart) -> list[tuple[Any, Any]]:
+    def _are_converted(self, part: StatePart, found: _Found) -> bool:
+        return all(self._has_present_type(part, value) for _, value in found)
+
+    def _find(self, part: StatePart) -> _Found:
         """Return each object that has a part, with its value."""
         if part.kind is None:
             return [(self._values, self._values[part.name])]
@@ -175,22 +181,31 @@ class EarlierParts:
         """Fail if the migration of a skipped version stores a default that it may not have had."""
         version = self._after.machine._active_version
         watched = [
-            (part, {id(holder): holder for holder, _ in self._find(part)})
+            (part, self._find(part))
             for part, earlier in (*self._skipped, *self._changed)
             if version < self._after.version and part.kind is not None
-            if earlier != part.typed.default
+            if earlier != part.typed.default and (part.owner, part.name) not in self._converted
         ]
+        had_earlier_type = [not self._are_converted(part, before) for part, before in watched]
         with around():
             yield
-        for part, holders in watched:
-            if any(id(holder) not in holders for holder in self._find_with_default(part)):
+        for (part, before), was_earlier in zip(watched, had_earlier_type, strict=True):
+            after = self._find(part)
+            if was_earlier and self._are_converted(part, after):  # so the mark is of this version
+                self._converted.add((part.owner, part.name))
+            elif _has_built_with_default(before, after, part.typed.default):
                 raise MigrationFailedError(
                     f"the migration to version {version} builds objects with the default of"
                     f" {part.place}, which has changed: first open the data with version {version}"
                 )
 
-    def _find_with_default(self, part: StatePart) -> list[Any]:
-        return [holder for holder, value in self._find(part) if _is_same(value, part.typed.default)]
+
+def _has_built_with_default(before: _Found, after: _Found, default: Any) -> bool:
+    """Return whether more objects have a default than before, and one of them is new."""
+    known = {id(holder) for holder, _ in before}
+    with_default = {id(holder) for holder, value in after if _is_same(value, default)}
+    earlier_count = sum(_is_same(value, default) for _, value in before)
+    return len(with_default) > earlier_count and not with_default <= known
 
 
 def _is_same(value: Any, default: Any) -> bool:

@@ -36,18 +36,20 @@ _ONE_BLOCK: Final = threading.RLock()
 _BY_THREAD: Final[dict[int, SetReversal]] = {}
 
 
-@_IterFunction
 def _iterate(values: Any) -> Iterator[Any]:
     """Take the place of `tp_iter`. Another thread may still be in here when a block has ended."""
     plain: Iterator[Any] = _PLAIN_ITERATORS[set if isinstance(values, set) else frozenset](values)
     reversal = _BY_THREAD.get(threading.get_ident())
     if reversal is None:
         return plain
-    items = list(plain)
+    items: list[object] = list(plain)
     if _has_fixed_order(items):
         return iter(items)
     reversal.has_reversed = True
     return reversed(items)
+
+
+_ITERATE: Final = _IterFunction(_iterate)
 
 
 class SetReversal:
@@ -74,7 +76,7 @@ class SetReversal:
         slots = [_find_iter_slot(kind) for kind in _PLAIN_ITERATORS] if _is_cpython() else []
         plain = [slot.value for slot in slots]
         for slot in slots:
-            slot.value = ctypes.cast(_iterate, ctypes.c_void_p).value
+            slot.value = ctypes.cast(_ITERATE, ctypes.c_void_p).value
         _BY_THREAD[threading.get_ident()] = self
         try:
             yield

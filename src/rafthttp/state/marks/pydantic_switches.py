@@ -1,0 +1,230 @@
+"""`EarlierModels`: lets pydantic build objects as the active release does, inside of a command.
+
+Each model and `TypeAdapter` has a validator of its own, with those of the inner classes compiled
+into it. So each one that leads to a changed class gets a switch. The switches stay in the process,
+and only act while `RUNNING` is set. `validate_call` keeps its validator in a private object.
+"""
+
+from __future__ import annotations
+
+import copy
+import functools
+import inspect
+from contextlib import suppress
+from contextvars import ContextVar
+from typing import Any, Final
+from weakref import WeakKeyDictionary, WeakSet
+
+from rafthttp.state.marks.earlier_schemas import EarlierPart, classes_in, with_earlier_parts
+from rafthttp.state.values.annotations.declared import NO_DEFAULT
+
+RUNNING: Final = ContextVar["EarlierModels | None"]("rafthttp_models", default=None)
+
+_INNER_CLASSES: Final = WeakKeyDictionary[type, WeakSet[type]]()
+"""The classes in the schema of each class, so that a process reads each schema once."""
+_VALIDATOR: Final = "__pydantic_validator__"
+_BUILDING_METHODS: Final = (
+    "__init__",
+    "model_validate",
+    "model_validate_json",
+    "model_validate_strings",
+)
+
+
+class EarlierModels:
+    """The validators of the active release.
+
+    Args:
+        parts: for each class of the program, its attributes that are still the earlier ones.
+    """
+
+    def __init__(self, parts: dict[type, dict[str, EarlierPart]]) -> None:
+        self._parts = parts
+        self._by_declaration = {
+            (_declaring_class(kind, name), name): part
+            for kind, own in parts.items()
+            for name, part in own.items()
+        }
+        self._validators = WeakKeyDictionary[Any, Any]()
+
+    def add_switches(self) -> None:
+        """Give a switch to each class that exists. Later models get theirs at their first use."""
+        _extend_pydantic()
+        for kind in _list_classes():
+            if _VALIDATOR in vars(kind) and not _has_switch(kind):
+                if kind not in _INNER_CLASSES:
+                    schema = vars(kind).get("__pydantic_core_schema__")
+                    _INNER_CLASSES[kind] = WeakSet(classes_in(schema))
+                if any(map(self.parts_of, _INNER_CLASSES[kind])):
+                    _add_switch(kind)
+
+    def parts_of(self, kind: type) -> dict[str, EarlierPart]:
+        """Return the earlier parts of a class, which may only share a base with a stored one."""
+        declared = getattr(kind, "__pydantic_generic_metadata__", {}).get("origin")
+        for one in (kind, declared):
+            if one in self._parts:
+                return self._parts[one]
+        return {
+            name: part
+            for (base, name), part in self._by_declaration.items()
+            if base in kind.__mro__ and _declaring_class(kind, name) is base
+        }
+
+    def validator_for(self, user: Any, own: Any) -> Any:
+        """Return what takes the place of the validator of a switch or an adapter."""
+        if user not in self._validators:
+            self._validators[user] = self._build_validator(own)
+        earlier = self._validators[user]
+        return own if earlier is None else earlier
+
+    def _build_validator(self, own: Any) -> Any:
+        from pydantic_core import SchemaValidator
+
+        token = RUNNING.set(None)
+        try:
+            # A plugin or a deferred build may stand before the validator, and passes this on.
+            compiled = own.get_default_value.__self__
+            schema, config, *_ = compiled.__reduce__()[1]  # what `pickle` would build it from
+            earlier = with_earlier_parts(schema, self.parts_of)
+            if earlier is None:
+                return None
+            for kind in classes_in(earlier):  # or pydantic would reuse their present validators
+                _add_switch(kind)
+            return SchemaValidator(earlier, config)
+        finally:
+            RUNNING.reset(token)
+
+
+class _ValidatorSwitch:
+    """Stands for the validator of a class of pydantic, as those of its plugins do."""
+
+    _own: Any = None  # `copy` looks for attributes before it has set any
+
+    def __init__(self, own: Any) -> None:
+        self._own = own
+
+    def __getattr__(self, name: str) -> Any:
+        if name.startswith("_"):  # pydantic must not reach past the switch
+            raise AttributeError(name)
+        running = RUNNING.get()
+        validator = self._own if running is None else running.validator_for(self, self._own)
+        return getattr(validator, name)
+
+
+class _AdapterSwitch:
+    """Stands for the attribute `validator` of every `TypeAdapter`.
+
+    Args:
+        replaced: the cached property that some versions of pydantic have there, or None.
+    """
+
+    def __init__(self, replaced: Any) -> None:
+        self._replaced = replaced
+
+    def __get__(self, adapter: Any, kind: type | None = None) -> Any:
+        if adapter is None:
+            return self
+        if "validator" in vars(adapter):
+            own = vars(adapter)["validator"]
+        elif self._replaced is not None:
+            own = self._replaced.__get__(adapter, kind)
+        else:
+            raise AttributeError("validator")
+        running = RUNNING.get()
+        return own if running is None else running.validator_for(adapter, own)
+
+    def __set__(self, adapter: Any, validator: Any) -> None:
+        vars(adapter)["validator"] = validator
+
+
+class _BuildingMethod:
+    """Stands for a method of all models, and gives a switch to each model that a command uses.
+
+    A wrapping function would add a frame, and pydantic counts those to resolve annotations.
+    """
+
+    def __init__(self, method: Any) -> None:
+        self._method = method
+
+    def __get__(self, model: Any, kind: Any = None) -> Any:
+        if RUNNING.get() is not None:
+            _add_switch(kind or type(model))
+        return self._method.__get__(model, kind)
+
+
+def _has_switch(kind: type) -> bool:
+    return isinstance(vars(kind).get(_VALIDATOR), _ValidatorSwitch)
+
+
+def _add_switch(kind: type) -> None:
+    if _VALIDATOR in vars(kind) and not _has_switch(kind):
+        setattr(kind, _VALIDATOR, _ValidatorSwitch(vars(kind)[_VALIDATOR]))
+
+
+@functools.cache
+def _extend_pydantic() -> None:
+    """Put the switches into pydantic's own classes, once in a process."""
+    from pydantic import BaseModel, RootModel, TypeAdapter
+
+    replacements: list[tuple[type, str, Any]] = [
+        (TypeAdapter, "validator", _AdapterSwitch(vars(TypeAdapter).get("validator"))),
+        (RootModel, "__init__", _BuildingMethod(vars(RootModel)["__init__"])),
+        (BaseModel, "model_construct", _with_defaults(vars(BaseModel)["model_construct"].__func__)),
+        *((BaseModel, name, _BuildingMethod(vars(BaseModel)[name])) for name in _BUILDING_METHODS),
+    ]
+    for kind, name, replacement in replacements:
+        setattr(kind, name, replacement)
+
+
+def _with_defaults(model_construct: Any) -> Any:
+    """Return a `model_construct` that takes the earlier defaults in a command."""
+
+    @functools.wraps(model_construct)
+    def construct(kind: Any, /, _fields_set: set[str] | None = None, **values: Any) -> Any:
+        running = RUNNING.get()
+        if running is None:
+            return model_construct(kind, _fields_set, **values)
+        defaults = {
+            name: copy.deepcopy(part.default)
+            for name, part in running.parts_of(kind).items()
+            if part.default is not NO_DEFAULT and not _is_given(kind, name, values)
+        }
+        model = model_construct(kind, _fields_set, **values, **defaults)
+        if _fields_set is None:
+            model.model_fields_set.difference_update(defaults)
+        return model
+
+    return classmethod(construct)
+
+
+def _is_given(kind: Any, name: str, values: dict[str, Any]) -> bool:
+    """Return whether the arguments of `model_construct` have a field, by any of its names."""
+    from pydantic_core import PydanticUndefined
+
+    field = kind.model_fields[name]
+    aliases = getattr(field.validation_alias, "choices", [field.validation_alias])
+    for alias in (name, field.alias, *aliases):
+        if isinstance(alias, str) and alias in values:
+            return True
+        search = getattr(alias, "search_dict_for_path", None)
+        if search is not None and search(values) is not PydanticUndefined:
+            return True
+    return False
+
+
+def _declaring_class(kind: type, name: str) -> type:
+    for base in kind.__mro__:
+        with suppress(NameError):  # from Python 3.14 on, for a name that is not defined
+            if name in inspect.get_annotations(base):
+                is_root_model = base.__module__ == "pydantic.root_model"  # it has only a variable
+                return kind if is_root_model else base
+    return kind
+
+
+def _list_classes() -> list[type]:
+    """Return all classes of the process, since the dataclasses of pydantic share no base."""
+    classes: list[type] = [object]
+    for kind in classes:  # the list grows meanwhile
+        subclasses: list[type] = type.__subclasses__(kind)
+        classes += [one for one in subclasses if one.__base__ is kind]
+    return classes

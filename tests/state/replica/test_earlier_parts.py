@@ -1,0 +1,266 @@
+"""Defaults change with a mark, and data that skip releases end as if they had taken each."""
+
+import dataclasses
+import random
+from decimal import Decimal
+from typing import Annotated, NamedTuple
+
+import pytest
+
+from harness.state.typed_members import Members
+from rafthttp import Removed, Renamed, StateMachine, Was, command, migration
+from rafthttp.raft.errors import ReplicaFailedError
+from rafthttp.state.replica import active_rules
+
+pytestmark = pytest.mark.slow
+
+CURRENCY = Annotated[str, Was(str, default="EUR")]
+FEE = Annotated[Decimal, Was(int, default=500)]
+
+
+def to_euros(cents):
+    return Decimal(cents) / 100
+
+
+def release(number, annotation=None, default=None, changes=(), *, is_frozen=False):
+    """Return a shop in which a field and an attribute `fee` are alike, and migrate alike."""
+    fields = [] if annotation is None else [("fee", annotation, default)]
+    order_class = dataclasses.make_dataclass("Order", [("id", int, 0), *fields], frozen=is_frozen)
+
+    class Shop(StateMachine):
+        version = number
+        orders: list[order_class]
+        if annotation is not None:
+            fee: annotation = default
+
+        @command
+        def add(self) -> None:
+            self.orders.append(order_class())
+
+    def migration_to(version, change):
+        def migrate(self):
+            if change == "add":
+                self.orders.append(order_class())
+                return
+            self.fee = change(self.fee)
+            self.orders = [dataclasses.replace(one, fee=change(one.fee)) for one in self.orders]
+
+        migrate.__name__ = f"to_{version}"
+        return migration(version=version)(migrate)
+
+    methods = {f"to_{version}": migration_to(version, change) for version, change in changes}
+    return type("Shop", (Shop,), methods)
+
+
+def take(first, *later):
+    members = Members(first)
+    members.call(first.add)
+    for machine in later:
+        members.deploy(machine)
+        members.activate()
+    return members
+
+
+def fees(member):
+    return [holder.fee for holder in (member.state, *member.state.orders)]
+
+
+def test_a_default_changes_at_the_activation():
+    members = take(release(1), release(1, str, "EUR"))
+    marked = release(2, CURRENCY, "USD")
+    members.deploy(marked)
+    members.call(marked.add)
+    members.activate()
+    members.call(marked.add)
+
+    assert fees(members.first) == ["EUR", "EUR", "EUR", "USD"]
+    assert fees(members.replayed()) == fees(members.first)
+    assert fees(members.first.restarted(release(2, str, "USD"))) == fees(members.first)
+    assert members.first.fsm.rules.of[""].fit.active.retyped == {}
+
+
+@pytest.mark.parametrize(
+    ("number", "earlier", "advice"), [(1, "EUR", "raise `version`"), (2, "CHF", "the earlier one")]
+)
+def test_a_new_default_needs_a_higher_version_and_the_right_mark(number, earlier, advice):
+    with pytest.raises(ReplicaFailedError, match=advice):
+        take(release(1, str, earlier), release(number, CURRENCY, "USD"))
+
+
+def test_the_default_of_an_argument_changes_at_the_activation():
+    def shop(number, annotation, default):
+        class Shop(StateMachine):
+            version = number
+
+            @command
+            def pay(self, currency: annotation = default) -> str:
+                return currency
+
+        return Shop
+
+    members = Members(shop(1, str, "EUR"))
+    marked = shop(2, CURRENCY, "USD")
+    members.deploy(marked)
+
+    assert members.call(marked.pay) == "EUR"
+    assert members.call(marked.pay, "USD") == "USD"
+    members.activate()
+    assert members.call(marked.pay) == "USD"
+
+
+def test_no_command_runs_back_for_a_default():
+    calls = []
+
+    def to_cents(euros):
+        calls.append(euros)
+        return int(euros * 100)
+
+    marked = release(2, Annotated[Decimal, Was(int, convert=to_euros, back=to_cents)], Decimal(5))
+    members = take(release(1, int, 500))
+    members.deploy(marked)
+    calls.clear()
+    members.call(marked.add)
+
+    assert fees(members.first) == [500, 500, 500]
+    assert calls == []
+
+
+def test_a_list_becomes_a_dictionary_also_if_its_release_is_skipped():
+    first = release(1)
+
+    class WithList(first):
+        version = 2
+        tags: list[str]
+
+        @migration(version=2)
+        def fill(self):
+            self.tags.append("new")
+
+    class WithDictionary(WithList):
+        version = 3
+        tags: Annotated[dict[str, int], Was(list[str])]
+
+        @migration(version=3)
+        def count(self):
+            self.tags = dict.fromkeys(self.tags, 1)
+
+    assert take(first, WithList, WithDictionary).first.state.tags == {"new": 1}
+    assert take(first, WithDictionary).first.state.tags == {"new": 1}
+
+
+def test_a_skipped_default_is_converted_once():
+    members = take(release(1), release(2, FEE, Decimal(5), [(2, to_euros)]))
+
+    assert fees(members.first) == fees(members.replayed()) == [5, 5]
+
+
+def test_an_activation_of_an_earlier_library_migrates_the_present_default(monkeypatch):
+    monkeypatch.setattr(active_rules, "LATE_VALUES", active_rules.LATE_VALUES + 1000)
+
+    members = take(release(1), release(2, FEE, Decimal(5), [(2, to_euros)]))
+
+    assert fees(members.first) == [Decimal("0.05")] * 2
+
+
+@pytest.mark.parametrize("is_frozen", [False, True])
+def test_a_part_that_no_migration_changes_gets_its_present_default(is_frozen):
+    marked = release(2, FEE, Decimal(5), [(2, lambda fee: fee)], is_frozen=is_frozen)
+
+    assert fees(take(release(1, is_frozen=is_frozen), marked).first) == [5, 5]
+
+
+@pytest.mark.parametrize(
+    ("changes", "fault"),
+    [
+        ([(2, "add"), (3, to_euros)], "first open the data with version 2"),
+        ([(2, lambda fee: fee + 1)], "does not have its new type"),
+    ],
+)
+def test_a_trial_fails_where_a_skip_would_give_other_values(changes, fault):
+    members = take(release(1))
+    members.deploy(release(3, FEE, Decimal(5), changes))
+
+    assert fault in members.try_activation().faults[0]
+
+
+def test_a_move_of_a_part_that_a_skipped_migration_fills_is_refused():
+    class Moved(release(3)):
+        name: Annotated[str, Removed(into="title", convert=str.title)]
+        title: str
+
+        @migration(version=2)
+        def fill(self):
+            self.name = "ann"
+
+    with pytest.raises(ReplicaFailedError, match=r"the data lack Moved\.name"):
+        take(release(1), Moved)
+
+
+def test_a_new_part_may_share_a_mark_that_is_done():
+    marked = release(2, CURRENCY, "USD")
+
+    class Later(marked):
+        refunds: CURRENCY = "USD"
+
+    assert take(release(1, str, "EUR"), marked, Later).first.state.refunds == "USD"
+
+
+class History(NamedTuple):
+    releases: list
+    may_be_refused: bool
+
+
+def draw_history(draw):
+    """Add a part, change its type or default, and perhaps migrate it before and afterwards."""
+    cents = draw.randrange(1, 900)
+    is_frozen = draw.random() < 0.5
+    way = draw.choice(["migration", "converter", "default"])
+    releases = [release(1, is_frozen=is_frozen)]
+    changes = []
+
+    def add(annotation, default, change=None, step=1):
+        number = releases[-1].version + step
+        if change is not None:
+            changes.append((number, change))
+        releases.append(release(number, annotation, default, changes, is_frozen=is_frozen))
+
+    add(int, cents, step=draw.randrange(2))
+    if draw.random() < 0.5:
+        add(int, cents, lambda fee: fee + 7)
+    mark = Was(int, default=cents, convert=to_euros if way == "converter" else None)
+    annotation = Annotated[int if way == "default" else Decimal, mark]
+    default = 1000 if way == "default" else to_euros(cents)
+    add(annotation, default, to_euros if way == "migration" else None)
+    if draw.random() < 0.5:
+        add(annotation, default, lambda fee: fee + 3)
+    return History(releases, way == "converter" and bool(changes))
+
+
+@pytest.mark.parametrize("seed", range(24))
+def test_skipping_releases_ends_like_taking_each(seed):
+    releases, may_be_refused = draw_history(random.Random(seed))
+    expected = repr(fees(take(*releases).first))
+
+    for count in range(1, len(releases) - 1):
+        try:
+            found = repr(fees(take(*releases[:count], releases[-1]).first))
+        except ReplicaFailedError as error:
+            found = str(error)
+        assert found == expected or (may_be_refused and "first open" in found)
+
+
+@pytest.mark.parametrize("keeps_mark", [False, True])
+def test_the_reuse_of_a_name_advises_to_keep_its_mark(keeps_mark, caplog):
+    class Second(release(1)):
+        net: Annotated[int, Renamed("price")]
+
+    class First(release(1)):
+        price: int
+
+    class Third(release(2)):
+        net: Annotated[int, Renamed("price")] if keeps_mark else int
+        price: int
+
+    take(First, Second, Third)
+
+    assert ('Keep Renamed("price") on Third.net' in caplog.text) is not keeps_mark

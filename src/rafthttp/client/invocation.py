@@ -13,9 +13,15 @@ from rafthttp.raft.errors import (
     CommandError,
     ConfigError,
     EntryTooLargeError,
+    VersionError,
 )
 from rafthttp.state.encoding import results, wrong_calls
-from rafthttp.state.encoding.callers import caller_id, describe_caller
+from rafthttp.state.encoding.callers import (
+    caller_id,
+    describe_caller,
+    list_converted_methods,
+    require_converters,
+)
 from rafthttp.state.encoding.definition import KIND, OWNER, Definition
 from rafthttp.state.encoding.methods import PLAIN, Method
 from rafthttp.state.format1.methods import decode_old_result, encode_request
@@ -31,6 +37,7 @@ class _CalledClass(NamedTuple):
     definition: Definition
     description: bytes
     id: bytes
+    converted_methods: set[str]
 
 
 class Sendable(Protocol):
@@ -102,6 +109,8 @@ class Invocation:
                 break
         else:
             self._arguments = PLAIN + pack(given)
+        if method.name in self._class.converted_methods:
+            self._arguments = require_converters(self._arguments)
         self.size_bytes = len(self._arguments)
         self._payload = b"" if self.request_id is None else method.encode_given(given)
         self._fingerprint = self._payload and hashlib.sha256(self._payload).digest()
@@ -125,6 +134,11 @@ class Invocation:
 
     def old_request(self) -> Call:
         """Return the request for a member that only has format 1, or raise `VersionError`."""
+        if self._method.name in self._class.converted_methods:
+            raise VersionError(
+                f"{self._method.label} has marks with convert=, which the member does not know."
+                " Nothing was done. Upgrade the members before their clients"
+            )
         encoded = encode_request(self._method, self._table, self._arguments, self._payload)
         return Call(self._method.signature.name, encoded, self.request_id)
 
@@ -172,4 +186,6 @@ def _find_method(function: Callable[..., Any]) -> tuple[_CalledClass, Method, st
 def _describe_class(machine: type[StateMachine], named_as: type | None = None) -> _CalledClass:
     definition = machine._define()
     description = describe_caller(definition, named_as or machine)
-    return _CalledClass(definition, description, caller_id(description))
+    return _CalledClass(
+        definition, description, caller_id(description), list_converted_methods(definition)
+    )

@@ -23,13 +23,17 @@ from rafthttp.state.encoding.schema import Description, schemas_in
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.marks.calls import MarkedCall, removed_error
 from rafthttp.state.marks.constructors import EarlierConstructors
+from rafthttp.state.marks.conversions import ShapeError
 from rafthttp.state.marks.fit import Fit
+from rafthttp.state.marks.late_values import MovedValues
 from rafthttp.state.marks.removed import RemovedParts
 from rafthttp.state.marks.retyped import RetypedParts
+from rafthttp.state.marks.shapes import Shapes, describe_with_generations
+from rafthttp.state.marks.skipped import find_skip_faults
 from rafthttp.state.marks.writes import WriteCheck
 from rafthttp.state.replica.capture import Captured, capture, check_unused
 from rafthttp.state.replica.library_fit import describe_machine, fit_machine
-from rafthttp.state.replica.refusals import list_faults
+from rafthttp.state.replica.refusals import explain_misfit
 from rafthttp.state.values.annotations.admission import ShapeCheck
 from rafthttp.state.values.annotations.names import FIELDS
 from rafthttp.state.values.checksums import Checksums, whole_as_int
@@ -70,6 +74,7 @@ class Rules:
         fit: how this program fits the active description, in format 2.
         removed: the parts that it marks as removed and that are no longer active, if it has any.
         marked_calls: by name, the active commands that marks concern.
+        shapes: converts arguments and results, if any part was or would be moved or retyped.
     """
 
     def __init__(self, machine: StateMachine) -> None:
@@ -88,6 +93,7 @@ class Rules:
         self.fit: Fit | None = None
         self.removed: RemovedParts | None = None
         self.marked_calls: dict[str, MarkedCall] = {}
+        self.shapes: Shapes | None = None
 
     def description(self) -> Description:
         """Return what this program knows, as an activation has it."""
@@ -115,6 +121,18 @@ class Rules:
         if method.name in self.marked_calls:
             self.marked_calls[method.name].prepare(values, method.given(args, kwargs))
         return method.head + self._write(method, values, is_exact)
+
+    def to_active(self, method: Method, given: dict[str, Any]) -> dict[str, Any]:
+        """Return arguments in the shape of the active release, or raise `VersionError`."""
+        try:
+            return given if self.shapes is None else self.shapes.to_active(method, given)
+        except ShapeError as error:
+            raise VersionError(f"{method.label}: {error}. {UNTIL}") from error
+
+    def knows_generation(self, answer: bytes) -> bool:
+        """Return False if an answer has a result in the shape of a later activation."""
+        generation, _ = results.split_stamp(answer)
+        return generation <= (0 if self.shapes is None else self.shapes.generation)
 
     def _write(self, method: Method, values: dict[str, Any], is_exact: bool) -> bytes:
         """Return the arguments of an active command as bytes."""
@@ -147,7 +165,8 @@ class Rules:
 
         The bytes of a nested value also depend on which of its objects are shared.
         """
-        answer = results.encode_result(method, self.answers, result)
+        bare = results.encode_result(method, self.answers, result)
+        answer = bare if self.shapes is None else self.shapes.stamp(method, result, bare)
         kind, is_tolerant = type(result), self.compared.is_tolerant
         if kind is float and is_tolerant:
             return answer, results.encode_result(method, self.answers, whole_as_int(result))
@@ -156,7 +175,7 @@ class Rules:
             is_flat = SCALARS.issuperset(map(type, result))
             if is_flat and kind is dict:
                 is_flat = SCALARS.issuperset(map(type, result.values()))
-        return answer, answer if is_flat else b""
+        return answer, bare if is_flat else b""
 
     def encode_error(self, error: Exception) -> bytes:
         """Return the answer with a command's exception."""
@@ -223,16 +242,16 @@ class ExactRules(Rules):
         self.compared = for_comparing(self.table, was_format_1)
         self.answers = copy.copy(self.table)
         self._constructors = EarlierConstructors(fit)
-        faults = fit.faults + self._constructors.faults
-        self.why_unfit = list_faults(faults) if faults else None
+        faults = fit.faults + self._constructors.faults + find_skip_faults(fit, machine.version)
+        self.why_unfit = explain_misfit(fit, faults) if faults else None
         self.why_too_old = self._why_too_old()
         self.decimals = active.decimals
         self.kept_defaults = fit.kept_defaults
         self._active = active
-        self._own = fit.describe()
+        self._own = describe_with_generations(fit)
         self.differ = self._own != replace(active, decimals=None) or fit.needs_trial
         self._write_check: WriteCheck | None = None
-        if active.names or active.retyped or definition.list_marks():
+        if active.names or active.retyped or active.reshaped or definition.list_marks():
             self._follow_marks(fit)
         has_removed = any(method.signature.is_removed for method in definition.methods.values())
         self.checks_calls = self.differ or has_removed or bool(self.marked_calls)
@@ -241,11 +260,14 @@ class ExactRules(Rules):
         """Prepare what the marks of this program, and of earlier releases, need for each call."""
         removed = RemovedParts(fit)
         retyped = RetypedParts(fit)
+        moved = MovedValues(fit)
+        if self.why_unfit is None:
+            self.shapes = Shapes(fit, self._own) or None
         self.removed = removed or None
         write_check = WriteCheck(fit, removed, vars(self.machine))
         self._write_check = write_check or None
         for name, method in fit.definition.commands().items():
-            if name in self.commands and (call := MarkedCall(method, fit, removed, retyped)):
+            if name in self.commands and (call := MarkedCall(method, fit, removed, retyped, moved)):
                 self.marked_calls[name] = call
 
     def description(self) -> Description:

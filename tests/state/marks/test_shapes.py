@@ -1,0 +1,298 @@
+"""Calls and results of nodes and clients keep their values through a split and a change of type."""
+
+import asyncio
+from dataclasses import dataclass
+from decimal import Decimal
+from types import SimpleNamespace
+from typing import Annotated
+
+import pytest
+
+from harness.state.split_shops import FORMS, releases
+from harness.state.typed_members import Members
+from rafthttp import Log, Removed, StateMachine, Was, command
+from rafthttp.client.invocation import Invocation
+from rafthttp.features.cluster_state import ClusterState
+from rafthttp.member.operations.clients import ClientEndpoint
+from rafthttp.raft.errors import (
+    CommandError,
+    Outcome,
+    ResultUnavailableError,
+    TimedOutError,
+    VersionError,
+)
+from rafthttp.raft.types import LogType
+from rafthttp.state.calls import StateCalls
+from rafthttp.state.encoding import results
+from rafthttp.state.replica import rules
+from rafthttp.state.sessions import envelope
+from rafthttp.state.sessions.fsm import SessionFSM
+from rafthttp.state.sessions.patience import OUTLAST_OUTAGE
+
+OLD, NEW, CLEAN = releases()
+every_form = pytest.mark.parametrize(
+    "form",
+    [pytest.param(form, marks=() if form == "model" else pytest.mark.slow) for form in FORMS],
+)
+
+
+class Cluster(Members):
+    """One copy with a table of sessions. Each write or read first runs one step of `meanwhile`."""
+
+    def __init__(self, first, second):
+        super().__init__(first)
+        self.meanwhile = []
+        self.timeouts = []
+        self.sessions = SessionFSM(self.first.fsm)
+        self.deploy(second)
+
+    def deploy(self, machine):
+        super().deploy(machine)
+        fsm = self.first.fsm
+        table = self.sessions._table
+        self.sessions = SessionFSM(fsm)
+        self.sessions.adopt(table)
+        self.calls = StateCalls(fsm, self.replicate, self.read_index, 60)
+        self.calls._serving_rules = fsm.rules
+        features = SimpleNamespace(by_request={})
+        self.endpoint = ClientEndpoint(None, fsm, self.calls, features, lambda: True)
+
+    async def read_index(self, timeout=None):
+        if self.meanwhile:
+            self.meanwhile.pop(0)()
+
+    async def replicate(self, entry, seconds, key, payload):
+        self.timeouts.append(seconds)
+        await self.read_index()
+        log = Log(len(self.log) + 1, 1, LogType.COMMAND, envelope.once(key, payload, entry))
+        self.log.append(log)
+        return self.sessions.apply(log)
+
+    async def node(self, key, function, *args, **kwargs):
+        return await self.calls.call(function, args, kwargs, key=key)
+
+    async def task(self, key, function, *args, **kwargs):
+        return await self.calls.call_patiently(function, args, kwargs, key, OUTLAST_OUTAGE, None)
+
+    async def client(self, key, function, *args, **kwargs):
+        call = Invocation(function, args, kwargs, key)
+        return call.result(await self.endpoint._invoke(call.request(is_described=True), 60))
+
+    async def client_in_format_1(self, key, function, *args):
+        call = Invocation(function, args, {}, key)
+        return call.result(await self.endpoint._invoke_in_format_1(call.old_request(), 60))
+
+
+every_caller = pytest.mark.parametrize(
+    ("call", "number"),
+    [(Cluster.node, 1), (Cluster.task, 1), (Cluster.client, 0), (Cluster.client, 1)],
+    ids=["node", "task", "old client", "new client"],
+)
+
+
+@every_form
+@every_caller
+async def test_a_split_object_is_kept_before_during_and_after_the_activation(form, call, number):
+    old, new, _ = releases(form)
+    shop, ann, _ = releases(form)[number]
+    cluster = Cluster(old.shop, new.shop)
+    assert await call(cluster, "before", shop.add, ann) == ann
+    assert await call(cluster, None, shop.list_guests) == [ann]
+    cluster.meanwhile = [cluster.activate]
+    for key in ["during", "after", "before", "during", "after"]:
+        assert await call(cluster, key, shop.add, ann) == ann
+    assert await call(cluster, None, shop.list_guests) == [ann] * 3
+    assert cluster.first.state.guests == [new.ann] * 3
+
+
+@every_caller
+async def test_a_bare_price_is_converted_once_and_resent_with_the_time_left(call, number):
+    shop, _, price = releases()[number]
+    cluster = Cluster(OLD.shop, NEW.shop)
+    assert await call(cluster, "before", shop.pay, price) == price
+    assert await call(cluster, None, shop.get_total) == price
+    assert await call(cluster, None, shop.has_total, price)
+    cluster.meanwhile = [cluster.activate]
+    assert await call(cluster, "during", shop.pay, price) == 2 * price
+    _, late, resent = cluster.timeouts
+    assert resent < late or call is Cluster.task  # a task has no deadline
+    assert await call(cluster, "before", shop.pay, price) == price
+    assert cluster.first.state.total == 25
+
+
+@every_caller
+async def test_a_query_that_the_activation_overtakes_compares_like_with_like(call, number):
+    shop, _, price = releases()[number]
+    cluster = Cluster(OLD.shop, NEW.shop)
+    await call(cluster, "before", shop.pay, price)
+    cluster.meanwhile = [cluster.activate]
+    assert await call(cluster, None, shop.has_total, price)
+
+
+@every_caller
+async def test_a_split_argument_reaches_the_command_in_the_active_shape(call, number):
+    shop = releases()[number].shop
+    name = {"first": "Ann", "last": "Lee"} if number else {"name": "Ann Lee"}
+    cluster = Cluster(OLD.shop, NEW.shop)
+    assert await call(cluster, "before", shop.greet, **name) == "Ann Lee"
+    cluster.meanwhile = [cluster.activate]
+    assert await call(cluster, "during", shop.greet, **name) == "Lee, Ann"
+
+
+@pytest.mark.parametrize("call", [Cluster.node, Cluster.client])
+async def test_five_is_never_five_cents_after_the_activation(call):
+    cluster = Cluster(OLD.shop, NEW.shop)
+    assert await call(cluster, "500 cents", NEW.shop.fee) == 5
+    cluster.meanwhile = [cluster.activate]
+    for key in ["5 euros", "5 euros", "500 cents"]:
+        assert await call(cluster, key, NEW.shop.fee) == 5
+    assert await cluster.client("5 euros", OLD.shop.fee) == 500
+    with pytest.raises(VersionError, match="Pass the new type"):
+        await call(cluster, "pay", NEW.shop.pay, 5)
+
+
+async def test_a_value_that_cannot_be_converted_fails_only_its_call_and_leaves_the_key_free():
+    cluster = Cluster(OLD.shop, NEW.shop)
+    with pytest.raises(VersionError, match=r"pay\(\)\.price"):
+        await cluster.node("key", NEW.shop.pay, Decimal("0.005"))
+    cluster.meanwhile = [cluster.activate]
+    with pytest.raises(VersionError, match=r"Guest\.name.* ValueError"):
+        await cluster.client("key", OLD.shop.add, type(OLD.ann)(name="Cher"))
+    await cluster.node("key", NEW.shop.pay, Decimal("0.005"))
+    with pytest.raises(ResultUnavailableError, match="get_total"):
+        await cluster.client(None, OLD.shop.get_total)
+
+
+@pytest.mark.parametrize("call", [Cluster.node, Cluster.client])
+async def test_a_late_call_is_not_resent_after_its_deadline(call, monkeypatch):
+    cluster = Cluster(OLD.shop, NEW.shop)
+    loop = asyncio.get_running_loop()
+    later = loop.time() + 3600
+    with monkeypatch.context() as patch:
+        cluster.meanwhile = [cluster.activate, lambda: patch.setattr(loop, "time", lambda: later)]
+        with pytest.raises(TimedOutError) as raised:
+            await call(cluster, "key", NEW.shop.pay, NEW.price)
+    assert raised.value.outcome is Outcome.DEFINITE
+    assert cluster.first.state.total == 0
+
+
+@pytest.mark.parametrize("call", [Cluster.node, Cluster.client])
+async def test_a_resent_call_without_an_answer_has_an_unknown_outcome(call):
+    def lose_leader():
+        raise TimedOutError("no answer", outcome=Outcome.UNKNOWN)
+
+    cluster = Cluster(OLD.shop, NEW.shop)
+    cluster.meanwhile = [cluster.activate, lambda: None, lose_leader]
+    with pytest.raises(TimedOutError) as raised:
+        await call(cluster, "key", NEW.shop.pay, NEW.price)
+    assert raised.value.outcome is Outcome.UNKNOWN
+    assert len(cluster.timeouts) == 2
+
+
+@every_form
+def test_copies_with_and_without_the_marks_refuse_the_same_calls(form):
+    old, new, clean = releases(form)
+    members = Members(old.shop)
+    calls = [(old.shop.add, old.ann), (old.shop.pay, 5), (old.shop.greet, "Ann Lee")]
+    entries = [members.first.fsm.encode(function, [value], {})[1] for function, value in calls]
+    members.deploy(new.shop)
+    members.activate()
+    members.members.append(members.first.restarted(clean.shop))
+    assert [members.apply(entry) for entry in entries] == [results.LATE] * 3
+    assert members.call(new.shop.add, new.ann) == new.ann
+    assert members.call_on(members.members[1], clean.shop.add, clean.ann) == clean.ann
+
+
+@every_form
+async def test_without_the_marks_every_earlier_value_is_refused(form):
+    old, new, clean = releases(form)
+    cluster = Cluster(old.shop, new.shop)
+    await cluster.client("add", new.shop.add, new.ann)
+    await cluster.node("fee", new.shop.fee)
+    cluster.activate()
+    cluster.deploy(clean.shop)
+    for function, value in [(old.shop.add, old.ann), (old.shop.pay, 5), (old.shop.greet, "A B")]:
+        with pytest.raises(VersionError):
+            await cluster.client("refused", function, value)
+    with pytest.raises(VersionError, match="price"):
+        await cluster.client(None, old.shop.has_total, 5)
+    for function in [old.shop.list_guests, old.shop.get_total, old.shop.fee]:
+        with pytest.raises(ResultUnavailableError, match="another release"):
+            await cluster.client("old", function)
+    with pytest.raises(ResultUnavailableError, match="was applied"):
+        await cluster.node("fee", clean.shop.fee)
+    with pytest.raises(ResultUnavailableError, match=r"moved Guest\.name"):
+        await cluster.client("add", new.shop.add, new.ann)
+    for release in [new, clean]:
+        assert await cluster.client(None, release.shop.list_guests) == [release.ann]
+
+
+def test_a_worker_with_the_old_code_does_not_read_euros_as_cents():
+    members = Members(OLD.shop)
+    worker = members.first.fsm
+    method, entry = worker.encode(OLD.shop.fee, (), {})
+    members.deploy(NEW.shop)
+    members.activate()
+    with pytest.raises(ResultUnavailableError, match="applied, but a release has changed"):
+        worker.result(method, members.apply(entry))
+
+
+async def test_a_member_without_the_converters_leaves_a_new_client_to_the_next_member():
+    cluster = Cluster(OLD.shop, OLD.shop)
+    with pytest.raises(VersionError, match="lacks the client's mark"):
+        await cluster.client(None, NEW.shop.get_total)
+
+
+async def test_a_client_that_cannot_describe_its_class_gets_no_changed_part():
+    cluster = Cluster(OLD.shop, NEW.shop)
+    cluster.activate()
+    cluster.deploy(CLEAN.shop)
+    with pytest.raises(VersionError, match="Upgrade the client"):
+        await cluster.client_in_format_1("pay", OLD.shop.pay, 1250)
+    with pytest.raises(CommandError, match="was applied"):
+        await cluster.client_in_format_1("fee", OLD.shop.fee)
+
+
+def declare_office(fax_type, count_type):
+    @dataclass
+    class Contact:
+        fax: fax_type = ""
+
+    class Office(StateMachine):
+        @command
+        def echo(self, contact: Contact) -> Contact:
+            return contact
+
+        @command
+        def count(self, step: count_type) -> count_type:
+            return step
+
+        @command
+        def half(self) -> count_type:
+            return 0.5
+
+    return Office, Contact
+
+
+async def test_a_part_that_is_just_dropped_refuses_no_late_call_and_no_result():
+    old, contact = declare_office(str, int)
+    new, _ = declare_office(Annotated[str, Removed], int)
+    cluster = Cluster(old, new)
+    cluster.meanwhile = [cluster.activate]
+    assert await cluster.client("key", old.echo, contact("555")) == contact("")
+
+
+async def test_a_type_that_changed_under_release_0_9_keeps_its_rules(monkeypatch):
+    old, _ = declare_office(str, int)
+    new, _ = declare_office(str, Annotated[float, Was(int)])
+    with monkeypatch.context() as earlier:
+        earlier.setattr(ClusterState, "version", 15)
+        earlier.setattr(rules, "describe_with_generations", lambda fit: fit.describe())
+        cluster = Cluster(old, new)
+        cluster.meanwhile = [cluster.activate]
+        with pytest.raises(VersionError, match="arguments of count"):
+            await cluster.node("late", new.count, 1)
+    cluster.deploy(new)
+    cluster.activate()
+    assert cluster.sessions.remembered(envelope.once("late", None, b"")) is not None
+    assert await cluster.client("key", old.half) == 0.5

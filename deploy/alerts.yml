@@ -168,6 +168,14 @@ groups:
           summary: "{{ $labels.instance }} has held its release for a day"
           description: Run `rafthttp release activate`, or no new release takes effect.
 
+      # The gauge is 0 while the leader repeats the trial.
+      - alert: RaftTrialFailed
+        expr: max by (job) (max_over_time(raft_release_trial_failed[5m])) == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "The new release of {{ $labels.job }} is not active, because its trial has failed"
+          description: Read the cause in `rafthttp status`. Deploy a corrected release, or roll back.
+
       - alert: RaftMembersDiffer
         expr: max by (job) (raft_peers) != count by (job) (up)
         for: 15m

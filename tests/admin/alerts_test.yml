@@ -241,6 +241,16 @@ tests:
         eval_time: 25h
         exp_samples: [{labels: '{job="bad"}', value: 1}]
 
+  - name: RaftTrialFailed
+    interval: 1m
+    input_series:
+      - {series: 'raft_release_trial_failed{job="bad"}', values: '1x18 0 0'}
+      - {series: 'raft_release_trial_failed{job="good"}', values: '1x10 0x10'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftTrialFailed",alertstate="firing"})
+        eval_time: 20m
+        exp_samples: [{labels: '{job="bad"}', value: 1}]
+
   - name: RaftMembersDiffer
     interval: 1m
     input_series:

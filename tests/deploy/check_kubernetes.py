@@ -161,6 +161,7 @@ class TestChart:
 
         set_values(cluster, image=NEXT_MEMBER_IMAGE)
         upgrade(cluster)
+        follow(cluster, block(CHART, "release wait"))
         assert members.images() == {NEXT_MEMBER_IMAGE}
         assert members.ready() == set(members.names(3))
         members.wait_until_complete()
@@ -468,6 +469,8 @@ class TestManifests:
         if path == KEY_VALUE_MANIFEST:
             console = block(KEY_VALUE, "kubectl apply") + console.partition("\n")[2]
         follow(cluster, console)
+        if path == MANIFEST:
+            follow(cluster, block(MANIFESTS, "release wait"))
         members.wait_until_complete()
         assert versions(members) == {VERSION}
         load.assert_nothing_lost()

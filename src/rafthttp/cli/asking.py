@@ -13,7 +13,7 @@ from typing import Any, Final, TypeVar
 
 from rafthttp import MembershipError, Outcome, RaftError, RaftHttpError
 from rafthttp.cli.options import DEFAULT_URL, add_secret_file, add_timeout, add_tls, word
-from rafthttp.cli.output import CommandFailedError, ExitCode
+from rafthttp.cli.output import AccessRefusedError, CommandFailedError, ExitCode
 from rafthttp.cli.parser import Parser
 from rafthttp.cli.targets import MemberTarget, read_targets
 from rafthttp.http import Administrator, dial_tcp, dial_tls, read_secrets
@@ -30,20 +30,24 @@ OVERVIEW_SECONDS: Final = 5.0
 """A member describes its cluster within this time, also while other members are silent."""
 
 
-def add_member_options(parser: Parser, timeout: float = _CHANGE_SECONDS) -> None:
+def add_member_options(
+    parser: Parser, timeout: float = _CHANGE_SECONDS, use: str = "for an answer"
+) -> None:
     """Add the options of a command that any member can answer."""
     text = "the URL that `rafthttp member` prints, or a member as http[s]://HOST:PORT"
     parser.option("--url", "URL", text, default=DEFAULT_URL, variable="RAFTHTTP_URL")
-    add_request_options(parser, timeout)
+    add_request_options(parser, timeout, use)
 
 
-def add_request_options(parser: Parser, timeout: float = _CHANGE_SECONDS) -> None:
+def add_request_options(
+    parser: Parser, timeout: float = _CHANGE_SECONDS, use: str = "for an answer"
+) -> None:
     """Add the options that `administer` needs, except `--url`."""
     add_secret_file(
         parser, "the members' secret, or the key of administrators (`rafthttp secret --admin`)"
     )
     parser.option("--path", "PATH", "the path that members connect to (the URL's, or /raft)", word)
-    add_timeout(parser, timeout)
+    add_timeout(parser, timeout, use)
     add_tls(parser)
 
 
@@ -135,7 +139,7 @@ def administer(
             raise CommandFailedError(str(error), ExitCode.NOT_HEALTHY) from None
         if isinstance(error, PeerUnreachableError) and error.secret_mismatch is not None:
             advice = "give the members' secret with --secret-file FILE"
-            raise CommandFailedError(f"{error.secret_mismatch}: {advice}") from None
+            raise AccessRefusedError(f"{error.secret_mismatch}: {advice}") from None
         raise CommandFailedError(str(error)) from error
     except ValueError as error:
         raise CommandFailedError(f"{member.url.address}: {error}") from None

@@ -44,6 +44,10 @@ class CommandFailedError(RaftHttpError):
         self.code = code
 
 
+class AccessRefusedError(CommandFailedError):
+    """A member does not accept the secret or the token, so waiting does not help."""
+
+
 def print_error(text: str) -> None:
     """Print an error as one line on stderr."""
     line = one_line(" ".join(text.split())) or "unknown error"

@@ -48,6 +48,7 @@ COMMANDS: Final = {
         "commands.release", "Keep the active release, so that you can go back."
     ),
     "release activate": CommandRow("commands.release", "Make the new release final; end the hold."),
+    "release wait": CommandRow("commands.release", "Wait until a deployed release is active."),
     "job run": CommandRow("commands.job", "Run a scheduled job now."),
     "queue list": CommandRow("commands.queue", "Show the figures of each queue."),
     "queue show": CommandRow("commands.queue", "Show the messages or the dead letters of a queue."),
@@ -67,7 +68,7 @@ COMMANDS: Final = {
 
 _GROUPS: Final = {
     "": "Raft over the HTTP port your application already serves.",
-    "release": "Hold the active release during a deployment, and activate the new one.",
+    "release": "Hold the active release, activate a new one, or wait for it.",
     "job": "Run a scheduled job now.",
     "queue": "List queues and messages, revive dead letters, purge, and set limits.",
     "kv": "Read and write keys.",

@@ -26,9 +26,10 @@ from rafthttp.raft.runtime.commands.fsm_calls import apply_entries
 from rafthttp.raft.types import Index
 from rafthttp.raft.wire.entries import decode_records
 from rafthttp.state.machine import StateMachine
+from rafthttp.state.replica.refusals import advise_new_beginning
 from rafthttp.state.replica.replay import read_accepted_index
 from rafthttp.state.replica.snapshots import initial_contents
-from rafthttp.state.replica.stored_log import check_marks, find_stranded
+from rafthttp.state.replica.stored_log import check_marks, find_stranded, warn_of_edits
 from rafthttp.support.frames import framed, receive_frame
 
 _TRIAL_SECONDS_MAX: Final = 600.0
@@ -47,6 +48,7 @@ class _OldMember(msgspec.Struct, frozen=True):
     applied_index: Index
     is_format_1: bool = False
     withheld: str | None = None
+    is_alone: bool = False
 
 
 async def try_code(
@@ -83,10 +85,15 @@ async def try_code(
                 return None
             if welcome.refusal is not None:
                 raise ConfigError(welcome.refusal)
+            old_member = None
             try:
                 async with asyncio.timeout(_TRIAL_SECONDS_MAX):
                     old_member = await asyncio.to_thread(_ask_for_report, place)
                     return await _TrialCopy(application, sock).run(old_member)
+            except ReplicaFailedError as error:
+                if old_member is not None and old_member.is_alone and place.data_dir is not None:
+                    advise_new_beginning(error, place.data_dir)
+                raise
             except (ConnectionError, FileNotFoundError):
                 continue
             except TimeoutError:
@@ -103,7 +110,8 @@ def _ask_for_report(place: MemberPlace) -> _OldMember | None:
         overview = ask_blocking(place, OVERVIEW, WorkerQuestion(), _ANSWER_SECONDS).result()
         for server in overview["servers"]:
             if server["id"] == overview["asked"] and server["report"] is not None:
-                return msgspec.convert(server["report"], _OldMember)
+                is_alone = len(overview["servers"]) == 1
+                return msgspec.convert(server["report"] | {"is_alone": is_alone}, _OldMember)
     return None
 
 
@@ -129,7 +137,9 @@ class _TrialCopy:
             old_member is not None and not old_member.is_format_1 and old_member.withheld is None
         )
         accepts_replay = bool(read_accepted_index())
-        request = ToMember(begin=Begin(self._typed.digest), reload=is_usable)
+        request = ToMember(
+            begin=Begin(self._typed.digest, source=self._typed.source), reload=is_usable
+        )
         await asyncio.get_running_loop().sock_sendall(self._sock, framed(request))
         try:
             with suppress(_MemberStoppedError):
@@ -138,6 +148,7 @@ class _TrialCopy:
                     await self._replay_log(compares_checksums=is_usable and not accepts_replay)
                 rules = check_marks(self._typed, (), 0, is_durable=True)
                 warnings = [rules.warn_of_lacking(), *find_stranded(self._typed, is_brief=True)]
+                warnings += warn_of_edits(rules)
                 return ". Also, ".join(filter(None, warnings)) or None
         finally:
             self._typed.adopt(initial_contents(self._typed.machines))

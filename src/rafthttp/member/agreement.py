@@ -183,7 +183,9 @@ class Agreement:
         """Follow any verdict in the question, and return this member's report."""
         report = self._guard.report(self.offer.digest, question)
         lacks = tuple(self._fsm.rules.lacking_commands)
-        return report._replace(has_served=self.reads.has_served, lacks=lacks)
+        return report._replace(
+            has_served=self.reads.has_served, lacks=lacks, source=self._fsm.source
+        )
 
     def _advance_next_index(self) -> None:
         """Let the next round compare the checksums of the last command that is applied now."""

@@ -45,7 +45,7 @@ from rafthttp.member.settings import NO_ADDRESS, NodeSettings, open_identity
 from rafthttp.member.stores import SNAPSHOTS, Stores, as_only_process, open_stores
 from rafthttp.member.succession import Succession
 from rafthttp.raft.config import Config
-from rafthttp.raft.errors import StorageError
+from rafthttp.raft.errors import ReplicaFailedError, StorageError
 from rafthttp.raft.raft import Raft, copy_control, is_only_voter, leases_of, reads_of
 from rafthttp.raft.runtime.loading import check_storage
 from rafthttp.raft.runtime.on_disk.fsm import is_on_disk
@@ -54,6 +54,7 @@ from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.raft.transport.network import NetworkTransport
 from rafthttp.raft.types import Index, ServerAddress, ServerID
 from rafthttp.state.machine import NoState
+from rafthttp.state.replica.refusals import advise_new_beginning
 from rafthttp.state.replica.replay import CHECKPOINTS, Stored
 from rafthttp.state.replica.stored_log import (
     LogLandmark,
@@ -61,6 +62,7 @@ from rafthttp.state.replica.stored_log import (
     find_marks,
     find_stranded,
     refuse_format_0,
+    warn_of_edits,
 )
 from rafthttp.state.sessions.first_log import convert_first_log
 from rafthttp.state.sessions.fsm import SessionFSM
@@ -134,6 +136,7 @@ class _StoredAtStart(NamedTuple):
     """The search for `marks` has not read the entries up to this index."""
     checkpoints: bytes | None
     is_durable: bool
+    is_alone_in_snapshot: bool = False
 
     def last_call(self, applied: Index, name: str) -> Index:
         """Return the index of the last entry that may call the command `name`, or 0.
@@ -181,6 +184,7 @@ class Assembly:
         self._backups = Backups(node, None)
         self._is_starting = False
         self._starting_raft: Raft | None = None
+        self._is_alone_in_snapshot = False
         self._data_dir: PathLike[str] | None = None
 
     def progress(self) -> ReplayProgress | None:
@@ -196,9 +200,20 @@ class Assembly:
         self._is_starting = True
         try:
             await self._start_parts(stack, tasks)
+        except ReplicaFailedError as error:
+            data_dir = self._owner.settings.data_dir
+            if data_dir is not None and self._is_alone():
+                advise_new_beginning(error, data_dir.resolve())
+            raise
         finally:
             self._is_starting = False
             self._starting_raft = None
+
+    def _is_alone(self) -> bool:
+        """Return whether a member whose start has failed knows of no other."""
+        if self._starting_raft is not None:
+            return len(self._starting_raft.get_configuration().configuration.servers) == 1
+        return self._is_alone_in_snapshot and len(self._owner.settings.members or ()) <= 1
 
     async def _start_parts(self, stack: AsyncExitStack, tasks: BackgroundTasks) -> None:
         owner = self._owner
@@ -273,6 +288,7 @@ class Assembly:
                 remembered=self._state.fsm.remembered,
             )
             stored = None if self._typed is None else await asyncio.to_thread(_read_stored, stores)
+            self._is_alone_in_snapshot = stored is not None and stored.is_alone_in_snapshot
             raft = await Raft.start(
                 config,
                 await self._prepare_fsm(),
@@ -468,14 +484,25 @@ def _check_program(raft: Raft, typed: TypedState, stored: _StoredAtStart) -> Non
     has_others = len(raft.get_configuration().configuration.servers) > 1
     if has_others and (warning := rules.warn_of_lacking()) is not None:
         _log.warning("%s: %s", raft.id, warning)
-    for fault in find_stranded(typed.fsm, is_brief=True):
+    for fault in find_stranded(typed.fsm, is_brief=True) + warn_of_edits(rules):
         _log.warning("%s: %s", raft.id, fault)
 
 
 def _read_stored(stores: Stores) -> _StoredAtStart:
     is_durable = not isinstance(stores.log, MemoryStore)
     marks, marked_after = _find_marks(stores)
-    return _StoredAtStart(marks, marked_after, stores.log.get(CHECKPOINTS), is_durable)
+    checkpoints = stores.log.get(CHECKPOINTS)
+    return _StoredAtStart(
+        marks, marked_after, checkpoints, is_durable, _is_alone_in_snapshot(stores)
+    )
+
+
+def _is_alone_in_snapshot(stores: Stores) -> bool:
+    try:
+        snapshots = [] if stores.snapshots is None else stores.snapshots.list()
+    except StorageError:  # the server reports it
+        return False
+    return bool(snapshots) and len(snapshots[0].configuration.servers) == 1
 
 
 def _find_marks(stores: Stores) -> tuple[list[LogLandmark], Index]:

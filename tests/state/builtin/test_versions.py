@@ -111,7 +111,10 @@ def test_an_old_release_stops_when_a_new_one_is_active(start: Callable[..., Memb
     (old,) = members.members
     entry = members.call_on(old, Seats.book, "a1", "ann") and members.log[-1]
     members.apply(members.replayed(MoreSeats).fsm.activation())
-    text = "cannot go on with the state of its cluster: version 2 of Seats is active, and it has 1"
+    text = (
+        "cannot go on with the state of its cluster: it is older than its data: version 2 of Seats"
+        " is active, and it has 1"
+    )
     with pytest.raises(ReplicaFailedError, match=text):
         old.fsm.apply(entry)
     with pytest.raises(VersionError, match=text):

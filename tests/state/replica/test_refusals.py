@@ -18,11 +18,13 @@ from rafthttp.state.sessions.fsm import SessionFSM
 
 CANNOT = "this program cannot go on with the state of its cluster"
 UPGRADE = (
-    f"{CANNOT}: version {ClusterState.version + 1} of ClusterState is active, and it has"
-    f" {ClusterState.version}. Upgrade raft-http on this member"
+    f"{CANNOT}: it is older than its data: version {ClusterState.version + 1} of ClusterState is"
+    f" active, and it has {ClusterState.version}. Upgrade raft-http on this member"
 )
 GO_FORWARD = (
-    f'{CANNOT}: Shop.note is missing: mark its new name with Renamed("note"), or keep it for one'
+    f"{CANNOT}: it seems to be older than its data, and an active release cannot be rolled back."
+    " If it is a new release:"
+    ' Shop.note is missing: mark its new name with Renamed("note"), or keep it for one'
     " release with the mark Removed. Start the active release, or correct the new one"
 )
 
@@ -100,7 +102,10 @@ async def test_a_start_gets_the_same_refusal_and_tries_no_older_snapshot(
     monkeypatch.setattr(TypedFSM, "restore", counted_restore)
     with pytest.raises(ReplicaFailedError) as raised:
         await Node(Shop, **options).start()
-    assert str(raised.value) == f"{expected}; the data are unchanged"
+    assert str(raised.value) == (
+        f"{expected}; the data are unchanged. To begin anew in development, stop the program and"
+        f" remove the directory {tmp_path}. This deletes all data"
+    )
     assert len(restores) == 1
     with library(later_version):
         async with Node(machine, **options) as node:

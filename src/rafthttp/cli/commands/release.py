@@ -1,19 +1,27 @@
-"""`rafthttp release hold` and `activate`: decide when a new release becomes final."""
+"""`rafthttp release hold`, `activate` and `wait`: decide and learn when a release becomes final."""
 
 from __future__ import annotations
 
+import copy
+import time
 from argparse import Namespace
 from pathlib import Path
 from typing import Final
 
 from rafthttp.admin.stored_hold import change_stored_hold
-from rafthttp.cli.asking import add_member_options, administer
-from rafthttp.cli.options import file_path
-from rafthttp.cli.output import CommandFailedError, ExitCode, note, out
+from rafthttp.cli.asking import OVERVIEW_SECONDS, add_member_options, administer
+from rafthttp.cli.commands.status import ask_for_overview
+from rafthttp.cli.options import add_token_file, file_path
+from rafthttp.cli.output import AccessRefusedError, CommandFailedError, ExitCode, note, out
 from rafthttp.cli.parser import Parser
+from rafthttp.cli.release_progress import Progress, judge_progress
+from rafthttp.cli.targets import read_targets
+from rafthttp.http import read_secrets
+from rafthttp.http.passwords import without_login_pieces
 
 _ACTIVATE_SECONDS: Final = 200.0
 """The leader may read the whole state three times."""
+_POLL_SECONDS: Final = 0.5
 
 
 def hold_options(parser: Parser) -> None:
@@ -80,6 +88,46 @@ def activate(options: Namespace) -> None:
     )
     for line in lines:
         out(line)
+
+
+def wait_options(parser: Parser) -> None:
+    """Add the options."""
+    add_member_options(parser, _ACTIVATE_SECONDS, "for the release")
+    add_token_file(parser, "a client's token, instead of a secret")
+
+
+def wait(options: Namespace) -> None:
+    """Wait until all members run one release and it is active, and print that release."""
+    targets = read_targets(options)
+    if options.secret_file is not None and options.token_file is None:
+        read_secrets(options.secret_file)  # a wrong path fails at once
+    deadline = time.monotonic() + options.timeout
+    request_options = copy.copy(options)
+    request_options.timeout = OVERVIEW_SECONDS
+    last_missing = ""
+    while True:
+        try:
+            progress = judge_progress(ask_for_overview(request_options, targets))
+        except CommandFailedError as error:  # the member may be restarting, or migrating
+            if error.code == ExitCode.USAGE or isinstance(error.__cause__, AccessRefusedError):
+                raise
+            progress = Progress("", [without_login_pieces(str(error), options.url)])
+        if not progress.missing:
+            out(f"Active: {progress.releases}")
+            return
+        missing = "; ".join(progress.missing)
+        if progress.has_failed:
+            raise CommandFailedError(f"{progress.releases} is not active, because {missing}")
+        if time.monotonic() >= deadline:
+            running = f". Running: {progress.releases}" if progress.releases else ""
+            raise CommandFailedError(
+                f"the deployment has not ended within {options.timeout:g} s: {missing}{running}",
+                ExitCode.OUTCOME_UNKNOWN,
+            )
+        if missing != last_missing:
+            note(f"Waiting: {missing}")
+        last_missing = missing
+        time.sleep(_POLL_SECONDS)
 
 
 def _store(directory: Path, *, is_held: bool) -> None:

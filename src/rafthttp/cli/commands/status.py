@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from rafthttp.cli.asking import OVERVIEW_SECONDS, add_member_options, administer, find_member
 from rafthttp.cli.options import add_token_file, read_token
-from rafthttp.cli.output import CommandFailedError, ExitCode, out
+from rafthttp.cli.output import AccessRefusedError, CommandFailedError, ExitCode, out
 from rafthttp.cli.parser import Parser
 from rafthttp.cli.targets import MemberTarget, read_targets
 from rafthttp.features import load
@@ -51,7 +51,7 @@ def status(options: Namespace) -> ExitCode:
     while options.watch:
         _watch(options, targets)
         time.sleep(_WATCH_SECONDS)
-    overview = _ask(options, targets)
+    overview = ask_for_overview(options, targets)
     for line in _lines(overview, options):
         out(line)
     return ExitCode.DONE if overview["healthy"] else ExitCode.NOT_HEALTHY
@@ -60,7 +60,7 @@ def status(options: Namespace) -> ExitCode:
 def _watch(options: Namespace, targets: list[MemberTarget]) -> None:
     """Print the state once. A member that does not answer may be restarting."""
     try:
-        lines = _lines(_ask(options, targets), options)
+        lines = _lines(ask_for_overview(options, targets), options)
     except CommandFailedError as error:
         if error.code == ExitCode.USAGE:
             raise
@@ -123,7 +123,8 @@ def _leader(change: dict[str, Any]) -> list[object]:
     return [change["term"], change["leader"], time_text(change["since"]), why]
 
 
-def _ask(options: Namespace, targets: list[MemberTarget]) -> dict[str, Any]:
+def ask_for_overview(options: Namespace, targets: list[MemberTarget]) -> dict[str, Any]:
+    """Return the overview of a cluster, or raise `CommandFailedError` if no member gives one."""
     return find_member(targets, lambda target: _ask_member(options, target))[1]
 
 
@@ -149,8 +150,8 @@ def _ask_member(options: Namespace, target: MemberTarget) -> dict[str, Any]:
             raise
     url = target.url._replace(user="")
     if options.token_file is None:
-        raise CommandFailedError(f"{url} needs --token-file FILE or --secret-file FILE")
-    raise CommandFailedError(f"{url} does not accept the token in {options.token_file}")
+        raise AccessRefusedError(f"{url} needs --token-file FILE or --secret-file FILE")
+    raise AccessRefusedError(f"{url} does not accept the token in {options.token_file}")
 
 
 def _may_be_wrong_prefix(status: int, body: bytes) -> bool:

@@ -105,7 +105,7 @@ class StateCopy:
         self.is_ready = False
         self._is_broken = False
         mark = "" if self._last_entry is None else mark_of(self._last_entry)
-        return Begin(self._typed.digest, self.index, mark)
+        return Begin(self._typed.digest, self.index, mark, self._typed.source)
 
     def take(self, message: ToWorker, size_bytes: int) -> None:
         """Queue the parts of a message that concern the copy. Call `resume` afterwards."""

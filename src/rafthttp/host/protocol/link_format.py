@@ -34,11 +34,13 @@ class Begin(msgspec.Struct, frozen=True):
         digest: lets the member check whether the worker's program has the same schemas as its own.
         index: the last log index that the worker's copy has from an earlier member, or 0.
         mark: `mark_of` the entry at that index; empty if the copy has it from a snapshot.
+        source: the worker's `TypedFSM.source`.
     """
 
     digest: bytes
     index: Index = 0
     mark: str = ""
+    source: str = ""
 
 
 class ToMember(msgspec.Struct, omit_defaults=True):

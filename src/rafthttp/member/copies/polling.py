@@ -91,7 +91,9 @@ class Poller:
 
     async def ask_member(self, server_id: ServerID, question: ReportRequest) -> StateReport | None:
         """Return what a member reports, which may be this one, or None if it does not answer."""
-        question = msgspec.structs.replace(question, knows_disputes=True, knows_marks=True)
+        question = msgspec.structs.replace(
+            question, knows_disputes=True, knows_marks=True, knows_source=True
+        )
         if server_id == self._raft.id:
             return self._local_report(question)
         member = self._raft.get_configuration().configuration.get(server_id)

@@ -67,9 +67,10 @@ class ReportRequest(msgspec.Struct, array_like=True):
         verdict: The leader has reached this verdict on the member's earlier report for `index`.
         dispute: The member stores this dispute in place of the one that it has.
         knows_disputes: Whether the sender can read `StateReport.dispute`, which 0.6 cannot.
-        knows_marks: Whether it can read `StateReport.has_served` and later fields. 0.8 cannot.
+        knows_marks: Whether it can read `StateReport.has_served` and `lacks`. 0.8 cannot.
         holds_reads: Whether reads wait for a migration (`HeldReads`). Only a leader's round says.
         last_index: The last index of the leader's log, read after the member had started, or 0.
+        knows_source: Whether the sender can read `StateReport.source`, which 0.9 cannot.
     """
 
     index: int
@@ -80,6 +81,7 @@ class ReportRequest(msgspec.Struct, array_like=True):
     knows_marks: bool = False
     holds_reads: bool | None = None
     last_index: int = 0
+    knows_source: bool = False
 
     @property
     def begins_round(self) -> bool:
@@ -161,6 +163,7 @@ class StateReport(NamedTuple):
         has_served: Whether the member's program may have shown the state before its migration. It
             is None from a release before 0.9, which knows no marks.
         lacks: The member's program has deleted these active commands.
+        source: This is the member's `TypedFSM.source`.
     """
 
     digest: bytes
@@ -176,6 +179,7 @@ class StateReport(NamedTuple):
     has_own_answers: bool = False
     has_served: bool | None = None
     lacks: tuple[str, ...] = ()
+    source: str = ""
 
     @property
     def is_withheld(self) -> bool:
@@ -184,8 +188,10 @@ class StateReport(NamedTuple):
 
     def fields_for(self, question: ReportRequest) -> tuple[object, ...]:
         """Return the fields that the sender of a request can read."""
-        if question.knows_marks:
+        if question.knows_source:
             return self
+        if question.knows_marks:
+            return self[: self._fields.index("source")]
         return self[: self._fields.index("has_served" if question.knows_disputes else "dispute")]
 
 

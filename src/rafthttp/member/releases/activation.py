@@ -32,10 +32,13 @@ from rafthttp.raft.errors import (
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.support.log_limit import LogLimit
 from rafthttp.raft.types import ServerID
+from rafthttp.state.encoding.schema import sources_differ
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.sessions.envelope import plain
 
 _log: Final = logging.getLogger("rafthttp.node")
+
+_OTHER_SOURCE: Final = b"other source "
 
 _READY_SECONDS: Final = 2.0
 """A new leader's commands wait this long if all members run its program, but one is not ready for
@@ -239,10 +242,20 @@ class Activator:
         return None
 
     def collect_digests(self, poll: Poll) -> dict[ServerID, bytes | None]:
-        """Return what each member offers, also this one. None stands for a silent member."""
+        """Return what each member offers, also this one. None stands for a silent member.
+
+        The digest of a member whose migrations or converters have another source gets a prefix.
+        """
         offered: dict[ServerID, bytes | None] = {self._raft.id: self._offer.digest}
+        source = self._fsm.source
         for member, report in poll.items():
-            offered[member.id] = report.digest if report else None
+            if report is None:
+                offered[member.id] = None
+            elif sources_differ(source, report.source):
+                offered[member.id] = _OTHER_SOURCE + report.digest
+            else:
+                offered[member.id] = report.digest
+                source = source or report.source
         return offered
 
     def _list_obstacles(self, poll: Poll) -> list[str]:

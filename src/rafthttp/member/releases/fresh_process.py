@@ -28,6 +28,7 @@ import msgspec
 
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.member.releases.trial_outcome import TrialOutcome, try_in_this_process
+from rafthttp.state.encoding.schema import sources_differ
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.replica.child_process import ChildError, CrashedChildError
 from rafthttp.state.replica.fsm import TypedFSM
@@ -49,6 +50,7 @@ class _Task(msgspec.Struct):
     digest: bytes
     order: TrialOrder
     size_bytes: int
+    source: str = ""
 
 
 def check_importable(machine: type[StateMachine]) -> None:
@@ -71,7 +73,13 @@ class FreshProcess:
     def __init__(self, fsm: TypedFSM[Any], snapshot: bytes, order: TrialOrder) -> None:
         machine = type(fsm.application)
         task = _Task(
-            machine.__module__, machine.__qualname__, sys.path, fsm.digest, order, len(snapshot)
+            machine.__module__,
+            machine.__qualname__,
+            sys.path,
+            fsm.digest,
+            order,
+            len(snapshot),
+            fsm.source,
         )
         self._input = [msgspec.json.encode(task) + b"\n", snapshot]
         self._lines: queue.SimpleQueue[bytes] = queue.SimpleQueue()
@@ -141,7 +149,7 @@ def main() -> None:
     try:
         machine: Any = reduce(getattr, task.name.split("."), importlib.import_module(task.module))
         fsm: TypedFSM[Any] = TypedFSM(machine, ClusterState)
-        if fsm.digest != task.digest:
+        if fsm.digest != task.digest or sources_differ(fsm.source, task.source):
             raise ImportError("the files have other code than the member")
         with snapshot:
             fsm.restore(snapshot)

@@ -34,6 +34,9 @@ _log: Final = logging.getLogger("rafthttp.node")
 HOLD: Final = "hold"
 """Members send each other this operation with a `Step`, and answer with a `ReleaseReport`."""
 
+TRIAL_HAS_FAILED: Final = "its trial has failed"
+"""`ReleaseReport.waits_for` begins with this after a failed trial, in every release from 0.9 on."""
+
 _HELD: Final = b" held"
 """This suffix follows the digest of a member with an operator's hold."""
 _UNUSED: Final = b" unused"
@@ -67,6 +70,10 @@ class ReleaseReport(msgspec.Struct, frozen=True):
         active_version: This version of the application's class is active.
         waits_for: A leader says here why its program is not active. It has no data of the state.
         lost_writes: Commands have written to these attributes after their removal.
+        digest: This is `TypedFSM.digest` in hex. Release 0.9 lacks it and the following fields.
+        source: This is `TypedFSM.source`.
+        is_starting: The member has not applied any activation yet.
+        has_other_workers: A web worker or a task worker of the member may run another program.
     """
 
     is_held: bool = False
@@ -78,6 +85,15 @@ class ReleaseReport(msgspec.Struct, frozen=True):
     active_version: int = 0
     waits_for: str = ""
     lost_writes: tuple[str, ...] = ()
+    digest: str = ""
+    source: str = ""
+    is_starting: bool = False
+    has_other_workers: bool = False
+
+    @property
+    def has_failed_trial(self) -> bool:
+        """Whether the member leads, and its program is not active because a trial has failed."""
+        return self.waits_for.startswith(TRIAL_HAS_FAILED)
 
 
 def without_hold(digest: bytes) -> bytes:
@@ -142,6 +158,10 @@ class ReleaseHold:
             active_version=self._fsm.application._active_version,
             waits_for=self.describe_wait() if is_waiting else "",
             lost_writes=tuple(self.filled.removed_names),
+            digest=self._fsm.digest.hex(),
+            source=self._fsm.source,
+            is_starting=not rules.active,
+            has_other_workers=self._fsm.has_unlike_copies(),
         )
 
     def suffix(self) -> bytes:

@@ -26,6 +26,7 @@ from msgspec.structs import replace
 from rafthttp.member.copies.polling import Poll
 from rafthttp.member.releases.activation import Activator
 from rafthttp.member.releases.held_reads import HeldReads
+from rafthttp.member.releases.hold import TRIAL_HAS_FAILED
 from rafthttp.member.releases.migration_backups import MigrationBackups
 from rafthttp.member.releases.trial_outcome import TrialOutcome
 from rafthttp.member.releases.trials import Trials
@@ -392,7 +393,7 @@ def _check_outcomes(outcomes: Mapping[str, TrialOutcome], options: MigrationOpti
 
 def _failure(faults: list[str], details: list[str], where: str = "") -> NotMigratedError:
     return NotMigratedError(
-        f"its trial has failed{where}: {list_faults(faults)}. You can still roll back",
+        f"{TRIAL_HAS_FAILED}{where}: {list_faults(faults)}. You can still roll back",
         "; ".join(details),
     )
 

@@ -28,6 +28,7 @@ from rafthttp.member.releases.trial_outcome import (
 from rafthttp.raft.errors import ForwardError, RaftError
 from rafthttp.raft.raft import Raft, applied_reader, copy_control
 from rafthttp.raft.types import Leader, Server, ServerAddress
+from rafthttp.state.encoding.schema import sources_differ
 from rafthttp.state.replica.child_process import ChildError, ChildProcess, CrashedChildError
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.replica.memory import check_room_for_copy
@@ -54,10 +55,11 @@ _PAUSE_MARGIN_SECONDS: Final = 30.0
 
 
 class _TrialRequest(msgspec.Struct):
-    """An order for a member that has the program with this digest."""
+    """An order for a member that has the program with this digest and source."""
 
     digest: bytes
     order: TrialOrder
+    source: str = ""
 
 
 class _Progress(io.RawIOBase):
@@ -111,7 +113,7 @@ class Trials:
 
     async def ask(self, member: Server, order: TrialOrder) -> TrialOutcome:
         """Return the outcome of another member's trial."""
-        body = msgspec.json.encode(_TrialRequest(self._fsm.digest, order))
+        body = msgspec.json.encode(_TrialRequest(self._fsm.digest, order, self._fsm.source))
         address = self._address_of(Leader(member.id, member.address))
         seconds = self._migration_seconds() + 2 * _STEP_SECONDS
         request = asyncio.ensure_future(self._layer.forward(address, TRIAL, body, seconds))
@@ -155,7 +157,7 @@ class Trials:
             request = msgspec.json.decode(body, type=_TrialRequest)
         except msgspec.MsgspecError:
             return ForwardResponse(400, b"the order cannot be read")
-        if request.digest != self._fsm.digest:
+        if request.digest != self._fsm.digest or sources_differ(request.source, self._fsm.source):
             return ForwardResponse(409, b"this member runs another program")
         async with self._one_request:
             return ForwardResponse(200, msgspec.json.encode(await self.run(request.order)))

@@ -33,6 +33,7 @@ from rafthttp.raft.errors import (
 from rafthttp.raft.raft import applied_reader
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.types import State
+from rafthttp.state.encoding.schema import sources_differ
 from rafthttp.state.sessions.envelope import ENVELOPE_SIZE_BYTES
 from rafthttp.support.frames import framed
 from rafthttp.support.supervisor import BackgroundTasks
@@ -119,6 +120,8 @@ class Feeds:
         # not count as a successor, but finds an active state.
         if now < self._began_at + _RETURN_SECONDS and (self._is_successor or fsm.rules.active):
             return True
+        if sources_differ(fsm.source, *(feed.source for feed in self._feeds)):
+            return True
         return any(feed.digest != fsm.digest for feed in self._feeds)
 
     def _on_progress(self) -> None:
@@ -164,6 +167,7 @@ class _Feed:
 
     Attributes:
         digest: identifies the worker's program; None until its `Begin` has arrived.
+        source: the worker's `TypedFSM.source`.
     """
 
     def __init__(self, node: ServedNode) -> None:
@@ -176,6 +180,7 @@ class _Feed:
         self._loop = asyncio.get_running_loop()
         self.channel = Channel(ToMember, self._on_message)
         self.digest: bytes | None = None
+        self.source = ""
         self._cursor = FeedCursor(self.raft, self.channel, self.flush)
         self._tasks = BackgroundTasks(self.raft.id)
         self._request_tasks: set[asyncio.Task[None]] = set()
@@ -259,6 +264,7 @@ class _Feed:
     def _on_message(self, message: ToMember, _: int) -> None:
         if message.begin is not None:
             self.digest = message.begin.digest
+            self.source = message.begin.source
             self._tasks.start("feeds a worker", self._feed_copy(message.begin))
         if message.reload:
             self._cursor.reload()

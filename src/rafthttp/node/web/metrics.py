@@ -110,7 +110,9 @@ def _gauges(parts: NodeParts) -> Iterator[Metric]:
     metrics = raft.metrics()
     servers = list(raft.get_configuration().configuration)
     threshold = raft.reloadable_config().snapshot_threshold
-    held = None if parts.agreement is None else int(parts.agreement.hold.is_held)
+    release = None if parts.agreement is None else parts.agreement.hold.report()
+    held = None if release is None else int(release.is_held)
+    failed = None if release is None else int(release.has_failed_trial)
     withheld = None if parts.copy is None else int(bool(parts.copy.guard.condition))
     report = reporter.conditions()
     own_server = raft.get_configuration().configuration.get(raft.id)
@@ -129,6 +131,7 @@ def _gauges(parts: NodeParts) -> Iterator[Metric]:
         ("snapshot_threshold_entries", "New entries after which a snapshot is due.", threshold),
         ("copy_withheld", "1 while this member withholds its copy.", withheld),
         ("release_held", "1 while an operator holds the active release.", held),
+        ("release_trial_failed", "1 on a leader whose new release has failed its trial.", failed),
         ("disk_free_bytes", "Free space for the data directory.", reporter.disk_free_bytes()),
         ("event_loop_delay_seconds", "Longest delay in the last minute.", metrics.event_loop_delay),
     ):

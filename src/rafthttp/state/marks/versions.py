@@ -81,7 +81,20 @@ class VersionFit:
 
     def find_migration_faults(self) -> list[str]:
         """Say which migrations this program would skip or run again, and how to number them."""
-        return [*self._find_repeated(), *self._find_skipped()] or self._compare_last()
+        if faults := self._find_repeated() + self._find_skipped():
+            return faults + self._find_renumbered()
+        if faults := self._compare_last():
+            return self._find_renumbered() or faults
+        return []
+
+    def _find_renumbered(self) -> list[str]:
+        """Name the past migrations that have another version now. That alone is no fault."""
+        return [
+            f"the migration {migration.label} was version {past.version} for these data: give it"
+            f" version={past.version}"
+            for migration in self._migrations.between(0, self._active.version)
+            if (past := self._recorded.get(migration.version)) and past.version != migration.version
+        ]
 
     def _find_repeated(self) -> list[str]:
         return [
@@ -118,8 +131,8 @@ class VersionFit:
             return []
         if active.migrated < last_version:
             fault = (
-                f"version {last_version} of {self._name} has become active without a migration: the"
-                f" last one must keep its version, which is {active.migrated}"
+                f"version {last_version} of {self._name} has become active without a migration: give"
+                f" the migration and the class the version {active.version + 1}"
             )
         else:
             fault = (

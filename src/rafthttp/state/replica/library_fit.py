@@ -15,6 +15,7 @@ from rafthttp.state.encoding.definition import Definition
 from rafthttp.state.encoding.schema import Description
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.marks.fit import Fit
+from rafthttp.state.marks.versions import first_record
 
 _VERSIONS_MAX: Final = 8
 
@@ -24,7 +25,9 @@ def describe_machine(machine: StateMachine) -> Description:
     definition = machine._definition
     if machine._prefix == PREFIX:
         return _describe_library(definition, machine.version)
-    return definition.describe(machine.version, definition.table)
+    description = definition.describe(machine.version, definition.table)
+    description.record = first_record(definition)
+    return description
 
 
 def fit_machine(machine: StateMachine, active: Description) -> Fit:

@@ -6,7 +6,7 @@ The text is the same whether the program finds that in a snapshot, in its log or
 from __future__ import annotations
 
 from collections.abc import Sequence
-from os import PathLike
+from pathlib import Path
 from typing import Final
 
 from rafthttp.raft.errors import ReplicaFailedError
@@ -49,7 +49,7 @@ def explain_misfit(fit: Fit, faults: Sequence[str]) -> str:
     return list_faults(faults)
 
 
-def advise_new_beginning(error: Exception, data_dir: PathLike[str] | str) -> None:
+def advise_new_beginning(error: Exception, data_dir: Path) -> None:
     """End the refusal of a sole member with how to begin anew. Leave other errors as they are."""
     if CANNOT_GO_ON in str(error):
         advice = (

@@ -170,6 +170,12 @@ def find_stranded(fsm: TypedFSM[Any], *, is_brief: bool) -> list[str]:
     return fsm.cluster.find_faults(fit, is_brief=is_brief)
 
 
+def warn_of_edits(rules: ActiveRules) -> list[str]:
+    """Return a warning for each migration that was edited after it ran."""
+    fits = [own.fit for own in rules.of.values() if own.fit is not None]
+    return [warning for fit in fits for warning in fit.versions.warn_of_edits()]
+
+
 def _check_new_defaults(rules: Rules) -> None:
     """Refuse defaults that no later process would have, unless the data have them already."""
     varying = VaryingDefaults()

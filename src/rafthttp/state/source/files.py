@@ -5,11 +5,13 @@ A deployment replaces the files while processes with the earlier code still run.
 
 from __future__ import annotations
 
+import re
 import sys
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
+from importlib.util import resolve_name
 from pathlib import Path
-from types import FunctionType, ModuleType
+from types import ModuleType
 from typing import Any, Final, NamedTuple, TypeAlias
 
 Namespace: TypeAlias = Mapping[str, Any]
@@ -17,6 +19,7 @@ Namespace: TypeAlias = Mapping[str, Any]
 
 _LIBRARIES: Final = sys.stdlib_module_names | {"rafthttp"}
 _INSTALLED: Final = ("site-packages", "dist-packages")
+_FROM: Final = re.compile(rb"from +([\w.]+) +import")
 
 
 class _File(NamedTuple):
@@ -65,19 +68,25 @@ def _is_read(module: Namespace) -> bool:
     return file is not None and file.origin is (module.get("__spec__") or module)
 
 
+def _find_named_modules(module: Namespace) -> Iterator[str]:
+    """Read a module, and yield those from which it imports names, without a costly parse."""
+    for name in _FROM.findall(read_source(module) or b""):
+        with suppress(ImportError):
+            yield resolve_name(name.decode(), module.get("__package__"))
+
+
 def keep_sources(machine: type) -> None:
     """Read the module that is defining a state machine, and the application's that it uses."""
     names = [machine.__module__]
     for name in names:
         module = find_module(name)
-        if not is_of_application(module, machine) or _is_read(module):
+        if not is_of_application(module, machine):
             continue
-        read_source(module)
-        used = set()
+        if name != machine.__module__ and _is_read(module):
+            continue
+        used = set(_find_named_modules(module))
         for value in list(module.values()):
             # `isinstance` would evaluate lazy objects, such as Django's settings.
             if type(value) is ModuleType:
                 used.add(value.__name__)
-            elif issubclass(type(value), type | FunctionType):
-                used.add(getattr(value, "__module__", ""))
         names += used.difference(names)

@@ -1,0 +1,88 @@
+"""Judge from the overview of a cluster how far a deployment is, for `rafthttp release wait`.
+
+The overview is JSON. A member of an earlier release leaves out the fields that it does not know.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+import msgspec
+
+from rafthttp.member.releases.hold import ReleaseReport
+from rafthttp.state.encoding.schema import sources_differ
+
+
+class Progress(NamedTuple):
+    """How far a deployment is.
+
+    Attributes:
+        releases: This says which members run which release.
+        missing: Each item is a reason why the deployment has not succeeded.
+        has_failed: Whether all members run one release, whose trial has failed.
+    """
+
+    releases: str
+    missing: list[str]
+    has_failed: bool = False
+
+
+def judge_progress(overview: Mapping[str, Any]) -> Progress:
+    """Return what the members run, and what keeps that from being one active release."""
+    reports: dict[str, ReleaseReport] = {}
+    members_by_release: dict[str, list[str]] = {}
+    missing = []
+    for server in overview["servers"]:
+        name = server["id"]
+        own = server["report"]
+        if not server["answers"]:
+            missing.append(f"{name} does not answer")
+        elif not own.get("release"):
+            missing.append(f"{name} reports no release (it needs a StateMachine, and 0.7 or later)")
+        else:
+            report = msgspec.convert(own["release"], ReleaseReport)
+            reports[name] = report
+            library = f"raft-http {own['version']}"
+            release = f"release {report.program} with {library}" if report.program else library
+            members_by_release.setdefault(release, []).append(name)
+            if cause := own.get("failure") or own.get("withheld"):
+                missing.append(f"{name} cannot use its state: {cause}")
+            if report.has_other_workers:
+                missing.append(
+                    f"{name} may have a worker with another release (reload its web server and any"
+                    " `rafthttp worker`)"
+                )
+    releases = "; ".join(
+        f"{release} on {', '.join(names)}" for release, names in members_by_release.items()
+    )
+    if overview["leader"] not in reports:
+        missing.append("no leader reports its release")
+    if _releases_differ(list(reports.values())):
+        missing.append("the members run different releases")
+    if missing:  # a failed trial may be that of the release before
+        return Progress(releases, missing)
+    leader = reports[overview["leader"]]
+    cause = _why_inactive(reports, leader)
+    return Progress(releases, [cause] if cause else [], leader.has_failed_trial)
+
+
+def _releases_differ(reports: list[ReleaseReport]) -> bool:
+    if not all(report.digest for report in reports):
+        return len({(report.program, bool(report.digest)) for report in reports}) > 1
+    digests = {report.digest for report in reports}
+    return len(digests) > 1 or sources_differ(*(report.source for report in reports))
+
+
+def _why_inactive(reports: Mapping[str, ReleaseReport], leader: ReleaseReport) -> str | None:
+    """Say why the release that all members run is not active on all, or return None."""
+    waiting = [name for name, report in reports.items() if report.is_waiting or report.is_starting]
+    if not waiting:
+        return None
+    if leader.waits_for:
+        return leader.waits_for
+    if leader.is_waiting and any(report.is_held for report in reports.values()):
+        return "the earlier release is held, until `rafthttp release activate`"
+    if leader.is_unused:
+        return "a sole member activates its release when a new web worker or a call uses it"
+    return f"the release is not active yet on {', '.join(waiting)}"

@@ -1,0 +1,57 @@
+"""`rafthttp release wait` succeeds only if all members run one release, and it is active."""
+
+import pytest
+
+from rafthttp.cli.release_progress import judge_progress
+
+OF_0_9 = {"program": "2 (abc)"}
+ACTIVE = OF_0_9 | {"digest": "d1", "source": "s1"}
+WAITING = ACTIVE | {"is_waiting": True}
+FAILURE = {"is_waiting": True, "waits_for": "its trial has failed on n1: IndexError"}
+
+
+def judge(*releases, leader="n1"):
+    servers = [
+        {
+            "id": f"n{number}",
+            "answers": release is not None,
+            "report": {"version": "X", "release": release},
+        }
+        for number, release in enumerate(releases, 1)
+    ]
+    return judge_progress({"leader": leader, "servers": servers})
+
+
+@pytest.mark.parametrize("release", [ACTIVE, OF_0_9])
+def test_one_release_on_all_members_has_succeeded_or_failed(release):
+    assert judge(release, release) == ("release 2 (abc) with raft-http X on n1, n2", [], False)
+    assert judge(release | FAILURE, release).has_failed
+
+
+def test_a_member_without_source_fits_any_source():
+    assert judge(ACTIVE, ACTIVE | {"program": "2 (def)", "source": ""}).missing == []
+
+
+def test_without_a_leader_the_members_may_be_behind():
+    assert judge(ACTIVE, leader=None).missing == ["no leader reports its release"]
+
+
+@pytest.mark.parametrize(
+    ("leader", "follower", "words"),
+    [
+        (ACTIVE, None, "n2 does not answer"),
+        (ACTIVE, {}, "n2 reports no release"),
+        (ACTIVE, OF_0_9, "different releases"),
+        (ACTIVE, ACTIVE | {"digest": "d2"}, "different releases"),
+        (ACTIVE | FAILURE, WAITING | {"source": "corrected"}, "different releases"),
+        (ACTIVE, ACTIVE | {"has_other_workers": True}, "n2 may have a worker"),
+        (ACTIVE, ACTIVE | {"is_starting": True}, "not active yet on n2"),
+        (ACTIVE, WAITING, "not active yet on n2"),
+        (WAITING, WAITING | {"is_held": True}, "rafthttp release activate"),
+    ],
+)
+def test_what_is_missing_is_named(leader, follower, words):
+    progress = judge(leader, follower)
+    (missing,) = progress.missing
+    assert words in missing
+    assert not progress.has_failed

@@ -54,6 +54,7 @@ from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.raft.transport.network import NetworkTransport
 from rafthttp.raft.types import Index, ServerAddress, ServerID
 from rafthttp.state.machine import NoState
+from rafthttp.state.marks.moves import explain_removals
 from rafthttp.state.replica.refusals import advise_new_beginning
 from rafthttp.state.replica.replay import CHECKPOINTS, Stored
 from rafthttp.state.replica.stored_log import (
@@ -61,8 +62,8 @@ from rafthttp.state.replica.stored_log import (
     check_marks,
     find_marks,
     find_stranded,
+    list_warnings,
     refuse_format_0,
-    warn_of_edits,
 )
 from rafthttp.state.sessions.first_log import convert_first_log
 from rafthttp.state.sessions.fsm import SessionFSM
@@ -484,8 +485,12 @@ def _check_program(raft: Raft, typed: TypedState, stored: _StoredAtStart) -> Non
     has_others = len(raft.get_configuration().configuration.servers) > 1
     if has_others and (warning := rules.warn_of_lacking()) is not None:
         _log.warning("%s: %s", raft.id, warning)
-    for fault in find_stranded(typed.fsm, is_brief=True) + warn_of_edits(rules):
+    for fault in find_stranded(typed.fsm, is_brief=True) + list_warnings(rules):
         _log.warning("%s: %s", raft.id, fault)
+    if (fit := rules.of[typed.fsm.application._prefix].fit) is not None:
+        for line, is_warning in explain_removals(fit):
+            if not is_warning:
+                _log.info("%s: %s", raft.id, line)
 
 
 def _read_stored(stores: Stores) -> _StoredAtStart:

@@ -35,7 +35,7 @@ class Corrected(Guests):
 
 
 def failed_trial_gauge(node):
-    metrics = {metric.name: metric for metric in node.METH.collect()}
+    metrics = {metric.name: metric for metric in node.collector.collect()}
     return metrics["raft_release_trial_failed"].samples[0].value
 
 

@@ -9,7 +9,7 @@ import pytest
 from harness.state.typed_members import Members
 from rafthttp import ReplicaFailedError, StateMachine, migration
 from rafthttp.state.marks.versions import VersionFit
-from rafthttp.state.replica.stored_log import warn_of_edits
+from rafthttp.state.replica.stored_log import list_warnings
 
 
 def tax(self):
@@ -85,7 +85,7 @@ def test_after_any_merge_the_advised_numbers_run_each_migration_once(merged):
 def test_a_migration_may_be_renamed_and_give_its_name_to_the_next():
     members = cluster_after({}, {2: tax}, {2: renamed(tax, "old_tax"), 3: renamed(fee, "tax")})
     assert members.first.state.ran == ["tax", "fee"]
-    assert warn_of_edits(members.first.fsm.rules) == []
+    assert list_warnings(members.first.fsm.rules) == []
 
 
 def test_a_deleted_migration_may_come_again():
@@ -109,7 +109,7 @@ def test_versions_from_before_the_record_stay_unchecked(monkeypatch):
 def test_an_edit_after_the_run_gets_a_warning_and_needs_no_activation():
     members = cluster_after({}, {2: tax})
     members.deploy(release({2: renamed(fee, "tax")}))
-    (warning,) = warn_of_edits(members.first.fsm.rules)
+    (warning,) = list_warnings(members.first.fsm.rules)
     assert "Shop.tax() was edited after it ran" in warning
     assert not members.first.fsm.rules.differ
 
@@ -117,4 +117,4 @@ def test_an_edit_after_the_run_gets_a_warning_and_needs_no_activation():
 def test_a_new_cluster_has_run_no_migration_and_warns_of_no_edit():
     members = cluster_after({2: tax})
     members.deploy(release({2: renamed(fee, "tax")}))
-    assert warn_of_edits(members.first.fsm.rules) == []
+    assert list_warnings(members.first.fsm.rules) == []

@@ -131,8 +131,8 @@ class VersionFit:
             return []
         if active.migrated < last_version:
             fault = (
-                f"version {last_version} of {self._name} has become active without a migration: give"
-                f" the migration and the class the version {active.version + 1}"
+                f"version {last_version} of {self._name} has become active without a migration:"
+                f" give the migration and the class the version {active.version + 1}"
             )
         else:
             fault = (

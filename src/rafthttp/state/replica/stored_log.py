@@ -22,8 +22,10 @@ from rafthttp.state.builtin.versions import may_follow
 from rafthttp.state.encoding.methods import MAGIC, NAME_AT
 from rafthttp.state.encoding.schema import Schemas, schemas_in, trial_of
 from rafthttp.state.encoding.varying import VaryingDefaults
+from rafthttp.state.marks.moves import explain_removals
 from rafthttp.state.replica.active_rules import ACTIVATION_HEAD, ActiveRules
 from rafthttp.state.replica.fsm import TypedFSM
+from rafthttp.state.replica.refusals import application_refusal
 from rafthttp.state.replica.rules import Rules
 from rafthttp.state.sessions import envelope
 from rafthttp.state.values.annotations.acceptance import is_accepted, setting
@@ -157,6 +159,9 @@ def check_marks(
             rules = ActiveRules(fsm.machines, schemas)
     if rules.refusal is not None:
         raise ReplicaFailedError(_refusal(rules.refusal))
+    fit = rules.of[fsm.application._prefix].fit
+    if repairable_after is None and fit is not None and fit.order_fault is not None:
+        raise ReplicaFailedError(_refusal(application_refusal(fit.order_fault)))
     if is_durable and not rules.is_format_1:  # which does not say whose defaults it has
         _check_new_defaults(rules.of[fsm.application._prefix])
     return rules
@@ -165,15 +170,19 @@ def check_marks(
 def find_stranded(fsm: TypedFSM[Any], *, is_brief: bool) -> list[str]:
     """Say what waits with an earlier type, if this program has deleted its mark too early."""
     fit = fsm.rules.of[fsm.application._prefix].fit
-    if fit is None or fit.needs_trial or not fit.by_class(fit.retyped):
+    if fit is None or fit.needs_trial or not (fit.by_class(fit.retyped) or fit.by_class(fit.moved)):
         return []
     return fsm.cluster.find_faults(fit, is_brief=is_brief)
 
 
-def warn_of_edits(rules: ActiveRules) -> list[str]:
-    """Return a warning for each migration that was edited after it ran."""
-    fits = [own.fit for own in rules.of.values() if own.fit is not None]
-    return [warning for fit in fits for warning in fit.versions.warn_of_edits()]
+def list_warnings(rules: ActiveRules) -> list[str]:
+    """Name the migrations that were edited after they ran, and the removals that are in doubt."""
+    warnings = []
+    for own in rules.of.values():
+        if own.fit is not None:
+            warnings += own.fit.versions.warn_of_edits()
+            warnings += [line for line, is_warning in explain_removals(own.fit) if is_warning]
+    return warnings
 
 
 def _check_new_defaults(rules: Rules) -> None:

@@ -6,6 +6,8 @@ Three members under `rafthttp member` have 100,000 orders, which are dataclasses
 settings. They are restarted one by one, under a hold, with a release that renames, removes, retypes
 and builds an index. Then `release activate` runs. Meanwhile a client places 20 orders a second, and
 holds a lock with the default time to live. Each value is from one run.
+Another release splits a name and turns cents into euros, in turns with converters and with a
+migration by hand. Its row compares the medians of their longest waits.
 A quick run has 5,000 orders.
 """
 
@@ -19,16 +21,18 @@ import tempfile
 import time
 from contextlib import ExitStack
 from pathlib import Path
-from typing import Final, NamedTuple
+from statistics import median
+from typing import Any, Final, NamedTuple
 
 from bench.figures.figure import Figure, Line, main
-from bench.peers.shop_node import First, Marked
+from bench.peers import converting_node, shop_node
 from harness.processes.program import Program
 from harness.servers.ports import free_ports
 from rafthttp import AsyncClient, LockLostError, form_cluster
 
 ORDERS: Final = 100_000
 WAIT_SECONDS_GOAL: Final = 5.0
+CONVERTERS_RATIO_GOAL: Final = 1.25
 
 _BATCH: Final = 1000
 _CALL_PAUSE_SECONDS: Final = 0.05
@@ -53,13 +57,13 @@ class _Cluster:
         self._stack = stack
         self._members: dict[int, Program] = {}
 
-    def start(self, number: int, version: int) -> None:
+    def start(self, number: int, release: type) -> None:
         if number in self._members:
             self._members[number].stop()
         listen = ["--listen", self.addresses[number]]
-        environment = os.environ | self._settings[number] | {"SHOP_VERSION": str(version)}
+        environment = os.environ | self._settings[number] | {"SHOP_RELEASE": release.__name__}
         member = Program(
-            [*_COMMAND, "member", "bench.peers.shop_node:node", *listen], env=environment
+            [*_COMMAND, "member", f"{release.__module__}:node", *listen], env=environment
         )
         self._members[number] = self._stack.enter_context(member)
         self._stack.callback(member.stop)
@@ -80,50 +84,51 @@ class _Cluster:
         return json.loads(status)["term"]
 
 
-async def _place_orders(client: AsyncClient, waits: list[float]) -> None:
+async def _place_orders(client: AsyncClient, release: Any, waits: list[float]) -> None:
     while True:
         began = time.monotonic()
-        await client.call(Marked.place, "ann", 1)
+        await client.call(release.place, "ann", 1)
         waits.append(time.monotonic() - began)
         await asyncio.sleep(_CALL_PAUSE_SECONDS)
 
 
-async def _migrate(cluster: _Cluster, orders: int) -> _Run:
+async def _migrate(cluster: _Cluster, orders: int, first: Any, second: Any) -> _Run:
     for number in range(3):
-        cluster.start(number, 1)
+        cluster.start(number, first)
     await cluster.wait_for_term()
     client = AsyncClient(cluster.addresses, key_file=cluster.secret_file, timeout=_PROCESS_SECONDS)
     async with client:
         for _ in range(orders // _BATCH):
-            await client.call(First.fill, _BATCH)
+            await client.call(first.fill, _BATCH)
         await cluster.administer("release", "hold")
         for number in range(3):
-            await asyncio.to_thread(cluster.start, number, 2)
+            await asyncio.to_thread(cluster.start, number, second)
             term = await cluster.wait_for_term()
         waits: list[float] = []
         lost_locks = 0
         try:
             async with client.lock("stock"), asyncio.TaskGroup() as tasks:
-                placing = tasks.create_task(_place_orders(client, waits))
+                placing = tasks.create_task(_place_orders(client, second, waits))
                 await cluster.administer("release", "activate")
                 await asyncio.sleep(_SETTLE_SECONDS)
                 placing.cancel()
         except LockLostError:
             lost_locks = 1
-        if await client.call(Marked.active_version) != 2:
+        if await client.call(second.active_version) != 2:
             raise RuntimeError("the release has not become active")
     return _Run(max(waits), await cluster.wait_for_term() - term, lost_locks)
 
 
-def _run(directory: Path | None, orders: int) -> _Run:
+def _run(directory: Path | None, orders: int, first: type, second: type) -> _Run:
     with tempfile.TemporaryDirectory(dir=directory, prefix="bench-") as name, ExitStack() as stack:
-        return asyncio.run(_migrate(_Cluster(Path(name), stack), orders))
+        return asyncio.run(_migrate(_Cluster(Path(name), stack), orders, first, second))
 
 
 def measure(quick: bool, directory: Path | None) -> Figure:
-    """Migrate three clusters, or one small one."""
+    """Migrate three clusters in each way, or one small one."""
     orders = 5000 if quick else ORDERS
-    runs = [_run(directory, orders) for _ in range(1 if quick else 3)]
+    count = 1 if quick else 3
+    runs = [_run(directory, orders, shop_node.First, shop_node.Marked) for _ in range(count)]
     waits = [run.longest_wait_seconds for run in runs]
     lines = [
         Line(
@@ -135,8 +140,28 @@ def measure(quick: bool, directory: Path | None) -> Figure:
         ),
         _count_line("elections", [run.elections for run in runs]),
         _count_line("lost locks", [run.lost_locks for run in runs]),
+        _compare_converters(directory, orders, count),
     ]
     return Figure(f"A migration of {orders:,} orders on three members", lines)
+
+
+def _compare_converters(directory: Path | None, orders: int, count: int) -> Line:
+    def measure_wait(release: type) -> float:
+        return _run(directory, orders, converting_node.First, release).longest_wait_seconds
+
+    by_hand = []
+    converting = []
+    for _ in range(count):
+        by_hand.append(measure_wait(converting_node.ByHand))
+        converting.append(measure_wait(converting_node.Converting))
+    ratio = median(converting) / median(by_hand)
+    return Line(
+        "longest wait with converters, against the same migration by hand",
+        f"{ratio:.2f} times ({median(converting):.1f} s against {median(by_hand):.1f} s)",
+        f"≤ {CONVERTERS_RATIO_GOAL:g} times",
+        ratio <= CONVERTERS_RATIO_GOAL,
+        {"converters_seconds": converting, "by_hand_seconds": by_hand},
+    )
 
 
 def _count_line(what: str, counts: list[int]) -> Line:

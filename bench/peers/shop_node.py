@@ -1,4 +1,4 @@
-"""A member with a shop that can be filled quickly. `SHOP_VERSION` chooses its release."""
+"""A member with a shop that can be filled quickly. `SHOP_RELEASE` chooses its release."""
 
 from __future__ import annotations
 
@@ -28,4 +28,4 @@ class Marked(MarkedShop):
             self.place(f"customer {number % 1000}", number, "555")
 
 
-node = Node(First if os.environ.get("SHOP_VERSION") == "1" else Marked)
+node = Node(First if os.environ.get("SHOP_RELEASE") == "First" else Marked)

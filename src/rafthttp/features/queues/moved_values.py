@@ -49,13 +49,20 @@ class MovedValues:
             build = partial(_build_with_items, row.build, items)
             table.rows[kind] = Value(table.names[kind], row.parts, build, False)
 
-    def has_name(self, kind: type, name: str) -> bool:
-        """Return whether a moved attribute without a mark has had this name in any release."""
+    def find_stored_name(self, kind: type, name: str) -> str | None:
+        """Return the moved attribute without a mark that has had this name in any release."""
         owner = self.table.names.get(kind, "")
-        return any(
-            name in (stored_name, *self._fit.active.names[owner][stored_name])
-            for stored_name in self._unmarked.get(owner, ())
-        )
+        for stored_name in self._unmarked.get(owner, ()):
+            if name in (stored_name, *self._fit.active.names[owner][stored_name]):
+                return stored_name
+        return None
+
+    def is_default(self, kind: type, name: str, tree: Any) -> bool:
+        """Return whether an encoded value is the default that such an attribute had."""
+        stored_name = self.find_stored_name(kind, name)
+        if stored_name is None:
+            return False
+        return self._has_checksum(tree, self._fit.active.moved[self.table.names[kind]][stored_name])
 
     def find_unmarked(self, trees: Any) -> Iterator[str]:
         """Yield the moved attributes without a mark for which encoded values have a value."""

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Callable, Mapping
+from contextlib import suppress
+from itertools import compress, repeat
 from typing import Any
 
 from rafthttp.state.marks.retyping import (
@@ -24,6 +26,8 @@ from rafthttp.state.values.records import Record
 class PartConversion:
     """Converts one part in place. `NO_DEFAULT` also stands for a value that a holder lacks.
 
+    Calls wait while the state is converted, so each step handles a whole column of values.
+
     Args:
         name: of the part.
         parts: all parts of its owner.
@@ -42,6 +46,8 @@ class PartConversion:
         self._put: Callable[[Any, str, Any], None] = record.put if record else dict.__setitem__
         if record is not None and record.has_caches:
             self._put = record.put_and_clear_caches
+        elif record is not None and record.takes_setattr:
+            self._put = object.__setattr__
         takes_enum_values = record is not None and stores_enum_values(record.kind)
         self._retyping = Retyping.of(self._part.kind, takes_enum_values=takes_enum_values)
         marks = self._part.marks
@@ -54,64 +60,74 @@ class PartConversion:
 
     def to_present(self, holders: list[Any], converted: Converted) -> None:
         """Give the part its present type, or move its value. Raise `ShapeError` if it stays old."""
+        holders, values = self._find_values(holders)
         if not self._part.marks.is_removed:
-            self._retype(self._retyping.to_present, holders, converted)
-            return
-        for holder in holders:
-            value = self._get(holder, self._name, NO_DEFAULT)
-            if value is not NO_DEFAULT and value != self._part.default:
-                self._move(holder, value, converted)
+            self._write(holders, self._name, self._retyping.all_to_present(values, converted))
+        elif holders:
+            self._move(holders, values, converted)
+            self._reset(holders, self._name, self._part.default)
 
     def to_earlier(self, holders: list[Any], converted: Converted) -> None:
         """Do the inverse of `to_present`, or raise `ShapeError` if that would lose anything."""
         if not self._part.marks.is_removed:
-            self._retype(self._retyping.to_earlier, holders, converted)
+            holders, values = self._find_values(holders)
+            earlier = [self._retyping.to_earlier(value, converted) for value in values]
+            self._write(holders, self._name, earlier)
             return
         default = self._part.default
         for holder in holders:
             if self._get(holder, self._name, default) == default:
                 self._move_back(holder)
 
-    def _retype(
-        self, convert: Callable[[Any, Converted], Any], holders: list[Any], converted: Converted
-    ) -> None:
-        name = self._name
-        allows_none = self._part.default is None
-        for holder in holders:
-            value = self._get(holder, name, NO_DEFAULT)
-            if value is NO_DEFAULT or (value is None and allows_none):
-                continue
-            result = convert(value, converted)
-            if result is not value:
-                self._put(holder, name, result)
+    def _find_values(self, holders: list[Any]) -> tuple[list[Any], list[Any]]:
+        """Return the holders that have a value in the part, and those values."""
+        default = self._part.default
+        values = self._read(holders, self._name, NO_DEFAULT)
+        if self._part.marks.is_removed or default is None:
+            has_value = [value is not NO_DEFAULT and value != default for value in values]
+        else:
+            has_value = [value is not NO_DEFAULT for value in values]
+        return list(compress(holders, has_value)), list(compress(values, has_value))
 
-    def _move(self, holder: Any, value: Any, converted: Converted) -> None:
-        if self._part.marks.conversion is None:
-            raise ShapeError(NO_CONVERT)
-        filled = {
-            target: item
-            for target, default in self._new_defaults.items()
-            if (item := self._get(holder, target, default)) != default
-        }
-        if not (filled and self._keeps_filled):
-            for target, item in self._split(value, converted).items():
-                if target in filled and filled[target] != item:
-                    raise ShapeError(f"has a value, and {target} has another: give only one")
-                if not self._new_types[target].admits(item) and item != self._new_defaults[target]:
-                    raise ShapeError(f"has a convert= that gives {target} a {type(item).__name__}")
-                self._give(holder, target, item)
-        self._reset(holder, self._name, self._part.default)
-
-    def _split(self, value: Any, converted: Converted) -> Any:
+    def _move(self, holders: list[Any], values: list[Any], converted: Converted) -> None:
         marks = self._part.marks
+        if marks.conversion is None:
+            raise ShapeError(f'{NO_CONVERT}: write Removed(into="NEW_NAME", convert=...)')
+        filled = {
+            (position, target): item
+            for target, default in self._new_defaults.items()
+            for position, item in enumerate(self._read(holders, target, default))
+            if item != default
+        }
+        if filled and self._keeps_filled:
+            done = {position for position, _ in filled}
+            is_left = [position not in done for position in range(len(holders))]
+            self._move(list(compress(holders, is_left)), list(compress(values, is_left)), converted)
+            return
         if marks.was is not None:  # an earlier release has changed its type
-            value = self._retyping.to_present(value, converted)
-        if not has_identity(value):
-            return marks.conversion.split(value)
-        key = (id(value), (marks.conversion.convert, marks.into))
-        if key not in converted:
-            converted[key] = (value, marks.conversion.split(value))
-        return converted[key][1]
+            values = self._retyping.all_to_present(values, converted)
+        columns = marks.conversion._by_target(self._convert_all(values, converted))
+        for (position, target), item in filled.items():
+            if item != columns[target][position]:
+                raise ShapeError(f"has a value, and {target} has another: give only one")
+        for target, column in columns.items():
+            for item in self._new_types[target].find_misfits(column):
+                if item != self._new_defaults[target]:
+                    raise ShapeError(f"has a convert= that gives {target} a {type(item).__name__}")
+            self._give(holders, target, column)
+
+    def _convert_all(self, values: list[Any], converted: Converted) -> list[Any]:
+        """Call the converter of a removed part, and only once for a shared object."""
+        convert = self._part.marks.conversion.convert
+        if SCALARS.issuperset(map(type, values)):
+            return list(map(convert, values))
+        results = []
+        for value in values:
+            key = (id(value), convert)
+            if key not in converted or not has_identity(value):
+                converted[key] = (value, convert(value))
+            results.append(converted[key][1])
+        return results
 
     def _move_back(self, holder: Any) -> None:
         mark = self._part.marks.conversion
@@ -124,25 +140,45 @@ class PartConversion:
         if any(item is NO_DEFAULT for item in new.values()):
             raise ShapeError(NO_WAY_BACK)
         value = mark.back(*new.values())
-        if value == self._part.default or mark.split(copy.deepcopy(value)) != new:
+        if value == self._part.default or mark._split(copy.deepcopy(value)) != new:
             raise ShapeError(NO_WAY_BACK)
-        self._give(holder, self._name, value)
+        self._give([holder], self._name, [value])
         for target, default in defaults.items():
-            self._reset(holder, target, default)
+            self._reset([holder], target, default)
 
-    def _give(self, holder: Any, name: str, value: Any) -> None:
-        self._put(holder, name, value)
-        record = self._record
-        if record is not None and record.given is not None and name not in record.private_names:
-            holder.model_fields_set.add(name)  # for `exclude_unset`
+    def _read(self, holders: list[Any], name: str, missing: Any) -> list[Any]:
+        if self._record is not None and self._record.takes_setattr:
+            with suppress(AttributeError):  # an object lacks it
+                return list(map(object.__getattribute__, holders, repeat(name)))
+        return [self._get(holder, name, missing) for holder in holders]
 
-    def _reset(self, holder: Any, name: str, default: Any) -> None:
+    def _write(self, holders: list[Any], name: str, values: list[Any]) -> None:
+        put = self._put
+        for holder, value in zip(holders, values, strict=True):
+            put(holder, name, value)
+
+    def _give(self, holders: list[Any], name: str, values: list[Any]) -> None:
+        self._write(holders, name, values)
+        for fields_set in self._find_fields_sets(holders, name):
+            fields_set.add(name)
+
+    def _reset(self, holders: list[Any], name: str, default: Any) -> None:
         if default is NO_DEFAULT:  # the key of a typed dictionary
-            del holder[name]
-            return
-        self._put(holder, name, default if type(default) in SCALARS else copy.deepcopy(default))
-        if self._record is not None and self._record.given is not None:
-            holder.model_fields_set.discard(name)
+            for holder in holders:
+                del holder[name]
+        elif type(default) in SCALARS:
+            self._write(holders, name, [default] * len(holders))
+        else:
+            self._write(holders, name, [copy.deepcopy(default) for _ in holders])
+        for fields_set in self._find_fields_sets(holders, name):
+            fields_set.discard(name)
+
+    def _find_fields_sets(self, holders: list[Any], name: str) -> list[set[str]]:
+        """Return what `exclude_unset` reads, if the part is the field of a model."""
+        record = self._record
+        if record is None or record.given is None or name in record.private_names:
+            return []
+        return [holder.model_fields_set for holder in holders]
 
 
 def stores_enum_values(kind: type) -> bool:

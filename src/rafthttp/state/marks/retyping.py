@@ -94,15 +94,21 @@ class Retyping:
             )
         return self._has_type(self._present, value, is_exact=True)
 
-    def admits(self, value: Any) -> bool:
-        """Do the same as `is_present`, but take an `int` for a `float`, as attributes do."""
-        if type(value) in self._present_classes:
-            return True
-        return self._has_type(self._present, value, is_exact=False)
+    def find_misfits(self, values: list[Any]) -> list[Any]:
+        """Return the values that lack the declared type. An `int` may stand for a `float`."""
+        if self._present_classes.issuperset(map(type, values)):
+            return []
+        return [one for one in values if not self._has_type(self._present, one, is_exact=False)]
 
     @property
     def _is_changed(self) -> bool:
         return bool(self._functions) or self._present.annotation != self._earlier.annotation
+
+    def all_to_present(self, values: list[Any], converted: Converted) -> list[Any]:
+        """Do the same as `to_present` for many values, and faster if all are plain and earlier."""
+        if self._mark is None or not self._earlier_classes.issuperset(map(type, values)):
+            return [self.to_present(value, converted) for value in values]
+        return list(map(self._checked, map(self._mark.convert, values)))
 
     def to_present(self, value: Any, converted: Converted) -> Any:
         """Return a value in the declared type, or raise `ShapeError`."""

@@ -82,7 +82,7 @@ def _check_default(mark: Removed, default: Any, defaults: Mapping[str, Any], pla
         if defaults.get(target, NO_DEFAULT) is NO_DEFAULT:
             raise TypeError(f"{place} converts into {target}, which needs a constant default")
     try:
-        converted = mark.split(copy.deepcopy(default))
+        converted = mark._split(copy.deepcopy(default))
     except Exception as error:
         if not default:  # such as None or "": it stands for no value
             return

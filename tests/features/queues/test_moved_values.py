@@ -1,0 +1,143 @@
+"""A task or a broadcast from before a release gets its moved values, or fails with the cause."""
+
+import decimal
+from decimal import Decimal
+from typing import Annotated
+
+import pytest
+
+from harness.state.converted_shops import ORDER_MAKERS, Name, Price, shop_of
+from harness.state.typed_members import Members
+from rafthttp import Removed, Was, migration
+from rafthttp.features.queues.arguments import TaskSignature, build_value_reader, write_body
+from rafthttp.features.queues.earlier_arguments import EarlierTypeError
+from rafthttp.features.queues.unserved import UnservedWatch
+from rafthttp.state.encoding.context import DecimalSettings
+
+EUROS = Decimal("12.5")
+make_dataclass = ORDER_MAKERS["dataclass"]
+
+
+def with_waiting_task(kind, value):
+    shop = shop_of(kind)
+    members = Members(shop)
+    members.call(shop.store, value)
+    members.call(shop.remind)
+    return members
+
+
+def last_body(members):
+    return list(members.first.fsm.cluster.message_queues["task/remind"].waiting.values())[-1].body
+
+
+def read(members, task, body):
+    rules = members.first.fsm.rules.of[""]
+    return TaskSignature("remind", task).read(body, rules.table, fit=rules.fit)
+
+
+def task_of(kind):
+    def remind(order: kind): ...
+
+    return remind
+
+
+@pytest.mark.parametrize("make", ORDER_MAKERS.values(), ids=ORDER_MAKERS)
+def test_a_message_is_converted_until_the_marks_are_deleted(make):
+    first = make(int, name=str)
+    second = make(Price, first=str, last=str, name=Name)
+    clean = make(Decimal, first=str, last=str)
+    old = first(price=1250, name="Ann Lee")
+    new = {"price": EUROS, "first": "Ann", "last": "Lee"}
+    members = with_waiting_task(first, old)
+    old_bodies = [last_body(members), write_body([old], {})]
+    shop = shop_of(second, 2)
+    members.deploy(shop)
+    for body in old_bodies:
+        assert read(members, task_of(second), body) == (second(**new),)
+    members.activate()
+    members.call(shop.remind)
+    new_bodies = [last_body(members), write_body([second(**new)], {})]
+    for body in old_bodies + new_bodies:
+        assert read(members, task_of(second), body) == (second(**new),)
+    members.deploy(shop_of(clean, 2))
+    for body in new_bodies:
+        assert read(members, task_of(clean), body) == (clean(**new),)
+    for body in old_bodies:
+        with pytest.raises(EarlierTypeError, match=r"has moved Order\.name"):
+            read(members, task_of(clean), body)
+
+
+def test_a_task_must_name_an_attribute_that_a_migration_moves():
+    first = make_dataclass(int, name=str)
+    second = make_dataclass(int, first=str, name=Annotated[str, Removed])
+
+    class Shop(shop_of(second, 2)):
+        @migration(version=2)
+        def move(self):
+            self.value.first = self.value.name
+
+    def reads_new(order: second):
+        return order.first
+
+    def reads_both(order: second):
+        return order.first or order.name
+
+    members = with_waiting_task(first, first(1, "Ann"))
+    body = last_body(members)
+    members.deploy(Shop)
+    (fault,) = members.try_activation().faults
+    assert "a message waits for the task remind, and Order.name has a value" in fault
+    assert read(members, task_of(second), body) == (second(1, name="Ann"),)
+    with pytest.raises(EarlierTypeError, match=r"Order\.name"):
+        read(members, reads_new, body)
+    members.first.fsm.cluster.message_queues["task/remind"].waiting.clear()
+    members.activate()
+    assert reads_both(*read(members, reads_both, body)) == "Ann"
+    with pytest.raises(EarlierTypeError, match=r"Order\.name"):
+        read(members, reads_new, body)
+
+
+def test_the_parameters_of_a_task_are_converted():
+    def remind(prices: list[Price], name: Name = "", first: str = "", last: str = ""): ...
+
+    members = Members(shop_of(int))
+    body = write_body([[1250], "Ann Lee"], {})
+    assert read(members, remind, body) == ([EUROS], "", "Ann", "Lee")
+    with pytest.raises(EarlierTypeError, match="first has another"):
+        read(members, remind, write_body([[], "Ann Lee", "Bob"], {}))
+
+
+def test_a_task_must_use_a_parameter_that_has_moved():
+    def reads_new(name: Annotated[str, Removed(into="first")] = "", first: str = ""):
+        return first
+
+    def reads_both(name: Annotated[str, Removed(into="first")] = "", first: str = ""):
+        return first or name
+
+    members = Members(shop_of(int))
+    assert read(members, reads_both, write_body(["Ann"], {})) == ("Ann", "")
+    with pytest.raises(EarlierTypeError, match="name has a value"):
+        read(members, reads_new, write_body(["Ann"], {}))
+
+
+def test_for_tasks_comes_before_convert():
+    task = task_of(Annotated[str, Was(int, convert=str, for_tasks=hex)])
+    assert read(Members(shop_of(int)), task, write_body([16], {})) == ("0x10",)
+
+
+def test_a_broadcast_is_converted_with_the_precision_of_commands():
+    body = write_body([make_dataclass(int, name=str)(1250, "Ann Lee")], {})
+    second = make_dataclass(Price, first=str, last=str, name=Name)
+    with decimal.localcontext(prec=2):
+        assert build_value_reader(second)(body, DecimalSettings()) == second(EUROS, "Ann", "Lee")
+
+
+def test_a_task_without_a_process_is_logged_after_a_minute_and_then_rarely(caplog):
+    state = with_waiting_task(int, 1).first.fsm.cluster
+    watch = UnservedWatch("n1")
+    for seconds, count in [(0, 0), (59, 0), (60, 1), (659, 1), (660, 2)]:
+        watch.look(state, seconds)
+        assert caplog.text.count("no process has the task 'remind'") == count
+    state.message_queues["task/remind"].consumers = 1
+    watch.look(state, 2000)
+    assert caplog.text.count("no process has") == 2

@@ -33,8 +33,9 @@ from rafthttp.raft.raft import Raft, reads_of
 from rafthttp.raft.reading import Reads
 from rafthttp.raft.types import LogPosition
 from rafthttp.state.encoding import results
-from rafthttp.state.encoding.callers import CallerClass, caller_id, describe_caller
+from rafthttp.state.encoding.callers import caller_id, describe_caller
 from rafthttp.state.encoding.methods import PLAIN
+from rafthttp.state.marks.caller_class import CallerClass
 from rafthttp.state.replica.fsm import TypedFSM
 
 

@@ -237,6 +237,32 @@ def test_a_worker_with_the_old_code_does_not_read_euros_as_cents():
         worker.result(method, members.apply(entry))
 
 
+async def test_a_value_in_a_deleted_item_of_a_named_tuple_is_refused():
+    old, new, clean = releases("tuple")
+    cluster = Cluster(old.shop, new.shop)
+    cluster.activate()
+    cluster.deploy(clean.shop)
+    with pytest.raises(VersionError, match=r"removed Guest\.name"):
+        await cluster.client("key", new.shop.add, new.ann._replace(name="Bo Li"))
+
+
+async def test_a_result_from_before_two_changes_meets_no_converter_of_the_second():
+    first, _ = declare_office(str, int)
+    second, _ = declare_office(str, Annotated[float, Was(int)])
+    third, _ = declare_office(str, Annotated[str, Was(float, convert=str, back=float)], number=2)
+    cluster = Cluster(first, second)
+    await cluster.node("first", second.half)
+    cluster.activate()
+    await cluster.node("second", second.half)
+    cluster.deploy(third)
+    cluster.activate()
+    assert await cluster.node("second", third.half) == "0.5"
+    with pytest.raises(ResultUnavailableError, match="no mark converts"):
+        await cluster.node("first", third.half)
+    with pytest.raises(VersionError, match="no mark converts"):
+        await cluster.client("key", first.count, 1)
+
+
 async def test_a_member_without_the_converters_leaves_a_new_client_to_the_next_member():
     cluster = Cluster(OLD.shop, OLD.shop)
     with pytest.raises(VersionError, match="lacks the client's mark"):
@@ -253,12 +279,14 @@ async def test_a_client_that_cannot_describe_its_class_gets_no_changed_part():
         await cluster.client_in_format_1("fee", OLD.shop.fee)
 
 
-def declare_office(fax_type, count_type):
+def declare_office(fax_type, count_type, number=1):
     @dataclass
     class Contact:
         fax: fax_type = ""
 
     class Office(StateMachine):
+        version = number
+
         @command
         def echo(self, contact: Contact) -> Contact:
             return contact

@@ -10,7 +10,7 @@ from collections.abc import Collection, Mapping
 from typing import Any
 
 from rafthttp.state.encoding.methods import Method
-from rafthttp.state.marks.places import Place, type_tags
+from rafthttp.state.encoding.part_places import Place, type_tags
 from rafthttp.state.marks.shapes import Shapes
 from rafthttp.state.values.annotations.binding import Binding
 from rafthttp.state.values.annotations.descriptions import Fields
@@ -66,6 +66,9 @@ class ClientShape:
         if place in self.shapes.unmarked and place.name in matched:  # a new part has its name
             has_heirs = any(Place(place.holder, heir) in self.shapes.finder.parts for heir in heirs)
             return has_heirs and heirs.isdisjoint(matched)
+        if place in self.shapes.unmarked and hasattr(place.holder, "_fields"):
+            shifts_items = list(self._described[owner]).index(name) < len(place.holder._fields)
+            return shifts_items or heirs.isdisjoint(matched)
         return heirs.isdisjoint(matched)
 
     def _is_misfit(self, place: Place) -> bool:

@@ -18,10 +18,10 @@ from msgspec.structs import replace
 from rafthttp.raft.errors import ResultUnavailableError
 from rafthttp.state.encoding import results
 from rafthttp.state.encoding.methods import RETURN, Method
+from rafthttp.state.encoding.part_places import Place, PlaceFinder, PlaceSet, type_tags
 from rafthttp.state.encoding.schema import Description
 from rafthttp.state.marks.conversions import Conversions, ShapeError
 from rafthttp.state.marks.fit import Fit
-from rafthttp.state.marks.places import Place, PlaceFinder, PlaceSet, type_tags
 from rafthttp.state.values import library
 from rafthttp.state.values.annotations.descriptions import Typed
 from rafthttp.state.values.annotations.names import owner_of_command

@@ -8,7 +8,8 @@ from fastapi import FastAPI
 
 from harness.servers.in_process import address_of, loopback_listener, served
 from rafthttp import AsyncClient, Node, StateMachine, VersionError, command, query
-from rafthttp.state.encoding.callers import CallerClass, describe_caller
+from rafthttp.state.encoding.callers import describe_caller
+from rafthttp.state.marks.caller_class import CallerClass
 
 
 def machine(name, fields, commands):

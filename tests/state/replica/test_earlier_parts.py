@@ -183,8 +183,8 @@ def test_a_trial_fails_where_a_skip_would_give_other_values(changes, fault):
     assert fault in members.try_activation().faults[0]
 
 
-def test_a_move_of_a_part_that_a_skipped_migration_fills_is_refused():
-    class Moved(release(3)):
+def test_a_move_of_a_part_that_the_data_lack_and_a_migration_fills_is_refused():
+    class Moved(release(2)):
         name: Annotated[str, Removed(into="title", convert=str.title)]
         title: str
 
@@ -192,8 +192,38 @@ def test_a_move_of_a_part_that_a_skipped_migration_fills_is_refused():
         def fill(self):
             self.name = "ann"
 
-    with pytest.raises(ReplicaFailedError, match=r"the data lack Moved\.name"):
-        take(release(1), Moved)
+    members = take(release(1))
+    members.deploy(Moved)
+
+    assert "the data lack Moved.name" in members.try_activation().faults[0]
+
+
+def test_a_converter_in_a_class_that_a_skipped_migration_may_build_is_refused():
+    class Empty(StateMachine):
+        pass
+
+    members = Members(Empty)
+    fee = Annotated[Decimal, Was(int, convert=to_euros)]
+    order_class = dataclasses.make_dataclass("Order", [("fee", fee)])
+
+    class Filled(StateMachine):
+        version = 3
+        orders: list[order_class]
+
+        @migration(version=2)
+        def fill(self):
+            self.orders.append(order_class(500))
+
+    members.deploy(Filled)
+
+    assert "the data lack Order.fee" in members.try_activation().faults[0]
+
+
+def test_a_skipped_default_that_converts_to_another_than_the_present_one_is_refused():
+    marked = release(2, Annotated[Decimal, Was(int, default=500, convert=to_euros)], Decimal(6))
+
+    with pytest.raises(ReplicaFailedError, match=r"the data lack Order\.fee"):
+        take(release(1), marked)
 
 
 def test_a_new_part_may_share_a_mark_that_is_done():
@@ -239,14 +269,18 @@ def draw_history(draw):
 @pytest.mark.parametrize("seed", range(24))
 def test_skipping_releases_ends_like_taking_each(seed):
     releases, may_be_refused = draw_history(random.Random(seed))
-    expected = repr(fees(take(*releases).first))
+    taking_each = take(*releases)
+    expected = repr(fees(taking_each.first))
 
+    assert repr(fees(taking_each.replayed())) == expected
     for count in range(1, len(releases) - 1):
-        try:
-            found = repr(fees(take(*releases[:count], releases[-1]).first))
-        except ReplicaFailedError as error:
-            found = str(error)
-        assert found == expected or (may_be_refused and "first open" in found)
+        members = take(*releases[:count])
+        members.deploy(releases[-1])
+        if may_be_refused and (faults := members.try_activation().faults):
+            assert "first open them" in faults[0].lower()
+        else:
+            members.activate()
+            assert repr(fees(members.first)) == expected
 
 
 @pytest.mark.parametrize("keeps_mark", [False, True])

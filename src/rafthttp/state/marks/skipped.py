@@ -64,32 +64,57 @@ def find_skipped(fit: Fit) -> list[StatePart]:
     skipped = []
     for part in list_marked_parts(fit):
         marks = part.typed.marks
-        if marks.is_removed:
-            targets = getattr(marks.conversion, "into", ())
-            is_done = all(is_active(fit, part.owner, name) for name in targets)
-        else:
-            is_done = marks.was in done
+        is_done = _has_targets(fit, part) if marks.is_removed else marks.was in done
         if not is_done and not is_active(fit, part.owner, part.name):
             skipped.append(part)
     return skipped
 
 
 def find_skip_faults(fit: Fit, version: int) -> list[str]:
-    """Say for which parts a program with this version cannot make up for the skipped releases."""
+    """Name the skipped parts that need their converter, if no trial leads to this version."""
+    if fit.needs_trial or version == fit.active.version:
+        return []
+    return [
+        _describe_skip(part)
+        for part in find_skipped(fit)
+        if part.owner in fit.parts and _converts_to_other_default(part)
+    ]
+
+
+def find_unordered(before: Fit, after: Fit) -> list[str]:
+    """Name the skipped parts whose converter has no known place among the migrations that are due.
+
+    That fails only the activation from one fit to the other, so a program can replay each release.
+    `Fit.order_fault` has the parts of known classes, where more than one version lies between.
+    """
+    first = before.active.version
+    last = after.active.version
+    if not before.definition.migrations.between(first, last):
+        return []
     faults = []
-    for part in find_skipped(fit):
+    for part in find_skipped(before):
         marks = part.typed.marks
-        if fit.migrations:
-            is_unclear = marks.is_removed or version > fit.active.version + 1
-        else:  # the activation runs no converter without a trial
-            is_stored = part.owner in fit.parts
-            is_unclear = is_stored and not fit.needs_trial and _converts_to_other_default(part)
-        if marks.conversion is not None and is_unclear:
-            faults.append(
-                f"the data lack {part.place}, which has a mark with convert=: first open them with"
-                " the release before that mark. If the part is new, give it no mark"
-            )
+        is_added = is_active(after, part.owner, part.name)
+        if marks.is_removed:
+            is_unordered = not is_added and _has_targets(after, part)
+        else:
+            is_pending = part.name in after.earlier_defaults.get(part.owner, ())
+            is_of_new_class = is_added and part.owner not in before.parts
+            is_unordered = is_of_new_class and not is_pending and last > first + 1
+        if marks.conversion is not None and is_unordered:
+            faults.append(_describe_skip(part))
     return faults
+
+
+def _has_targets(fit: Fit, part: StatePart) -> bool:
+    return all(is_active(fit, part.owner, name) for name in part.typed.marks.into or ())
+
+
+def _describe_skip(part: StatePart) -> str:
+    return (
+        f"the data lack {part.place}, which has a mark with convert=: first open them with the"
+        " release before that mark. If the part is new, give it no mark"
+    )
 
 
 def _converts_to_other_default(part: StatePart) -> bool:

@@ -15,8 +15,15 @@ from typing import Any, TypeAlias
 from rafthttp.raft.types import Log, LogType
 from rafthttp.state.encoding.schema import PassedTrial
 from rafthttp.state.marks.conversions import ShapeError
-from rafthttp.state.marks.skipped import StatePart, find_skipped, is_active, list_marked_parts
+from rafthttp.state.marks.skipped import (
+    StatePart,
+    find_skipped,
+    find_unordered,
+    is_active,
+    list_marked_parts,
+)
 from rafthttp.state.replica.migration import MigrationFailedError, migrate
+from rafthttp.state.replica.refusals import list_faults
 from rafthttp.state.replica.rules import Rules
 from rafthttp.state.values.annotations.admission import ShapeCheck
 from rafthttp.state.values.annotations.declared import NO_DEFAULT
@@ -42,6 +49,7 @@ class EarlierParts:
     def __init__(self, before: Rules, after: Rules, *, follows_skips: bool) -> None:
         self._before = before
         self._after = after
+        self._follows_skips = follows_skips
         self._values = vars(after.machine)
         self._added: list[tuple[StatePart, Any]] = []
         """The new parts that go on as their `Was` says, each with its earlier default."""
@@ -84,6 +92,9 @@ class EarlierParts:
         Raises:
             MigrationFailedError: also if the result may not be that of taking each release.
         """
+        before = self._before.fit
+        if self._follows_skips and before and (faults := find_unordered(before, self._fit)):
+            raise MigrationFailedError(list_faults(faults))
         for part, default in self._skipped:
             self._set_everywhere(part, default)
         migrate(self._before, self._after, trial, partial(self._watching_new_objects, around))

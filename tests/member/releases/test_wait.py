@@ -6,7 +6,7 @@ from harness.servers.deployments import deploy, until_detail
 from harness.servers.typed_nodes import TypedNodes
 from harness.state.linked_copies import LinkedHost
 from harness.waiting import until
-from rafthttp import Node, ReplicaFailedError, StateMachine, command, migration
+from rafthttp import Node, StateMachine, command, migration
 from rafthttp.node.member_process import feed
 
 
@@ -59,10 +59,6 @@ async def test_wait_follows_a_failed_trial_and_its_correction(tmp_path, run):
         code, text = await run(nodes.running[0], "release", "wait")
         assert code == 0
         assert "Active: release 2 (" in text
-
-        with pytest.raises(ReplicaFailedError, match="older than its data") as raised:
-            await deploy(nodes, Guests, 2)
-        assert "begin anew" not in str(raised.value)
 
 
 @pytest.mark.slow

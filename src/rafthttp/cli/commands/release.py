@@ -8,13 +8,13 @@ from argparse import Namespace
 from pathlib import Path
 from typing import Final
 
+from rafthttp.admin.release_progress import Progress, judge_progress
 from rafthttp.admin.stored_hold import change_stored_hold
 from rafthttp.cli.asking import OVERVIEW_SECONDS, add_member_options, administer
 from rafthttp.cli.commands.status import ask_for_overview
 from rafthttp.cli.options import add_token_file, file_path
 from rafthttp.cli.output import AccessRefusedError, CommandFailedError, ExitCode, note, out
 from rafthttp.cli.parser import Parser
-from rafthttp.cli.release_progress import Progress, judge_progress
 from rafthttp.cli.targets import read_targets
 from rafthttp.http import read_secrets
 from rafthttp.http.passwords import without_login_pieces

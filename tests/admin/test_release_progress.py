@@ -2,7 +2,7 @@
 
 import pytest
 
-from rafthttp.cli.release_progress import judge_progress
+from rafthttp.admin.release_progress import judge_progress
 
 OF_0_9 = {"program": "2 (abc)"}
 ACTIVE = OF_0_9 | {"digest": "d1", "source": "s1"}

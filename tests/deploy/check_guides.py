@@ -183,7 +183,7 @@ def replace_secret(host, *units):
         host.run(f"cmp {SECRET} /run/credentials/{unit}.service/secret")
 
 
-def reload_new_code(host, module, guide):
+def reload_new_code(host, module, wait_block):
     """Check that a reload refuses broken code, and brings correct code to the task worker."""
     supervisor = main_pid(host, "rafthttp")
     host.append(module, "raise RuntimeError('broken')\n")
@@ -192,7 +192,7 @@ def reload_new_code(host, module, guide):
     assert_tasks_run(host, "release-1")
     host.append(module, "RELEASE = 'release-2'\n")
     host.run("systemctl reload rafthttp")
-    assert "Active: release" in host.follow(block(guide, "release wait"))
+    assert "Active: release" in host.follow(wait_block)
     assert_tasks_run(host, "release-2")
     host.append(module, "RELEASE = 'release-1'\n")
     host.run("systemctl reload rafthttp-worker")
@@ -304,7 +304,7 @@ class TestApplication:
         self.assert_works(host)
 
     def test_a_reload_takes_new_code_and_refuses_broken_code(self, host):
-        reload_new_code(host, f"{APP}/app.py", SYSTEMD)
+        reload_new_code(host, f"{APP}/app.py", block(SYSTEMD, "release wait"))
         self.assert_works(host)
 
     def test_it_works_with_a_new_secret(self, host):
@@ -338,7 +338,7 @@ class TestGunicorn:
         self.assert_works(host)
 
     def test_a_reload_takes_new_code_and_refuses_broken_code(self, host):
-        reload_new_code(host, f"{APP}/theatre/raft.py", GUNICORN)
+        reload_new_code(host, f"{APP}/theatre/raft.py", block(GUNICORN, "release wait"))
         self.assert_works(host)
 
     def test_it_works_with_a_new_secret(self, host):

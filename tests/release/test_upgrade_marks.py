@@ -76,3 +76,19 @@ def test_a_task_from_before_a_migration_waits_through_a_rolling_upgrade(commit, 
         cluster.check_invoices()
         cluster.check_none_is_reported()
         cluster.check_copies()
+
+
+def test_release_wait_follows_an_upgrade_from_the_first_release_with_marks(today, tmp_path):
+    with TypedCluster(tmp_path, module="post_office") as office:
+        first, second, last = office.members
+        office.start(build(FIRST_WITH_MARKS))
+
+        def wait():
+            return office.command_line(today, last, "release", "wait")
+
+        assert "with raft-http 0.9" in wait()
+        office.edit(MARKED)
+        for member in (first, second, last):
+            office.start(today, member)
+        assert "Active: release 2 (" in wait()
+        assert office.read(first)["stamps"] == 7

@@ -1,13 +1,18 @@
 """A deployment learns how it has ended, and a corrected migration waits for all processes."""
 
+import re
+
 import pytest
 
+from harness.pages import block
 from harness.servers.deployments import deploy, until_detail
 from harness.servers.typed_nodes import TypedNodes
 from harness.state.linked_copies import LinkedHost
 from harness.waiting import until
-from rafthttp import Node, StateMachine, command, migration
+from rafthttp import Node, ReplicaFailedError, StateMachine, command, migration
 from rafthttp.node.member_process import feed
+
+GUIDE = "docs/how-to/operating/deploy-a-migration.md"
 
 
 class Guests(StateMachine):
@@ -34,6 +39,10 @@ class Corrected(Guests):
         self.names = [name.split()[-1] for name in self.names]
 
 
+def without_numbers(line):
+    return re.sub(r"\(\w{6}\)|[\d.]{5,}|(?<=n)\d", "", line)
+
+
 def failed_trial_gauge(node):
     metrics = {metric.name: metric for metric in node.collector.collect()}
     return metrics["raft_release_trial_failed"].samples[0].value
@@ -56,9 +65,21 @@ async def test_wait_follows_a_failed_trial_and_its_correction(tmp_path, run):
         assert "the members run different releases" in text
 
         await deploy(nodes, Corrected, 2)
-        code, text = await run(nodes.running[0], "release", "wait")
+        typed, shown = block(GUIDE, "release wait").strip().splitlines()
+        code, text = await run(nodes.running[0], *typed.removeprefix("$ rafthttp").split())
         assert code == 0
-        assert "Active: release 2 (" in text
+        assert without_numbers(text.splitlines()[0]) == without_numbers(shown)
+
+
+@pytest.mark.wide
+async def test_a_member_with_others_is_not_advised_to_delete_its_data(tmp_path, monkeypatch):
+    async with TypedNodes(tmp_path, Corrected) as nodes:
+        await nodes.running[0].call(Guests.add, "Cher")
+        await nodes.running[0].read()
+    for name, value in nodes._settings[0].items():
+        monkeypatch.setenv(name, value)
+    with pytest.raises(ReplicaFailedError, match=r"older than its data.*the data are unchanged$"):
+        await Node(Guests).start()
 
 
 @pytest.mark.slow

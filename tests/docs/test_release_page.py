@@ -17,7 +17,7 @@ from rafthttp.testing import open_backup
 PAGE = "docs/how-to/building/release-a-change.md"
 FIRST = block(PAGE, "from dataclasses import")
 INDEX = block(PAGE, "def fill_index")
-NEW_TYPE = block(PAGE, "def to_decimal")
+NEW_TYPE = block(PAGE, "def to_euros")
 
 
 def name_of(member):
@@ -30,7 +30,9 @@ async def release(*recipes, without=""):
     """Return the first release, with the recipes' `Order` and their members of `Shop`."""
     *imports, order, shop = ast.parse(FIRST).body
     for changed in ast.parse("\n".join(recipes)).body:
-        if changed.name == "Order":
+        if not isinstance(changed, ast.ClassDef):
+            imports.append(changed)
+        elif changed.name == "Order":
             order = changed
         else:
             replaced = {without, *map(name_of, changed.body)}
@@ -89,7 +91,7 @@ async def test_a_renamed_command_is_the_same_command():
 @pytest.mark.slow
 @pytest.mark.varying
 async def test_removed_parts_work_until_the_activation():
-    new = (await release(block(PAGE, "fax: Annotated[str, Removed]"))).Shop
+    new = (await release(block(PAGE, "Removed(dropped=True)"))).Shop
     members = await half_deployed(new)
     assert (members.first.state.items[0].fax, members.first.state.coupons) == ("555", ["may"])
     shop = finish(members)
@@ -122,17 +124,48 @@ async def test_the_query_answers_before_and_after_the_index_is_filled():
 @pytest.mark.slow
 @pytest.mark.varying
 async def test_the_release_without_marks_opens_only_migrated_data():
-    clean = (await release(block(PAGE, "migrated=2"))).Shop
+    clean = (await release(block(PAGE, "oldest = 2"))).Shop
     members = await half_deployed((await release(NEW_TYPE)).Shop)
-    with pytest.raises(ReplicaFailedError, match="version 2"):
+    with pytest.raises(ReplicaFailedError, match="has another type"):
         members.first.restarted(clean)
     finish(members)
     members.deploy(clean)
     members.call(clean.add, "bob", Decimal("4.5"))
     assert [repr(order.price) for order in members.first.state.items] == [
-        "Decimal('3')",
+        "Decimal('0.03')",
         "Decimal('4.5')",
     ]
+
+
+@pytest.mark.slow
+@pytest.mark.varying
+async def test_one_call_serves_before_and_after_a_split():
+    new = (await release(block(PAGE, "def split"))).Shop
+    members = await half_deployed(new)
+    members.call(new.add, 4, first="bob", last="lee")
+    assert members.first.state.items[1].name == "bob lee"
+    shop = finish(members)
+    members.call(new.add, 5, first="eve", last="kim")
+    names = [(order.name, order.first, order.last) for order in shop.items]
+    assert names == [("", "ann", ""), ("", "bob", "lee"), ("", "eve", "kim")]
+
+
+@pytest.mark.slow
+@pytest.mark.varying
+@pytest.mark.parametrize(
+    ("recipe", "attribute", "expected"),
+    [
+        ('Was(str, default="")', "fax", ["555", "", "none"]),
+        ("def merge_contact", "contact", ["ann, 555", "bob, ", "eve, "]),
+    ],
+)
+async def test_a_new_default_or_a_merge_holds_from_the_activation(recipe, attribute, expected):
+    new = (await release(block(PAGE, recipe))).Shop
+    members = await half_deployed(new)
+    members.call(new.add, "bob", 4)
+    shop = finish(members)
+    members.call(new.add, "eve", 5)
+    assert [getattr(order, attribute) for order in shop.items] == expected
 
 
 @pytest.mark.wide
@@ -159,18 +192,17 @@ async def test_a_view_and_a_waiting_task_outlast_the_change_of_a_type(tmp_path, 
         await rafthttp("release hold")
         await node.enqueue(tasks[0], page.Order("ann", 3), delay=1)
         await nodes.stop(0)
-        page = await release(NEW_TYPE, block(PAGE, "for_tasks"))
+        page = await release(NEW_TYPE)
         node = await nodes.start(0, page.Shop)
-        names = {"Decimal": Decimal, "VersionError": VersionError, "Shop": page.Shop}
-        view = await run_python(block(PAGE, "def add_order"), node=node, **names)
-        await view.add_order("bob", Decimal(4))
+        view = block(PAGE, 'Decimal("4.50")')
+        await run_python(view, node=node, Decimal=Decimal, Shop=page.Shop)
         with pytest.raises(VersionError):
-            await view.add_order("eve", Decimal("4.5"))
+            await node.call(page.Shop.add, "eve", Decimal("4.505"))
         await rafthttp("release activate")
-        await view.add_order("eve", Decimal("4.5"))
+        await run_python(view, node=node, Decimal=Decimal, Shop=page.Shop)
         await until(lambda: prices, "the task")
         prices += [order.price for order in (await node.read()).items]
-    assert prices == [3, 3, 4, 4.5]
+    assert prices == [Decimal("0.03"), Decimal("0.03"), 4.5, 4.5]
     assert {type(price) for price in prices} == {Decimal}
     (backup,) = tmp_path.glob("*/migrations/*")
     assert len(open_backup((await release()).Shop, backup).items) == 2

@@ -155,12 +155,13 @@ async def test_one_call_serves_before_and_after_a_split():
 @pytest.mark.parametrize(
     ("recipe", "attribute", "expected"),
     [
-        ('Was(str, default="")', "fax", ["555", "", "none"]),
-        ("def merge_contact", "contact", ["ann, 555", "bob, ", "eve, "]),
+        (block(PAGE, 'Was(str, default="")'), "fax", ["555", "", "none"]),
+        (block(PAGE, "def merge_contact"), "contact", ["ann, 555", "bob, ", "eve, "]),
     ],
+    ids=["default", "merge"],
 )
 async def test_a_new_default_or_a_merge_holds_from_the_activation(recipe, attribute, expected):
-    new = (await release(block(PAGE, recipe))).Shop
+    new = (await release(recipe)).Shop
     members = await half_deployed(new)
     members.call(new.add, "bob", 4)
     shop = finish(members)

@@ -1,4 +1,4 @@
-"""Bugs in the trial of a migration, and in removal. The simulated releases find all but one."""
+"""Bugs in trials, removals and conversions. The simulated releases find all but one."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from harness.mutants.mutant import ExpectedRelease, Patch
 from harness.server_simulator.releases.marks import MarkedStep
+from rafthttp.features.queues.earlier_arguments import EarlierArguments
 from rafthttp.member.copies.guard import CopyGuard
 from rafthttp.member.forwarding import proposer
 from rafthttp.member.releases import migration
@@ -15,8 +16,13 @@ from rafthttp.member.releases.migration import Migrator
 from rafthttp.member.releases.trial_outcome import TrialOutcome
 from rafthttp.member.releases.trials import Trials
 from rafthttp.state.builtin import versions
+from rafthttp.state.encoding import results
 from rafthttp.state.marks.calls import MarkedCall
+from rafthttp.state.marks.client_shapes import ClientShape
 from rafthttp.state.marks.removed import RemovedParts
+from rafthttp.state.marks.retyping import Retyping
+from rafthttp.state.marks.shapes import Shapes
+from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.replica.rules import Rules
 
 
@@ -100,9 +106,58 @@ def deleted_commands_stop_members(patch: Patch) -> None:
     patch.set(CopyGuard, "_note_skipped", lambda *_: False)
 
 
+def late_calls_lose_moved_values(patch: Patch) -> None:
+    """All copies alike apply a late call without the value that a release has moved."""
+    patch.set(MarkedCall, "_has_moved_part", lambda *_: False)
+
+
+def values_are_converted_twice(patch: Patch) -> None:
+    """A converter also gets a value that already has the new type."""
+
+    def all_to_present(retyping: Retyping, values: list[Any], _converted: object) -> list[Any]:
+        return list(map(retyping._mark.convert, values))
+
+    patch.set(Retyping, "all_to_present", all_to_present)
+
+
+def late_refusals_use_up_keys(patch: Patch) -> None:
+    """The table of sessions repeats the refusal of a late call for each further attempt."""
+    original = TypedFSM.to_remember
+
+    def to_remember(fsm: TypedFSM[Any], answer: Any) -> bytes | None:
+        return results.to_remember(answer) if answer is results.LATE else original(fsm, answer)
+
+    patch.set(TypedFSM, "to_remember", to_remember)
+
+
+def waiting_tasks_lose_moved_values(patch: Patch) -> None:
+    """A task reads a command's message as the state would, which skips removed attributes."""
+    patch.set(EarlierArguments, "adapt_for_command", lambda _arguments, table, _trees: table)
+
+
+def old_clients_get_new_results(patch: Patch) -> None:
+    """A member sends a result in its own shape to the client of an earlier release."""
+    patch.set(ClientShape, "fits_result", lambda *_: True)
+
+
+def repeated_results_are_not_converted(patch: Patch) -> None:
+    """A result from before an activation counts as one of the active release."""
+    original = Shapes.unstamp
+
+    def unstamp(shapes: Shapes, method: Any, answer: bytes) -> tuple[int, bytes]:
+        return shapes.generation, original(shapes, method, answer)[1]
+
+    patch.set(Shapes, "unstamp", unstamp)
+
+
 def _found(invariant: str, change: str, first_seed: int = 0, **how: Any) -> ExpectedRelease:
     scope = "rolling" if change == "delete" else "together"
     return ExpectedRelease(invariant, MarkedStep((change,), scope, "stop", **how), first_seed)
+
+
+def _found_in_pause(invariant: str, change: str) -> ExpectedRelease:
+    """Members that start together let calls wait before they encode them, so few are late."""
+    return ExpectedRelease(invariant, MarkedStep((change,), "rolling", "stop"))
 
 
 BUGS: Final = (
@@ -113,10 +168,16 @@ BUGS: Final = (
     (lost_trials_are_awaited, _found("healed", "index", strike="power off follower")),
     (no_backup_before_a_migration, _found("backup", "index")),
     (removed_parts_stay, _found("values", "remove")),
-    (removed_commands_stay_callable, _found("late calls", "remove", 1)),
+    (removed_commands_stay_callable, _found("late calls", "remove", 3)),
     (late_calls_keep_their_types, _found("late calls", "retype")),
-    (skipping_copies_answer, _found("values", "delete", 1)),
+    (skipping_copies_answer, _found("(effects|values)", "delete", 1)),
     (deleted_commands_stop_members, _found("stopped", "delete", 1)),
+    (late_calls_lose_moved_values, _found_in_pause("(results|tasks|values)", "split")),
+    (values_are_converted_twice, _found("tasks", "unit")),
+    (late_refusals_use_up_keys, _found_in_pause("false alarm", "split")),
+    (waiting_tasks_lose_moved_values, _found("tasks", "move")),
+    (old_clients_get_new_results, _found("results", "split")),
+    (repeated_results_are_not_converted, _found("results", "unit")),
 )
 
 FOUND_BY_TESTS: Final = (

@@ -1,6 +1,6 @@
 """Replace a process's clocks, randomness and threads for one run.
 
-Only this module and `releases.marks.trials` patch modules of the product and of Python.
+Only this module and `releases.marks` patch modules of the product and of Python.
 """
 
 from __future__ import annotations

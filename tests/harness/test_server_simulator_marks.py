@@ -66,6 +66,38 @@ def test_a_release_becomes_active_and_keeps_every_value(step, cases) -> None:
     assert missing(simulate_marks(0, [step]), *cases) == []
 
 
+@pytest.mark.wide
+@pytest.mark.varying
+def test_callers_and_tasks_get_their_values_though_the_leader_dies_in_the_pause() -> None:
+    step = MarkedStep(
+        ("move", "split", "unit"), "rolling", "stop", strike="kill leader", moment="activation"
+    )
+    events = [
+        "late call in the log",
+        "node calls through an activation",
+        "client calls through an activation",
+        "call outlasts a leader and an activation",
+        "new node served early",
+        "new client served early",
+        "old client served",
+        "result repeated after an activation",
+        "result unavailable",
+        "refused key used again",
+        *(f"task waits through: {change}" for change in step.changes),
+    ]
+    run_until_seen(lambda seed: simulate_marks(seed, [step]).seen, events)
+
+
+@pytest.mark.wide
+def test_a_backup_goes_through_a_converter_and_a_later_migration() -> None:
+    steps = [
+        MarkedStep(("unit",), "together", "stop", cleans=True),
+        MarkedStep(("move",), "together", "stop", restores=True),
+    ]
+    events = ["payment: VersionError", "restore through each release"]
+    run_until_seen(lambda seed: simulate_marks(seed, steps, 1).seen, events)
+
+
 @pytest.mark.slow
 def test_a_copy_that_has_skipped_a_deleted_command_is_repaired() -> None:
     step = MarkedStep(("delete",), "rolling", "stop")

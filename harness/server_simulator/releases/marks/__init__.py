@@ -10,6 +10,10 @@ The servers, the operator and the faults are those of `releases`. The applicatio
 time, and send some calls only releases later (`shops`). Besides the random faults, some hit the
 trial or the activation (`strikes`). A trial runs in virtual time (`trials`), and the rest of the
 protocol is the product's. The `ledger` checks each command, activation and read.
+
+Some runs also split, convert and move the values of a pydantic model (`bookings`). Nodes and
+clients of every release send them, and repeat calls with keys (`guests`), while tasks wait
+(`reminders`). The `model` computes each expected value from a caller's request, never from a copy.
 """
 
 from harness.server_simulator.releases.marks.run import simulate_mark_seeds, simulate_marks

@@ -79,6 +79,16 @@ class MarksLedger(Ledger):
         """Return the version that is active behind a log index."""
         return self._activations[max(at for at in self._activations if at <= index)].version
 
+    def version_of(self, number: int) -> int:
+        """Return the version under which a request was applied, or 0."""
+        return self._commands[number].version if number in self._commands else 0
+
+    def on_sent(self, number: int) -> None:
+        """Note an attempt of a request, which may succeed after earlier ones were refused."""
+        if number in self._refused and number in self._commands:
+            self.fail(f"effects: {self.requests[number]} was refused, and is applied")
+        self._refused.discard(number)
+
     def fail(self, text: str) -> None:
         """Note a broken invariant, where an exception would reach the product."""
         self.failure = self.failure or InvariantError(text)

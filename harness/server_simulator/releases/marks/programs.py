@@ -7,10 +7,11 @@ from dataclasses import dataclass, replace
 from decimal import Decimal
 from typing import Annotated, Any, Final, TypeAlias
 
+from harness.server_simulator.releases.marks.bookings import add_bookings
 from rafthttp import Removed, Renamed, StateMachine, Was, command, migration
 from rafthttp.state.machine import Entry
 
-CHANGES: Final = ("rename", "remove", "retype", "index", "delete")
+CHANGES: Final = ("rename", "remove", "retype", "index", "delete", "split", "unit", "move")
 """What a release may change:
 
 - `rename`: the field `items`, the attribute and argument `name`, and the command `add`.
@@ -18,10 +19,17 @@ CHANGES: Final = ("rename", "remove", "retype", "index", "delete")
 - `retype`: the field `total`, and the attribute and argument `price`, from `int` to `Decimal`.
 - `index`: a migration fills the new field `by_customer`.
 - `delete`: the command `add_tip` is gone, without a mark.
+- `split`: a converter splits the attribute `guest` of a booking into `first` and `last`.
+- `unit`: a converter turns each fee from cents into euros, also bare arguments and results.
+- `move`: a migration moves the attribute `room` of a booking to `suite`. No mark declares that.
 """
-MIGRATED: Final = frozenset({"retype", "index"})
+CONVERTED: Final = frozenset({"split", "unit"})
+"""These changes have a converter."""
+RESHAPING: Final = CONVERTED | {"move"}
+"""These changes concern `bookings`. Those that a value has had are its *shape*."""
+MIGRATED: Final = frozenset({"retype", "index", "move"})
 """These changes have a migration."""
-TRIED: Final = MIGRATED | {"remove"}
+TRIED: Final = MIGRATED | CONVERTED | {"remove"}
 """These changes need a trial."""
 
 FLAWS: Final = ("raises", "raises on one", "random", "set order", "forgets")
@@ -41,11 +49,13 @@ class Program:
         changes: those of each version, from version 2 on.
         clean_version: the marks and migrations up to this version are deleted.
         flaw: of the last migration.
+        has_bookings: whether it has `bookings`. A run that changes none is quicker without them.
     """
 
     changes: tuple[tuple[str, ...], ...] = ()
     clean_version: int = 1
     flaw: str = ""
+    has_bookings: bool = False
 
     @property
     def version(self) -> int:
@@ -59,6 +69,14 @@ class Program:
     def cleaned(self) -> "Program":
         """Return the release that deletes all marks."""
         return replace(self, clean_version=self.version)
+
+    def earlier(self, version: int) -> "Program":
+        """Return the release of an earlier version, with all its marks."""
+        return Program(self.changes[: version - 1], has_bookings=self.has_bookings)
+
+    def shape(self, version: int | None = None) -> frozenset[str]:
+        """Return the shape of bookings under a version, by default the program's own."""
+        return RESHAPING & self.between(1, version or self.version)
 
     def between(self, earlier: int, later: int) -> set[str]:
         """Return the changes that lead from one version to another."""
@@ -136,6 +154,8 @@ def shop_class(program: Program, server: str, on_applied: OnApplied) -> Any:
         fields["by_customer"] = dict[str, list[int]]
     if not program.has("delete"):
         namespace["add_tip"] = command(add_tip)
+    if program.has_bookings:
+        add_bookings(namespace, program, on_applied)
     deleted = program.migrations(program.clean_version)
     for version in program.migrations(program.version)[len(deleted) :]:
         namespace[f"to_version_{version}"] = _migration(program, version, server)
@@ -206,6 +226,9 @@ def _migration(program: Program, version: int, server: str) -> Any:
             if "index" in changes:
                 customer = getattr(order, program.name("name"))
                 self.by_customer.setdefault(customer, []).append(number)
+        if "move" in changes:
+            for booking in self.bookings:
+                booking.suite = booking.room
         self.stamps.append((self.entry.version, self.entry.index))
         if flaw == "random":
             self.stamps.append((0, random.getrandbits(48)))

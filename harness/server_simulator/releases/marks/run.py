@@ -7,13 +7,15 @@ import io
 import random
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
+from itertools import pairwise
 from typing import Any, Final
 
 from harness.invariants import InvariantError
 from harness.runs.seeds import Report
 from harness.server_simulator.releases.healing import KNOWN_SECONDS, administer
 from harness.server_simulator.releases.marks.late_sources import repair_from_late_source
-from harness.server_simulator.releases.marks.programs import MIGRATED, Program
+from harness.server_simulator.releases.marks.programs import CONVERTED, MIGRATED, RESHAPING, Program
+from harness.server_simulator.releases.marks.reminders import short_leases
 from harness.server_simulator.releases.marks.shops import MarkedHost, MarkedShops
 from harness.server_simulator.releases.marks.steps import MarkedStep, draw_count, draw_steps
 from harness.server_simulator.releases.marks.strikes import Strike
@@ -56,12 +58,15 @@ class MarksOperator(Operator):
         if step.flaw:
             await self._fail_trial(step, old, replace(new, flaw=step.flaw))
         await self._release(step, old, new)
+        await shops.reminders.drain()
         if step.cleans:
             shops.seen["marks deleted"] += 1
             await self._deploy_under_faults(step, "rolling", new, new.cleaned())
             await self._check_healed()
         if step.restores:
-            await self._restore_older()
+            await self._restore_older(step)
+        if step.cleans or step.restores:
+            await shops.reminders.drain()
 
     async def _deploy_under_faults(self, step: MarkedStep, scope: str, old: Any, new: Any) -> None:
         plain_step = Step((), scope, step.way)
@@ -227,7 +232,7 @@ class MarksOperator(Operator):
         await shops.until(shops.all_vote, "all servers vote")
         shops.may_lack_voters = False
 
-    async def _restore_older(self) -> None:
+    async def _restore_older(self, step: MarkedStep) -> None:
         """Restore any backup, with a release that has the marks which it needs."""
         shops = self.shops
         newest = shops.all[0].release
@@ -237,9 +242,18 @@ class MarksOperator(Operator):
         if MIGRATED & newest.between(version, newest.clean_version):
             await self._check_refused(data, index, newest)
         marked: Any = replace(newest, clean_version=min(version, newest.clean_version))
-        self._begin_from(io.BytesIO(data), index, marked)
-        await self._until_active(marked)
+        due = newest.between(version, newest.version)
+        # The order of a migration and a converter is known only within one version.
+        first_version = version + 1 if MIGRATED & due and CONVERTED & due else newest.version
+        releases = [*map(newest.earlier, range(first_version, newest.version)), marked]
+        self._begin_from(io.BytesIO(data), index, releases[0])
+        await self._until_active(releases[0])
         await self._check_healed()
+        for old, new in pairwise(releases):
+            shops.seen["restore through each release"] += 1
+            await self._deploy_under_faults(step, "rolling", old, new)
+            await self._until_active(new)
+            await self._check_healed()
 
     async def _check_refused(self, data: bytes, index: int, cleaned: Any) -> None:
         """Check that a release refuses a backup that needs one of its deleted migrations."""
@@ -263,11 +277,12 @@ def _run(
     if steps is None:
         steps = draw_steps(rng)
         count = draw_count(rng)
+    has_bookings = any(RESHAPING.intersection(step.changes) for step in steps)
     with simulated(rng, f"releases.marks.simulate_marks({arguments})") as loop:
-        shops = MarkedShops(loop, rng, count)
+        shops = MarkedShops(loop, rng, count, Program(has_bookings=has_bookings))
         shops.seen[f"servers: {count}"] += 1
         try:
-            with simulated_trials(shops):
+            with simulated_trials(shops), short_leases():
                 loop.run(MarksOperator(shops).run(steps))  # type: ignore[arg-type] # see `_take`
         finally:
             report.add(report_of(shops))

@@ -13,9 +13,11 @@ from typing import Any, Final, NamedTuple
 
 from harness.invariants import InvariantError
 from harness.server_simulator.loop import VirtualLoop
+from harness.server_simulator.releases.marks.guests import Guests
 from harness.server_simulator.releases.marks.ledger import MarksLedger
 from harness.server_simulator.releases.marks.model import Request, values_in
 from harness.server_simulator.releases.marks.programs import TRIED, Program, shop_class
+from harness.server_simulator.releases.marks.reminders import Reminders
 from harness.server_simulator.releases.shops import ShopHost, Shops
 from rafthttp import Node, Outcome, RaftError
 from rafthttp.member.releases.hold_file import HOLD_FILE
@@ -43,6 +45,7 @@ class MarkedHost(ShopHost):
     """A server with a data directory for its hold and its backups."""
 
     release = Program()  # type: ignore[assignment] # the operator only passes it on
+    running_release = Program()
     shop = None
     ledger: MarksLedger
 
@@ -102,22 +105,32 @@ class MarkedShops(Shops):
         may_lack_voters: whether a server may be joining.
         on_moment: gets each of `steps.MOMENTS`, inside the process that has reached it.
         backups: the files of all backups so far, by the log indexes at which they end.
+        started: the programs of all processes so far.
+        reminders: checks the tasks.
     """
 
     all: list[MarkedHost]  # type: ignore[assignment] # see `host_class`
     host_class = MarkedHost
     ledger: MarksLedger
 
-    def __init__(self, loop: VirtualLoop, rng: random.Random, count: int) -> None:
+    def __init__(self, loop: VirtualLoop, rng: random.Random, count: int, first: Program) -> None:
         super().__init__(loop, rng, count)
         self.ledger = MarksLedger(lambda: loop.now, self.seen)
         for host in self.all:
             host.ledger = self.ledger
+            host.release = first
         self.is_slow = False
         self.may_lack_voters = True
         self.on_moment: Callable[[str], None] = lambda _: None
         self.backups: dict[int, bytes] = {}
         self._delayed: list[_DelayedCall] = []
+        self.started: list[Program] = []
+        self.reminders = Reminders(self)
+        self._guests = Guests(self)
+
+    def next_number(self) -> int:
+        """Return the number of a new request."""
+        return next(self._numbers)
 
     # -- for the operator
 
@@ -139,6 +152,7 @@ class MarkedShops(Shops):
         self.may_lack_voters = True
         self.backups = {at: file for at, file in self.backups.items() if at <= index}
         self._delayed = [call for call in self._delayed if call.version <= self.ledger.version]
+        self.reminders.on_restored()
         for path in self._list_backup_files():
             path.unlink()
 
@@ -184,7 +198,7 @@ class MarkedShops(Shops):
     def send_tip(self, host: MarkedHost) -> None:
         """Begin a call of the command that a later release deletes."""
         assert host.node is not None
-        request = Request(next(self._numbers), "tip")
+        request = Request(self.next_number(), "tip")
         self.ledger.requests[request.number] = request
         function, arguments = _spell_call(host, request)
         host.spawn(self._check_call(request, partial(host.node.call, function, *arguments)))
@@ -193,14 +207,26 @@ class MarkedShops(Shops):
 
     def _program(self, host: MarkedHost) -> Node:  # type: ignore[override] # see `host_class`
         host.shop = shop_class(host.release, host.id, partial(self.ledger.on_command, host.id))
-        return host.new_node(host.shop)
+        host.running_release = host.release
+        self.started.append(host.release)
+        node = host.new_node(host.shop)
+        if host.release.has_bookings:
+            self.reminders.declare(host, node)
+        return node
 
     async def _work(self, host: MarkedHost, node: Node) -> None:  # type: ignore[override] # the same
-        await asyncio.gather(self._send_calls(host, node), self._check_reads(host, node))
+        work = [self._send_calls(host, node), self._check_reads(host, node)]
+        if host.release.has_bookings:
+            work.append(self._book(host, node))
+        await asyncio.gather(*work)
+
+    async def _book(self, host: MarkedHost, node: Node) -> None:
+        await self._wait_for_rules(node)
+        await asyncio.gather(self._guests.use_node(host, node), self._guests.use_client(host))
 
     def _next_request(self, program: Program, version: int) -> Request:
         rng = self.rng
-        number = next(self._numbers)
+        number = self.next_number()
         kind = rng.choice(_KINDS)
         is_callable = program.has_fax if kind == "coupon" else not program.has("delete")
         if kind != "order" and is_callable:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from typing import Final, NamedTuple
 
-from harness.server_simulator.releases.marks.programs import CHANGES, FLAWS, MIGRATED
+from harness.server_simulator.releases.marks.programs import CHANGES, FLAWS, MIGRATED, RESHAPING
 from harness.server_simulator.releases.steps import WAYS
 
 SCOPES: Final = {"rolling": 4, "together": 2, "withdrawn": 2, "held": 3}
@@ -33,6 +33,7 @@ MOMENTS: Final = ("first trial", "trial", "write", "activation")
 """The leader's trial begins, a follower's does, the leader writes the activation, or applies it."""
 
 _ALONE_CHANCE: Final = 0.15
+_BOOKINGS_CHANCE: Final = 0.5
 
 
 class MarkedStep(NamedTuple):
@@ -71,7 +72,12 @@ def draw_count(rng: random.Random) -> int:
 
 def draw_steps(rng: random.Random) -> list[MarkedStep]:
     """Return the steps of a run."""
-    changes = rng.sample(CHANGES, rng.randint(2, len(CHANGES)))
+    of_orders = [change for change in CHANGES if change not in RESHAPING]
+    changes = rng.sample(of_orders, rng.randint(2, len(of_orders)))
+    if rng.random() < _BOOKINGS_CHANCE:
+        of_bookings = rng.sample(sorted(RESHAPING), rng.randint(2, len(RESHAPING)))
+        changes = of_bookings + changes[: rng.randint(0, 2)]
+        rng.shuffle(changes)
     cut = rng.randint(1, len(changes))
     return [_draw_step(rng, group) for group in (changes[:cut], changes[cut:]) if group]
 

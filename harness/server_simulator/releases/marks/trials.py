@@ -16,11 +16,13 @@ from unittest import mock
 
 import msgspec
 
+from harness.server_simulator.releases.marks.bookings import REMIND, reminder_task
 from harness.server_simulator.releases.marks.ledger import Trial
 from harness.server_simulator.releases.marks.model import values_in
 from harness.server_simulator.releases.marks.programs import shop_class
 from harness.server_simulator.releases.marks.shops import MarkedShops
 from rafthttp.features.cluster_state import ClusterState
+from rafthttp.features.queues.arguments import TaskSignature
 from rafthttp.member.releases.activation import Activator
 from rafthttp.member.releases.hold import ReleaseHold
 from rafthttp.member.releases.migration_backups import MigrationBackups
@@ -28,6 +30,7 @@ from rafthttp.member.releases.trial_outcome import TrialOutcome, try_in_this_pro
 from rafthttp.member.releases.trials import Trials
 from rafthttp.raft.errors import ReplicaFailedError
 from rafthttp.raft.types import Log
+from rafthttp.state.encoding import results
 from rafthttp.state.encoding.schema import trial_of
 from rafthttp.state.replica.active_rules import ActiveRules
 from rafthttp.state.replica.fsm import TypedFSM
@@ -41,6 +44,7 @@ def simulated_trials(shops: MarkedShops) -> Generator[None]:
     """Inside the block, trials are simulated, and holds and backups have a data directory."""
     activate = TypedFSM._activate
     go_on_withheld = TypedFSM._go_on_withheld
+    apply_other = TypedFSM._apply_other
     write_activation = Activator.write_activation
 
     async def run_in_process(trials: Trials, order: TrialOrder, **_: bool) -> TrialOutcome:
@@ -59,6 +63,11 @@ def simulated_trials(shops: MarkedShops) -> Generator[None]:
         shops.seen["skipped a deleted command"] += isinstance(error, LackingCommandError)
         go_on_withheld(fsm, log, error)
 
+    def counting_late_calls(fsm: TypedFSM[Any], log: Log) -> bytes:
+        answer = apply_other(fsm, log)
+        shops.seen["late call in the log"] += answer is results.LATE
+        return answer
+
     async def reporting_write(activator: Activator, *arguments: Any) -> None:
         shops.on_moment("write")
         await write_activation(activator, *arguments)
@@ -72,6 +81,7 @@ def simulated_trials(shops: MarkedShops) -> Generator[None]:
         patch(mock.patch.object(Trials, "_run_in_process", run_in_process))
         patch(mock.patch.object(TypedFSM, "_activate", reporting_activate))
         patch(mock.patch.object(TypedFSM, "_go_on_withheld", counting_skip))
+        patch(mock.patch.object(TypedFSM, "_apply_other", counting_late_calls))
         patch(mock.patch.object(Activator, "write_activation", reporting_write))
         for kind in (ReleaseHold, MigrationBackups):
             patch(mock.patch.object(kind, "__init__", with_data_dir(kind.__init__)))
@@ -86,6 +96,9 @@ def _try_on_copy(shops: MarkedShops, trials: Trials, order: TrialOrder) -> Trial
     snapshot.seek(0)
     copy: TypedFSM[Any] = TypedFSM(shop_class(host.release, host.id, lambda *_: None), ClusterState)
     copy.restore(snapshot)
+    if host.release.has_bookings:
+        task = reminder_task(host.release, type(copy.application), lambda *_: None)
+        copy.cluster.declare_task(TaskSignature(REMIND, task))
     encoded = try_in_this_process(copy, order, io.BytesIO())
     outcome = msgspec.json.decode(encoded, type=TrialOutcome)
     has_passed = outcome.result is not None and not outcome.result.faults

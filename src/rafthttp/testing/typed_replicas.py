@@ -87,7 +87,7 @@ class Copy(FSM):
         answer = fsm.answer_query(method, log.data) if method.is_query else fsm.apply(log)
         table = fsm.table_of(method)
         if results.is_error(answer):
-            error = results.decode_error(table, answer)
+            error = results.decode_error(table, results.split_stamp(answer)[1])
             return CallResult(Checksums(table).of([type(error).__name__, error.args]), error)
         try:
             result = fsm.result(method, answer)

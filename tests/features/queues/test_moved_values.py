@@ -141,3 +141,18 @@ def test_a_task_without_a_process_is_logged_after_a_minute_and_then_rarely(caplo
     state.message_queues["task/remind"].consumers = 1
     watch.look(state, 2000)
     assert caplog.text.count("no process has") == 2
+
+
+def test_none_in_a_moved_item_is_a_value_only_before_the_move():
+    mark = Removed(into="label", convert=lambda name: "nobody" if name is None else name)
+    first = ORDER_MAKERS["named tuple"](int, name=str | None)
+    second = ORDER_MAKERS["named tuple"](int, name=Annotated[str | None, mark], label=str)
+    members = with_waiting_task(first, first(1, None))
+    earlier = last_body(members)
+    shop = shop_of(second, 2)
+    members.deploy(shop)
+    members.activate()
+    members.call(shop.store, second(1))
+    members.call(shop.remind)
+    assert read(members, task_of(second), earlier) == (second(1, label="nobody"),)
+    assert read(members, task_of(second), last_body(members)) == (second(1),)

@@ -118,3 +118,11 @@ def test_a_new_cluster_has_run_no_migration_and_warns_of_no_edit():
     members = cluster_after({2: tax})
     members.deploy(release({2: renamed(fee, "tax")}))
     assert list_warnings(members.first.fsm.rules) == []
+
+
+def test_another_branch_under_the_same_version_is_refused():
+    members = cluster_after({}, {2: tax})
+    assert "fee() would never run, as these data have had tax()" in refusal(members, {2: fee})
+    members.deploy(release({2: tax, 3: fee}))
+    members.activate()
+    assert members.first.state.ran == ["tax", "fee"]

@@ -1,16 +1,16 @@
 """Calls and results of nodes and clients keep their values through a split and a change of type."""
 
 import asyncio
-from dataclasses import dataclass
+from dataclasses import dataclass, make_dataclass
 from decimal import Decimal
 from types import SimpleNamespace
 from typing import Annotated
 
 import pytest
 
-from harness.state.split_shops import FORMS, releases
+from harness.state.split_shops import FORMS, Price, releases
 from harness.state.typed_members import Members
-from rafthttp import Log, Removed, StateMachine, Was, command
+from rafthttp import Log, Removed, StateMachine, Was, command, query
 from rafthttp.client.invocation import Invocation
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.member.operations.clients import ClientEndpoint
@@ -324,3 +324,84 @@ async def test_a_type_that_changed_under_release_0_9_keeps_its_rules(monkeypatch
     cluster.activate()
     assert cluster.sessions.remembered(envelope.once("late", None, b"")) is not None
     assert await cluster.client("key", old.half) == 0.5
+
+
+class BannedError(Exception):
+    pass
+
+
+def with_ban(release):
+    class Shop(release.shop):
+        @command
+        def ban(self) -> None:
+            error = BannedError(self.guests[0])
+            error.guests = self.guests
+            raise ExceptionGroup("banned", [error])
+
+    return Shop
+
+
+@pytest.mark.parametrize("form", ["dataclass", pytest.param("tuple", marks=pytest.mark.slow)])
+@every_caller
+async def test_an_object_in_an_exception_has_the_shape_of_its_caller(form, call, number):
+    shops = [with_ban(release) for release in releases(form)]
+    ann = releases(form)[number].ann
+    cluster = Cluster(*shops[:2])
+    await call(cluster, "add", shops[number].add, ann)
+    for key in ["before", "during", "before", "during"]:
+        with pytest.raises(ExceptionGroup) as raised:
+            await call(cluster, key, shops[number].ban)
+        (error,) = raised.value.exceptions
+        assert (error.args, error.guests) == ((ann,), [ann])
+        if cluster.first.fsm.rules.differ:
+            cluster.meanwhile = [cluster.activate]
+    cluster.deploy(shops[2])
+    with pytest.raises(CommandError, match=r"has moved Guest\.name"):
+        await cluster.client("later", shops[0].ban)
+    with pytest.raises(CommandError, match=r"has moved Guest\.name"):
+        await call(cluster, "before", shops[2].ban)
+    with pytest.raises(ExceptionGroup):
+        await call(cluster, "during", shops[2].ban)
+
+
+@pytest.mark.parametrize("call", [Cluster.node, Cluster.client])
+async def test_a_query_refuses_the_earlier_type_after_the_activation(call):
+    cluster = Cluster(OLD.shop, NEW.shop)
+    cluster.activate()
+    with pytest.raises(VersionError, match="price has a value that lacks its new type"):
+        await call(cluster, None, NEW.shop.has_total, 5)
+
+
+async def test_whole_euros_in_a_list_do_not_reach_an_old_client_as_cents():
+    class Old(OLD.shop):
+        @query
+        def fees(self) -> list[int]:
+            return [500]
+
+    class New(NEW.shop):
+        @query
+        def fees(self) -> list[Price]:
+            return [5]
+
+    cluster = Cluster(Old, New)
+    cluster.activate()
+    with pytest.raises(ResultUnavailableError, match="lacks its new type"):
+        await cluster.client(None, Old.fees)
+
+
+async def test_an_old_client_gets_no_default_for_what_has_moved_in_the_class_of_a_query():
+    def with_card(shop, attribute):
+        kind = make_dataclass("Card", [(attribute, str, "")])
+
+        class Shop(shop):
+            @query
+            def card(self) -> kind:
+                return kind("Ann")
+
+        return Shop
+
+    cluster = Cluster(OLD.shop, NEW.shop)
+    cluster.activate()
+    cluster.deploy(with_card(CLEAN.shop, "first"))
+    with pytest.raises(ResultUnavailableError, match=r"has moved Card\.name"):
+        await cluster.client(None, with_card(OLD.shop, "name").card)

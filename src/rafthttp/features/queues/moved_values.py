@@ -6,14 +6,14 @@ The state's own table skips every removed attribute. A task must get a moved one
 from __future__ import annotations
 
 import copy
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Any
 
 from rafthttp.state.marks.fit import Fit
 from rafthttp.state.values.annotations.descriptions import default_checksum
 from rafthttp.state.values.library import Value
-from rafthttp.state.values.packing import UnreadableError
+from rafthttp.state.values.packing import UnreadableError, walk_dictionaries
 from rafthttp.state.values.reader import ValueReader
 
 
@@ -46,8 +46,16 @@ class MovedValues:
         table.present_names[kind] = {**table.present_names[kind], **names}
         if isinstance(row := table.rows.get(kind), Value):  # a named tuple
             items = [names.get(stored_name) for stored_name in table.stored_items[kind]]
-            build = partial(_build_with_items, row.build, items)
+            has_value = partial(self._has_item, table.names[kind])
+            build = partial(_build_with_items, row.build, items, has_value)
             table.rows[kind] = Value(table.names[kind], row.parts, build, False)
+
+    def _has_item(self, owner: str, items: Sequence[Any], position: int) -> bool:
+        """Return False for the None that a tuple from after a move has in the moved position."""
+        active = self._fit.active
+        written = active.classes[owner].values[: len(items)]
+        heirs = active.added_with.get(owner, {}).get(written[position], ())
+        return items[position] is not None or any(heir not in written for heir in heirs)
 
     def find_stored_name(self, kind: type, name: str) -> str | None:
         """Return the moved attribute without a mark that has had this name in any release."""
@@ -73,7 +81,11 @@ class MovedValues:
                 parts = tree
                 if fit.active.classes[owner].form == "tuple":
                     items = zip(fit.active.classes[owner].values, tree["v"], strict=False)
-                    parts = {name: item for name, item in items if item is not None}
+                    parts = {
+                        name: item
+                        for position, (name, item) in enumerate(items)
+                        if self._has_item(owner, tree["v"], position)
+                    }
                 checksum = fit.active.moved[owner][stored_name]
                 if stored_name in parts and not self._has_checksum(parts[stored_name], checksum):
                     yield fit.name_part(owner, fit.last_name(owner, stored_name))
@@ -86,19 +98,17 @@ class MovedValues:
         return default_checksum(value, self.table) == checksum
 
 
-def _build_with_items(build: Callable[..., Any], names: list[str | None], *stored: Any) -> Any:
-    """Build a named tuple with its moved items. A later message has None in their positions."""
+def _build_with_items(
+    build: Callable[..., Any],
+    names: list[str | None],
+    has_value: Callable[[Sequence[Any], int], bool],
+    *stored: Any,
+) -> Any:
+    """Build a named tuple with its moved items."""
     items = zip(names, stored, strict=False)
-    moved = {name: item for name, item in items if name is not None and item is not None}
+    moved = {
+        name: item
+        for position, (name, item) in enumerate(items)
+        if name is not None and has_value(stored, position)
+    }
     return build(*stored)._replace(**moved)
-
-
-def walk_dictionaries(trees: Any) -> Iterator[dict[str, Any]]:
-    """Yield each dictionary in encoded values. That of an object has its class under the key ""."""
-    waiting = [trees]
-    while waiting:
-        tree = waiting.pop()
-        items = tree.values() if type(tree) is dict else tree
-        waiting += [child for child in items if type(child) in (dict, list)]
-        if type(tree) is dict:
-            yield tree

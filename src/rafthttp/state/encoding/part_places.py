@@ -70,6 +70,15 @@ class PlaceFinder:
         roots = [(typed[name].kind, value) for name, value in values.items() if name in typed]
         return any(self._search_for(place.holder).find(roots))
 
+    def values_at(self, place: Place, method: Method, values: Mapping[str, Any]) -> list[Any]:
+        """Return what arguments or a result have in one of the places that they can have."""
+        if isinstance(place.holder, str):
+            return [values.get(place.name)]
+        typed = method.typed()
+        search = self._search_for(place.holder)
+        found = search.find((typed[name].kind, value) for name, value in values.items())
+        return [search.part_of(kind, holder, place.name) for kind, holder in found]
+
     def _select(self, places: PlaceSet, method: Method, *, is_result: bool) -> PlaceSet:
         key = (places, method.name, is_result)
         if key not in self._selections:

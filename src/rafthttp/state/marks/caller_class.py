@@ -158,6 +158,9 @@ class CallerClass:
         results.check_not_refused(answer)  # a client of release 0.8 would not know it as such
         if self._shape is not None:
             generation, answer = self._shape.shapes.unstamp(method, answer)
+            if results.is_error(answer) and not results.is_portable(answer):
+                raised = self._shape.read_error(method, generation, answer)
+                return results.encode_error(self._table, raised)
             if results.has_value(answer) and not self._shape.fits_result(method, generation):
                 try:
                     result, losses = self._shape.read_result(method, generation, answer)

@@ -44,6 +44,7 @@ class ClientShape:
         self._owners: dict[Any, str] = {table.classes.get(key, key): key for key in binding.parts}
         behind = {place for place in shapes.changes if self._is_behind(place)}
         self._refused = frozenset(filter(self._is_beyond_marks, behind))
+        self._refused |= self._find_moved_in_queries(behind)
         self._earlier = frozenset(behind - self._refused) | self._find_in_queries(behind)
         self._earlier_than_active = self._earlier - shapes.pending
         self._refused_in_arguments = frozenset(  # a reader refuses the others' values by itself
@@ -109,6 +110,18 @@ class ClientShape:
             if self._is_behind(place) and replaced & self._find_replaced_types(place)
         }
 
+    def _find_moved_in_queries(self, behind: set[Place]) -> set[Place]:
+        """Return the attributes that classes of queries have lost, if their names have moved."""
+        moved = {place.name for place in behind & self.shapes.unmarked}
+        places = (
+            Place(holder, name)
+            for holder, owner in self._owners.items()
+            if not isinstance(holder, str)
+            for name in moved.intersection(self._described[owner])
+            if name not in self._binding.parts[owner].matched.values()
+        )
+        return {place for place in places if not self.shapes.is_described(place)}
+
     def _find_replaced_types(self, place: Place) -> set[str]:
         owner = self._owners[place.holder]
         name = self._binding.parts[owner].matched[place.name]
@@ -126,6 +139,10 @@ class ClientShape:
         select = self.shapes.finder.in_result
         is_behind = select(self._earlier, method) or select(self._refused, method)
         return not is_behind and not self.shapes.find_earlier(method, generation)
+
+    def read_error(self, method: Method, generation: int, answer: bytes) -> Exception:
+        """Do the same as `Shapes.read_error`, for this client."""
+        return self.shapes.read_error(method, generation, answer, self._earlier, self._refused)
 
     def read_result(self, method: Method, generation: int, answer: bytes) -> tuple[Any, list[str]]:
         """Do the same as `Shapes.read_result`, for this client."""

@@ -22,7 +22,7 @@ from rafthttp.state.marks.fit import Fit
 from rafthttp.state.marks.pydantic_switches import RUNNING as RUNNING_MODELS
 from rafthttp.state.marks.pydantic_switches import EarlierModels
 from rafthttp.state.values.annotations.declared import NO_DEFAULT, is_validated
-from rafthttp.state.values.annotations.earlier import earlier_annotation
+from rafthttp.state.values.annotations.earlier import earlier_annotation, equal_values
 from rafthttp.state.values.annotations.marks import is_mark
 from rafthttp.state.values.annotations.types import Class
 from rafthttp.state.values.records import is_model
@@ -86,19 +86,19 @@ class EarlierConstructors:
                 )
             return
         present = known.defaults.get(name, NO_DEFAULT)
-        is_same = type(part.default) is type(present) and part.default == present
-        if not is_same and not issubclass(kind, dict):
-            self._add_default(kind, known.name, name, part.default)
+        if not _is_same(part.default, present) and not issubclass(kind, dict):
+            self._add_default(kind, known, name, part.default)
 
-    def _add_default(self, kind: Any, class_name: str, name: str, default: Any) -> None:
+    def _add_default(self, kind: Any, known: Class, name: str, default: Any) -> None:
         method = "__new__" if issubclass(kind, tuple) else "__init__"
         constructor = getattr(kind, method)
         is_python = not issubclass(kind, msgspec.Struct) and inspect.isfunction(constructor)
         if not is_python or name not in inspect.signature(constructor).parameters:
-            self.faults.append(
-                f"{class_name}.{name} has a new default, which commands must not store"
-                " before the activation: give it no default in this release"
-            )
+            if _needs_earlier_default(known, name):
+                self.faults.append(
+                    f"{known.name}.{name} has a new default, which commands must not store"
+                    " before the activation: give it no default in this release"
+                )
             return
         self.defaults.setdefault(kind, {})[name] = default
         if not getattr(vars(kind).get(method) and constructor, _HAS_SWITCH, False):
@@ -114,6 +114,20 @@ def advise_on_constructors(fit: Fit | None) -> str:
         " type and default: validate_call, the marked type outside of its class, a dataclass that"
         " is defined after the start, and a TypedDict in early versions of pydantic."
     )
+
+
+def _needs_earlier_default(known: Class, name: str) -> bool:
+    """Return False if a mark gives no hint of another default. Release 0.9 has accepted that."""
+    was = known.marks[name].was
+    assert was is not None, "the part has the mark"
+    if was.convert is not None or was.default is not NO_DEFAULT:
+        return True
+    present = known.defaults.get(name, NO_DEFAULT)
+    return not all(_is_same(value, present) for value in equal_values(present, was.earlier_type))
+
+
+def _is_same(value: Any, other: Any) -> bool:
+    return type(value) is type(other) and bool(value == other)
 
 
 def _has_pydantic_2() -> bool:

@@ -22,11 +22,13 @@ from rafthttp.state.encoding.part_places import Place, PlaceFinder, PlaceSet, ty
 from rafthttp.state.encoding.schema import Description
 from rafthttp.state.marks.conversions import Conversions, ShapeError
 from rafthttp.state.marks.fit import Fit
+from rafthttp.state.marks.part_conversion import stores_enum_values
+from rafthttp.state.marks.retyping import Retyping
 from rafthttp.state.values import library
 from rafthttp.state.values.annotations.descriptions import Typed
 from rafthttp.state.values.annotations.names import owner_of_command
 from rafthttp.state.values.annotations.search import TypedKeys
-from rafthttp.state.values.packing import SCALARS
+from rafthttp.state.values.packing import SCALARS, UnreadableError
 from rafthttp.state.values.table import ClassTable
 
 _NOWHERE: Final[PlaceSet] = frozenset()
@@ -193,6 +195,16 @@ class Shapes:
             return answer
         return stamp + answer
 
+    def stamp_error(self, answer: bytes) -> bytes:
+        """Add the generation to a command's exception, if that holds an object that has changed."""
+        reshaped = self.fit.active.reshaped
+        generations = [
+            numbers[-1]
+            for owner in results.classes_in_error(answer) & reshaped.keys()
+            for numbers in reshaped[owner].values()
+        ]
+        return results.stamp_error(answer, max(generations)) if generations else answer
+
     def unstamp(self, method: Method, answer: bytes) -> tuple[int, bytes]:
         """Return the generation of an answer, and the answer without its stamp.
 
@@ -227,11 +239,7 @@ class Shapes:
             refused: the places that it has in a shape to which no mark leads.
         """
         earlier = self.find_earlier(method, generation)
-        lost = {
-            place
-            for place in earlier
-            if place in self.unmarked or sum(at > generation for at in self.changes[place]) > 1
-        }
+        lost = self._find_lost(earlier, generation)
         earlier -= lost
         table = method.table if method.is_query else self._table_for(earlier - self.pending)
         result, losses = results.read_result(method, table, answer)
@@ -241,6 +249,7 @@ class Shapes:
         values = {RETURN: result}
         try:
             self.refuse(refused | lost, method, values)
+            self._refuse_earlier_types(wanted_earlier - earlier, method, values)
             self.to_present(earlier - wanted_earlier - self._served_by_hand, method, values)
             values = self._to_earlier(wanted_earlier - earlier, method, values)
         except ShapeError as error:
@@ -251,12 +260,81 @@ class Shapes:
             ) from error
         return values[RETURN], losses
 
+    def read_error(
+        self,
+        method: Method,
+        generation: int,
+        answer: bytes,
+        wanted_earlier: PlaceSet = _NOWHERE,
+        refused: PlaceSet = _NOWHERE,
+    ) -> Exception:
+        """Do the same as `read_result` for an exception. Only its objects tell their types."""
+        table = method.table if method.is_query else self.fit.table
+        classes = {table.classes.get(name) for name in results.classes_in_error(answer)}
+        held = frozenset(place for place in self._places if place.holder in classes)
+        if not held:
+            return results.decode_error(table, answer)
+        earlier = self._changed_since(generation, held)
+        lost = self._find_lost(earlier, generation)
+        if not method.is_query:
+            table = self._table_for(earlier - lost - self.pending)
+
+        def convert(errors: list[Exception]) -> None:
+            for place in sorted(lost | (refused & held), key=str):
+                raise UnreadableError(self._describe_loss(place))
+            forward = self._conversions_of(earlier - wanted_earlier - self._served_by_hand)
+            back = self._conversions_of((wanted_earlier & held) - earlier)
+            try:
+                forward.convert_errors(errors, is_back=False)
+                back.convert_errors(errors, is_back=True)
+            except ShapeError as error:
+                raise UnreadableError(str(error)) from error
+
+        return results.decode_error(table, answer, convert)
+
+    def _find_lost(self, earlier: PlaceSet, generation: int) -> PlaceSet:
+        """Return the places from whose shape in some generation no mark leads to the present."""
+        return frozenset(
+            place
+            for place in earlier
+            if place in self.unmarked or sum(at > generation for at in self.changes[place]) > 1
+        )
+
+    def check_query(self, query: Method, values: tuple[Any, ...]) -> None:
+        """Raise `ShapeError` if a query's arguments have a type that a converter has replaced."""
+        if places := self.finder.in_arguments(self.finder.converting, query) - self.pending:
+            given = {
+                name: value
+                for (name, argument), value in zip(query.arguments.items(), values, strict=True)
+                if type(value) not in SCALARS or value != argument.default
+            }
+            self._refuse_earlier_types(places, query, given)
+
+    def _refuse_earlier_types(
+        self, places: PlaceSet, method: Method, values: Mapping[str, Any]
+    ) -> None:
+        """Raise `ShapeError` for a `5` where euros are due, since it may also mean cents."""
+        for place in sorted((places & self.finder.converting).difference(self.heirs), key=str):
+            takes_enum_values = not isinstance(place.holder, str) and stores_enum_values(
+                place.holder
+            )
+            retyping = Retyping.of(
+                self.finder.parts[place].kind, takes_enum_values=takes_enum_values
+            )
+            for value in self.finder.values_at(place, method, values):
+                if not retyping.is_present(value) and value not in (None, 0):
+                    raise ShapeError(f"{place} has a value that lacks its new type")
+
     def refuse(self, places: PlaceSet, method: Method, values: Mapping[str, Any]) -> None:
         """Raise `ShapeError` if arguments or a result have one of some places."""
         for place in sorted(places, key=str):
             if self.finder.is_in(place, method, values):
-                change = "moved" if place in self.heirs else "changed the type of"
-                raise ShapeError(f"a release has {change} {place}, and no mark converts this value")
+                raise ShapeError(self._describe_loss(place))
+
+    def _describe_loss(self, place: Place) -> str:
+        is_moved = place in self.heirs or place not in self.finder.parts
+        change = "moved" if is_moved else "changed the type of"
+        return f"a release has {change} {place}, and no mark converts this value"
 
     def _table_for(self, earlier: PlaceSet) -> ClassTable:
         """Return a table that reads some places as before their change, and skips none of them."""

@@ -5,7 +5,12 @@ from __future__ import annotations
 from typing import Final
 
 from rafthttp.state.encoding.definition import Definition
-from rafthttp.state.encoding.schema import Description, MigrationRecord, RecordedMigration
+from rafthttp.state.encoding.schema import (
+    Description,
+    MigrationRecord,
+    RecordedMigration,
+    sources_differ,
+)
 
 _LIKENESSES: Final = (
     ("version", "name"),
@@ -85,7 +90,18 @@ class VersionFit:
             return faults + self._find_renumbered()
         if faults := self._compare_last():
             return self._find_renumbered() or faults
-        return []
+        return self._find_replaced()
+
+    def _find_replaced(self) -> list[str]:
+        """Name the migrations that share only their version with a past one, as in two branches."""
+        return [
+            f"the migration {migration.label} would never run, as these data have had {past.name}()"
+            f" as version {past.version}: keep that one, and give {migration.label} and the class"
+            f" the version {self._version + 1}. If it is the same one, name it {past.name} again"
+            for migration in self._migrations.between(0, self._active.version)
+            if (past := self._recorded.get(migration.version))
+            if past.name != migration.name and sources_differ(past.source, migration.source)
+        ]
 
     def _find_renumbered(self) -> list[str]:
         """Name the past migrations that have another version now. That alone is no fault."""

@@ -179,7 +179,8 @@ class Rules:
 
     def encode_error(self, error: Exception) -> bytes:
         """Return the answer with a command's exception."""
-        return results.encode_error(self.answers, error)
+        answer = results.encode_error(self.answers, error)
+        return answer if self.shapes is None else self.shapes.stamp_error(answer)
 
     def capture(self, is_checked: bool) -> Captured:
         """Capture the active fields for a snapshot. For `is_checked`, see `ActiveRules`.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, Final
 
@@ -101,3 +101,14 @@ def _escaped(tree: Any) -> Any:
     if kind is list or kind is tuple:
         return [_escaped(item) for item in tree]
     return _escaped(tree.make()) if kind is Later else tree
+
+
+def walk_dictionaries(trees: Any) -> Iterator[dict[str, Any]]:
+    """Yield each dictionary in encoded values. That of an object has its class under the key ""."""
+    waiting = [trees]
+    while waiting:
+        tree = waiting.pop()
+        items = tree.values() if type(tree) is dict else tree
+        waiting += [child for child in items if type(child) in (dict, list)]
+        if type(tree) is dict:
+            yield tree

@@ -68,12 +68,18 @@ def possible_defaults(part: Typed) -> list[Any]:
             value = was.back(copy.deepcopy(part.default))
             if part.kind.earlier.accepts(value):
                 possible.append(value)
-    with suppress(TypeError, ValueError, NameError, msgspec.MsgspecError):
-        plain = msgspec.to_builtins(part.default)
-        possible.append(msgspec.convert(plain, annotation, strict=False))
+    possible += equal_values(part.default, annotation)
     if type(part.default) in (*_CONTAINERS, *_SCALARS) and not part.default:
         return [*possible, *empty_values(part), part.default]
     return [*possible, part.default, *empty_values(part)]
+
+
+def equal_values(value: Any, annotation: Any) -> list[Any]:
+    """Return the equal value of another type, or an empty list if that type has none."""
+    try:
+        return [msgspec.convert(msgspec.to_builtins(value), annotation, strict=False)]
+    except (TypeError, ValueError, NameError, msgspec.MsgspecError):
+        return []
 
 
 def empty_values(part: Typed) -> Iterator[Any]:

@@ -5,6 +5,7 @@ import random
 from decimal import Decimal
 from typing import Annotated, NamedTuple
 
+import msgspec
 import pytest
 
 from harness.state.typed_members import Members
@@ -298,3 +299,29 @@ def test_the_reuse_of_a_name_advises_to_keep_its_mark(keeps_mark, caplog):
     take(First, Second, Third)
 
     assert ('Keep Renamed("price") on Third.net' in caplog.text) is not keeps_mark
+
+
+def test_a_new_field_that_shares_an_alias_has_its_present_default_in_the_migration():
+    class Shop(release(2, FEE, Decimal(5))):
+        shipping: FEE = Decimal(5)
+
+        @migration(version=2)
+        def add_shipping(self):
+            for holder in (self, *self.orders):
+                holder.fee = to_euros(holder.fee) + self.shipping
+
+    members = take(release(1, int, 500), Shop)
+    assert fees(members.first) == fees(members.replayed()) == [10, 10]
+
+
+def test_a_struct_may_keep_a_default_that_its_earlier_type_cannot_have():
+    def shop(number, annotation, default):
+        class Shop(StateMachine):
+            version = number
+            orders: list[msgspec.defstruct("Order", [("tags", annotation, default)])]
+
+        return Shop
+
+    members = Members(shop(1, list[str], []))
+    members.deploy(shop(2, Annotated[dict[str, int], Was(list[str])], {}))
+    assert members.try_activation().faults == []

@@ -70,6 +70,22 @@ def find_skipped(fit: Fit) -> list[StatePart]:
     return skipped
 
 
+def is_new_with_alias(fit: Fit, part: StatePart, version: int) -> bool:
+    """Return whether a part that the data lack only shares the mark of one that they have.
+
+    It may also be from a skipped release that kept the version. A converter serves both cases. For
+    a migration the part counts as new, as in release 0.9.
+    """
+    marks = part.typed.marks
+    if marks.conversion is not None or version > fit.active.version + 1:
+        return False
+    return any(
+        fit.marks_of(owner)[name].was is marks.was
+        for owner, names in fit.earlier_types.items()
+        for name in names
+    )
+
+
 def find_skip_faults(fit: Fit, version: int) -> list[str]:
     """Name the skipped parts that need their converter, if no trial leads to this version."""
     if fit.needs_trial or version == fit.active.version:

@@ -20,6 +20,7 @@ from rafthttp.state.marks.skipped import (
     find_skipped,
     find_unordered,
     is_active,
+    is_new_with_alias,
     list_marked_parts,
 )
 from rafthttp.state.replica.migration import MigrationFailedError, migrate
@@ -64,7 +65,11 @@ class EarlierParts:
         self._fit = after.fit
         self._check = ShapeCheck(after.table, after.fit.active.classes)
         skipped = find_skipped(before.fit) if before.fit and follows_skips else []
-        skipped_keys = {(part.kind, part.name) for part in skipped}
+        skipped_keys = {
+            (part.kind, part.name)
+            for part in skipped
+            if before.fit and not is_new_with_alias(before.fit, part, after.version)
+        }
         pending = before.fit.earlier_defaults if before.fit and follows_skips else {}
         for part in list_marked_parts(after.fit):
             staying = after.fit.earlier_defaults.get(part.owner, {})

@@ -170,7 +170,7 @@ BUGS: Final = (
     (removed_parts_stay, _found("values", "remove")),
     (removed_commands_stay_callable, _found("late calls", "remove", 3)),
     (late_calls_keep_their_types, _found("late calls", "retype")),
-    (skipping_copies_answer, _found("(effects|values)", "delete", 1)),
+    (skipping_copies_answer, _found("values", "delete", 1)),
     (deleted_commands_stop_members, _found("stopped", "delete", 1)),
     (late_calls_lose_moved_values, _found_in_pause("(results|tasks|values)", "split")),
     (values_are_converted_twice, _found("tasks", "unit")),

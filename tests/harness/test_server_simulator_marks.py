@@ -95,7 +95,7 @@ def test_a_backup_goes_through_a_converter_and_a_later_migration() -> None:
         MarkedStep(("move",), "together", "stop", restores=True),
     ]
     events = ["payment: VersionError", "restore through each release"]
-    run_until_seen(lambda seed: simulate_marks(seed, steps, 1).seen, events)
+    run_until_seen(lambda seed: simulate_marks(seed, steps, 1).seen, events, first=2)
 
 
 @pytest.mark.slow

@@ -137,7 +137,6 @@ class _StoredAtStart(NamedTuple):
     """The search for `marks` has not read the entries up to this index."""
     checkpoints: bytes | None
     is_durable: bool
-    is_alone_in_snapshot: bool = False
 
     def last_call(self, applied: Index, name: str) -> Index:
         """Return the index of the last entry that may call the command `name`, or 0.
@@ -185,7 +184,7 @@ class Assembly:
         self._backups = Backups(node, None)
         self._is_starting = False
         self._starting_raft: Raft | None = None
-        self._is_alone_in_snapshot = False
+        self._was_alone = False
         self._data_dir: PathLike[str] | None = None
 
     def progress(self) -> ReplayProgress | None:
@@ -203,18 +202,12 @@ class Assembly:
             await self._start_parts(stack, tasks)
         except ReplicaFailedError as error:
             data_dir = self._owner.settings.data_dir
-            if data_dir is not None and self._is_alone():
+            if data_dir is not None and self._was_alone:
                 advise_new_beginning(error, data_dir.resolve())
             raise
         finally:
             self._is_starting = False
             self._starting_raft = None
-
-    def _is_alone(self) -> bool:
-        """Return whether a member whose start has failed knows of no other."""
-        if self._starting_raft is not None:
-            return len(self._starting_raft.get_configuration().configuration.servers) == 1
-        return self._is_alone_in_snapshot and len(self._owner.settings.members or ()) <= 1
 
     async def _start_parts(self, stack: AsyncExitStack, tasks: BackgroundTasks) -> None:
         owner = self._owner
@@ -289,7 +282,8 @@ class Assembly:
                 remembered=self._state.fsm.remembered,
             )
             stored = None if self._typed is None else await asyncio.to_thread(_read_stored, stores)
-            self._is_alone_in_snapshot = stored is not None and stored.is_alone_in_snapshot
+            if stored is not None and len(settings.members or ()) <= 1:
+                self._was_alone = await asyncio.to_thread(stores.has_only_member, server_id)
             raft = await Raft.start(
                 config,
                 await self._prepare_fsm(),
@@ -496,18 +490,7 @@ def _check_program(raft: Raft, typed: TypedState, stored: _StoredAtStart) -> Non
 def _read_stored(stores: Stores) -> _StoredAtStart:
     is_durable = not isinstance(stores.log, MemoryStore)
     marks, marked_after = _find_marks(stores)
-    checkpoints = stores.log.get(CHECKPOINTS)
-    return _StoredAtStart(
-        marks, marked_after, checkpoints, is_durable, _is_alone_in_snapshot(stores)
-    )
-
-
-def _is_alone_in_snapshot(stores: Stores) -> bool:
-    try:
-        snapshots = [] if stores.snapshots is None else stores.snapshots.list()
-    except StorageError:  # the server reports it
-        return False
-    return bool(snapshots) and len(snapshots[0].configuration.servers) == 1
+    return _StoredAtStart(marks, marked_after, stores.log.get(CHECKPOINTS), is_durable)
 
 
 def _find_marks(stores: Stores) -> tuple[list[LogLandmark], Index]:

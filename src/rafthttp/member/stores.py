@@ -1,7 +1,7 @@
 """Open the stores of a node, and keep a second process from having stores of its own for that node.
 
 The log, the votes and the snapshots are in a data directory, in memory, or in stores that the
-application brings. This module does not know what they hold.
+application brings. This module does not know their commands or state.
 
 A second process, such as a second worker of uvicorn, would have another state, and requests would
 reach either. A data directory prevents that with its lock. A node without one locks the sockets
@@ -26,7 +26,8 @@ from pathlib import Path
 from typing import Final
 
 from rafthttp.http.descriptors.listening_socket import ServedSocket, served_sockets
-from rafthttp.raft.errors import ConfigError, DataDirectoryError, DirectoryInUseError
+from rafthttp.raft.errors import ConfigError, DataDirectoryError, DirectoryInUseError, StorageError
+from rafthttp.raft.runtime.log.stored_state import CONFIGURATIONS, decode_configurations
 from rafthttp.raft.storage.lock import DirectoryLock
 from rafthttp.raft.storage.memory import MemorySnapshotStore, MemoryStore
 from rafthttp.raft.storage.opened_directory import OpenedDirectory
@@ -74,6 +75,18 @@ class Stores:
     snapshots: SnapshotStore | None
     location: str
     directory: OpenedDirectory | None = None
+
+    def has_only_member(self, server_id: ServerID) -> bool:
+        """Return whether the newest stored configuration has just this server. It blocks."""
+        try:
+            stored = self.log.get(CONFIGURATIONS)
+            configurations = [] if stored is None else decode_configurations(stored)
+        except StorageError:  # the server reports it
+            return False
+        if not configurations:
+            return False
+        _, newest = configurations[-1]
+        return [server.id for server in newest] == [server_id]
 
     def close(self) -> None:
         """Close the stores of a node whose start failed. A running `Raft` closes them itself."""

@@ -2,6 +2,7 @@
 
 import io
 import re
+import socket
 from contextlib import contextmanager
 from dataclasses import dataclass
 
@@ -13,6 +14,7 @@ from rafthttp.features.cluster_state import ClusterState
 from rafthttp.member.copies.snapshot_times import SnapshotTimes
 from rafthttp.raft.types import Log, LogType
 from rafthttp.state.replica.fsm import TypedFSM
+from rafthttp.state.replica.refusals import advise_new_beginning
 from rafthttp.state.sessions.envelope import MAGIC
 from rafthttp.state.sessions.fsm import SessionFSM
 
@@ -110,6 +112,34 @@ async def test_a_start_gets_the_same_refusal_and_tries_no_older_snapshot(
     with library(later_version):
         async with Node(machine, **options) as node:
             assert (await node.read()).orders == ["first", "second"]
+
+
+@pytest.mark.slow
+async def test_a_member_whose_cluster_grew_after_its_snapshot_is_not_told_to_delete_its_data(
+    tmp_path, monkeypatch
+):
+    monkeypatch.setattr(SnapshotTimes, "take_at_shutdown", lambda *_: None)
+    async with Node(LaterShop, data_dir=tmp_path) as node:
+        await node.call(Shop.order, "first")
+        await node.raft.snapshot()
+        with socket.socket() as silent:
+            silent.bind(("127.0.0.1", 0))
+            await node.raft.add_nonvoter("b", f"127.0.0.1:{silent.getsockname()[1]}")
+
+    with pytest.raises(ReplicaFailedError) as raised:
+        await Node(Shop, data_dir=tmp_path).start()
+    assert str(raised.value) == f"{GO_FORWARD}; the data are unchanged"
+
+
+@pytest.mark.parametrize("data_dir", ["project", "home", "."])
+def test_nobody_is_told_to_remove_their_project_or_home(tmp_path, monkeypatch, data_dir):
+    (tmp_path / "project").mkdir()
+    monkeypatch.chdir(tmp_path / "project")
+    monkeypatch.setenv("HOME", str(tmp_path / "home"))
+    error = ReplicaFailedError(CANNOT)
+    advise_new_beginning(error, tmp_path / data_dir)
+    assert "remove" not in str(error)
+    assert "a new, empty data directory" in str(error)
 
 
 def test_a_program_that_runs_gets_the_same_refusal():

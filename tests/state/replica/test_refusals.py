@@ -17,6 +17,7 @@ from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.replica.refusals import advise_new_beginning
 from rafthttp.state.sessions.envelope import MAGIC
 from rafthttp.state.sessions.fsm import SessionFSM
+from rafthttp.support.new_beginning import add_advice, end_with_new_beginning
 
 CANNOT = "this program cannot go on with the state of its cluster"
 UPGRADE = (
@@ -140,6 +141,13 @@ def test_nobody_is_told_to_remove_their_project_or_home(tmp_path, monkeypatch, d
     advise_new_beginning(error, tmp_path / data_dir)
     assert "remove" not in str(error)
     assert "a new, empty data directory" in str(error)
+
+
+def test_the_advice_of_a_reload_comes_before_that_to_delete_the_data(tmp_path):
+    refusal = add_advice(end_with_new_beginning("Refused", tmp_path / "data"), "Go back")
+    assert refusal.startswith("Refused. Go back. To begin anew in development")
+    assert refusal.endswith("This deletes all data")
+    assert add_advice("Refused", "Go back") == "Refused. Go back"
 
 
 def test_a_program_that_runs_gets_the_same_refusal():

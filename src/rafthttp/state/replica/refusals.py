@@ -12,6 +12,7 @@ from typing import Final
 from rafthttp.raft.errors import ReplicaFailedError
 from rafthttp.state.marks.fit import Fit
 from rafthttp.state.marks.older import seems_older
+from rafthttp.support.new_beginning import end_with_new_beginning
 
 CANNOT_GO_ON: Final = "this program cannot go on with the state of its cluster"
 
@@ -51,21 +52,8 @@ def explain_misfit(fit: Fit, faults: Sequence[str]) -> str:
 
 def advise_new_beginning(error: Exception, data_dir: Path) -> None:
     """End the refusal of a sole member with how to begin anew. Leave other errors as they are."""
-    if CANNOT_GO_ON not in str(error):
-        return
-    if _holds_project_or_home(data_dir):
-        step = "give it a new, empty data directory. It then has none of its data"
-    else:
-        step = f"remove the directory {data_dir}. This deletes all data"
-    error.args = (f"{error}. To begin anew in development, stop the program and {step}",)
-
-
-def _holds_project_or_home(directory: Path) -> bool:
-    try:
-        places = (Path.cwd(), Path.home().resolve())
-    except (OSError, RuntimeError):  # one of them is unknown
-        return True
-    return any(place.is_relative_to(directory.resolve()) for place in places)
+    if CANNOT_GO_ON in str(error):
+        error.args = (end_with_new_beginning(str(error), data_dir),)
 
 
 def library_refusal(cause: str) -> str:

@@ -11,7 +11,6 @@ import inspect
 from collections.abc import Callable
 from importlib.machinery import EXTENSION_SUFFIXES
 from importlib.util import resolve_name
-from itertools import product
 from typing import Any, Final
 
 from rafthttp.state.source.files import Namespace, find_module, is_of_application
@@ -65,7 +64,9 @@ class UsedCode:
         followed_count = -1
         while len(followed) > followed_count:
             followed_count = len(followed)
-            self._names += product(self._holders.values(), self._attributes)
+            for holder in self._holders.values():
+                candidates = self._attributes if "*" in holder.bindings else holder.bindings
+                self._names += [(holder, name) for name in candidates if name in self._attributes]
             while self._names:
                 scope, name = self._names.pop()
                 key = (id(scope.module), scope.node, name)

@@ -10,7 +10,9 @@ from harness.servers.typed_nodes import TypedNodes
 from harness.state.linked_copies import LinkedHost
 from harness.waiting import until
 from rafthttp import Node, ReplicaFailedError, StateMachine, command, migration
+from rafthttp.member.releases.migration import Migrator
 from rafthttp.node.member_process import feed
+from rafthttp.raft.errors import RaftError
 
 GUIDE = "docs/how-to/operating/deploy-a-migration.md"
 
@@ -69,6 +71,22 @@ async def test_wait_follows_a_failed_trial_and_its_correction(tmp_path, run):
         code, text = await run(nodes.running[0], *typed.removeprefix("$ rafthttp").split())
         assert code == 0
         assert without_numbers(text.splitlines()[0]) == without_numbers(shown)
+
+
+@pytest.mark.wide
+async def test_wait_names_the_hold_after_an_interrupted_activation(tmp_path, run, monkeypatch):
+    async def interrupt(*_):
+        raise RaftError("interrupted")
+
+    monkeypatch.setattr(Migrator, "_prepare_write", interrupt)
+    async with TypedNodes(tmp_path, Guests) as nodes:
+        await nodes.running[0].call(Guests.add, "Cher")
+        await run(nodes.running[0], "release", "hold")
+        await deploy(nodes, Corrected)
+        _, text = await run(nodes.running[0], "release", "activate")
+        assert "interrupted" in text
+        _, text = await run(nodes.running[0], "release", "wait", "--timeout", "1s")
+        assert "is held, until `rafthttp release activate`" in text
 
 
 @pytest.mark.wide

@@ -220,6 +220,9 @@ class Migrator:
             except NotMigratedError as error:
                 self._note_failure(error)
                 raise
+            except BaseException:  # during a hold, no further attempt would replace the text
+                self.waits_for = ""
+                raise
             finally:
                 self._hold_requests(False)
             self.waits_for = ""

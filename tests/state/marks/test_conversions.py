@@ -176,6 +176,34 @@ def test_a_split_sets_only_the_fields_of_a_model_that_had_a_value():
     assert [order.model_fields_set for order in orders] == [{"price", "first", "last"}, {"price"}]
 
 
+def test_a_patch_that_clears_a_moved_value_clears_it_in_both_shapes():
+    first = ORDER_MAKERS["model"](int, name=str)
+    second = ORDER_MAKERS["model"](Price, first=str, last=str, name=Name)
+    members = deployed(first, first(price=100, name=""), shop_of(second, 2))
+    cleared = converted_back(members, second(price=1, first="", last=""))
+    assert cleared.model_fields_set == {"price", "name"}
+    assert converted_back(members, second(price=1)).model_fields_set == {"price"}
+    members.activate()
+    patch = members.first.state.value.model_dump(exclude_unset=True)
+    assert patch == {"price": 1, "first": "", "last": ""}
+
+
+def test_a_refused_value_of_a_merge_has_advice_that_needs_no_converter():
+    merged = Annotated[str, Removed(into="name")]
+    first = make_dataclass(int, first=str, last=str)
+    second = make_dataclass(int, first=merged, last=merged, name=str)
+
+    class Shop(shop_of(second, 2)):
+        @migration(version=2)
+        def merge(self):
+            self.value.name = self.value.first + self.value.last
+
+    fit = deployed(first, first(1), Shop).first.fsm.rules.of[""].fit
+    conversions = fit.conversions({second: ["first"]})
+    with pytest.raises(ShapeError, match="a merge: then tasks must read both shapes"):
+        conversions.to_present("", fit.definition.fields, {"value": second(1, "Ann")})
+
+
 def test_what_a_migration_has_converted_stays():
     class Shop(shop_of(list[Second], 2)):
         @migration(version=2)

@@ -106,6 +106,21 @@ async def test_a_split_object_is_kept_before_during_and_after_the_activation(for
 
 
 @every_caller
+async def test_a_patch_that_clears_a_name_still_says_so_after_its_conversion(call, number):
+    old, new, _ = releases("model")
+    shop, ann, _ = releases("model")[number]
+    cleared = type(ann)(**dict.fromkeys(ann.model_fields_set, ""))
+    cluster = Cluster(old.shop, new.shop)
+    await call(cluster, "before", shop.add, cleared)
+    assert cluster.first.state.guests[0].model_dump(exclude_unset=True) == {"name": ""}
+    cluster.meanwhile = [cluster.activate]
+    for key in ["during", "after"]:
+        await call(cluster, key, shop.add, cleared)
+    patches = [guest.model_dump(exclude_unset=True) for guest in cluster.first.state.guests]
+    assert patches == [{"first": "", "last": ""}] * 3
+
+
+@every_caller
 async def test_a_bare_price_is_converted_once_and_resent_with_the_time_left(call, number):
     shop, _, price = releases()[number]
     cluster = Cluster(OLD.shop, NEW.shop)

@@ -60,12 +60,14 @@ class PartConversion:
 
     def to_present(self, holders: list[Any], converted: Converted) -> None:
         """Give the part its present type, or move its value. Raise `ShapeError` if it stays old."""
-        holders, values = self._find_values(holders)
+        with_value, values = self._find_values(holders)
         if not self._part.marks.is_removed:
-            self._write(holders, self._name, self._retyping.all_to_present(values, converted))
-        elif holders:
-            self._move(holders, values, converted)
-            self._reset(holders, self._name, self._part.default)
+            self._write(with_value, self._name, self._retyping.all_to_present(values, converted))
+        elif with_value:
+            self._move(with_value, values, converted)
+            self._reset(with_value, self._name, self._part.default)
+        if self._new_defaults and len(with_value) < len(holders):
+            self._move_given_defaults(holders, {self._name}, set(self._new_defaults))
 
     def to_earlier(self, holders: list[Any], converted: Converted) -> None:
         """Do the inverse of `to_present`, or raise `ShapeError` if that would lose anything."""
@@ -91,6 +93,10 @@ class PartConversion:
 
     def _move(self, holders: list[Any], values: list[Any], converted: Converted) -> None:
         marks = self._part.marks
+        if marks.conversion is None and marks.into:
+            raise ShapeError(
+                f"{NO_CONVERT}. Add it, unless this is a merge: then tasks must read both shapes"
+            )
         if marks.conversion is None:
             raise ShapeError(f'{NO_CONVERT}: write Removed(into="NEW_NAME", convert=...)')
         filled = {
@@ -134,6 +140,7 @@ class PartConversion:
         defaults = self._new_defaults
         new = {target: self._get(holder, target, default) for target, default in defaults.items()}
         if mark is not None and new == defaults:
+            self._move_given_defaults([holder], set(defaults), {self._name})
             return
         if mark is None or mark.back is None:
             raise ShapeError(NO_BACK)
@@ -145,6 +152,15 @@ class PartConversion:
         self._give([holder], self._name, [value])
         for target, default in defaults.items():
             self._reset([holder], target, default)
+
+    def _move_given_defaults(
+        self, holders: list[Any], sources: set[str], targets: set[str]
+    ) -> None:
+        """Keep a model's explicit default explicit: under `exclude_unset`, it clears a value."""
+        for fields_set in self._find_fields_sets(holders, self._name):
+            if sources <= fields_set:
+                fields_set.difference_update(sources)
+                fields_set.update(targets)
 
     def _read(self, holders: list[Any], name: str, missing: Any) -> list[Any]:
         if self._record is not None and self._record.takes_setattr:

@@ -82,6 +82,23 @@ def test_after_any_merge_the_advised_numbers_run_each_migration_once(merged):
     assert members.replayed().state.ran == members.first.state.ran
 
 
+def test_two_migrations_of_one_version_are_told_how_to_number_themselves():
+    def start():
+        class Merged(StateMachine):
+            version = 2
+
+            @migration(version=2)
+            def fee(self): ...
+
+            @migration(version=2)
+            def tax(self): ...
+
+        Members(Merged)
+
+    with pytest.raises(TypeError, match=r"as has fee\(\)\. Keep the number .* the next version"):
+        start()
+
+
 def test_a_migration_may_be_renamed_and_give_its_name_to_the_next():
     members = cluster_after({}, {2: tax}, {2: renamed(tax, "old_tax"), 3: renamed(fee, "tax")})
     assert members.first.state.ran == ["tax", "fee"]

@@ -75,7 +75,10 @@ def find_migrations(machine: Any) -> Migrations:
             continue
         where = f"the migration {name}.{declared.label} has version={declared.version}"
         if declared.version in found:
-            raise TypeError(f"{where}, as has another one. Let one call the other")
+            raise TypeError(
+                f"{where}, as has {found[declared.version].label}. Keep the number of the one that"
+                " a cluster has run. Give the other one, and the class, the next version"
+            )
         if declared.version > machine.version:
             raise TypeError(f"{where}, so the class needs `version = {declared.version}`")
         if declared.version <= max(deleted_version, 1):

@@ -32,7 +32,7 @@ class PartConversion:
         name: of the part.
         parts: all parts of its owner.
         record: of the owner's class, or None if the holders are dictionaries.
-        keeps_filled: whether a migration has run, whose values in the new parts stay.
+        keeps_filled: whether values in the new parts stay, as after a migration or in a broadcast.
     """
 
     def __init__(
@@ -98,7 +98,10 @@ class PartConversion:
                 f"{NO_CONVERT}. Add it, unless this is a merge: then tasks must read both shapes"
             )
         if marks.conversion is None:
-            raise ShapeError(f'{NO_CONVERT}: write Removed(into="NEW_NAME", convert=...)')
+            raise ShapeError(
+                f'{NO_CONVERT}: write Removed(into="NEW_NAME", convert=...), or'
+                " Removed(dropped=True) if nothing needs that value"
+            )
         filled = {
             (position, target): item
             for target, default in self._new_defaults.items()
@@ -150,8 +153,9 @@ class PartConversion:
         if value == self._part.default or mark._split(copy.deepcopy(value)) != new:
             raise ShapeError(NO_WAY_BACK)
         self._give([holder], self._name, [value])
-        for target, default in defaults.items():
-            self._reset([holder], target, default)
+        if not self._keeps_filled:
+            for target, default in defaults.items():
+                self._reset([holder], target, default)
 
     def _move_given_defaults(
         self, holders: list[Any], sources: set[str], targets: set[str]

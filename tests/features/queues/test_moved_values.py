@@ -9,7 +9,12 @@ import pytest
 from harness.state.converted_shops import ORDER_MAKERS, Name, Price, shop_of
 from harness.state.typed_members import Members
 from rafthttp import Removed, Was, migration
-from rafthttp.features.queues.arguments import TaskSignature, build_value_reader, write_body
+from rafthttp.features.queues.arguments import (
+    TaskSignature,
+    build_value_reader,
+    write_body,
+    write_broadcast,
+)
 from rafthttp.features.queues.earlier_arguments import EarlierTypeError
 from rafthttp.features.queues.unserved import UnservedWatch
 from rafthttp.state.encoding.context import DecimalSettings
@@ -156,3 +161,23 @@ def test_none_in_a_moved_item_is_a_value_only_before_the_move():
     members.call(shop.remind)
     assert read(members, task_of(second), earlier) == (second(1, label="nobody"),)
     assert read(members, task_of(second), last_body(members)) == (second(1),)
+
+
+@pytest.mark.parametrize("form", ["dataclass", "frozen model", "struct"])
+def test_subscribers_of_each_release_get_a_moved_value(form):
+    make = ORDER_MAKERS[form]
+    first = make(int, name=str)
+    second = make(int, first=str, last=str, name=Name)
+    clean = make(int, first=str, last=str)
+    new = {"price": 1, "first": "Ann", "last": "Lee"}
+    published = second(**new)
+    body = write_broadcast(published)
+    assert build_value_reader(first)(body).name == "Ann Lee"
+    assert build_value_reader(second)(body) == second(**new) == published
+    assert build_value_reader(clean)(body).last == "Lee"
+
+
+def test_an_old_subscriber_does_not_take_euros_for_cents():
+    body = write_broadcast(make_dataclass(Price)(Decimal(5)))
+    with pytest.raises(TypeError, match="price"):
+        build_value_reader(make_dataclass(int))(body)

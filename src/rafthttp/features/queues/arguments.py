@@ -13,6 +13,7 @@ from __future__ import annotations
 import copy
 import logging
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import cache, cached_property, lru_cache
 from typing import Any, Final
 from uuid import UUID
@@ -29,8 +30,11 @@ from rafthttp.raft.support.durations import Duration
 from rafthttp.state.encoding.context import DecimalSettings
 from rafthttp.state.encoding.methods import Method, MethodSignature
 from rafthttp.state.encoding.wrong_calls import why_no_task
+from rafthttp.state.marks.conversions import Conversions, ShapeError
 from rafthttp.state.marks.fit import Fit
 from rafthttp.state.values.annotations.declared import form_of
+from rafthttp.state.values.annotations.descriptions import Typed
+from rafthttp.state.values.annotations.nested_kinds import AnyKind
 from rafthttp.state.values.annotations.types import Types
 from rafthttp.state.values.measures import Measure, measure
 from rafthttp.state.values.packing import (
@@ -272,7 +276,38 @@ def _warn_once(task: str, attribute: str) -> None:
 
 
 def write_body(args: Sequence[Any], kwargs: Mapping[str, Any]) -> bytes:
-    """Return the body for values without annotations, or raise `TypeError`.
+    """Return the body for values without annotations, or raise `TypeError`."""
+    return _write_with_classes(args, kwargs)[0]
+
+
+def write_broadcast(value: object) -> bytes:
+    """Do the same as `write_body`. A moved value also gets its old place, for old subscribers."""
+    body, classes = _write_with_classes([value], {})
+    if conversions := _build_moves_back(classes):
+        with suppress(ShapeError):  # new subscribers must get a value that has no way back
+            filled = conversions.to_earlier("", {"value": Typed(AnyKind())}, {"value": value})
+            return write_body([filled["value"]], {})
+    return body
+
+
+@lru_cache(maxsize=256)
+def _build_moves_back(classes: tuple[type, ...]) -> Conversions:
+    types = _collect_types(classes)
+    places = {
+        kind: [
+            name
+            for name, marks in known.marks.items()
+            if marks.is_removed and marks.conversion and marks.conversion.back
+        ]
+        for kind, known in types.classes.items()
+    }
+    return Conversions([types], places, None, keeps_filled=True)
+
+
+def _write_with_classes(
+    args: Sequence[Any], kwargs: Mapping[str, Any]
+) -> tuple[bytes, tuple[type, ...]]:
+    """Return a body, and the classes that lead to all objects in it.
 
     The classes of the values are not known beforehand. So whenever the encoder meets an unknown
     class, it starts again with that class added.
@@ -280,7 +315,8 @@ def write_body(args: Sequence[Any], kwargs: Mapping[str, Any]) -> bytes:
     classes: tuple[type, ...] = ()
     while True:
         try:
-            return _encode_body(_build_class_table(classes), args, kwargs, _SOURCE_UNCHECKED)
+            table = _build_class_table(classes)
+            return _encode_body(table, args, kwargs, _SOURCE_UNCHECKED), classes
         except UnnamedClassError as error:
             if error.kind in classes or form_of(error.kind) is None:
                 raise TypeError(str(error)) from None
@@ -309,10 +345,14 @@ def build_value_reader(kind: Any) -> Callable[..., Any]:
 @lru_cache(maxsize=256)
 def _build_class_table(annotations: tuple[Any, ...]) -> ClassTable:
     """Return the table of the classes that some annotations name."""
+    return _collect_types(annotations).table()
+
+
+def _collect_types(annotations: tuple[Any, ...]) -> Types:
     types = Types()
     for annotation in annotations:
         types.add(annotation, "the value")
-    return types.table()
+    return types
 
 
 def _resolve_task(

@@ -11,7 +11,7 @@ from typing import Any, Final, Generic, NamedTuple, Self, TypeVar
 from msgspec import Struct
 
 from rafthttp.features.queues import calls, ring
-from rafthttp.features.queues.arguments import build_value_reader, write_body
+from rafthttp.features.queues.arguments import build_value_reader, write_broadcast
 from rafthttp.features.queues.listeners import Listeners, TopicListener
 from rafthttp.raft.errors import MissedBroadcastsError, ShutdownError, one_line
 from rafthttp.raft.support import green_threads
@@ -28,7 +28,7 @@ _T = TypeVar("_T")
 
 def build_publish_call(topic: str, value: object) -> calls.QueueCall[int]:
     """Return the call for `publish` of a node or a client."""
-    return calls.publish(_qualify_topic(topic), write_body([value], {}))
+    return calls.publish(_qualify_topic(topic), write_broadcast(value))
 
 
 def _qualify_topic(topic: str) -> str:

@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
+from rafthttp.state.marks.comparison import Comparison
 from rafthttp.state.values.annotations.marks import NO_MARKS
 
-if TYPE_CHECKING:
-    from rafthttp.state.marks.fit import Fit
 
-
-def find_conversion_faults(fit: Fit, version: int) -> Iterator[str]:
+def find_conversion_faults(fit: Comparison, version: int) -> Iterator[str]:
     """Yield a sentence for each reason why a program with this version cannot use the data."""
     for owner, names in fit.converting.items():
         for name in sorted(names):
@@ -36,7 +33,7 @@ def find_conversion_faults(fit: Fit, version: int) -> Iterator[str]:
                 yield f"{place} lacks its convert=: delete the whole mark, or nothing"
 
 
-def find_order_fault(fit: Fit, version: int) -> str | None:
+def find_order_fault(fit: Comparison, version: int) -> str | None:
     """Say why the data cannot skip versions: a mark does not tell which release has added it."""
     next_version = fit.active.version + 1
     if version <= next_version or not fit.migrations:

@@ -6,13 +6,11 @@ leader's decision goes into the activation, so all copies follow it, whatever th
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
+from rafthttp.state.marks.comparison import Comparison
 from rafthttp.state.marks.mentions import READING_ALL, find_mentions
 from rafthttp.state.values.annotations.names import FIELDS
-
-if TYPE_CHECKING:
-    from rafthttp.state.marks.fit import Fit
 
 _DECLARE: Final = 'Declare it with Removed(into="NEW_NAME") or Removed(dropped=True)'
 
@@ -35,7 +33,7 @@ class Removal(NamedTuple):
     is_doubtful: bool = False
 
 
-def judge_removals(fit: Fit) -> list[Removal]:
+def judge_removals(fit: Comparison) -> list[Removal]:
     """Return the decision about each part that the activation of a program would remove."""
     removed = [
         (owner, name)
@@ -58,7 +56,7 @@ def judge_removals(fit: Fit) -> list[Removal]:
     return stored + arguments
 
 
-def _judge_stored(fit: Fit, owner: str, name: str, mentions: dict[str, set[str]]) -> Removal:
+def _judge_stored(fit: Comparison, owner: str, name: str, mentions: dict[str, set[str]]) -> Removal:
     marks = fit.marks_of(owner)[name]
     if marks.into and marks.conversion is None and not mentions:
         reason = "but it has no convert=, and no migration is due. Its stored values are dropped"
@@ -78,7 +76,7 @@ def _judge_stored(fit: Fit, owner: str, name: str, mentions: dict[str, set[str]]
     return Removal(owner, name, False, "because no migration names it")
 
 
-def _judge_argument(fit: Fit, owner: str, name: str, stored: list[Removal]) -> Removal:
+def _judge_argument(fit: Comparison, owner: str, name: str, stored: list[Removal]) -> Removal:
     """Judge an argument by the fields and attributes that its command may have put it in."""
     into = fit.marks_of(owner)[name].into
     if into is not None:
@@ -93,10 +91,10 @@ def _judge_argument(fit: Fit, owner: str, name: str, stored: list[Removal]) -> R
     return Removal(owner, name, False, "because no moved part seems to get its value")
 
 
-def explain_removals(fit: Fit) -> list[tuple[str, bool]]:
+def explain_removals(fit: Comparison) -> list[tuple[str, bool]]:
     """Return a line for the log about each undeclared removal, and whether it is a warning."""
     lines = []
-    for removal in fit.removals:
+    for removal in judge_removals(fit):
         if removal.reason:
             place = fit.name_part(removal.owner, removal.name)
             decision = "moved" if removal.is_moved else "dropped"

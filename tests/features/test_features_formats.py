@@ -55,7 +55,7 @@ def used_state(activation=None):
 
 
 def test_the_schema_has_its_digest_and_its_commands():
-    assert TypedFSM(StateMachine, ClusterState).digest.hex() == "5526d387da2497498b7aa010631eb803"
+    assert TypedFSM(StateMachine, ClusterState).digest.hex() == "50c8f014b49cc4845a84ba2fb23406aa"
     names = """acquire activate begin begin_attempt change_cache change_queues compare
         confirm_lease_members consume declare end end_attempt expire expire_all find_holders
         mark_cache_reads poll_clocks release renew report_clock request_run rewind_cache share_cache
@@ -64,7 +64,7 @@ def test_the_schema_has_its_digest_and_its_commands():
 
 
 def test_a_snapshot_has_its_bytes():
-    assert crc32(snapshot_of(used_state())) == 0x808D6C88
+    assert crc32(snapshot_of(used_state())) == 0x749D0ED1
 
 
 def test_a_snapshot_of_version_6_is_restored():

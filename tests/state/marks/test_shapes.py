@@ -420,3 +420,40 @@ async def test_an_old_client_gets_no_default_for_what_has_moved_in_the_class_of_
     cluster.deploy(with_card(CLEAN.shop, "first"))
     with pytest.raises(ResultUnavailableError, match=r"has moved Card\.name"):
         await cluster.client(None, with_card(OLD.shop, "name").card)
+
+
+async def test_a_converted_part_can_change_its_default_and_stays_closed_to_old_clients():
+    def release(number, kind, default):
+        @dataclass
+        class Order:
+            price: kind = default
+
+        class Shop(StateMachine):
+            version = number
+            orders: list[Order]
+
+            @command
+            def add(self) -> Order:
+                self.orders.append(Order())
+                return self.orders[-1]
+
+            @query
+            def get_first(self) -> Order:
+                return self.orders[0]
+
+        return Shop
+
+    in_cents = release(1, int, 500)
+    dearer = release(3, Annotated[Decimal, Was(Decimal, default=Decimal(5))], Decimal(7))
+    cluster = Cluster(in_cents, release(2, Price, Decimal(5)))
+    await cluster.client("in cents", in_cents.add)
+    cluster.activate()
+    cluster.deploy(dearer)
+    await cluster.node("before", dearer.add)
+    cluster.activate()
+    await cluster.node("after", dearer.add)
+    assert [order.price for order in cluster.first.restarted(dearer).state.orders] == [5, 5, 7]
+    with pytest.raises(ResultUnavailableError, match=r"Order\.price"):
+        await cluster.client(None, in_cents.get_first)
+    with pytest.raises(ResultUnavailableError, match=r"Order\.price"):
+        await cluster.node("in cents", dearer.add)

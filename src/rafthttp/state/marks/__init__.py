@@ -7,11 +7,13 @@
    commands build. Afterwards, every copy refuses a late call with that type.
 4. An activation that migrates, drops or retypes is first tried on copies of the state. It counts
    only at the log index for which it was tried. Every copy then migrates in place.
-5. No migration is skipped: a program that has deleted one refuses data from before it.
+5. No migration is skipped or run twice: the description records those that have run, and a program
+   that has deleted one refuses data from before it.
 6. A mark with `convert` converts the state in that activation, after the migrations. All other
    values are converted in one process, and never while a command is applied.
 7. The activation records which removed parts have moved. Such a value is converted or refused.
 
-`fit` compares a program with the active description, and the other modules act on the result.
+`comparison` pairs a program's parts with the active ones, and `fit` judges the result.
+`moves` decides what has moved. `conversions` converts values, and `shapes` does so for calls.
 `versions` knows which migrations have run, and `older` recognizes a program older than its data.
 """

@@ -9,6 +9,7 @@ from rafthttp.state.encoding.methods import RETURN
 from rafthttp.state.encoding.schema import Description
 from rafthttp.state.values.annotations.binding import Binding
 from rafthttp.state.values.annotations.descriptions import Fields
+from rafthttp.state.values.annotations.kinds import Kind
 from rafthttp.state.values.annotations.marks import Marks
 from rafthttp.state.values.annotations.names import FIELDS, owner_of_command
 
@@ -114,6 +115,15 @@ class Comparison:
             return {name: field.marks for name, field in definition.fields.items()}
         typed = definition.methods[owner.removesuffix("()")].typed()
         return {name: part.marks for name, part in typed.items()}
+
+    def kind_of(self, owner: str, name: str) -> Kind:
+        """Return the type that this program declares for a part."""
+        definition = self.definition
+        if owner in self.active.classes:
+            return definition.types.classes[self.table.classes[owner]].kind.fields[name]
+        if owner == FIELDS:
+            return definition.fields[name].kind
+        return definition.methods[owner.removesuffix("()")].typed()[name].kind
 
     def active_parts(self, owner: str) -> Fields:
         """Return what the active description has of an owner's parts, by their present names."""

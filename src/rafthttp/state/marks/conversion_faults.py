@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from rafthttp.state.marks.comparison import Comparison
+from rafthttp.state.values.annotations.kinds import changes_type
 from rafthttp.state.values.annotations.marks import NO_MARKS
 
 
@@ -27,7 +28,8 @@ def find_conversion_faults(fit: Comparison, version: int) -> Iterator[str]:
             marks = fit.marks_of(owner).get(name, NO_MARKS)
             is_reused = fit.parts[owner].matched.get(name, stored_name) != stored_name
             is_done = name not in fit.pending[owner] and not is_reused
-            has_mark = marks.is_removed or (marks.was and name in fit.parts[owner].matched)
+            is_retyped = name in fit.parts[owner].matched and changes_type(fit.kind_of(owner, name))
+            has_mark = marks.is_removed or is_retyped
             if is_done and has_mark and marks.conversion is None:
                 place = fit.name_part(owner, name)
                 yield f"{place} lacks its convert=: delete the whole mark, or nothing"

@@ -18,8 +18,8 @@ from rafthttp.state.values.annotations.kinds import (
     Kind,
     LeafKind,
     LimitedKind,
-    RetypedKind,
     UnionKind,
+    changes_type,
     present_kind,
 )
 from rafthttp.state.values.annotations.marks import Was
@@ -76,8 +76,9 @@ class Retyping:
     @classmethod
     def of(cls, kind: Kind, *, takes_enum_values: bool = False) -> Retyping:
         """Return what converts a part with this annotation, which may have lost its mark."""
-        earlier = kind.earlier if isinstance(kind, RetypedKind) else kind
-        return cls(present_kind(kind), earlier, takes_enum_values=takes_enum_values)
+        present = present_kind(kind)
+        earlier = kind.earlier if changes_type(kind) else present
+        return cls(present, earlier, takes_enum_values=takes_enum_values)
 
     def is_present(self, value: Any) -> bool:
         """Return whether a value has the declared type."""

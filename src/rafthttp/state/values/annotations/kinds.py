@@ -14,7 +14,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, time
 from enum import Enum
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias, TypeGuard
 
 from rafthttp.state.values import library, limits
 from rafthttp.state.values.annotations.marks import Was
@@ -315,12 +315,14 @@ class RetypedKind(UnionKind):
     Attributes:
         present: the type that is declared.
         earlier: the type that the mark names.
+        is_same: whether both have one shape, so that the mark can change only a default.
     """
 
-    def __init__(self, annotation: Any, present: Kind, earlier: Kind) -> None:
+    def __init__(self, annotation: Any, present: Kind, earlier: Kind, names: Names) -> None:
         super().__init__(annotation, [present, earlier])
         self.present = present
         self.earlier = earlier
+        self.is_same = present.shape(names) == earlier.shape(names)
 
     def shape(self, names: Names) -> Shape:
         """Return the shape of the declared type."""
@@ -330,6 +332,11 @@ class RetypedKind(UnionKind):
 def present_kind(kind: Kind) -> Kind:
     """Return a type without what its `Was` adds."""
     return kind.present if isinstance(kind, RetypedKind) else kind
+
+
+def changes_type(kind: Kind) -> TypeGuard[RetypedKind]:
+    """Return whether a type has a `Was` that names another type."""
+    return isinstance(kind, RetypedKind) and not kind.is_same
 
 
 class LimitedKind(Kind):

@@ -175,7 +175,7 @@ class Types:
         if was is None:
             return present
         earlier = self._kind(annotation, replace(place, is_earlier=True))
-        return RetypedKind(annotation, present, earlier)
+        return RetypedKind(annotation, present, earlier, unique_names(self.classes, ()))
 
     def _kind(self, annotation: Any, place: _AnnotationPlace) -> Kind:
         origin, args = get_origin(annotation) or annotation, get_args(annotation)

@@ -17,6 +17,7 @@ from harness.state.typed_members import Member, Members
 from rafthttp import Removed, StateMachine, Was, command, migration
 from rafthttp.raft.errors import ReplicaFailedError
 from rafthttp.state.marks.conversions import ShapeError
+from rafthttp.state.replica.trial import TrialOrder, try_activation
 
 EUROS = Decimal("12.5")
 make_dataclass = ORDER_MAKERS["dataclass"]
@@ -96,6 +97,28 @@ def test_a_field_and_its_items_convert_both_ways(earlier_kind, old, kind, new):
     assert repr(converted_back(members, new)) == repr(old)
     members.activate()
     assert repr(members.first.state.value) == repr(new)
+
+
+def needs_second_trial(members):
+    order = TrialOrder(len(members.log), 0, reverses_sets=True)
+    result = try_activation(members.first.fsm, order)
+    assert result.faults == []
+    return result.has_reversed_sets
+
+
+@pytest.mark.parametrize("make", ORDER_MAKERS.values(), ids=ORDER_MAKERS)
+def test_converters_without_sets_are_tried_only_once(make):
+    first = make(int, name=str)
+    second = make(Price, first=str, last=str, name=Name)
+    old_outer = make_dataclass(first)
+    old = [old_outer(price=first(price=1250, name="Ann Lee")), None]
+    shop = shop_of(list[make_dataclass(second) | None], 2)
+    assert not needs_second_trial(deployed(list[old_outer | None], old, shop))
+
+
+def test_a_converter_that_iterates_a_set_is_tried_again():
+    letters = Annotated[list[str], Was(str, convert=lambda text: sorted(iter(set(text))))]
+    assert needs_second_trial(deployed(str, "abc", shop_of(letters, 2)))
 
 
 def test_a_datetime_is_not_taken_for_a_date():

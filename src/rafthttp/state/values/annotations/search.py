@@ -65,7 +65,7 @@ class ObjectSearch:
                 if isinstance(layout, Record):
                     self._records[kind] = layout
         self._wanted = wanted
-        self._leading = set(wanted)
+        self._leading = dict.fromkeys(wanted)  # iterating a set would make a trial run twice
         """The classes whose objects may be, or may hold, a wanted one."""
         self._has_objects = any(not issubclass(kind, dict) for kind in wanted)
         self._add_leading_classes()
@@ -78,7 +78,7 @@ class ObjectSearch:
             for kind, known in self._classes.items()
             if kind not in self._leading and any(map(self.may_hold, known.fields.values()))
         }:
-            self._leading |= more
+            self._leading |= dict.fromkeys(more)
             self._has_objects |= any(not issubclass(kind, dict) for kind in more)
 
     def may_hold(self, kind: Kind) -> bool:

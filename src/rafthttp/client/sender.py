@@ -225,6 +225,11 @@ class Sender:
                 await self._access.http.close()
 
     @property
+    def access(self) -> Access:
+        """The client's key and HTTP connections."""
+        return self._access
+
+    @property
     def has_sole_member(self) -> bool:
         """Whether the client knows no second member to which it could turn."""
         return len(self._members) <= 1

@@ -30,6 +30,7 @@ Goals = dict[int, float | None]
 FIGURES = (
     "flush",
     "one_member",
+    "container_reads",
     "carriers",
     "dial",
     "typed_calls",
@@ -68,6 +69,7 @@ RESULTS = Path(__file__).parents[1] / "build" / "bench"
 MAIN_FIGURES = (
     "flush",
     "one_member",
+    "container_reads",
     "local_reads",
     "hot_pages",
     "cold_calls",

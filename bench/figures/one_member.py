@@ -35,6 +35,8 @@ HEADS: Final = (
     f"times {NOT_PERSISTENT}",
 )
 _SAMPLE_SECONDS: Final = 0.4
+_LOADING_SAMPLES: Final = 10
+"""After a first read, the member has this many samples' time to load sessions into its table."""
 _NOTICE_SECONDS: Final = 0.02
 """The callers get a request this long before they all begin."""
 
@@ -46,12 +48,17 @@ class Row(NamedTuple):
     clients: int
     is_over_tcp: bool
     goal: float | None = None
+    has_reads_dir: bool = False
+    sessions: int = 0
 
     @property
     def title(self) -> str:
         """The first cell of the row."""
         where = "over TCP" if self.is_over_tcp else "on the member's host"
-        return f"`{self.call}` {where}"
+        if self.has_reads_dir:
+            where = "with a shared directory"
+        among = f", among {self.sessions:,} sessions" if self.sessions else ""
+        return f"`{self.call}` {where}{among}"
 
 
 ROWS: Final = (
@@ -73,6 +80,9 @@ def start_callers(
     environment = library.environment(member.data_dir.parent)
     environment["RAFTHTTP_CLIENT_KEY_FILE"] = str(member.key_file)
     options = ["--tcp"] if row.is_over_tcp else []
+    options += ["--sessions", str(row.sessions)]
+    if row.has_reads_dir:
+        environment["RAFTHTTP_READS_DIR"] = str(member.data_dir.with_suffix(".reads"))
     callers: list[LineProcess] = []
     for _ in range(row.clients):
         caller = LineProcess(library.command("bench.peers.cache_caller", *options), environment)
@@ -99,7 +109,7 @@ def measure_row(row: Row, rounds: int, directory: Path | None) -> dict[str, list
     """Start new servers, and return the rate of each in each round."""
     with ExitStack() as stack:
         home = Path(stack.enter_context(tempfile.TemporaryDirectory("", "bench-", directory)))
-        (member,) = stack.enter_context(run_members(1, directory))
+        (member,) = stack.enter_context(run_members(1, directory, has_reads_dir=row.has_reads_dir))
         plain_port = stack.enter_context(run_redis(redis_program(needs_waitaof=False), home))
         urls = {
             OURS: f"rafthttp://{member.address}",
@@ -109,12 +119,15 @@ def measure_row(row: Row, rounds: int, directory: Path | None) -> dict[str, list
         callers = start_callers(stack, member, row)
         for url in urls.values():
             measure_rate(callers, url, row.call)  # the callers start and connect
+        if row.sessions:
+            for _ in range(_LOADING_SAMPLES):
+                measure_rate(callers, urls[OURS], row.call)
         rates: dict[str, list[float]] = {server: [] for server in urls}
         for _ in range(rounds):
             for server, url in urls.items():
                 rates[server].append(measure_rate(callers, url, row.call))
         local_reads = _count_local_reads(member)
-        should_read_locally = row.call == "get" and not row.is_over_tcp
+        should_read_locally = row.call == "get" and (row.has_reads_dir or not row.is_over_tcp)
         if bool(local_reads) != should_read_locally:
             raise FailedSampleError(f"{row.title} made {local_reads:,.0f} local reads")
         return rates
@@ -124,7 +137,9 @@ def _list_ratios(rates: dict[str, list[float]], peer: str) -> list[float]:
     return [ours / theirs for ours, theirs in zip(rates[OURS], rates[peer], strict=True)]
 
 
-def make_figure(rates_by_row: dict[Row, dict[str, list[float]]]) -> Figure:
+def make_figure(
+    rates_by_row: dict[Row, dict[str, list[float]]], title: str = "One member beside one Redis"
+) -> Figure:
     """Return the medians of the rounds' ratios."""
     lines: list[Line] = []
     table = [HEADS]
@@ -143,7 +158,7 @@ def make_figure(rates_by_row: dict[Row, dict[str, list[float]]]) -> Figure:
             lines.append(Line(what, measured, data=data))
         else:
             lines.append(Line(what, measured, f">= {row.goal:g}", to_flushing >= row.goal, data))
-    return Figure("One member beside one Redis", lines, table=table)
+    return Figure(title, lines, table=table)
 
 
 def measure(quick: bool, directory: Path | None) -> Figure:

@@ -1,18 +1,23 @@
 """Call Django's cache as fast as one thread can, for `bench.figures.one_member`.
 
-    python -m bench.peers.cache_caller [--tcp]
+    python -m bench.peers.cache_caller [--tcp] [--sessions COUNT]
 
 It is a `LineProcess`. A request has the `url` of a member or of Redis, the `call` (`get` or `set`),
 and the monotonic times `begins_at` and `ends_at`. The answer has the number of `calls`.
 With `--tcp` it does not find the member's local socket, like a program in another container.
+With `--sessions` it calls so many keys of sessions in a random order, and not 100 other keys.
 """
 
 from __future__ import annotations
 
+import argparse
 import functools
 import json
+import random
 import sys
 import time
+from collections.abc import Iterator
+from itertools import cycle
 from typing import Final
 from unittest.mock import patch
 
@@ -22,25 +27,34 @@ from django.core.cache.backends.redis import RedisCache
 
 from rafthttp.contrib.django import Cache
 
-_KEYS: Final = [f"key-{number}" for number in range(100)]
+_KEYS_PER_CALL: Final = 1000
 _VALUE: Final = "v" * 500
 
 
+def _list_keys(sessions: int) -> list[str]:
+    if not sessions:
+        return [f"key-{number}" for number in range(100)]
+    return [f"django.contrib.sessions.cache{number:032}" for number in range(sessions)]
+
+
 @functools.cache
-def _open_cache(url: str) -> BaseCache:
-    """Return a backend with default options, in which each key has the value."""
+def _open_cache(url: str, sessions: int) -> tuple[BaseCache, Iterator[str]]:
+    """Return a backend with default options, and an endless series of keys that have the value."""
     backend = RedisCache if url.startswith("redis:") else Cache
     cache = backend(url, {})
-    cache.set_many(dict.fromkeys(_KEYS, _VALUE))
-    return cache
+    keys = _list_keys(sessions)
+    for first in range(0, len(keys), _KEYS_PER_CALL):
+        cache.set_many(dict.fromkeys(keys[first : first + _KEYS_PER_CALL], _VALUE))
+    random.Random(0).shuffle(keys)
+    return cache, cycle(keys)
 
 
-def _count_calls(url: str, call: str, begins_at: float, ends_at: float) -> int:
-    cache = _open_cache(url)
+def _count_calls(sessions: int, url: str, call: str, begins_at: float, ends_at: float) -> int:
+    cache, keys = _open_cache(url, sessions)
     time.sleep(max(0, begins_at - time.monotonic()))
     calls = 0
     while time.monotonic() < ends_at:
-        key = _KEYS[calls % len(_KEYS)]
+        key = next(keys)
         if call == "set":
             cache.set(key, _VALUE)
         elif cache.get(key) != _VALUE:
@@ -51,7 +65,12 @@ def _count_calls(url: str, call: str, begins_at: float, ends_at: float) -> int:
 
 if __name__ == "__main__":
     settings.configure(SECRET_KEY="bench")
-    if "--tcp" in sys.argv:
+    parser = argparse.ArgumentParser()
+    parser.add_argument("--tcp", action="store_true")
+    parser.add_argument("--sessions", type=int, default=0)
+    options = parser.parse_args()
+    if options.tcp:
         patch("rafthttp.client.nearby_member.connect_to_signpost", lambda name: None).start()
     for line in sys.stdin:
-        print(json.dumps({"calls": _count_calls(**json.loads(line))}), flush=True)
+        count = _count_calls(options.sessions, **json.loads(line))
+        print(json.dumps({"calls": count}), flush=True)

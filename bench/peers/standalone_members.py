@@ -47,7 +47,7 @@ class Member:
 
 @contextmanager
 def run_members(
-    count: int, directory: Path | None, library: Library = TODAY
+    count: int, directory: Path | None, library: Library = TODAY, *, has_reads_dir: bool = False
 ) -> Generator[list[Member]]:
     """Run a new cluster, and yield its members with the leader first."""
     with ExitStack() as stack:
@@ -67,6 +67,8 @@ def run_members(
             data_dir = home / f"n{number}"
             command = library.command("rafthttp", "member", "--listen", address)
             command += ["--data-dir", str(data_dir), "--members", ",".join(addresses)]
+            if has_reads_dir:
+                environment["RAFTHTTP_READS_DIR"] = str(data_dir.with_suffix(".reads"))
             process = Program(command, env=environment, stdout=log, stderr=log)
             stack.enter_context(process)
             stack.callback(_kill_with_children, psutil.Process(process.pid))

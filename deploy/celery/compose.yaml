@@ -11,8 +11,10 @@ x-application: &application
     CELERY_BROKER_URL: rafthttp://member:8101
     CELERY_RESULT_BACKEND: rafthttp://member:8101
     RAFTHTTP_CLIENT_KEY_FILE: /run/secrets/client.key
+    RAFTHTTP_READS_DIR: /reads
     HOME: ${APP_HOME:-/tmp}  # a user that the image does not know would get /, which it cannot write
   secrets: [client.key]
+  volumes: ["reads:/reads:ro"]  # for local reads of the cache; only the member may write there
   # Compose also stops these services before the member, which must record the ends of the last tasks.
   depends_on:
     member: {condition: service_healthy}
@@ -28,9 +30,10 @@ services:
       RAFTHTTP_ADDRESS: member:8101
       RAFTHTTP_MEMBERS: member:8101
       RAFTHTTP_DATA_DIR: /data/raft
+      RAFTHTTP_READS_DIR: /reads
       RAFTHTTP_SECRET_FILE: /run/secrets/secret
     secrets: [secret]
-    volumes: ["data:/data"]
+    volumes: ["data:/data", "reads:/reads"]
     healthcheck:
       test: [CMD, python, -c, "from urllib.request import urlopen; urlopen('http://127.0.0.1:8101/raft/readyz')"]
       interval: 5s
@@ -51,6 +54,7 @@ services:
 
 volumes:
   data: {}
+  reads: {}
 
 secrets:
   secret: {file: "${SECRETS_DIR:?name the directory of the secret and the key}/secret"}

@@ -404,7 +404,8 @@ class TestCompose:
         assert_tasks_wait(host, "http://127.0.0.1:8101", "~/rafthttp-secrets/secret")
 
     def test_a_named_project_has_its_own_volume_and_others_keep_theirs(self, host):
-        assert host.run("docker volume ls --quiet") == "shop-production_data"
+        volumes = set(host.run("docker volume ls --quiet").split())
+        assert volumes == {"shop-production_data", "shop-production_reads"}
         command = "docker compose -f deploy/celery/compose.yaml config --format json"
         unnamed = json.loads(host.run(f"APP_IMAGE=shop SECRETS_DIR=/secrets {command}"))
         assert unnamed["volumes"]["data"]["name"] == "celery_data"

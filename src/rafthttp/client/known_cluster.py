@@ -38,7 +38,7 @@ class KnownCluster:
         moves: How often the client has left a cluster.
         drop_connections: Is called when connections may lead to another cluster.
         on_stranger: Is called with the address of each member of another cluster that is refused.
-        on_move: Is called when the client has left a cluster.
+        on_move: Each is called when the client has left a cluster.
     """
 
     def __init__(self, last: LastCluster) -> None:
@@ -46,7 +46,7 @@ class KnownCluster:
         self.moves = 0
         self.drop_connections: Callable[[], None] = lambda: None
         self.on_stranger: Callable[[ServerAddress], None] = lambda _: None
-        self.on_move: Callable[[], None] = lambda: None
+        self.on_move: list[Callable[[], None]] = []
         self._last = last
         self._admitted: dict[ServerAddress, str | None] = {}
         """Until the client has an id: the cluster that was admitted last at each address."""
@@ -101,7 +101,8 @@ class KnownCluster:
         self._last.id = cluster_id
         self.moves += 1
         self.drop_connections()
-        self.on_move()
+        for callback in self.on_move:
+            callback()
 
     def _settle(self, cluster_id: str) -> None:
         self.id = cluster_id

@@ -22,6 +22,7 @@ from rafthttp.host.copy.link import Link
 from rafthttp.host.copy.worker_parts import WorkerParts
 from rafthttp.host.guesses.runners import has_test_runner, note_real_member
 from rafthttp.host.host import Host
+from rafthttp.host.place.reads_dir import find_reads_dir
 from rafthttp.host.protocol.questions import REPORT, MemberStatus, WorkerQuestion, ask_blocking
 from rafthttp.host.role import (
     SPARES_LOOP,
@@ -300,12 +301,21 @@ class Runner:
             stores = self.arguments.stores
             check_unclaimed(self._state.fsm, None if stores is None else stores.log)
             await self._assembly.start(stack, tasks)
+            self._offer_table()
             if self._typed is not None and not (self.keeps_data or self._is_in_test()):
                 warning = warn_of_state_in_memory(tasks.owner, self._typed.cluster.state)
                 tasks.start("warns of a state in memory", warning)
         stack.push_async_callback(self._abandon_work, self.for_call().features)
         if not self.caller_starts_jobs:
             self._jobs.start()
+
+    def _offer_table(self) -> None:
+        if isinstance(self.member_setup, InMemory) or (directory := find_reads_dir()) is None:
+            return
+        from rafthttp.node.reads_server import offer_table
+
+        connections = self.member_setup.connections(self.arguments.connections)
+        offer_table(directory, self.parts(), connections, self.settings.tls)
 
     def _is_in_test(self) -> bool:
         has_test_settings = isinstance(self.member_setup, InMemory)

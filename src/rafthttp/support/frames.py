@@ -38,7 +38,9 @@ def read_frame(sock: socket.socket, kind: type[_T]) -> _T:
     return _decode(exactly(_LENGTH.unpack(exactly(_LENGTH.size))[0]), kind)
 
 
-async def receive_frame(sock: socket.socket, kind: type[_T]) -> _T:
+async def receive_frame(
+    sock: socket.socket, kind: type[_T], size_bytes_max: int | None = None
+) -> _T:
     """Do the same as `read_frame`, with a socket that does not block."""
     loop = asyncio.get_running_loop()
 
@@ -48,7 +50,10 @@ async def receive_frame(sock: socket.socket, kind: type[_T]) -> _T:
             data += _some(await loop.sock_recv(sock, min(size - len(data), 1 << 18)))
         return data
 
-    return _decode(await exactly(_LENGTH.unpack(await exactly(_LENGTH.size))[0]), kind)
+    (size_bytes,) = _LENGTH.unpack(await exactly(_LENGTH.size))
+    if size_bytes_max is not None and size_bytes > size_bytes_max:
+        raise ConnectionError(f"a message of the other process has over {size_bytes_max} bytes")
+    return _decode(await exactly(size_bytes), kind)
 
 
 def _some(piece: bytes) -> bytes:
@@ -60,7 +65,7 @@ def _some(piece: bytes) -> bytes:
 def _decode(data: bytearray, kind: type[_T]) -> _T:
     try:
         return msgspec.msgpack.decode(data, type=kind)
-    except msgspec.MsgspecError as error:
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         raise ConnectionError(f"a message of the other process cannot be read: {error}") from None
 
 

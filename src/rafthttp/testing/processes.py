@@ -169,6 +169,7 @@ class TestCluster:
                 **os.environ,
                 "PYTHONPATH": os.pathsep.join(sys.path),  # so that it finds the same modules
                 "RAFTHTTP_RUN_TASKS": "1",  # these hosts have no `rafthttp worker`
+                "RAFTHTTP_READS_DIR": "",  # the directory belongs to the real member
                 **member.environment,
             },
             directory,

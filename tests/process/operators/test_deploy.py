@@ -98,6 +98,44 @@ def test_the_unit_starts_a_cluster(tmp_path: Path, application: bool) -> None:
         assert write(terminal, tmp_path / "etc/rafthttp/tokens", application=application) < 300
 
 
+LOCAL_READER = """
+import sys, time
+from rafthttp import Client
+from rafthttp.client.features.cache import reader_of
+
+with Client(sys.argv[1:]) as client:  # unlike a URL, a list never leads to the local socket
+    pages = client.cache.namespace("pages", local_reads=True)
+    pages.set("key", "value")
+    while not reader_of(client.internals.get_background).find("pages", ["key"]):
+        assert pages.get("key") == "value"
+        time.sleep(0.01)
+"""
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="local reads need Linux")
+def test_a_web_server_with_the_settings_for_its_own_user_reads_locally(tmp_path):
+    (tmp_path / "deploy").symlink_to(ROOT / "deploy")
+    (tmp_path / "reader.py").write_text(LOCAL_READER)
+    places = {
+        "/etc/": f"{tmp_path}/etc/",
+        "/opt/rafthttp": sys.prefix,
+        "/run/": f"{tmp_path}/runtime/",
+        "%t/": f"{tmp_path}/runtime/",
+        "systemctl": "true",
+    }
+    with Terminal(tmp_path, places) as terminal:
+        terminal.run(block(SYSTEMD, "rafthttp secret"))
+        terminal.run(block(SYSTEMD, "reads.conf"))
+        unit = (ROOT / "deploy/celery/rafthttp.service").read_text()
+        unit += (tmp_path / "etc/systemd/system/rafthttp.service.d/reads.conf").read_text()
+        start_unit(terminal, unit, HOSTS[0], "RAFTHTTP_MEMBERS=10.0.0.1:8101")
+        terminal.ready("10.0.0.1:8101")
+        web_unit = block(SYSTEMD, "User=shop")
+        name, source = re.search(r"LoadCredential=(.*):(.*)", web_unit).groups()
+        variables = re.findall(r"Environment=(.*)", web_unit.replace(f"%d/{name}", source))
+        terminal.run(f"$ env {' '.join(variables)} python reader.py 10.0.0.1:8101")
+
+
 def manifests(members: str = MEMBER_MANIFEST) -> dict[str, Any]:
     """Return all objects by the names that kubectl has for them."""
     files = (ROOT / members, ROOT / "deploy/kubernetes/restore.yaml")
@@ -376,6 +414,7 @@ def test_compose_accepts_its_file_and_the_services_run_a_scheduled_task(tmp_path
         "docker compose": "docker-compose",
         "${APP_HOME:-/tmp}": "~/",
         "=/data/": "=~/data/",
+        "=/reads": "=~/reads",
         "/run/secrets/": "~/rafthttp-secrets/",
         "member:8101": "localhost:8101",
         "0.0.0.0": "127.0.0.1",
@@ -395,6 +434,7 @@ def test_compose_accepts_its_file_and_the_services_run_a_scheduled_task(tmp_path
         member = start_service("member")
         terminal.ready("127.0.0.1:8101")
         terminal.run(health_check)
+        terminal.run("$ test -S ~/reads/reads.sock")
         worker = start_service("worker")
         beat = start_service("beat")
         worker.wait_for("the scheduled task has run")

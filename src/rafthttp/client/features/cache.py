@@ -2,15 +2,22 @@
 
 from __future__ import annotations
 
+import socket
 import sys
 from collections.abc import Callable
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from rafthttp.client.background import Background
 from rafthttp.client.sender import Sender
 from rafthttp.features.cache.local import link
 from rafthttp.features.cache.local.reader import TableReader
+from rafthttp.features.cache.local.table import NO_TABLE
+from rafthttp.host.place.reads_dir import find_reads_dir
+from rafthttp.raft.errors import ConfigError
+
+if TYPE_CHECKING:
+    from rafthttp.client.reads_socket import ReadsSocket
 
 
 class CacheOfClient:
@@ -19,13 +26,39 @@ class CacheOfClient:
     def __init__(self, sender: Sender) -> None:
         self._sender = sender
         self.reader: TableReader | None = None
+        self._reads_socket: ReadsSocket | None = None
+        if (directory := find_reads_dir()) is not None:
+            from rafthttp.client import reads_socket
+
+            self._reads_socket = reads_socket.ReadsSocket(directory, sender.access, sender.cluster)
+            sender.cluster.on_move.append(self._leave_table)
 
     def start(self) -> None:
         """Wait for the first local read, if this host may have a member."""
-        if (local := self._sender.local) is not None and sys.platform == "linux":
+        has_route = self._sender.local is not None or self._reads_socket is not None
+        if has_route and sys.platform == "linux":
             self.reader = TableReader()
-            follow = partial(link.follow, self.reader, partial(local.connect_feature, "cache"))
+            follow = partial(link.follow, self.reader, partial(self._connect, self.reader))
             self._sender.tasks.keep("reports local reads", follow, is_needed=False)
+
+    async def _connect(self, reader: TableReader) -> socket.socket:
+        """Connect to the member's local socket, or else to that in the shared directory."""
+        reader.calls_over_tcp = False
+        if self._sender.local is not None:
+            try:
+                return self._sender.local.connect_feature("cache")
+            except (OSError, ConfigError):
+                if self._reads_socket is None:
+                    raise
+        assert self._reads_socket is not None, "`start` has found one of the two routes"
+        reader.calls_over_tcp = True
+        return await self._reads_socket.connect()
+
+    def _leave_table(self) -> None:
+        """Read no more from the cluster that the client has left."""
+        if self.reader is not None and self._reads_socket is not None:
+            self.reader.memory = NO_TABLE
+            self._reads_socket.disconnect()
 
     def close(self, background: Background) -> None:
         """Wait for nothing."""

@@ -25,7 +25,8 @@ class LocksOfClient:
         self._tasks = sender.tasks
         self._claims = RemoteClaims(sender)
         self.keeper = LockKeeper(self._claims, sender.tasks.owner, sender.timeout)
-        sender.cluster.on_move = self.keeper.lose_all  # the same fences may be those of others
+        # In another cluster, the same fences may be those of others.
+        sender.cluster.on_move.append(self.keeper.lose_all)
         if sender.own_host is not None:
             sender.own_host.on_state_lost = self.keeper.lose_all
 

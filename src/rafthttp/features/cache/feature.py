@@ -45,6 +45,7 @@ class CacheFeature(Feature):
         hits: how many keys the reads of this process have found, by namespace.
         misses: how many they have not found.
         reader: of this host's table. A member in memory has none, as a test may stop its clock.
+        holder: serves the readers. Only a member with a `reader` has one.
     """
 
     requests = (operations.UseCache,)
@@ -67,14 +68,14 @@ class CacheFeature(Feature):
         self._has_leader: Callable[[], bool] = lambda: False
         self._connect = features.connect
         self.reader = None if features.is_in_memory else TableReader()
-        self._holder: Holder | None = None
+        self.holder: Holder | None = None
         self._sharing: SharingLeader | None = None
 
     def attach(self, raft: Raft, last_call: Callable[[str], int]) -> None:
         """Watch the log for what concerns the tables (`Feature.attach`)."""
         if self.reader is not None:
             keeper = TableKeeper(raft, self.state, self._answered, last_call(SHARE))
-            self._holder = Holder(
+            self.holder = Holder(
                 self._cluster, self.clock, leases_of(raft), keeper, self._count, self._recent_reads
             )
             self._sharing = SharingLeader(self._cluster, leases_of(raft))
@@ -93,12 +94,16 @@ class CacheFeature(Feature):
             tasks.keep("warns of evictions", self._evictions.run, is_needed=False)
             tasks.keep("makes read keys young", self._recent_reads.write_entries, is_needed=False)
         if self.reader is not None and self._connect is not None:
-            follow = partial(link.follow, self.reader, partial(self._connect, "cache"))
+            follow = partial(link.follow, self.reader, self._connect_to_member)
             tasks.keep("reports local reads", follow, is_needed=False)
-        if self.reader is not None and (holder := self._holder) is not None:
+        if self.reader is not None and (holder := self.holder) is not None:
             count = partial(holder.serve_here, self.reader)
             tasks.keep("reports local reads", count, is_needed=False)
             tasks.keep("renews its lease", partial(holder.renew, tasks.owner), is_needed=False)
+
+    async def _connect_to_member(self) -> socket.socket:
+        assert self._connect is not None, "this is a worker"
+        return self._connect("cache")
 
     async def lead(self, members: Mapping[str, bool | None]) -> None:
         """Decide whether there may be leases (`Feature.lead`)."""
@@ -107,8 +112,8 @@ class CacheFeature(Feature):
 
     async def serve(self, sock: socket.socket) -> None:
         """Give a process the table (`Feature.serve`)."""
-        if self._holder is not None:
-            await self._holder.serve(sock)
+        if self.holder is not None:
+            await self.holder.serve(sock)
 
     async def close(self, seconds: float) -> None:
         """End the lease (`Feature.close`)."""
@@ -116,8 +121,8 @@ class CacheFeature(Feature):
 
     def abandon(self) -> None:
         """Do the same as `close`."""
-        if self._holder is not None:
-            self._holder.close()
+        if self.holder is not None:
+            self.holder.close()
 
     def answer_stale(self, operation: Operation) -> bytes | None:
         """Answer a read at once, unless this copy lacks an answer of its host, or a key may be due.
@@ -173,7 +178,7 @@ class CacheFeature(Feature):
         return operations.encode_result((number, position, list(compress(keys, found))))
 
     async def _read(self, get: Get, seconds: float) -> bytes:
-        holder = self._holder if isinstance(get, Fetch) else None
+        holder = self.holder if isinstance(get, Fetch) else None
         if holder is not None and (found := holder.fetch(get)) is not None:
             return self._answer(get, self.state.clock_ns, found)
         await self._calls.read_index(timeout=seconds)
@@ -182,8 +187,8 @@ class CacheFeature(Feature):
         return answer
 
     def _add_to_table(self, get: Get) -> None:
-        if isinstance(get, Fetch) and self._holder is not None:
-            self._holder.fill(get)
+        if isinstance(get, Fetch) and self.holder is not None:
+            self.holder.fill(get)
         elif isinstance(get, Fetch) and self.reader is not None:
             self.reader.ask_for(get)
 
@@ -251,7 +256,7 @@ class CacheFeature(Feature):
 
     def member_status(self) -> dict[str, Any]:
         """Return the `LeaseStatus` (`Feature.member_status`)."""
-        return {} if self._holder is None else asdict(self._holder.status())
+        return {} if self.holder is None else asdict(self.holder.status())
 
     def with_members(
         self, summary: report.CacheSummary, statuses: Mapping[str, object]
@@ -265,8 +270,8 @@ class CacheFeature(Feature):
     def metrics(self) -> Iterable[Family]:
         """Return the figures of each namespace, and of local reads."""
         yield from report.cache_metrics(report.figures_of(self.state.namespaces, [self.counts()]))
-        if self._holder is not None:
-            yield from self._holder.metrics()
+        if self.holder is not None:
+            yield from self.holder.metrics()
 
 
 def _has_due(found: list[bytes | None], now_ns: int) -> bool:

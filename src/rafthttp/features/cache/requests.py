@@ -83,6 +83,8 @@ class LocalRead(CacheRequest[_T]):
             if has_lease(reader.memory):
                 self.operation = Fetch(get.namespace, get.keys)
                 self.data = operations.encode(self.operation)
+                if reader.calls_over_tcp:
+                    reader.note_lacking(self.operation)
         return None
 
 

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import logging
 import secrets as random
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from enum import Enum, auto
 from itertools import count
 from typing import Final
@@ -80,6 +80,8 @@ class Identity:
     ) -> None:
         self.server_id = server_id
         self._trusted = parse_networks(trust)
+        self.on_new_secrets: Callable[[], None] = lambda: None
+        """Is called when the secrets have been replaced."""
         self.secrets = secrets
         self._counts = count(1)
         self._receivers = {role: _Receiver() for role in Role}
@@ -118,6 +120,7 @@ class Identity:
         self._keys_of_all_roles = [
             SigningKey(role_key(value, role), role) for role in Role for value in values
         ]
+        self.on_new_secrets()
 
     def trusts(self, address: IPAddress | None) -> bool:
         """Return whether a host is a member without a proof."""

@@ -108,7 +108,7 @@ async def test_a_burst_of_large_reads_costs_the_member_no_more_than_one(tmp_path
         monkeypatch.setattr(keeper.SharedTable, "add", add)
         assert await local(node).get_many(map(str, range(257))) == {}
         assert added == []
-        reader, holder = node._reader(), node.process.running.features[CacheFeature]._holder
+        reader, holder = node._reader(), node.process.running.features[CacheFeature].holder
         now_ns = mirror.boot_ns() + 10**9
         monkeypatch.setattr(mirror, "boot_ns", lambda: now_ns)
         for _ in range(50):

@@ -35,15 +35,15 @@ async def test_a_member_goes_on_without_a_table_that_has_failed(
             monkeypatch.setattr(SharedTable, "remove", fail_at_eviction)
         elif place == "load":
             monkeypatch.setattr(SharedTable, "sweep", fail)
-            feature._holder._keeper.forget()
+            feature.holder._keeper.forget()
         else:
             monkeypatch.setattr(SharedTable, "add", fail)
         if place == "miss":
-            feature._holder.fill(Fetch("n", ["missing"]), Fetch("n", ["young"]))
+            feature.holder.fill(Fetch("n", ["missing"]), Fetch("n", ["young"]))
         await cache.set("new", 3)
 
         await until(lambda: "table has failed" in str(feature.member_status()["reason"]))
         assert caplog.text.count("KeyError: 'planted'") == 1
         assert not has_lease(feature.reader.memory)
-        assert feature._holder._open_table() is None
+        assert feature.holder._open_table() is None
         assert await cache.get_many(["old", "young", "new"]) == {"young": 2, "new": 3}

@@ -29,7 +29,7 @@ async def following(serve):
             table.add("n", "k", b"")
             await serve(sock, table.descriptor)
 
-    def connect():
+    async def connect():
         ends = socket.socketpair()
         for end in ends:
             end.setblocking(False)

@@ -19,7 +19,7 @@ KEYS = [str(number) for number in range(600)]
 
 
 def keeper_of(node):
-    return node.process.running.features[CacheFeature]._holder._keeper
+    return node.process.running.features[CacheFeature].holder._keeper
 
 
 async def share(node, *names):

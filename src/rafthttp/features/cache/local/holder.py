@@ -7,6 +7,7 @@ import logging
 import socket
 import time
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from typing import Final
 
 from rafthttp.features.cache.clock import CacheClock
@@ -78,6 +79,8 @@ class Holder:
         """This says why the last request for a lease failed. It is empty after a success."""
         self._has_readers = asyncio.Event()
         """This event wakes the task that renews the lease."""
+        self._links: set[socket.socket] = set()
+        """The processes at these connections have got the table."""
         self._is_closed = False
         self._has_warned_of_limit = False
         """This is true once the log has said that too many namespaces have local reads."""
@@ -94,6 +97,14 @@ class Holder:
         """End the lease, and request no other."""
         self._is_closed = True
         self._keeper.close()
+
+    def replace_table(self) -> None:
+        """End the table's lease for good, and let every reader ask for a new table."""
+        self._keeper.close()
+        for sock in self._links:
+            with suppress(OSError):  # the process has gone
+                sock.shutdown(socket.SHUT_RDWR)
+        self._open_table()
 
     # -- readers
 
@@ -114,7 +125,7 @@ class Holder:
             _log.warning("The cache has no local reads until this member restarts: %s", error)
             return None
 
-    async def serve(self, sock: socket.socket) -> None:
+    async def serve(self, sock: socket.socket, *, is_trusted: bool = True) -> None:
         """Give another process the table in shared memory, and handle its reports of reads.
 
         Return at once if there is no table that other processes can map.
@@ -123,7 +134,13 @@ class Holder:
         if shared_table is None:
             return
         if shared_table.descriptor is not None:
-            await link.serve(sock, shared_table.descriptor, self._handle_report)
+            self._links.add(sock)
+            try:
+                await link.serve(
+                    sock, shared_table.descriptor, self._handle_report, is_trusted=is_trusted
+                )
+            finally:
+                self._links.remove(sock)
         elif shared_table.failure:
             text = "Other processes have no local reads of the cache, which need Linux 5.1: %s"
             _log.warning(text, shared_table.failure)
@@ -133,8 +150,8 @@ class Holder:
         """Serve the reader of this process, until cancelled."""
         await reader.is_used.wait()
         self._open_table()
-        reader.memory = self._memory
         while True:
+            reader.memory = self._memory  # the table may have been replaced
             self._handle_report(reader.take_report())
             await reader.wait_for_report()
 
@@ -144,7 +161,7 @@ class Holder:
         for name, tally in report.tallies.items():
             self._hits += tally.hits
             self._misses += tally.misses
-            self._count(name, tally.keys - tally.missing, tally.missing)
+            self._count(name, max(tally.keys - tally.missing, 0), tally.missing)
             if name not in shared:
                 self._request_sharing(name)
         for name, keys in report.read_keys.items():

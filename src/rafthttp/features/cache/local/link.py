@@ -12,12 +12,13 @@ import mmap
 import os
 import socket
 import struct
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import ExitStack
 from typing import Final
 
 from rafthttp.features.cache.local.reader import REPORT_SECONDS, ReadCounts, TableReader
 from rafthttp.features.cache.local.table import LAYOUT, NO_TABLE, SIZE_BYTES
+from rafthttp.features.cache.samples import SAMPLE_BYTES_MAX, share_bounds
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.runtime.clock import boot_ns
 from rafthttp.support.frames import framed, receive_descriptors, receive_frame
@@ -25,26 +26,35 @@ from rafthttp.support.frames import framed, receive_descriptors, receive_frame
 _log: Final = logging.getLogger("rafthttp.node")
 
 _OFFER: Final = struct.Struct(">BQ")
+_REPORT_BYTES_MAX: Final = 2 * SAMPLE_BYTES_MAX
+_REPORT_PAUSE_SECONDS: Final = REPORT_SECONDS / 10
+"""These two limit the work that a reader in the shared directory can give the member."""
 
 
 async def serve(
-    sock: socket.socket, descriptor: int, handle_report: Callable[[ReadCounts], None]
+    sock: socket.socket,
+    descriptor: int,
+    handle_report: Callable[[ReadCounts], None],
+    *,
+    is_trusted: bool = True,
 ) -> None:
     """Send a process the table, then handle its reports until `ConnectionError`."""
     socket.send_fds(sock, [_OFFER.pack(LAYOUT, boot_ns())], [descriptor])
+    size_bytes_max = None if is_trusted else _REPORT_BYTES_MAX
+    pause = 0 if is_trusted else _REPORT_PAUSE_SECONDS
     while True:
-        handle_report(await receive_frame(sock, ReadCounts))
-        await asyncio.sleep(0)  # many reports may be waiting
+        handle_report(await receive_frame(sock, ReadCounts, size_bytes_max))
+        await asyncio.sleep(pause)  # many reports may be waiting
 
 
-async def follow(reader: TableReader, connect: Callable[[], socket.socket]) -> None:
+async def follow(reader: TableReader, connect: Callable[[], Awaitable[socket.socket]]) -> None:
     """Give a reader the table of each member of its host, from its first read until cancelled."""
     logged_cause = ""
     while True:
         await reader.is_used.wait()
         try:
             began_ns = boot_ns()
-            with connect() as sock:
+            with await connect() as sock:
                 reader.memory = await _receive_table(sock, began_ns)
                 async with asyncio.TaskGroup() as group:
                     reporting = group.create_task(_send_reports(reader, sock))
@@ -83,5 +93,15 @@ async def _receive_table(sock: socket.socket, began_ns: int) -> mmap.mmap:
 async def _send_reports(reader: TableReader, sock: socket.socket) -> None:
     """Keep sending the member the `ReadCounts`s of a reader."""
     while True:
-        await asyncio.get_running_loop().sock_sendall(sock, framed(reader.take_report()))
+        await asyncio.get_running_loop().sock_sendall(sock, _encode_report(reader))
         await reader.wait_for_report()
+
+
+def _encode_report(reader: TableReader) -> bytes:
+    """Take a reader's report, and shorten it if the member would refuse its size."""
+    report = reader.take_report()
+    frame = framed(report)
+    if reader.calls_over_tcp and len(frame) > _REPORT_BYTES_MAX:
+        sample = share_bounds(report.read_keys, SAMPLE_BYTES_MAX)
+        return framed(ReadCounts(report.tallies, [], sample))
+    return frame

@@ -7,13 +7,14 @@ import random
 from collections import defaultdict
 from collections.abc import Collection, Sequence
 from contextlib import suppress
-from typing import Final
+from typing import Annotated, Final, TypeAlias
 
-from msgspec import Struct
+from msgspec import Meta, Struct
 
 from rafthttp.features.cache.local import table
 from rafthttp.features.cache.operations import Fetch
-from rafthttp.features.cache.samples import SAMPLE_BYTES_MAX, SAMPLE_KEYS_MAX, Sample, first_keys
+from rafthttp.features.cache.records import KEY_LENGTH_MAX, NAME_LENGTH_MAX
+from rafthttp.features.cache.samples import SAMPLE_BYTES_MAX, SAMPLE_KEYS_MAX, first_keys
 from rafthttp.raft.support.tasks import post
 
 REPORT_SECONDS: Final = 0.5
@@ -21,6 +22,11 @@ BUSY_READS: Final = 32
 """After this many reads, a host counts as busy (`demand.py`). A few requests stay below it."""
 _NOTED_KEYS_MAX: Final = 8 * SAMPLE_KEYS_MAX
 """A report chooses its sample of a namespace among about this many keys at most."""
+
+# The member checks these bounds, because names reach its log, and counts its metrics.
+_Count: TypeAlias = Annotated[int, Meta(ge=0, lt=1 << 32)]
+_Name: TypeAlias = Annotated[str, Meta(min_length=1, max_length=NAME_LENGTH_MAX)]
+_Key: TypeAlias = Annotated[str, Meta(max_length=KEY_LENGTH_MAX)]
 
 
 class Tally(Struct, array_like=True, gc=False):
@@ -34,11 +40,11 @@ class Tally(Struct, array_like=True, gc=False):
         peeks: This many calls of `set` have checked for an unchanged value, which needs a lease.
     """
 
-    hits: int = 0
-    misses: int = 0
-    keys: int = 0
-    missing: int = 0
-    peeks: int = 0
+    hits: _Count = 0
+    misses: _Count = 0
+    keys: _Count = 0
+    missing: _Count = 0
+    peeks: _Count = 0
 
 
 class ReadCounts(Struct, array_like=True):
@@ -51,9 +57,9 @@ class ReadCounts(Struct, array_like=True):
             sample, as only the member knows which are full. Release 0.7 ignores this field.
     """
 
-    tallies: dict[str, Tally]
+    tallies: dict[_Name, Tally]
     lacking: list[Fetch]
-    read_keys: Sample = {}
+    read_keys: dict[_Name, list[_Key]] = {}
 
 
 class TableReader:
@@ -64,11 +70,13 @@ class TableReader:
     Attributes:
         memory: This is the mapped table, or `NO_TABLE`.
         is_used: This event is set while there is something to report.
+        calls_over_tcp: The table comes from a shared directory, and calls may go to any member.
     """
 
     def __init__(self) -> None:
         self.memory: table.Memory = table.NO_TABLE
         self.is_used = asyncio.Event()
+        self.calls_over_tcp = False
         self._loop = asyncio.get_running_loop()
         self._tallies: dict[str, Tally] = {}
         """These count the reads of each namespace since the last report to the member."""
@@ -127,12 +135,17 @@ class TableReader:
 
     def ask_for(self, fetch: Fetch) -> None:
         """Ask the member now to add keys that this worker has read from its own copy."""
+        if self.note_lacking(fetch):
+            self.is_used.set()
+            self._is_urgent.set()
+
+    def note_lacking(self, fetch: Fetch) -> bool:
+        """Let the next report ask for keys, and return whether it has room. Any thread may call."""
         if self._lacking_keys >= table.READ_KEYS_MAX or not fetch.keys:
-            return  # a later read asks again
+            return False  # a later read asks again
         self._lacking.append(fetch)
         self._lacking_keys += len(fetch.keys)
-        self.is_used.set()
-        self._is_urgent.set()
+        return True
 
     def take_report(self) -> ReadCounts:
         """Return the reads since the last report, and begin to count anew."""
@@ -144,7 +157,7 @@ class TableReader:
         self._read_keys = defaultdict(dict)
         # Copy them all, because another thread may still add to them.
         sample = {name: self._choose(list(keys)) for name, keys in read_keys.copy().items()}
-        report = ReadCounts(tallies.copy(), self._lacking, sample)
+        report = ReadCounts(tallies.copy(), self._lacking.copy(), sample)
         self._lacking = []
         self._lacking_keys = 0
         return report

@@ -11,6 +11,7 @@ import pytest
 
 from rafthttp.client.connection import BODY_SIZE_BYTES_MAX, CallConnection
 from rafthttp.client.pool import Pool
+from rafthttp.http.outgoing.attempt_limit import AttemptLimit
 from rafthttp.http.streams.call_frames import HEAD, NOT_DONE, frame
 from rafthttp.http.streams.framing import Framing
 from rafthttp.raft.errors import ForwardError, Outcome
@@ -135,3 +136,24 @@ def test_a_forked_child_cannot_use_the_connection(ends):
     assert os.waitpid(child, 0)[1] == 0
     assert connection.call(b"parent", 60) == (200, b"answer")
     assert theirs.recv(100) == b"parent"
+
+
+@pytest.mark.parametrize("is_on_loop", [False, True])
+async def test_an_answer_that_keeps_arriving_outlasts_its_attempt(ends, is_on_loop):
+    connection, theirs = ends
+    answer = frame(200, bytes(7990))
+    now = 0
+
+    class PacedLimit(AttemptLimit):
+        def seconds_to_wait(self):
+            """Let 1,000 bytes arrive in the next second."""
+            nonlocal now
+            seconds = super().seconds_to_wait()
+            now += 1
+            theirs.send(answer[1000 * now :][:1000])
+            return seconds
+
+    theirs.send(answer[:1000])
+    arguments = (b"call", 2, PacedLimit(10, lambda: now))
+    got = await connection.call_on_loop(*arguments) if is_on_loop else connection.call(*arguments)
+    assert (got, now) == ((200, bytes(7990)), 7)

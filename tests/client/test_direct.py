@@ -207,7 +207,7 @@ async def test_a_first_command_does_not_wait_for_a_member_that_only_accepts(kind
         client = kind([address_of(silent), node.address], timeout=1200)
         async with served(node.mount(FastAPI()), listener), calling(client) as caller:
             await node.call(Tally.get)
-            monkeypatch.setattr(sender, "body_of", lambda request, _: body_of(request, 10))
+            monkeypatch.setattr(sender, "body_of", lambda request, *_: body_of(request, 10))
             assert await asyncio.wait_for(caller.call(Tally.add), TIMEOUT_SECONDS) == 1
 
 

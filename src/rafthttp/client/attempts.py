@@ -10,11 +10,14 @@ from typing import Any, Final, Literal, NamedTuple, TypeAlias
 import msgspec
 
 from rafthttp.client.connection import Frame
+from rafthttp.client.invocation import Sendable
 from rafthttp.client.order import LOCAL, NoMemberError
+from rafthttp.features.requests import Use
+from rafthttp.http.outgoing.attempt_limit import LARGE_COMMAND_BYTES, AttemptLimit
 from rafthttp.http.streams.call_frames import NOT_DONE
 from rafthttp.http.streams.handshake import printable
 from rafthttp.member.forwarding.format import ForwardFormatError, decode_answers
-from rafthttp.member.operations.client_format import ClientRequest
+from rafthttp.member.operations.client_format import SECONDS_MAX, ClientRequest, Invoke
 from rafthttp.raft.errors import (
     EntryTooLargeError,
     ForwardError,
@@ -53,7 +56,7 @@ Route: TypeAlias = Callable[[bytes, float], Awaitable[Frame]]
 It sends a body once, waits for so many seconds, and returns the response for `answer_in`. It raises
 `NoMemberError` if there is no member that the client can use. Without an answer it raises
 `ForwardError`, which is definite if the member has not got the request, and has a `TimeoutError`
-among its causes if the time is over.
+among its causes if the time is over. The task's `AttemptLimit` may prolong that time.
 """
 
 
@@ -101,8 +104,16 @@ class BudgetPlace:
             self._budget.release()
 
 
-def body_of(request: ClientRequest, seconds: float) -> bytes:
-    """Encode a request for an attempt that may take so long."""
+def is_large_command(call: Sendable) -> bool:
+    """Return whether a member may need longer than one attempt to pass a call on to the others."""
+    return call.size_bytes >= LARGE_COMMAND_BYTES and not call.is_query
+
+
+def body_of(request: ClientRequest, seconds: float, limit: AttemptLimit | None = None) -> bytes:
+    """Encode a request for an attempt that may take so long, unless `limit` prolongs it."""
+    if limit is not None and limit.check_member is not None and isinstance(request, Use | Invoke):
+        call_seconds = min(max(limit.call_seconds, seconds), SECONDS_MAX)
+        request = msgspec.structs.replace(request, call_seconds=_MEMBER_SHARE * call_seconds)
     return _encode((_MEMBER_SHARE * seconds, request))
 
 

@@ -16,10 +16,12 @@ import time
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
+from rafthttp.http.outgoing.attempt_limit import AttemptLimit, find_limit
 from rafthttp.http.streams.call_frames import FrameReader
 from rafthttp.member.forwarding.format import ANSWER_SIZE_BYTES_MAX
 from rafthttp.raft.errors import ForwardError, Outcome
 from rafthttp.raft.support import green_threads
+from rafthttp.raft.transport.socket_stream import acknowledged_bytes
 
 if TYPE_CHECKING:
     from rafthttp.http.streams.framing import Framing
@@ -90,6 +92,7 @@ class CallConnection:
         """The part of the call that is not yet framed or encrypted."""
         self._unsent: bytes | memoryview = b""
         self._outcome = Outcome.DEFINITE
+        self._written_bytes = 0
         self.is_usable = True
         self.is_cut = False
         self.idle_since = 0.0
@@ -123,17 +126,16 @@ class CallConnection:
                 self.is_usable = not self._receive() and self._send()
         return self.is_usable
 
-    def call(self, data: bytes, seconds: float) -> Frame:
+    def call(self, data: bytes, seconds: float, limit: AttemptLimit | None = None) -> Frame:
         """Send a call and return its answer. This blocks the thread, or only the greenlet.
+
+        It waits for `seconds`, or longer if `limit` allows that.
 
         Raises:
             ForwardError: there is no answer; definite if the member has not got the whole call.
         """
-        self.is_usable = False
-        self._rest = data
-        self._outcome = Outcome.DEFINITE
-        deadline = time.monotonic() + seconds
-        seconds_left = seconds
+        limit = limit or AttemptLimit(0.0, time.monotonic)
+        seconds_left = self._begin_call(data, seconds, limit)
         while seconds_left > 0:
             is_sent = self._send()
             if green_threads.uses_gevent():
@@ -144,20 +146,19 @@ class CallConnection:
                 writable = green_threads.blocking_poll()
                 writable.register(self.fileno(), select.POLLOUT)
                 writable.poll(1000 * seconds_left)
-            if (answer := self._read_answer()) is not None:
+            if (answer := self._read_answer(limit)) is not None:
                 return answer
-            seconds_left = deadline - time.monotonic()
+            seconds_left = limit.seconds_to_wait()
         raise self._note_silence(seconds)
 
-    async def call_on_loop(self, data: bytes, seconds: float) -> Frame:
+    async def call_on_loop(
+        self, data: bytes, seconds: float, limit: AttemptLimit | None = None
+    ) -> Frame:
         """Do the same as `call`, and let the running event loop wait."""
-        self.is_usable = False
-        self._rest = data
-        self._outcome = Outcome.DEFINITE
+        limit = limit or find_limit()
+        seconds_left = self._begin_call(data, seconds, limit)
         loop = asyncio.get_running_loop()
         descriptor = self.fileno()
-        deadline = time.monotonic() + seconds
-        seconds_left = seconds
         while seconds_left > 0:
             is_sent = self._send()
             woken: asyncio.Future[None] = loop.create_future()
@@ -168,10 +169,23 @@ class CallConnection:
             finally:
                 timer.cancel()
                 (loop.remove_reader if is_sent else loop.remove_writer)(descriptor)
-            if (answer := self._read_answer()) is not None:
+            if (answer := self._read_answer(limit)) is not None:
                 return answer
-            seconds_left = deadline - time.monotonic()
+            seconds_left = limit.seconds_to_wait()
         raise self._note_silence(seconds)
+
+    def _begin_call(self, data: bytes, seconds: float, limit: AttemptLimit) -> float:
+        """Take a call to send, and return how long to wait at first."""
+        self.is_usable = False
+        self._rest = data
+        self._outcome = Outcome.DEFINITE
+        first_seconds = limit.start(seconds, len(data))
+        limit.watch_request(self._count_sent)
+        return first_seconds
+
+    def _count_sent(self) -> int:
+        acknowledged = acknowledged_bytes(self._socket)
+        return self._written_bytes if acknowledged is None else acknowledged
 
     def _send(self) -> bool:
         """Send as much as the socket takes, and return whether that was all."""
@@ -187,7 +201,9 @@ class CallConnection:
                     if self._framing is not None:
                         piece = self._framing.send(piece)
                     self._unsent = piece if self._tls is None else self._tls.encrypt(piece)
-                self._unsent = self._unsent[self._socket.send(self._unsent) :]
+                written_bytes = self._socket.send(self._unsent)
+                self._written_bytes += written_bytes
+                self._unsent = self._unsent[written_bytes:]
                 if not (self._unsent or self._rest):
                     self._outcome = Outcome.UNKNOWN
         except BlockingIOError:
@@ -224,13 +240,14 @@ class CallConnection:
             raise self._note_cut(_ENDED) from error
         return data
 
-    def _read_answer(self) -> Frame | None:
+    def _read_answer(self, limit: AttemptLimit) -> Frame | None:
         """Return the answer if it is complete. A caller that wakes up late still gets all of it."""
         while data := self._receive():
             if (read := self._reader.read(data, self._check_size)) is not None:
                 code, body, has_more = read
                 self.is_usable = not (has_more or self._rest)
                 return code, body
+            limit.note_received(len(data), self._reader.missing_bytes)
         return None
 
     def _check_size(self, size_bytes: int) -> bool:

@@ -13,13 +13,14 @@ from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
 from typing import Any, Final, Protocol, Self
 
-from rafthttp.client.attempts import REFUSALS, FailedAttempt, answer_in, body_of
+from rafthttp.client.attempts import REFUSALS, FailedAttempt, answer_in, body_of, is_large_command
 from rafthttp.client.background import Background
 from rafthttp.client.connection import CallConnection, Frame
 from rafthttp.client.errand import closed_during_call
 from rafthttp.client.invocation import Sendable
 from rafthttp.client.pool import Pool
 from rafthttp.client.sender import Sender
+from rafthttp.http.outgoing.attempt_limit import AttemptLimit
 from rafthttp.raft.errors import CommandError, EntryTooLargeError, Outcome, RaftError, ShutdownError
 from rafthttp.state.sessions.envelope import SessionRequest
 from rafthttp.state.sessions.patience import Patience
@@ -105,7 +106,7 @@ class _FirstAttempt:
         if is_unknown and isinstance(error, ShutdownError) and not self._background.is_open:
             raise closed_during_call() from None
 
-    def prepare(self) -> tuple[Pool, CallConnection, bytes, float] | None:
+    def prepare(self) -> tuple[Pool, CallConnection, bytes, float, AttemptLimit] | None:
         """Return the arguments of `Pool.call`, if the caller can make the first attempt.
 
         A command gets its number here, and keeps it even if the result is None.
@@ -123,7 +124,12 @@ class _FirstAttempt:
         self._address, pool, connection = stream
         self._states_lost = sender.states_lost
         seconds = sender.first_attempt_seconds
-        return pool, connection, body_of(call.request(), seconds), seconds
+        limit = AttemptLimit(sender.timeout, time.monotonic)
+        if is_large_command(call):
+            post = self._background.post
+            check = partial(sender.check_member, self._address)
+            limit.check_member = lambda checked: post(partial(check, checked))
+        return pool, connection, body_of(call.request(), seconds, limit), seconds, limit
 
     @staticmethod
     def _try_skipping_admission(sender: Sender, call: Sendable) -> bool:

@@ -32,6 +32,7 @@ from rafthttp.host.role import START_ADVICE, ProcessRole
 from rafthttp.http.cluster_view import NAMELESS, ClusterView
 from rafthttp.http.headers import Headers
 from rafthttp.http.messages import NOTHING_DONE, ForwardRequest, ForwardResponse
+from rafthttp.http.outgoing.attempt_limit import find_limit
 from rafthttp.http.security.access import Principal
 from rafthttp.http.streams.call_frames import NOT_DONE
 from rafthttp.member.operations.client_format import CALL
@@ -40,6 +41,7 @@ from rafthttp.member.web_server import has_forking_server, is_served_here
 from rafthttp.raft.errors import ConfigError, ForwardError, Outcome
 from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.raft.support.tasks import start_task
+from rafthttp.raft.support.timeouts import Timeouts
 from rafthttp.raft.types import ServerAddress
 
 if TYPE_CHECKING:
@@ -105,6 +107,7 @@ class OwnHost:
         self._absent_until = 0.0
         self._memory: object = b""
         """Identifies a state that is only in memory. It is empty for a member with a disk."""
+        self._timeouts = Timeouts()
         self._answering: set[asyncio.Task[ForwardResponse]] = set()
         """Keeps the tasks on the node's loop from being collected."""
 
@@ -303,9 +306,11 @@ class OwnHost:
         except RuntimeError:
             text = "the event loop of the node has ended"
             raise NoMemberError(text, outcome=Outcome.DEFINITE) from None
-        with suppress(TimeoutError):
-            async with asyncio.timeout(seconds):
-                await ended.wait()
+        limit = find_limit()
+        first_seconds = limit.start(seconds, len(body))
+        limit.note_sent()
+        with suppress(TimeoutError), self._timeouts.after(first_seconds, limit.seconds_to_wait):
+            await ended.wait()
         if not responses:
             cause = None if ended.is_set() else TimeoutError()
             raise ForwardError("the node in this process did not answer") from cause

@@ -16,6 +16,7 @@ from weakref import WeakSet
 
 from rafthttp.client.attempts import REFUSALS
 from rafthttp.client.connection import CallConnection, Frame
+from rafthttp.http.outgoing.attempt_limit import AttemptLimit
 from rafthttp.http.outgoing.requests import CONNECTIONS_MAX, IDLE_CONNECTIONS_MAX
 from rafthttp.http.streams.call_frames import CLIENT_OPERATIONS, frame
 from rafthttp.raft.support import green_threads
@@ -94,17 +95,30 @@ class Pool:
             if connection.is_cut:  # whatever has cut this one has probably cut them, too
                 self.close_idle()
 
-    def call(self, connection: CallConnection, body: bytes, seconds: float) -> Frame:
+    def call(
+        self,
+        connection: CallConnection,
+        body: bytes,
+        seconds: float,
+        limit: AttemptLimit | None = None,
+    ) -> Frame:
         """Send a request once, and give the connection back; see `CallConnection.call`."""
         try:
-            return self._check_refusal(connection, connection.call(frame(_CALL, body), seconds))
+            answer = connection.call(frame(_CALL, body), seconds, limit)
+            return self._check_refusal(connection, answer)
         finally:
             self.give_back(connection)
 
-    async def call_on_loop(self, connection: CallConnection, body: bytes, seconds: float) -> Frame:
+    async def call_on_loop(
+        self,
+        connection: CallConnection,
+        body: bytes,
+        seconds: float,
+        limit: AttemptLimit | None = None,
+    ) -> Frame:
         """Do the same as `call`, and let the running event loop wait."""
         try:
-            answer = await connection.call_on_loop(frame(_CALL, body), seconds)
+            answer = await connection.call_on_loop(frame(_CALL, body), seconds, limit)
             return self._check_refusal(connection, answer)
         finally:
             self.give_back(connection)

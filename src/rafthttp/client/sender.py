@@ -5,7 +5,8 @@
 1. `_send_admitted` holds a command back while too many are under way.
 2. `_send_numbered` keeps the caller's number, or takes one. Members apply each number once.
 3. `_send_within_timeout` sets the limits of its attempts, and `_try_each_member` makes them.
-4. `_send_in_known_form` finds the form that the member can read, and `_send_once` sends it.
+4. `_send_while_flowing` lets an attempt go on while it makes progress.
+5. `_send_in_known_form` finds the form that the member can read, and `_send_once` sends it.
 
 The client never looks for the leader. Any member forwards a call, and holds it during an election
 (`member/forwarding`). So in a failover, a follower retries at the new leader itself. The client
@@ -36,6 +37,7 @@ from rafthttp.client.attempts import (
     answer_in,
     body_of,
     is_caused_by,
+    is_large_command,
 )
 from rafthttp.client.cluster_search import ClusterSearch
 from rafthttp.client.connection import CallConnection
@@ -53,6 +55,7 @@ from rafthttp.client.starvation import Starvation
 from rafthttp.features.probes import CONFIRMED_READ, LOCAL_READ
 from rafthttp.features.requests import PlainRequest
 from rafthttp.host.guesses.runners import note_real_member
+from rafthttp.http.outgoing.attempt_limit import AttemptLimit, find_limit
 from rafthttp.member.forwarding.admission import CommandAdmission
 from rafthttp.member.operations.client_format import SECONDS_MAX, ClientRequest, Open
 from rafthttp.raft.errors import ForwardError, Outcome, RaftError, RaftHttpError
@@ -69,7 +72,8 @@ if TYPE_CHECKING:
 
 _ATTEMPT_SECONDS: Final = 2.0
 """After this time without an answer the next member is tried; an election takes less. The time
-doubles whenever all members were tried, so that a slow request gets through."""
+doubles whenever all members were tried, so that a slow request gets through. `AttemptLimit`
+prolongs it while bytes flow."""
 
 _REPEATING_MAX: Final = 32
 """The budget for repetitions: so many commands and queries go on after all members have failed
@@ -84,6 +88,7 @@ class _PendingCall:
         deadline: The monotonic time at which its present timeout ends.
         failed: The caller's own attempt, until `_send_within_timeout` has taken it over.
         has_caller: False for the client's background work.
+        on_receiving: See `AttemptLimit`.
     """
 
     call: Sendable
@@ -91,6 +96,7 @@ class _PendingCall:
     deadline: float
     failed: FailedAttempt | None = None
     has_caller: bool = True
+    on_receiving: Callable[[int], object] | None = None
 
     @property
     def effect(self) -> Effect:
@@ -281,10 +287,18 @@ class Sender:
             return await self._send_numbered(pending)
         return await self._send_admitted(self._send_numbered, pending)
 
-    async def send_in_background(self, call: Sendable, patience: Patience) -> Any:
+    async def send_in_background(
+        self,
+        call: Sendable,
+        patience: Patience,
+        on_receiving: Callable[[int], object] | None = None,
+    ) -> Any:
         """Do the same as `send_call` without admission, for a call that keeps work going."""
         deadline = time.monotonic() + self.timeout
-        return await self._send_numbered(_PendingCall(call, patience, deadline, has_caller=False))
+        pending = _PendingCall(
+            call, patience, deadline, has_caller=False, on_receiving=on_receiving
+        )
+        return await self._send_numbered(pending)
 
     async def _send_admitted(self, send: _Step, pending: _PendingCall) -> Any:
         """Call `send` once it is the command's turn, or raise a definite error."""
@@ -359,7 +373,7 @@ class Sender:
             patience=pending.patience,
             caller_expects_answer=pending.has_caller,
         )
-        attempt = partial(self._send_in_known_form, pending.call, rounds)
+        attempt = partial(self._send_while_flowing, pending, rounds)
         order, starvation = self._rules_for(pending.call)
         place = BudgetPlace(self._repetition_budget)
         try:
@@ -563,6 +577,26 @@ class Sender:
             return error
         return None
 
+    def check_member(self, address: ServerAddress, limit: AttemptLimit) -> None:
+        """Prolong the attempt of a large command if its member can still reach a quorum."""
+
+        async def check() -> None:
+            if await self.try_member(address, CONFIRMED_READ, _ATTEMPT_SECONDS) is None:
+                limit.note_member_works()
+
+        self.tasks.start("checks a member that has a large command", check())
+
+    async def _send_while_flowing(
+        self, pending: _PendingCall, rounds: Rounds, address: ServerAddress, seconds: float
+    ) -> Any:
+        """Make one attempt at one member, for `seconds` after its last progress."""
+        clock = asyncio.get_running_loop().time
+        with AttemptLimit(rounds.deadline - clock(), clock) as limit:
+            limit.on_receiving = pending.on_receiving
+            if is_large_command(pending.call):
+                limit.check_member = partial(self.check_member, address)
+            return await self._send_in_known_form(pending.call, rounds, address, seconds)
+
     async def _send_in_known_form(
         self, call: Sendable, rounds: Rounds, address: ServerAddress, seconds: float
     ) -> Any:
@@ -571,7 +605,8 @@ class Sender:
         deadline = loop.time() + seconds
 
         def seconds_left() -> float:
-            return min(max(deadline - loop.time(), PACE.attempt_min), SECONDS_MAX)
+            end = max(deadline, find_limit().prolonged_until)
+            return min(max(end - loop.time(), PACE.attempt_min), SECONDS_MAX)
 
         if rounds.was_unanswered and call.is_query and isinstance(call, Invocation):
             # The query may be slow, and would then block one member after the other. So only a
@@ -592,7 +627,7 @@ class Sender:
     async def _send_once(
         self, address: ServerAddress, request: ClientRequest, seconds: float
     ) -> Any:
-        body = body_of(request, seconds)
+        body = body_of(request, seconds, find_limit())
         seconds += getattr(request, "wait", 0)
         if self.local is not None and address == LOCAL:
             route: Route = self.local.attempt

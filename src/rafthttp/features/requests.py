@@ -34,6 +34,8 @@ class Use(TaggedRequest, frozen=True):
         is_stale: whether a read may be answered from a copy that is behind.
         after: the log index that such a copy must have. With None, the client knows no indexes,
             and gets none with an answer. Earlier releases ignore this field.
+        call_seconds: how long the member may take to replicate a large change, once it has found
+            a leader. Earlier releases ignore this field.
         subject: the feature in a sentence, such as "the cache".
         decoder: checks and decodes `operation`.
     """
@@ -42,6 +44,7 @@ class Use(TaggedRequest, frozen=True):
     request_id: SessionRequest | None
     is_stale: bool
     after: int | None = None
+    call_seconds: float | None = None
 
     subject: ClassVar[str]
     decoder: ClassVar[msgpack.Decoder[Any]]

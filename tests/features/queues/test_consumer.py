@@ -1,9 +1,11 @@
 """`ClientConsumer`: what it holds, what it writes, and how it goes on after it was lost."""
 
+import asyncio
 from contextlib import asynccontextmanager
 
 import pytest
 
+from harness.clocks.virtual_time import in_virtual_time
 from harness.waiting import until
 from rafthttp import AsyncClient, ConfigError, Node, TimedOutError
 from rafthttp.client.features.queues import ClientConsumer
@@ -12,6 +14,7 @@ from rafthttp.features.locks import turns
 from rafthttp.features.queues import calls, records
 from rafthttp.features.queues.consumer import QueueConsumer
 from rafthttp.features.queues.feature import QueueFeature
+from rafthttp.features.queues.operations import Receive, Received
 
 
 @asynccontextmanager
@@ -137,3 +140,25 @@ async def test_each_way_to_end_a_delivery_works_before_and_after_an_upgrade(monk
         await consumer.aclose()
         now = await figures(node)
         assert (now.waiting + now.delayed, now.dead, now.failures, losses) == (2, 3, 5, [])
+
+
+@pytest.mark.parametrize(("cut_after", "outcome"), [(99, "delivered"), (3, "lost")])
+@in_virtual_time
+async def test_a_transfer_is_no_stall_unless_it_keeps_beginning_again(cut_after, outcome):
+    events = asyncio.Queue()
+
+    async def ask(call):
+        if not isinstance(call.operation, Receive):
+            return 1  # the fence, and the number of the assigned delivery
+        for second in range(30):  # three times the lease
+            await asyncio.sleep(1)
+            call.on_receiving(second % cut_after * 100_000)
+        return [Received(1, 1, "q", b"large", 0, 0, 1)]
+
+    consumer = QueueConsumer(
+        lambda _: events.put_nowait("delivered"), lambda: events.put_nowait("lost")
+    )
+    running = asyncio.create_task(consumer.run(ask, "a worker"))
+    assert await events.get() == outcome
+    consumer.leave()
+    await running

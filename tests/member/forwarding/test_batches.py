@@ -46,7 +46,7 @@ class FakeLeader:
         self.under_way = 0
 
     async def send(
-        self, leader: Leader, body: bytes, timeout: float, size_bytes_max: int
+        self, leader: Leader, body: bytes, timeout: float, size_bytes_max: int, limit
     ) -> ForwardResponse:
         commands = [data for data, _ in decode_commands(body)]
         self.batches.append((leader, commands))

@@ -40,7 +40,8 @@ class QueuesOfClient:
 
     async def ask(self, call: calls.QueueCall[Any]) -> Any:
         """Carry out a call as background work, for which no worker of a web server waits."""
-        return call.result(await self._sender.send_in_background(SendableUse(call), call.patience))
+        send = self._sender.send_in_background
+        return call.result(await send(SendableUse(call), call.patience, call.on_receiving))
 
     def start(self) -> None:
         """Start nothing until there is a consumer or a listener."""

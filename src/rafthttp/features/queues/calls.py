@@ -42,6 +42,7 @@ class QueueCall(Generic[_T]):
 
     Attributes:
         began_at: The delays of its messages count from this time of `read_clock` (`timely`).
+        on_receiving: A client calls this with the size so far of an answer that arrives in parts.
     """
 
     kind: ClassVar[type[Use]] = operations.UseQueues
@@ -53,6 +54,7 @@ class QueueCall(Generic[_T]):
         self.is_stale = False
         self.after: int | None = None
         self.patience = OUTLAST_RESTART if isinstance(operation, _OUTLASTING_RESTART) else FAIL_FAST
+        self.on_receiving: Callable[[int], object] = lambda _: None
         self._result_type = result_type
         self._decode = _build_decoder(result_type)
 

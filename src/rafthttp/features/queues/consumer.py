@@ -84,6 +84,7 @@ class ConsumerLease:
         last_received: This process has received deliveries up to this number.
         stalled_seconds: Renewals have succeeded this long while an assigned delivery did not
             arrive.
+        arrived_bytes: The best attempt has received this much of the next deliveries.
         is_lost: The lease has ended, so other consumers may have its messages.
         held: This maps the number of each unsettled delivery to the number of its message.
         unsent: These settlements wait for the next update.
@@ -96,10 +97,17 @@ class ConsumerLease:
     last_assigned: int = 0
     last_received: int = 0
     stalled_seconds: float = 0.0
+    arrived_bytes: int = 0
     is_lost: bool = False
     held: dict[int, int] = field(default_factory=dict)
     unsent: deque[Settlement] = field(default_factory=deque)
     timeouts: dict[int, Settlement] = field(default_factory=dict)
+
+    def note_receiving(self, arrived_bytes: int) -> None:
+        """End a stall if more of the next deliveries has arrived than in any attempt before."""
+        if arrived_bytes > self.arrived_bytes:
+            self.arrived_bytes = arrived_bytes
+            self.stalled_seconds = 0.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -488,6 +496,7 @@ class QueueConsumer:
         while True:
             receive = Receive(lease.name, lease.fence, lease.last_received)
             call = calls.QueueCall[Any](receive, list[Received])
+            call.on_receiving = lease.note_receiving
             batch = await retrier.poll(call, has_news=lambda result: result != [])
             if batch is None:
                 if self._is_leaving:
@@ -497,6 +506,7 @@ class QueueConsumer:
                 await self._progress.until(lambda: read_clock() < lease.valid_until)
                 lease.last_received = received.number
                 lease.stalled_seconds = 0.0
+                lease.arrived_bytes = 0
                 if not self._is_leaving:
                     self._deliver(Delivery(*astuple(received), lease))  # type: ignore[call-arg]  # the same fields
             self._progress.wake()

@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from rafthttp.http.messages import NOTHING_DONE, ForwardResponse, Request
+from rafthttp.http.outgoing.attempt_limit import PROGRESS_BYTES
 from rafthttp.raft.errors import RequestRefusedError
 from rafthttp.raft.support.timeouts import Timeouts
 
@@ -52,6 +53,8 @@ class CallBudget:
     ) -> ForwardResponse:
         """Receive the body of a call within `timeout` seconds, and return `answer(body)`.
 
+        A signed request gets that time again whenever `PROGRESS_BYTES` have arrived in it.
+
         Raises:
             RequestRefusedError: Nothing was done. 503, the budget is used up; 413, the body is too
                 large; 408, it is too slow; 400, it is not the body that was signed.
@@ -60,9 +63,17 @@ class CallBudget:
         self.reserve(0)
         received = bytearray()  # a list would take 40 bytes for each chunk of one byte
         size_bytes = 0
+        checked_bytes = 0
+
+        def prolong() -> float:
+            nonlocal checked_bytes
+            is_flowing = size_bytes - checked_bytes >= PROGRESS_BYTES
+            checked_bytes = size_bytes
+            return timeout if is_flowing and request.signature is not None else 0.0
+
         try:
             try:
-                with self._timeouts.after(timeout):
+                with self._timeouts.after(timeout, prolong):
                     while chunk := await request.read_chunk():
                         self._add_bytes(len(chunk), size_bytes + len(chunk))
                         size_bytes += len(chunk)

@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 
 from rafthttp.http.headers import HeaderFields, Headers
 from rafthttp.http.messages import CLUSTER_ID_HEADER, OUTCOME_HEADER
+from rafthttp.http.outgoing.attempt_limit import find_limit
 from rafthttp.http.outgoing.connection import ClientConnection, ClientResponse, HandshakeReceiver
 from rafthttp.http.outgoing.dial import Dial, guarded
 from rafthttp.http.outgoing.foreign_answer import (
@@ -274,7 +275,7 @@ class MemberClient:
             method: The HTTP method.
             query: Without the question mark.
             body: Of the request.
-            timeout: Seconds for everything, connecting included.
+            timeout: Seconds for everything, connecting included. An `AttemptLimit` may prolong it.
             response_size_bytes_max: Largest body of a response.
             keep_alive: Whether to use a kept connection, and to keep it for the next call.
 
@@ -308,8 +309,15 @@ class MemberClient:
         member.calls += 1
         connection: ClientConnection | None = None
         has_slot = False
+        if receiver_id == NOBODY:
+            limit = None
+            timed_block = self._timeouts.after(timeout)
+        else:
+            limit = find_limit()
+            first_seconds = limit.start(timeout, len(request.body))
+            timed_block = self._timeouts.after(first_seconds, limit.seconds_to_wait)
         try:
-            with self._timeouts.after(timeout):
+            with timed_block:
                 # Streams need introductions, too, so these do not wait behind calls that hang.
                 has_slot = receiver_id != NOBODY and await member.slots.acquire()
                 headers = await self._request_headers(address)
@@ -322,9 +330,11 @@ class MemberClient:
                     address, idle, receiver_id, timeout
                 )
                 self._busy.add(connection)
+                connection.limit = limit
                 response, signature = await self._send(
                     address, connection, receiver_id, request, headers
                 )
+            connection.limit = None
             self._keep(member, connection)
         except (TransportError, OSError) as error:
             raise self._failure(address, receiver_id, connection, error, timeout) from error

@@ -104,6 +104,11 @@ class FrameReader:
         self._missing_bytes = 0
         self._keeps_body = False
 
+    @property
+    def missing_bytes(self) -> int:
+        """How much of an incomplete frame is still to come, as far as that is known."""
+        return HEAD.size - len(self._buffer) if self._code is None else self._missing_bytes
+
     def read(self, data: bytes, admit: Callable[[int], bool]) -> tuple[int, bytes, bool] | None:
         """Return code and body once a frame is complete, and whether more bytes followed it.
 

@@ -16,6 +16,7 @@ from functools import partial
 from typing import Any, Final, TypeAlias
 
 from rafthttp.http.messages import ForwardResponse
+from rafthttp.http.outgoing.attempt_limit import AttemptLimit
 from rafthttp.member.forwarding.format import (
     ANSWER_SIZE_BYTES_MAX,
     ForwardFormatError,
@@ -32,7 +33,7 @@ from rafthttp.raft.errors import (
     ShutdownError,
     TimedOutError,
 )
-from rafthttp.raft.support.timeouts import Timeouts
+from rafthttp.raft.support.timeouts import TIMER_ERROR_SECONDS, Timeouts
 from rafthttp.raft.types import Leader
 
 _log = logging.getLogger("rafthttp.node")
@@ -61,9 +62,10 @@ _ANSWER_EXTRA_BYTES: Final = 64
 _FIRST_BATCH_COMMANDS_MAX: Final = BATCH_COMMANDS_MAX // 4
 """Batches to a new leader begin smaller, because the size of its answers is not known yet."""
 
-Send: TypeAlias = Callable[[Leader, bytes, float, int], Awaitable[ForwardResponse]]
+Send: TypeAlias = Callable[[Leader, bytes, float, int, AttemptLimit], Awaitable[ForwardResponse]]
 """This function sends a body to the leader once, and returns the response or raises `RaftError`.
-Its last two arguments are the timeout in seconds and the largest response in bytes."""
+It also gets the timeout in seconds, the largest response in bytes, and what prolongs the timeout.
+"""
 
 
 @dataclass(slots=True, eq=False)
@@ -72,6 +74,8 @@ class _WaitingCommand:
 
     data: bytes
     timeout: float
+    call_deadline: float
+    """While its request flows, it waits beyond its timeout, until this time at most."""
     answer: asyncio.Future[Any]
     request: _SentBatch | None = None
     """None until the command is sent."""
@@ -84,6 +88,7 @@ class _SentBatch:
     commands: list[_WaitingCommand]
     waiting_callers: int
     response: asyncio.Future[ForwardResponse]
+    limit: AttemptLimit
     is_recent: bool = True
 
 
@@ -144,8 +149,12 @@ class Forwarder:
         self._queues: dict[Leader, _LeaderQueue] = {}
         self._is_scheduled = False
 
-    async def apply(self, leader: Leader, data: bytes, timeout: float) -> Any:
+    async def apply(
+        self, leader: Leader, data: bytes, timeout: float, call_seconds: float = 0.0
+    ) -> Any:
         """Send a command and return the state machine's answer, within `timeout` seconds.
+
+        While its request or the answer flows, it may take up to `call_seconds`.
 
         Raises:
             CommandError: the state machine raised an exception.
@@ -157,7 +166,8 @@ class Forwarder:
         if self._pending_bytes and self._pending_bytes + len(data) > self._pending_bytes_max:
             raise OverloadedError("too many bytes wait to be forwarded", leader=leader)
         loop = self._loop
-        command = _WaitingCommand(data, timeout, loop.create_future())
+        now = loop.time()
+        command = _WaitingCommand(data, timeout, now + call_seconds, loop.create_future())
         self._pending_bytes += len(data)
         queue = self._queues.get(leader)
         if queue is None:  # another server leads now
@@ -173,7 +183,7 @@ class Forwarder:
             self._is_scheduled = True
             loop.call_soon(self._send_waiting)
         self._timeouts.add(
-            command.answer, loop.time() + timeout, partial(self._time_out_command, queue, command)
+            command.answer, now + timeout, partial(self._time_out_command, queue, command)
         )
         try:
             return await command.answer
@@ -235,6 +245,12 @@ class Forwarder:
             request.response.cancel()  # no effect if it has ended
 
     def _time_out_command(self, queue: _LeaderQueue, command: _WaitingCommand, _: object) -> None:
+        if command.request is not None:
+            end = min(command.request.limit.prolonged_until, command.call_deadline)
+            if end > self._loop.time() + TIMER_ERROR_SECONDS:
+                time_out = partial(self._time_out_command, queue, command)
+                self._timeouts.add(command.answer, end, time_out)
+                return
         queue.waiting.pop(command, None)  # now, or it could be sent before its caller runs again
         text = f"no answer from the leader {queue.leader.id} within {command.timeout:.3g} s"
         outcome = Outcome.DEFINITE if command.request is None else Outcome.UNKNOWN
@@ -250,7 +266,10 @@ class Forwarder:
         share_bytes = max(self._pending_bytes // RECENT_REQUESTS_MAX, _SPLIT_SIZE_BYTES)
         while queue.waiting and queue.may_send:
             batch = queue.take_batch(min(share_bytes, BATCH_SIZE_BYTES_MAX))
-            request = _SentBatch(batch, len(batch), self._send_batch(queue.leader, batch))
+            call_deadline = max(command.call_deadline for command in batch)
+            limit = AttemptLimit(call_deadline - loop.time(), loop.time)
+            response = self._send_batch(queue.leader, batch, limit)
+            request = _SentBatch(batch, len(batch), response, limit)
             for command in batch:
                 command.request = request
             queue.requests.add(request)
@@ -259,13 +278,15 @@ class Forwarder:
             request.response.add_done_callback(partial(self._finish_request, queue, request))
 
     def _send_batch(
-        self, leader: Leader, batch: list[_WaitingCommand]
+        self, leader: Leader, batch: list[_WaitingCommand], limit: AttemptLimit
     ) -> asyncio.Future[ForwardResponse]:
         timeout = max(command.timeout for command in batch)
         response_bytes_max = len(batch) * (ANSWER_SIZE_BYTES_MAX + _ANSWER_EXTRA_BYTES)
         try:
             body = encode_commands([(command.data, command.timeout) for command in batch])
-            return asyncio.ensure_future(self._send(leader, body, timeout, response_bytes_max))
+            return asyncio.ensure_future(
+                self._send(leader, body, timeout, response_bytes_max, limit)
+            )
         except Exception as error:  # noqa: BLE001 - `_read_answers` reports it
             failed: asyncio.Future[ForwardResponse] = self._loop.create_future()
             failed.set_exception(error)

@@ -17,6 +17,7 @@ from typing import Any, Final
 from rafthttp.features.cluster_state import is_urgent
 from rafthttp.http.layer import Layer
 from rafthttp.http.messages import ForwardResponse
+from rafthttp.http.outgoing.attempt_limit import LARGE_COMMAND_BYTES, AttemptLimit, find_limit
 from rafthttp.http.streams.call_frames import Receipt
 from rafthttp.member.forwarding import format as messages
 from rafthttp.member.forwarding.admission import SIZE_BYTES_MIN, SMALL_SIZE_BYTES, CommandAdmission
@@ -234,10 +235,12 @@ class MemberRequests(BaseRequests):
 
     def attempt(self, envelope: bytes, timeout: float) -> Awaitable[Any]:
         """Send a command once, and leave time for another attempt in case the answer is lost."""
+        if len(envelope) >= LARGE_COMMAND_BYTES:  # a client waits for it beyond its own attempt
+            timeout = max(timeout, find_limit().call_seconds)
         if self._raft.state is State.LEADER:
             return self._leader_client.proposer.apply(self._raft, envelope, timeout)
-        timeout = max(timeout / 2, min(timeout, _ATTEMPT_SECONDS_MIN))
-        return self._leader_client.apply(self._raft, envelope, timeout)
+        seconds = max(timeout / 2, min(timeout, _ATTEMPT_SECONDS_MIN))
+        return self._leader_client.apply(self._raft, envelope, seconds, timeout)
 
     def attempt_for_worker(self, envelope: bytes, timeout: float) -> Awaitable[Any]:
         """Admit a worker's command, and send it once. Each worker limits only its own load."""
@@ -291,8 +294,13 @@ class LeaderClient:
         """`find_leader` sets this. It counts only while the Raft server knows no leader."""
         self._forwarder = Forwarder(self._send_commands, pending_bytes_max=pending_bytes_max)
 
-    async def apply(self, raft: Raft, envelope: bytes, timeout: float) -> Any:
-        """Replicate one command, here or through the leader. It is sent once. See `Raft.apply`."""
+    async def apply(
+        self, raft: Raft, envelope: bytes, timeout: float, call_seconds: float = 0.0
+    ) -> Any:
+        """Replicate one command, here or through the leader. It is sent once. See `Raft.apply`.
+
+        While its bytes flow to or from the leader, it may take up to `call_seconds`.
+        """
         if raft.state is State.LEADER:
             return await self.proposer.apply(raft, envelope, timeout)
         if raft.state is State.SHUTDOWN:
@@ -302,7 +310,7 @@ class LeaderClient:
         if leader is None or leader.id == raft.id:
             raise UnknownLeaderError("no leader is known")
         try:
-            return await self._forwarder.apply(leader, envelope, timeout)
+            return await self._forwarder.apply(leader, envelope, timeout, call_seconds)
         except NotLeaderError as error:
             if leader is self._found_leader:
                 self._found_leader = error.leader
@@ -377,7 +385,12 @@ class LeaderClient:
         return leader if address == leader.address else Leader(leader.id, address)
 
     def _send_commands(
-        self, leader: Leader, body: bytes, timeout: float, response_bytes_max: int
+        self,
+        leader: Leader,
+        body: bytes,
+        timeout: float,
+        response_bytes_max: int,
+        limit: AttemptLimit,
     ) -> Awaitable[ForwardResponse]:
         member = self.locate(leader)
-        return self.calls.call(member, messages.APPLY, body, timeout, response_bytes_max)
+        return self.calls.call(member, messages.APPLY, body, timeout, response_bytes_max, limit)

@@ -12,12 +12,13 @@ from __future__ import annotations
 import asyncio
 import math
 import secrets
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import partial
 from typing import Final
 
 from rafthttp.http.layer import Layer
 from rafthttp.http.messages import NOTHING_DONE, ForwardResponse
+from rafthttp.http.outgoing.attempt_limit import AttemptLimit
 from rafthttp.http.outgoing.requests import IDLE_CONNECTIONS_MAX
 from rafthttp.http.streams.call_frames import (
     NAME_SIZE_BYTES,
@@ -35,7 +36,7 @@ from rafthttp.member.forwarding.dials import Dials
 from rafthttp.member.forwarding.format import APPLY
 from rafthttp.raft.errors import ForwardError, HandshakeError, Outcome, TransportError
 from rafthttp.raft.support.tasks import start_task
-from rafthttp.raft.support.timeouts import Timeouts
+from rafthttp.raft.support.timeouts import TIMER_ERROR_SECONDS, Timeouts
 from rafthttp.raft.types import Leader
 
 FRESH_SECONDS: Final = 4.0
@@ -96,12 +97,18 @@ class CallClient:
         self._is_closed = False
 
     def call(
-        self, member: Leader, op: str, body: bytes, timeout: float, answer_bytes_max: int
+        self,
+        member: Leader,
+        op: str,
+        body: bytes,
+        timeout: float,
+        answer_bytes_max: int,
+        limit: AttemptLimit | None = None,
     ) -> asyncio.Future[ForwardResponse]:
         """Send a call once. The caller bounds how many are under way, and awaits or cancels each.
 
         The future raises `ForwardError` if there is no answer within `timeout` seconds. Its outcome
-        is definite if nothing of the call was sent.
+        is definite if nothing of the call was sent. `limit` may prolong that time.
         """
         if member != self._member:
             self._member = member
@@ -112,8 +119,10 @@ class CallClient:
         now = self._loop.time()
         idle = self._idle
         if idle and idle[-1].is_open and now - idle[-1].idle_since < FRESH_SECONDS:
-            return self._send_call(idle.pop(), op, body, now + timeout, answer_bytes_max)
-        return start_task(self._open_and_call(member, op, body, now + timeout, answer_bytes_max))
+            return self._send_call(idle.pop(), op, body, now + timeout, answer_bytes_max, limit)
+        return start_task(
+            self._open_and_call(member, op, body, now + timeout, answer_bytes_max, limit)
+        )
 
     def take_receipt(self, receipt: Receipt) -> None:
         """End the stream that a receipt names, and answer its call."""
@@ -149,21 +158,44 @@ class CallClient:
             stream.abort("this server is shutting down")
 
     def _send_call(
-        self, stream: _CallingEnd, op: str, body: bytes, deadline: float, answer_bytes_max: int
+        self,
+        stream: _CallingEnd,
+        op: str,
+        body: bytes,
+        deadline: float,
+        answer_bytes_max: int,
+        limit: AttemptLimit | None = None,
     ) -> asyncio.Future[ForwardResponse]:
         """Send a call, and keep the stream for the next one."""
-        answer = self._exchange(stream, op, body, deadline, answer_bytes_max)
+        answer = self._exchange(stream, op, body, deadline, answer_bytes_max, limit)
         answer.add_done_callback(lambda _: self._release_stream(stream))
         return answer
 
     def _exchange(
-        self, stream: _CallingEnd, op: str, body: bytes, deadline: float, answer_bytes_max: int
+        self,
+        stream: _CallingEnd,
+        op: str,
+        body: bytes,
+        deadline: float,
+        answer_bytes_max: int,
+        limit: AttemptLimit | None = None,
     ) -> asyncio.Future[ForwardResponse]:
         answer: asyncio.Future[ForwardResponse] = self._loop.create_future()
         stream.needs_receipt = self._needs_receipts and op == APPLY
+        stream.limit = limit
+        if limit is not None:
+            now = self._loop.time()
+            deadline = now + limit.start(deadline - now, len(body))
         stream.send(frame(OPERATIONS.index(op), body), answer, answer_bytes_max)
-        self._timeouts.add(answer, deadline, stream.time_out)
+        self._timeouts.add(answer, deadline, partial(self._time_out, stream))
         return answer
+
+    def _time_out(self, stream: _CallingEnd, answer: asyncio.Future[ForwardResponse]) -> None:
+        seconds = 0.0 if stream.limit is None else stream.limit.seconds_to_wait()
+        if seconds > TIMER_ERROR_SECONDS:
+            self._timeouts.add(answer, self._loop.time() + seconds, partial(self._time_out, stream))
+        else:
+            stream.abort("the timeout has passed")
 
     def _release_stream(self, stream: _CallingEnd) -> None:
         """Keep a stream whose call has ended, unless an answer may still arrive on it."""
@@ -177,7 +209,13 @@ class CallClient:
             stream.abort()
 
     async def _open_and_call(
-        self, member: Leader, op: str, body: bytes, deadline: float, answer_bytes_max: int
+        self,
+        member: Leader,
+        op: str,
+        body: bytes,
+        deadline: float,
+        answer_bytes_max: int,
+        limit: AttemptLimit | None = None,
     ) -> ForwardResponse:
         if member != self._member or self._loop.time() >= self._requests_until:
             try:
@@ -193,11 +231,12 @@ class CallClient:
                     text = f"could not forward {op}: {error}"
                     raise ForwardError(text, outcome=Outcome.DEFINITE) from error
             else:
-                return await self._send_call(stream, op, body, deadline, answer_bytes_max)
+                return await self._send_call(stream, op, body, deadline, answer_bytes_max, limit)
         seconds = max(deadline - self._loop.time(), _REQUEST_SECONDS_MIN)
-        return await self._layer.forward(
-            member.address, op, body, seconds, response_size_bytes_max=answer_bytes_max
-        )
+        with limit or nullcontext():
+            return await self._layer.forward(
+                member.address, op, body, seconds, response_size_bytes_max=answer_bytes_max
+            )
 
     async def _acquire_stream(self, member: Leader, deadline: float) -> _CallingEnd:
         opening = asyncio.timeout(None)
@@ -297,6 +336,7 @@ class _CallingEnd:
     Attributes:
         needs_receipt: If true, the latest call waits for a receipt if the stream is cut.
         answer: This future belongs to the unanswered call, even if its caller has cancelled it.
+        limit: This learns how the latest call and its answer flow.
     """
 
     def __init__(
@@ -307,6 +347,7 @@ class _CallingEnd:
         self.idle_since = 0.0
         self.name = secrets.token_bytes(NAME_SIZE_BYTES)
         self.needs_receipt = False
+        self.limit: AttemptLimit | None = None
         self._sent_calls = 0
         self._stream = stream
         self._streams = streams
@@ -323,10 +364,10 @@ class _CallingEnd:
         self.answer = answer
         self._answer_bytes_max = bytes_max
         self._sent_calls += 1
-        self._stream.write(call)
-
-    def time_out(self, _: object) -> None:
-        self.abort("the timeout has passed")
+        stream = self._stream
+        if self.limit is not None:
+            self.limit.watch_request(lambda: 0 if stream.is_closing else stream.sent_bytes)
+        stream.write(call)
 
     def abort(self, reason: str = "the stream was closed") -> None:
         self._stream.abort()
@@ -354,6 +395,8 @@ class _CallingEnd:
             self._answer_with(code, body)
             if has_more:
                 self.abort()
+        elif self.limit is not None:
+            self.limit.note_received(len(data), self._reader.missing_bytes)
 
     def _answer_with(self, code: int, body: bytes) -> None:
         answer = self.answer

@@ -59,6 +59,7 @@ class Invoke(TaggedRequest, frozen=True):
             It is empty if the member should know it by `caller`.
         is_stale: whether a query may be answered from a copy that is behind. A member of an earlier
             release ignores it. A command with it gets 400.
+        call_seconds: see `Use`.
     """
 
     name: str
@@ -69,6 +70,7 @@ class Invoke(TaggedRequest, frozen=True):
     caller: bytes
     description: bytes
     is_stale: bool = False
+    call_seconds: float | None = None
 
 
 ClientRequest: TypeAlias = Open | Call | Invoke | Use | PlainRequest

@@ -38,10 +38,15 @@ class Timeouts:
         """Return an `asyncio.timeout_at` for a plain `with`. Enter it at once."""
         return self._next_sweep(asyncio.get_running_loop()).add_block(deadline)
 
-    def after(self, seconds: float) -> TimedBlock:
-        """Return an `asyncio.timeout` for a plain `with`. Enter it at once."""
+    def after(self, seconds: float, prolong: Callable[[], float] | None = None) -> TimedBlock:
+        """Return an `asyncio.timeout` for a plain `with`. Enter it at once.
+
+        Whenever the time is over, `prolong` may return further seconds.
+        """
         loop = asyncio.get_running_loop()
-        return self._next_sweep(loop).add_block(loop.time() + seconds)
+        block = self._next_sweep(loop).add_block(loop.time() + seconds)
+        block.prolong = prolong
+        return block
 
     def _next_sweep(self, loop: asyncio.AbstractEventLoop) -> _TimerSweep:
         sweep = self._sweep
@@ -100,7 +105,7 @@ def _expire_unless_done(expire: Expire, future: asyncio.Future[Any]) -> None:
 class TimedBlock:
     """Cancels its task when the time is over, and turns that into `TimeoutError`."""
 
-    __slots__ = ("_cancelling", "_has_expired", "_sweep", "_task", "_timer")
+    __slots__ = ("_cancelling", "_has_expired", "_sweep", "_task", "_timer", "prolong")
 
     def __init__(self, sweep: _TimerSweep) -> None:
         task = asyncio.current_task(sweep.loop)
@@ -110,6 +115,7 @@ class TimedBlock:
         self._sweep = sweep
         self._timer: asyncio.Handle | None = None
         self._has_expired = False
+        self.prolong: Callable[[], float] | None = None
 
     def __enter__(self) -> None:
         """Do nothing: the time runs already."""
@@ -128,5 +134,8 @@ class TimedBlock:
         self._timer = self._sweep.loop.call_at(deadline, self._expire)
 
     def _expire(self) -> None:
+        if self.prolong is not None and (seconds := self.prolong()) > TIMER_ERROR_SECONDS:
+            self.start_timer(self._sweep.loop.time() + seconds)
+            return
         self._has_expired = True
         self._task.cancel()

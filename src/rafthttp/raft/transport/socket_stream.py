@@ -105,6 +105,15 @@ def peer_certificate(transport: asyncio.BaseTransport) -> dict[str, Any] | None:
     return certificate or None
 
 
+def acknowledged_bytes(raw: socket.SocketType) -> int | None:
+    """Return how many bytes the peer of a TCP socket has acknowledged, if the system reports it."""
+    if sys.platform == "linux":  # other systems have another layout
+        with contextlib.suppress(*_SOCKET_CLOSED, struct.error):
+            info = raw.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 256)
+            return int(_BYTES_ACKED.unpack_from(info, _BYTES_ACKED_AT)[0])
+    return None
+
+
 def send_at_once(transport: asyncio.BaseTransport) -> None:
     """Set `TCP_NODELAY`, which asyncio sets only for sockets that it created itself.
 
@@ -307,10 +316,8 @@ class TransportStream(asyncio.Protocol):
         if transport is None:
             return 0
         raw = _extra_info(transport, "socket")
-        if raw is not None and sys.platform == "linux":  # other systems have another layout
-            with contextlib.suppress(*_SOCKET_CLOSED, struct.error):
-                info = raw.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 256)
-                return int(_BYTES_ACKED.unpack_from(info, _BYTES_ACKED_AT)[0])
+        if raw is not None and (acknowledged := acknowledged_bytes(raw)) is not None:
+            return acknowledged
         return self._written_bytes - self._queued_bytes - transport.get_write_buffer_size()
 
     def pause_reading(self) -> None:

@@ -5,7 +5,7 @@ empty line. The commands of a block without that line run without output. `#` be
 `Invariants` checks every step too. The commands:
 
     cluster a b c d:nonvoter g:go [pre_vote=off] [fast_failover=off] [lease=on] [bytes=N]
-            [inflight=N] [entries=N] [disk=1s]
+            [inflight=N] [entries=N] [disk=1s] [leads_last=c]
     log a 1 1 2 [term=3] [vote=b] [config=3:a,b;…] the terms on disk; entry 1 is the configuration
     start [a ...]                                  without names: all servers
     sleep 50ms [a ...]                             let time pass, and call `tick` when it is due
@@ -19,7 +19,7 @@ empty line. The commands of a block without that line run without output. `#` be
     crash a [n]                                    the first n of its waiting writes succeed
     wipe a   readmit a from=3/2                    it lost its disk; index and term of an entry
     propose a [n]   read a N   notify a   config a +b | ?b | -b    (voter, nonvoter, removed)
-    transfer a [b]   cancel-transfer a   reload a heartbeat=500ms election=1s
+    transfer a [b]   cancel-transfer a   reload a heartbeat=500ms election=1s   fall-silent a 6s
     compact a INDEX [trailing=N]   restore a INDEX (a backup)   closed a at b   cut a->b
     frame b from=a term=2 prev=3/1 [terms=2,2] [commit=3]          an AppendEntries request
     vote b from=a term=3 log=4/2 [transfer]   prevote ...   timeout-now b from=a
@@ -124,6 +124,7 @@ class Dialogue:
                 local_id=i,
                 pre_vote=options.get("pre_vote") != "off",
                 fast_failover=options.get("fast_failover") != "off",
+                leads_last=options.get("leads_last") == name,
                 lease_reads=options.get("lease") == "on",
                 append_size_bytes_max=int(options.get("bytes", "1000000")),
                 inflight_appends_max=int(options.get("inflight", "64")),
@@ -346,6 +347,11 @@ class Dialogue:
         member = self._member(args[0])
         if not member.live.clients.cancel_transfer(self.net.now_ns):
             self.say(f"{member.id}  cannot cancel: the target was asked to campaign")
+        self.net.settle(member)
+
+    def _do_fall_silent(self, args: list[str], _: dict[str, str]) -> None:
+        member = self._member(args[0])
+        member.live.clients.fall_silent(_nanoseconds(args[1]), self.net.now_ns)
         self.net.settle(member)
 
     def _do_reload(self, args: list[str], options: dict[str, str]) -> None:

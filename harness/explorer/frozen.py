@@ -35,6 +35,8 @@ _NEVER_NS: Final = 1 << 60
 # Timers and counters that only decide when something is retried. They are reset after every step,
 # as if enough time had passed; otherwise no two states would be equal.
 _TIMERS: Final[Mapping[str, object]] = {
+    "_started_ns": NOW_NS,
+    "_trusted_until_ns": 0,
     "at_ns": NOW_NS,
     "beat_due": False,
     "batch_ns": 0,

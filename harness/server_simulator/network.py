@@ -26,6 +26,8 @@ _RETRY_SECONDS: Final = 0.02
 _BROKEN_SECONDS: Final = 0.5
 # A half-open connection is noticed only by a timeout.
 _HALF_OPEN_SECONDS: Final = 30.0
+PACKET_BYTES_MAX: Final = 1400
+"""A narrow link loses larger writes."""
 _RESET: Final = b""
 _Chunk = bytes | None
 """A piece of the stream; None for the end of the direction; empty for a reset."""
@@ -42,6 +44,8 @@ class VirtualTransport(asyncio.Transport):
         self.peer: VirtualTransport | None = None
         self.waits = False
         """Whether a partition holds back the next piece in flight."""
+        self.is_accepted = False
+        """Whether this is the end of the listening port."""
         self.is_half_open = False
         """Whether everything it sends is lost for good, as if a middlebox forgot the connection."""
         self._protocol: asyncio.BaseProtocol | None = None
@@ -219,6 +223,10 @@ class VirtualTransport(asyncio.Transport):
             room = network.window_bytes - self._flight_bytes - peer._inbox_bytes
             if room <= 0:
                 break
+            is_large = len(self._outgoing[0]) > PACKET_BYTES_MAX
+            if is_large and (self.local, self.remote) in network.narrow:
+                network.seen["lost_large_packet"] += 1
+                break  # never acknowledged, and all later bytes wait behind it
             data = self._outgoing.popleft()
             piece = data[: min(network.cut(len(data)), room)]
             if len(piece) < len(data):
@@ -256,7 +264,7 @@ class VirtualTransport(asyncio.Transport):
         if not self._flight:
             return
         network = self.network
-        if network.is_held(self.local, self.remote):
+        if network.holds(self):
             network.hold(self)
             return
         _, chunk = self._flight.popleft()
@@ -333,6 +341,10 @@ class VirtualNetwork:
         blocked: pairs (from, to) of hosts between which nothing arrives.
         clogged: pairs (from, to) of hosts between which nothing arrives until the given time.
         powered_off: hosts that answer nothing, not even with a reset.
+        closed_ports: how the port of each of these hosts is closed; see `close_port`.
+        narrow: pairs (from, to) of hosts between which large packets are lost.
+        handshake_round_trips: a new connection takes this many more, as for TLS.
+        has_large_handshakes: whether no connection can be opened over a narrow link, as with TLS.
         distances: the least time that a piece takes, by pair (from, to) of hosts.
         bytes_a_second: what each link carries in one direction, for all its connections together.
         latency_max: a piece takes up to this time, in addition to the distance.
@@ -354,6 +366,10 @@ class VirtualNetwork:
         self.clogged: dict[tuple[str, str], float] = {}
         self.powered_off: set[str] = set()
         self.distances: dict[tuple[str, str], float] = {}
+        self.closed_ports: dict[str, str] = {}
+        self.narrow: set[tuple[str, str]] = set()
+        self.handshake_round_trips = 0
+        self.has_large_handshakes = False
         self.bytes_a_second = math.inf
         self.latency_max = 0.001
         self.delay_chance = self.reset_chance = self.refuse_chance = 0.0
@@ -402,6 +418,11 @@ class VirtualNetwork:
         pair = (source, target)
         return pair in self.blocked or self.clogged.get(pair, 0.0) > self.loop.now
 
+    def holds(self, end: VirtualTransport) -> bool:
+        """Whether nothing that this end sends arrives now."""
+        listener = end.local if end.is_accepted else end.remote
+        return self.is_held(end.local, end.remote) or self.closed_ports.get(listener) == "drops"
+
     def answers(self, host: str) -> bool:
         """Whether the host has power."""
         return host not in self.powered_off
@@ -439,6 +460,27 @@ class VirtualNetwork:
         self.blocked = pairs
         self.check()
 
+    def close_port(self, host: str, how: str) -> None:
+        """Close a host's port. The connections that the host opens go on working.
+
+        Args:
+            host: whose port is closed.
+            how: `refuses` as a stopped proxy, `drops` all packets as a firewall, or `hangs` as a
+                web server without a free worker, whose open connections work.
+        """
+        self.closed_ports[host] = how
+        if how == "refuses":
+            for end in [end for end in self.ends if end.is_accepted and end.local == host]:
+                self.reset(end)
+
+    def mend_ports_and_packets(self) -> None:
+        """Open all ports, and let large packets pass."""
+        self.closed_ports.clear()
+        self.narrow.clear()
+        self.check()
+        for end in list(self.ends):
+            end._send()
+
     def clog(self, source: str, target: str, seconds: float) -> None:
         """Hold back everything that `source` sends to `target`, for `seconds`."""
         self.health.mark_faulty((source, target), seconds)
@@ -459,7 +501,7 @@ class VirtualNetwork:
 
     def check(self) -> None:
         """Release the ends whose link is free again."""
-        for end in [e for e in self._held if not self.is_held(e.local, e.remote)]:
+        for end in [e for e in self._held if not self.holds(e)]:
             del self._held[end]
             end.release()
 
@@ -496,10 +538,14 @@ class VirtualNetwork:
             self.is_held(process.host, host)
             or self.is_held(host, process.host)
             or not self.answers(host)
+            or self.closed_ports.get(host) in ("drops", "hangs")
+            or (self.has_large_handshakes and (host, process.host) in self.narrow)
         ):
             self.seen["hung_dial"] += 1
             await asyncio.sleep(_RETRY_SECONDS)
-        server = self.servers.get(key)
+        for _ in range(self.handshake_round_trips):
+            await asyncio.sleep(self.latency(host, process.host) + self.latency(process.host, host))
+        server = None if host in self.closed_ports else self.servers.get(key)
         refused = self.refuse_chance > 0 and self._rng.random() < self.refuse_chance
         if server is None or refused:
             self.seen["refused_dial"] += 1
@@ -508,6 +554,7 @@ class VirtualNetwork:
         near = VirtualTransport(self, process, process.host, host)
         far = VirtualTransport(self, server.process, host, process.host)
         near.peer, far.peer = far, near
+        far.is_accepted = True
         self.ends[near] = self.ends[far] = None
         if len(self.ends) % 32 == 0:
             self._sweep()

@@ -89,6 +89,7 @@ async def test_each_default_is_that_of_the_code(tmp_path):
         "TASK_STOP_TIMEOUT": shown(defined("TaskSettings").from_environment().stop_seconds),
         "SNAPSHOT_FORK": shown(defined("_is_allowed")()),
         "CLOSE_SILENT_CONNECTIONS": shown(defined("closes_silent_connections")()),
+        "LEADS_LAST": shown(defined("is_set_to_lead_last")()),
         "ACCEPT_REPLAY": shown(defined("read_accepted_index")()),
         "ACCEPT_DEFAULTS": "all" if defined("is_accepted")("Order.at") else "none",
     }

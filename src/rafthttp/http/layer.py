@@ -61,7 +61,7 @@ class Layer:
         ping_seconds: After how long without sending a dialled WebSocket stream sends a ping.
 
     Attributes:
-        spares: Stand in for dials that hang. Only a member process keeps any.
+        spares: Stand in for dials that hang. There are none until `Spares.keep`.
 
     Raises:
         ConfigError: An argument is not valid.

@@ -27,6 +27,8 @@ from rafthttp.member.forwarding.batches import BATCH_SIZE_BYTES_MAX
 from rafthttp.member.forwarding.requests import LeaderClient, MemberRequests
 from rafthttp.member.given_state import GivenState, SavedInitialState, TypedState
 from rafthttp.member.hand_over import closes_silent_connections
+from rafthttp.member.links.spare_streams import SpareStreams
+from rafthttp.member.links.trials import LinkTrials
 from rafthttp.member.membership.autopilot import Autopilot, AutopilotConfig
 from rafthttp.member.membership.discovery import ServerCheck
 from rafthttp.member.membership.formation import Introduction
@@ -43,7 +45,7 @@ from rafthttp.member.parts import NodeOfParts, NodeParts
 from rafthttp.member.releases.hold import ReleaseHold
 from rafthttp.member.settings import NO_ADDRESS, NodeSettings, open_identity
 from rafthttp.member.stores import SNAPSHOTS, Stores, as_only_process, open_stores
-from rafthttp.member.succession import Succession
+from rafthttp.member.succession import Succession, is_set_to_lead_last
 from rafthttp.raft.config import Config
 from rafthttp.raft.errors import ReplicaFailedError, StorageError
 from rafthttp.raft.raft import Raft, copy_control, is_only_voter, leases_of, reads_of
@@ -241,6 +243,7 @@ class Assembly:
             tasks.owner = server_id
             limit = self._state.entry_size_bytes_max(self._node.config.entry_size_bytes_max)
             config = replace(self._node.config, local_id=server_id, entry_size_bytes_max=limit)
+            config = replace(config, leads_last=config.leads_last or is_set_to_lead_last())
             membership = await owner.member_setup.membership(config, address, settings, stores)
             membership.check_server = owner.check_server
             identity = await owner.member_setup.identity(server_id, settings, tasks)
@@ -422,6 +425,7 @@ class Assembly:
             None if agreement is None else agreement.hold,
         )
         monitor = Monitor(raft, layer, transport.address_of, reporter, tasks, self._features)
+        trials = LinkTrials(raft, layer, transport.address_of, reporter.stall.note_commit)
         return NodeParts(
             loop=asyncio.get_running_loop(),
             raft=raft,
@@ -441,7 +445,15 @@ class Assembly:
                 ends_reads=lambda: typed is not None and typed.is_withheld_for_long(),
             ),
             monitor=monitor,
-            succession=Succession(raft, monitor, self._get_contacts),
+            succession=Succession(raft, monitor, self._get_contacts, trials, handler.call_streams),
+            link_trials=trials,
+            spare_streams=SpareStreams(
+                raft,
+                layer.spares,
+                transport.address_of,
+                trials,
+                lambda: membership.is_member(raft.get_configuration()),
+            ),
             end_streams=self._end_responses,
             tasks=tasks,
             features=self._features,

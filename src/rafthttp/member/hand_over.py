@@ -78,8 +78,8 @@ async def hand_over_when_web_server_stops(
         await asyncio.sleep(STOPPED_CHECK_SECONDS)
 
 
-async def settle_and_hand_over(raft: Raft, call_streams: CallServer, seconds: float) -> bool:
-    """Finish the calls of the members that still answer heartbeats, then `Raft.hand_over`.
+async def settle_calls(raft: Raft, call_streams: CallServer) -> None:
+    """Finish the calls of the members that still answer heartbeats, before a hand-over.
 
     The web server may cut the streams of those calls.
     """
@@ -92,4 +92,3 @@ async def settle_and_hand_over(raft: Raft, call_streams: CallServer, seconds: fl
         return loop.time() - progress.contact > raft.reloadable_config().heartbeat_timeout / 2
 
     await call_streams.settle(SETTLE_SECONDS, is_silent)
-    return await raft.hand_over(timeout=seconds)

@@ -20,7 +20,10 @@ from rafthttp.http.membership import handle_change_requests
 from rafthttp.member.agreement import Agreement
 from rafthttp.member.copies.own_copy import OwnCopy
 from rafthttp.member.forwarding.requests import LeaderClient, MemberRequests
-from rafthttp.member.hand_over import hand_over_when_web_server_stops, settle_and_hand_over
+from rafthttp.member.hand_over import hand_over_when_web_server_stops, settle_calls
+from rafthttp.member.links.pings import ping_leader
+from rafthttp.member.links.spare_streams import SpareStreams
+from rafthttp.member.links.trials import LinkTrials
 from rafthttp.member.membership.autopilot import Autopilot
 from rafthttp.member.membership.health import ClusterHealth
 from rafthttp.member.membership.member import Membership
@@ -115,6 +118,8 @@ class NodeParts:
     requests: MemberRequests
     monitor: Monitor
     succession: Succession
+    link_trials: LinkTrials
+    spare_streams: SpareStreams
     end_streams: Callable[[], None]
     """This function ends the responses that a stopping web server would wait for."""
     tasks: BackgroundTasks
@@ -253,7 +258,8 @@ class NodeParts:
     async def hand_over(self, seconds: float) -> bool:
         """Let the best other voter lead before a stop; see `Raft.hand_over`."""
         await self.succession.prepare()
-        return await settle_and_hand_over(self.raft, self.handler.call_streams, seconds)
+        await settle_calls(self.raft, self.handler.call_streams)
+        return await self.raft.hand_over(timeout=seconds)
 
     def start_tasks(self, stack: AsyncExitStack) -> None:
         """Start the background tasks. `stack` ends them, and shuts the server down between them."""
@@ -271,6 +277,11 @@ class NodeParts:
         tasks.keep("measures the load", self.monitor.run, is_needed=False)
         tasks.keep("measures its lag", partial(watch_lag, self.raft, self.monitor), is_needed=False)
         tasks.keep("chooses its successor", self.succession.run, is_needed=False)
+        tasks.keep("watches its links", self.succession.watch_links, is_needed=False)
+        ping = partial(ping_leader, self.raft, self.leader_client)
+        tasks.keep("pings the leader", ping, is_needed=False)
+        keep_streams = partial(self.spare_streams.keep_to_distant, tasks)
+        tasks.keep("keeps streams to distant members", keep_streams, is_needed=False)
         tasks.keep("watches the web server", self._watch_web_server, is_needed=False)
         self.autopilot.start(tasks)
         if self.features is not None:

@@ -1,7 +1,8 @@
-"""Keep the leader's choice of a successor current, and hand over if the leader lags.
+"""Keep the leader's choice of a successor current, and give way if another would lead better.
 
 `monitoring/verdicts.py` has the rules. A member that lags sends its report to the others, so the
-leader of a healthy cluster asks for none until it is about to hand over.
+leader of a healthy cluster asks for none until it is about to hand over. `links/watch.py` finds
+the faults of the network.
 """
 
 from __future__ import annotations
@@ -9,31 +10,57 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+import os
 from collections.abc import Callable
 from typing import Final
 
+from rafthttp.http.incoming.calls import CallServer
+from rafthttp.member.hand_over import settle_calls
+from rafthttp.member.links.trials import LinkTrials
+from rafthttp.member.links.watch import CHECK_SECONDS, LinkFault, LinkWatch, find_heard_voters
 from rafthttp.member.membership.health import ClusterHealth
 from rafthttp.member.monitoring.own_report import SAMPLE_SECONDS
 from rafthttp.member.monitoring.poll import Monitor
 from rafthttp.member.monitoring.verdicts import (
     LAG_SECONDS,
     Verdict,
+    is_busy,
     judge_member,
     rank_successors,
     with_verdicts,
 )
 from rafthttp.raft.errors import RaftError
-from rafthttp.raft.raft import Raft, set_successor_ranks, was_told_to_lead
+from rafthttp.raft.raft import Raft, fall_silent, leads_last, set_successor_ranks, was_told_to_lead
+from rafthttp.raft.support.inputs import parse_switch
 from rafthttp.raft.support.log_limit import LogLimit
 from rafthttp.raft.types import Server, ServerID, State
 
 _log: Final = logging.getLogger("rafthttp.node")
 
 HAND_OVER_INTERVAL_SECONDS: Final = 60.0
-"""A member gives up its leadership for its lag at most once in this time."""
+"""A member gives up its leadership by itself at most once in this time."""
 
 _ASK_SECONDS: Final = 0.1
 """Before it hands over, the leader waits this long for reports. It goes on serving meanwhile."""
+
+_DISTANT_ASK_SECONDS: Final = 2.0
+"""A member that leads last waits this long for reports."""
+
+_GUESS_INTERVAL_SECONDS: Final = 3600.0
+"""If no voter can tell whether it would do better, all may have the fault. A member then gives way
+only once in this time, so that leadership does not circle."""
+
+_RECOVERY_SECONDS: Final = 5.0
+"""After an overload, a web server gets this long to accept connections again."""
+
+_SILENT_TIMEOUTS: Final = 3
+"""Followers miss a leader within two heartbeat timeouts, and may need a second campaign."""
+
+
+def is_set_to_lead_last() -> bool:
+    """Read the environment variable, which is off by default. A bad value raises `ConfigError`."""
+    name = "RAFTHTTP_LEADS_LAST"
+    return parse_switch(os.environ.get(name, "").strip() or "0", name)
 
 
 class Succession:
@@ -43,18 +70,29 @@ class Succession:
         raft: gets the ranks, for every transfer that names no successor.
         monitor: has the reports.
         contacts: returns what the leader knows of the members' logs and copies, or None.
+        trials: tries the links to the other members.
+        call_streams: carry the calls and pings of the other members.
     """
 
     def __init__(
-        self, raft: Raft, monitor: Monitor, contacts: Callable[[], ClusterHealth | None]
+        self,
+        raft: Raft,
+        monitor: Monitor,
+        contacts: Callable[[], ClusterHealth | None],
+        trials: LinkTrials,
+        call_streams: CallServer,
     ) -> None:
         self._raft = raft
         self._monitor = monitor
         self._contacts = contacts
+        self._trials = trials
+        self._call_streams = call_streams
         self._clock = asyncio.get_running_loop().time
         self._term = 0
         self._leads_since = 0.0
         self._may_hand_over_at = -math.inf
+        self._may_guess_at = -math.inf
+        self._busy_at = -math.inf
         self._log_limit = LogLimit(HAND_OVER_INTERVAL_SECONDS)
 
     def health(self) -> ClusterHealth | None:
@@ -71,17 +109,25 @@ class Succession:
             await asyncio.sleep(SAMPLE_SECONDS)
             if self._raft.state is State.LEADER:
                 self._rank()
+                if is_busy(self._monitor.reporter.conditions()):
+                    self._busy_at = self._clock()
                 await self._hand_over_if_behind()
+                await self._hand_over_if_last()
+
+    async def watch_links(self) -> None:
+        """Give way if the network makes this leader useless, until the task is cancelled."""
+        raft = self._raft
+        reporter = self._monitor.reporter
+        while True:
+            await asyncio.sleep(CHECK_SECONDS)
+            if raft.leader_with_id() is not None:  # until then, the fault explains why none is
+                reporter.link_fault = None
+            if raft.state is State.LEADER:
+                await self._watch_links_in_term(raft.current_term)
 
     async def prepare(self) -> None:
         """Rank the successors by new reports, if this member leads and has a choice."""
-        raft = self._raft
-        silent_since = self._clock() - raft.reloadable_config().heartbeat_timeout / 2
-        heard = [
-            voter
-            for voter in raft.get_configuration().configuration.voters
-            if (progress := raft.peer_progress(voter.id)) and progress.contact >= silent_since
-        ]
+        heard = find_heard_voters(self._raft)
         if len(heard) > 1:
             await self._monitor.ask(heard, _ASK_SECONDS)
             self._rank()
@@ -101,7 +147,9 @@ class Succession:
         if contacts is None:
             return []
         verdicts = self._judge(contacts)
-        ranks = rank_successors(verdicts, self._monitor.reports_in_term())
+        ranks = rank_successors(
+            verdicts, self._monitor.reports_in_term(), self._monitor.find_leading_last()
+        )
         set_successor_ranks(raft, ranks)
         voters = raft.get_configuration().configuration.voters
         serving = [
@@ -137,12 +185,76 @@ class Succession:
             successor.id,
             LAG_SECONDS,
         )
+        await self._transfer(successor, HAND_OVER_INTERVAL_SECONDS)
+
+    async def _hand_over_if_last(self) -> None:
+        """Hand over to any voter that can serve, if this member leads last."""
+        raft = self._raft
+        if not leads_last(raft) or self._clock() < self._may_hand_over_at:
+            return
+        leading_last = self._monitor.find_leading_last()
+        if all(voter.id in leading_last for voter in self._rank()):
+            return
+        # An answer also shows that the voter's port is open, and that large packets pass.
+        answers = await self._monitor.ask_voters(_DISTANT_ASK_SECONDS)
+        for voter in self._rank():
+            answer = answers.get(voter.id)
+            if answer and answer.may_vote and not (answer.report and answer.report.leads_last):
+                text = "%s transfers its leadership to %s, because it is set to lead last"
+                _log.info(text, raft.id, voter.id)
+                await self._transfer(voter, LAG_SECONDS)
+                return
+
+    async def _watch_links_in_term(self, term: int) -> None:
+        raft = self._raft
+        watch = LinkWatch(raft, self._trials, self._call_streams.called_at)
+        while True:
+            fault = await watch.check()
+            if raft.state is not State.LEADER or raft.current_term != term:
+                return
+            self._monitor.reporter.link_fault = watch.fault_text
+            if fault is not None:
+                await self._give_way(fault)
+            await asyncio.sleep(CHECK_SECONDS)
+
+    async def _give_way(self, fault: LinkFault) -> None:
+        raft = self._raft
+        now = self._clock()
+        if fault.can_transfer and now - self._busy_at < _RECOVERY_SECONDS:
+            return  # all its workers may wait for commands, and so would those of a successor
+        successors = [voter for voter in self._rank() if voter.id in (fault.successors or ())]
+        if fault.successors is None:
+            is_promising = now >= self._may_guess_at
+        else:  # a voter that only lacks this leader's entries counts as unable to serve
+            is_promising = bool(successors if fault.can_transfer else fault.successors)
+        if not is_promising or now < self._may_hand_over_at:
+            why = "it has only just given way" if is_promising else "no other is known to do better"
+            if self._log_limit.allow("links"):
+                _log.warning("%s leads on, because %s. But %s", raft.id, why, fault.text)
+        elif fault.can_transfer:
+            text = "%s transfers its leadership to %s, because %s"
+            _log.warning(text, raft.id, successors[0].id, fault.text)
+            await settle_calls(raft, self._call_streams)
+            await self._transfer(successors[0], HAND_OVER_INTERVAL_SECONDS)
+        else:
+            _log.warning("%s lets the others elect a leader, because %s", raft.id, fault.text)
+            config = raft.reloadable_config()
+            timeouts = config.heartbeat_timeout + config.election_timeout
+            fall_silent(raft, _SILENT_TIMEOUTS * timeouts)
+            self._may_hand_over_at = now + HAND_OVER_INTERVAL_SECONDS
+            if fault.successors is None:
+                self._may_guess_at = now + _GUESS_INTERVAL_SECONDS
+
+    async def _transfer(self, successor: Server, interval_seconds: float) -> None:
+        """Hand over. After a success, do not do so again within `interval_seconds`."""
+        raft = self._raft
         try:
             await raft.leadership_transfer_to_server(successor.id, successor.address)
         except RaftError as error:
-            _log.warning("%s could not transfer its leadership: %s", raft.id, error)
+            if raft.state is State.LEADER:  # behind a closed port, it hears of no successor
+                _log.warning("%s could not transfer its leadership: %s", raft.id, error)
         # Calls are refused during each attempt, so a failed one is not repeated at once either.
-        pause = LAG_SECONDS if raft.state is State.LEADER else HAND_OVER_INTERVAL_SECONDS
+        pause = LAG_SECONDS if raft.state is State.LEADER else interval_seconds
         self._may_hand_over_at = self._clock() + pause
 
     def _find_voter_ahead(self) -> Server | None:

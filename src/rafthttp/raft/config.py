@@ -105,6 +105,9 @@ class Config:
             `OverloadedError`.
         pending_bytes_max: the most bytes of such commands. The same limit holds for committed
             entries that the leader's own disk has not written yet: beyond it, new commands wait.
+        leads_last: this server leads only while no other can, as suits a distant one. It lets the
+            others campaign first, and a `Node` hands over as soon as another voter can serve. For a
+            `Node`, `RAFTHTTP_LEADS_LAST=1` turns this on, too.
     """
 
     local_id: ServerID = _UNKNOWN
@@ -129,6 +132,7 @@ class Config:
     pending_applies_max: int = 65536
     pending_bytes_max: Size = Size(256 << 20)  # noqa: RUF009 - an int
     catch_up_bytes_max: Size = Size(1 << 30)  # noqa: RUF009 - an int
+    leads_last: bool = False
 
     def __post_init__(self) -> None:
         convert_fields(self)

@@ -810,6 +810,23 @@ def set_successor_ranks(raft: Raft, ranks: Mapping[ServerID, int]) -> None:
     current.update(ranks)
 
 
+def deliveries_of(raft: Raft) -> Mapping[ServerID, int]:
+    """Return `Outbound.deliveries`. It is for this package only."""
+    return raft._driver._outbound.deliveries()
+
+
+def fall_silent(raft: Raft, seconds: float) -> None:
+    """Let the others elect a leader within this time. It is for this package only."""
+    driver = raft._driver
+    driver.core.clients.fall_silent(int(seconds * 1e9), driver.now_ns())
+    driver.wake()
+
+
+def leads_last(raft: Raft) -> bool:
+    """Return `Config.leads_last`. It is for this package only."""
+    return raft._driver.config.leads_last
+
+
 def was_told_to_lead(raft: Raft) -> bool:
     """Return whether the previous leader has chosen this one. It is for this package only."""
     return raft._driver.core.was_told_to_campaign

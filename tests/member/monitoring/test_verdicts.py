@@ -16,6 +16,7 @@ SICKNESSES = [
     ({"lag_seconds": None, **HANGS}, "applying log index 8 for 12 s"),
     ({"is_catching_up": True, "commit_index": 1}, "catching up: has 1 entry to apply"),
     ({"flushing_seconds": 10.0}, "its disk has not finished a write for 10 s"),
+    ({"stalled_seconds": 10.0}, "has received none for 10 s. Check the link from a"),
     ({"obstacle": "c runs twice"}, "c runs twice"),
 ]
 HARMLESS = [{}, {"lag_seconds": 9.0}, HANGS, {"backlog_seconds": 60.0}, {"conflict": "another"}]
@@ -101,3 +102,23 @@ def test_voters_that_cannot_vote_are_not_enough_to_elect_a_leader(unable):
     assert overview.headline.startswith("No quorum")
     for text in ("b cannot vote", "Start c", "rafthttp recover"):
         assert text in overview.detail
+
+
+def test_a_member_that_leads_last_ranks_only_before_those_that_cannot_serve():
+    reports = {
+        "behind": report_of("behind", lag_seconds=3.0),
+        "distant": report_of("distant"),
+        "withheld": report_of("withheld", withheld="differs"),
+    }
+    verdicts = {
+        name: judge_member(Server(name, "a:1"), report, "a", None)
+        for name, report in reports.items()
+    }
+    assert list(rank_successors(verdicts, reports, {"distant"}).values()) == [0, 1, 2]
+
+
+def test_a_leader_that_leads_on_with_a_fault_of_its_links_is_blamed_but_serves():
+    overview = overview_of({"a": {"link_fault": "b, c cannot connect to a"}, "b": {}, "c": {}})
+    assert overview.headline == "a is not healthy"
+    assert overview.servers[0].reason == "b, c cannot connect to a"
+    assert overview.servers[0].can_serve

@@ -11,7 +11,7 @@ from harness.hosts import Hosts, gunicorn, kill, paused
 from harness.hosts.history import check
 from harness.hosts.load import Load
 from harness.waiting import wait_until
-from rafthttp.node.member_process.spare_streams import CALL_STREAMS, RAFT_STREAMS
+from rafthttp.member.links.spare_streams import CALL_STREAMS, RAFT_STREAMS
 
 WORKERS = 2
 WRITERS = 3 * WORKERS

@@ -12,7 +12,7 @@ from typing import Final
 
 from rafthttp.member.monitoring.own_report import SAMPLE_SECONDS
 from rafthttp.member.monitoring.poll import Monitor
-from rafthttp.member.monitoring.verdicts import LAG_SECONDS, find_obstacle
+from rafthttp.member.monitoring.verdicts import LAG_SECONDS, describe_stall, find_obstacle
 from rafthttp.raft.raft import Raft, reads_of
 from rafthttp.raft.support.log_limit import REMINDER_SECONDS, LogLimit
 from rafthttp.raft.types import Index, State, Suffrage
@@ -45,6 +45,8 @@ async def watch_lag(raft: Raft, monitor: Monitor) -> None:
                 raft.id,
                 lag.seconds(),
             )
+        if (stall := describe_stall(report)) is not None and log_limit.allow("stall"):
+            _log.warning("%s is not ready, because it %s", raft.id, stall)
         has_fallen_behind = max(lag.seconds(), raft.last_contact or 0.0) >= LAG_SECONDS
         if has_fallen_behind or report.snapshot_receiving_size:
             lag.has_caught_up = False

@@ -26,6 +26,7 @@ from rafthttp.member.monitoring.verdicts import (
     failure_tolerance,
     find_serving_voters,
     judge_member,
+    judge_unanswered,
     may_stop,
 )
 from rafthttp.member.settings import NO_ADDRESS
@@ -184,7 +185,7 @@ def make_overview(
     verdicts: dict[ServerID, Verdict] = {}
     for server in configuration:
         if (error := heard[server.id].error) is not None:
-            verdicts[server.id] = Verdict.unfit(error)
+            verdicts[server.id] = judge_unanswered(server, error, health)
         else:
             verdicts[server.id] = judge_member(server, reports.get(server.id), leader, health)
     serving = find_serving_voters(configuration, verdicts)

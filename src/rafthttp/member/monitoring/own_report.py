@@ -16,9 +16,10 @@ from msgspec.structs import replace
 from rafthttp.http.incoming.admission import Conflict
 from rafthttp.member.membership.health import ClusterHealth
 from rafthttp.member.monitoring.apply_lag import ApplyLag
+from rafthttp.member.monitoring.log_stall import LogStall
 from rafthttp.member.obstacles import Obstacle
 from rafthttp.member.releases.hold import ReleaseHold, ReleaseReport
-from rafthttp.raft.raft import Raft, copy_control
+from rafthttp.raft.raft import Raft, copy_control, leads_last
 from rafthttp.raft.runtime.reporting.metrics import BOUNDS
 from rafthttp.raft.types import Index, State
 from rafthttp.version import VERSION
@@ -64,6 +65,9 @@ class ServerReport(Struct, frozen=True):
         is_catching_up: Whether the server has a backlog of entries, and has not reached the others
             since it started, or since it last fell behind them.
         obstacle: This says what else keeps the server from serving, and what to do.
+        stalled_seconds: The server has lacked committed entries for this long, and has got none.
+        link_fault: This says why the server is, or was, of no use as the leader, and what to check.
+        leads_last: Whether the server leads only while no other can.
     """
 
     id: str
@@ -94,6 +98,9 @@ class ServerReport(Struct, frozen=True):
     lag_seconds: float | None = None
     is_catching_up: bool = False
     obstacle: str | None = None
+    stalled_seconds: float = 0.0
+    link_fault: str | None = None
+    leads_last: bool = False
 
     @property
     def reached_index(self) -> Index:
@@ -115,6 +122,8 @@ class Reporter:
         health: This function returns what the leader knows of the members' logs and copies, or
             None unless this server leads.
         lag: This measures how far the server is behind.
+        stall: This measures for how long its log has got no entries.
+        link_fault: `Succession` sets this field of the reports.
         version: The reports name this release of raft-http.
     """
 
@@ -132,6 +141,8 @@ class Reporter:
         self.version = VERSION
         control = copy_control(raft)
         self.lag = ApplyLag(lambda: control.reached_index, asyncio.get_running_loop().time)
+        self.stall = LogStall(raft)
+        self.link_fault: str | None = None
         self._obstacle = obstacle
         self._raft = raft
         self._hold = hold
@@ -187,6 +198,9 @@ class Reporter:
             "lag_seconds": lag.seconds(),
             "is_catching_up": has_backlog and not lag.has_caught_up,
             "obstacle": None if obstacle is None else obstacle.text,
+            "stalled_seconds": self.stall.seconds(),
+            "link_fault": self.link_fault,
+            "leads_last": leads_last(raft),
         }
         return convert(fields, ServerReport)
 

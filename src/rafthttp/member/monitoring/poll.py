@@ -186,14 +186,19 @@ class Monitor:
             if (heard.report.term, heard.report.leader) == (raft.current_term, leader.id)
         }
 
-    async def ask_voters(self) -> dict[ServerID, PollResult | None]:
-        """Ask the other voters, soon enough for a probe. Those that are late have None."""
+    def find_leading_last(self) -> set[ServerID]:
+        """Return the members that lead last. Old reports count, as their new ones come late."""
+        latest = self._latest.items()
+        return {member for member, heard in latest if heard.report and heard.report.leads_last}
+
+    async def ask_voters(self, seconds: float = _WAIT_SECONDS) -> dict[ServerID, PollResult | None]:
+        """Ask the other voters, by default soon enough for a probe. Late ones have None."""
         raft = self._raft
         voters = [
             voter for voter in raft.get_configuration().configuration.voters if voter.id != raft.id
         ]
         asked_at = time.monotonic()
-        await self.ask(voters, _WAIT_SECONDS)
+        await self.ask(voters, seconds)
         answers = {member: heard for member, heard in self._heard.items() if heard.time >= asked_at}
         return {voter.id: answers.get(voter.id) for voter in voters}
 

@@ -59,6 +59,8 @@ async def why_not_ready(
         index = await _reach_quorum(raft, requests, monitor)
         is_behind = index is not None and not await _keeps_up(raft, requests, monitor, index)
     except RaftError as error:
+        if (fault := await _find_link_fault(raft, monitor)) is not None:
+            return Obstacle(f"{raft.id} {NO_LEADER}: {fault}", NO_LEADER)
         return _explain_failed_read(raft, membership, error)
     # This comes last: an earlier part of the log may give the member a vote that it has lost.
     own_server = raft.get_configuration().configuration.get(raft.id)
@@ -77,12 +79,17 @@ async def why_not_ready(
 
 async def _reach_quorum(raft: Raft, requests: MemberRequests, monitor: Monitor) -> Index | None:
     """Return a read index, or None while a quorum is about to replace its leader."""
+    # The read goes on meanwhile: among distant members, it needs most of its time.
+    read = asyncio.ensure_future(requests.reach_quorum(_STEP_SECONDS + READ_SECONDS))
     try:
-        return await requests.reach_quorum(_STEP_SECONDS)
-    except RaftError:
-        if await _is_failing_over(raft, monitor):
+        await asyncio.wait([read], timeout=_STEP_SECONDS)
+        has_index = read.done() and read.exception() is None
+        if not has_index and await _is_failing_over(raft, monitor):
             return None
-    return await requests.reach_quorum(READ_SECONDS)
+        return await read
+    finally:
+        read.cancel()
+        await asyncio.gather(read, return_exceptions=True)
 
 
 async def _is_failing_over(raft: Raft, monitor: Monitor) -> bool:
@@ -112,6 +119,7 @@ async def _keeps_up(raft: Raft, requests: MemberRequests, monitor: Monitor, inde
             async with asyncio.timeout(_STEP_SECONDS):
                 await copy_control(raft).wait_applied(index)
     if raft.applied_index < index:
+        monitor.reporter.stall.note_commit(index)
         await compare_with_voters(raft, monitor, index)
         return lag.has_caught_up and reads_of(raft).allows_stale_read()
     if not reads_of(raft).allows_stale_read():
@@ -120,12 +128,31 @@ async def _keeps_up(raft: Raft, requests: MemberRequests, monitor: Monitor, inde
     return True
 
 
+async def _find_link_fault(raft: Raft, monitor: Monitor) -> str | None:
+    """Return why this member hears no leader, if its own links are the likely cause."""
+    if monitor.reporter.link_fault is not None:
+        return monitor.reporter.link_fault
+    if raft.leader_with_id() is not None or raft.last_contact is None:
+        return None
+    for voter, answer in (await monitor.ask_voters()).items():
+        led_servers = answer.health.servers if answer and answer.health else ()
+        if any(server.id == raft.id and not server.healthy for server in led_servers):
+            return (
+                f"{voter} leads, but does not reach {raft.id}. Check the proxy, the web server"
+                f" and the firewall on the host of {raft.id}"
+            )
+    return None
+
+
 def _explain_failed_read(raft: Raft, membership: Membership, error: RaftError) -> Obstacle:
     progress = replay_progress(raft)
     if progress is not None and not raft.metrics().fsm_applying:
         return progress.as_obstacle(raft.id, BEHIND)
     if not isinstance(error.__cause__ or error, NotLeaderError):
-        return Obstacle(f"{raft.id} {BEHIND}, and tries again: {error}", BEHIND)
+        text = f"{raft.id} {BEHIND}, and tries again: {error}"
+        if (leader := raft.leader_with_id()) is not None and leader.id != raft.id:
+            text += f". Check that it can connect to its leader {leader.id} at {leader.address}"
+        return Obstacle(text, BEHIND)
     if advice := membership.recovery_advice or membership.old_addresses:
         return Obstacle(f"{raft.id} {NO_LEADER}. {advice}", NO_LEADER)
     servers = ", ".join(server.id for server in raft.get_configuration().configuration.voters)

@@ -6,6 +6,7 @@ rules. The facts come from the members' reports. This module has no clock and no
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 from typing import Final, NamedTuple
@@ -31,6 +32,8 @@ _SILENT_SECONDS: Final = 1.0
 
 # A shorter delay makes no voter a worse successor. Every busy member has one.
 _USUAL_DELAY_SECONDS: Final = 0.1
+
+_BUSY_SECONDS: Final = 0.5
 
 
 class Verdict(NamedTuple):
@@ -59,6 +62,8 @@ def find_obstacle(report: ServerReport, suffrage: Suffrage) -> Obstacle | None:
         return Obstacle(f"has stopped: {report.failure}")
     if own_text := report.withheld or report.obstacle:
         return Obstacle(own_text)
+    if (text := describe_stall(report)) is not None:
+        return Obstacle(text, BEHIND)
     if (text := _describe_lag(report)) is not None:
         return Obstacle(text, BEHIND)
     if report.flushing_seconds >= LAG_SECONDS:
@@ -69,6 +74,25 @@ def find_obstacle(report: ServerReport, suffrage: Suffrage) -> Obstacle | None:
         text = f"{_NO_VOTE}: it gets one once it has caught up, and has been stable for long enough"
         return Obstacle(text, _NO_VOTE)
     return None
+
+
+def describe_stall(report: ServerReport) -> str | None:
+    """Say that a member has long got none of the entries that it lacks, unless its disk is why."""
+    if report.stalled_seconds < LAG_SECONDS or report.flushing_seconds or report.leader is None:
+        return None
+    return (
+        f"lacks committed entries, and has received none for {report.stalled_seconds:.0f} s. Check"
+        f" the link from {report.leader}: it may be too slow, or lose large packets (MTU)"
+    )
+
+
+def judge_unanswered(server: Server, error: str, health: ClusterHealth | None) -> Verdict:
+    """Judge a member whose report has not arrived, for the reason in `error`."""
+    contact = _find_contact(health, server.id)
+    is_heard = contact is not None and (contact.last_contact or math.inf) < _SILENT_SECONDS
+    if is_heard and error.endswith("timed out"):
+        error += ". It answers heartbeats, so check its web server, its firewall and its MTU"
+    return Verdict.unfit(error)
 
 
 def judge_member(
@@ -96,7 +120,7 @@ def judge_member(
     if report is None:
         is_heard = True if contact is not None or server.id == leader else None
         return Verdict(is_heard, is_heard, "sends no reports: a member in Go, or another release")
-    if (warning := report.conflict or _describe_backlog(report)) is not None:
+    if (warning := report.conflict or report.link_fault or _describe_backlog(report)) is not None:
         return Verdict(can_serve=True, is_healthy=False, reason=warning)
     remark = report.snapshot_error and f"its last snapshot failed: {report.snapshot_error}"
     return Verdict(can_serve=True, is_healthy=True, reason=remark)
@@ -143,7 +167,9 @@ def with_verdicts(
 
 
 def rank_successors(
-    verdicts: Mapping[ServerID, Verdict], reports: Mapping[ServerID, ServerReport]
+    verdicts: Mapping[ServerID, Verdict],
+    reports: Mapping[ServerID, ServerReport],
+    leading_last: Collection[ServerID] = (),
 ) -> dict[ServerID, int]:
     """Rank members as the next leader. The best have 0, and equally good ones the same rank."""
     best_index = max((report.reached_index for report in reports.values()), default=0)
@@ -156,11 +182,17 @@ def rank_successors(
             is_overtaken = report.reached_index < min(report.commit_index, best_index)
         drawbacks[member] = (
             not verdict.can_serve,
+            member in leading_last,
             delay if delay >= _USUAL_DELAY_SECONDS else 0.0,
             is_overtaken,
         )
     order = sorted(set(drawbacks.values()))
     return {member: order.index(drawback) for member, drawback in drawbacks.items()}
+
+
+def is_busy(report: ServerReport) -> bool:
+    """Return whether calls wait so long on a member that they may block its web server."""
+    return _delay_seconds(report) >= _BUSY_SECONDS
 
 
 def _delay_seconds(report: ServerReport) -> float:
@@ -184,7 +216,7 @@ def _find_reported_problem(report: ServerReport, leader: str | None) -> str | No
     if obstacle is not None and not obstacle.public_reason:
         return obstacle.text
     if report.leader is None or leader is None:
-        return report.conflict or NO_LEADER
+        return report.conflict or report.link_fault or NO_LEADER
     if report.leader != leader:
         text = f"still takes {report.leader} for the leader, in term {report.term}"
         return report.conflict or text

@@ -37,6 +37,7 @@ class Leadership:
     __slots__ = (
         "_epoch",
         "_server",
+        "_trusted_until_ns",
         "asked_few",
         "beat_due",
         "beat_ns",
@@ -52,6 +53,7 @@ class Leadership:
         "reads",
         "restoring",
         "round_late_ns",
+        "silent_until_ns",
         "successor_ranks",
         "timeout_now_sent",
         "transfer_ns",
@@ -76,6 +78,11 @@ class Leadership:
         self.beat_ns = server.now_ns
         self.beat_due = True
         self.lease_ns: int | None = None
+        self._trusted_until_ns = server.now_ns + server.config.election_timeout_ns
+        """Check-quorum counts no silence before this time. A new leader must first open streams,
+        which takes several round trips. No lease for reads depends on it."""
+        self.silent_until_ns = 0
+        """This leader sends nothing before this time (`fall_silent`)."""
         self.notify_ns: int | None = None
         self.notify_due = False
         self.commit_due = False
@@ -140,6 +147,8 @@ class Leadership:
         commit = leader_commit(server.commit_index, held, self.first_index)
         if commit > server.commit_index:
             server.commit(commit)
+            if self._trusted_until_ns:  # entries reach a quorum
+                self._end_trust()
             next_ns = server.now_ns + server.config.batch_interval_ns
             for progress in peers.values():
                 if server.now_ns < progress.batch_ns:
@@ -201,6 +210,8 @@ class Leadership:
     def fill(self, out: Ready) -> None:
         """Put everything that is due for the peers into the `Ready`."""
         server = self._server
+        if server.now_ns < self.silent_until_ns:
+            return
         last_index, commit_index = server.log.last_index, server.commit_index
         inflight_max = server.config.inflight_appends_max
         for progress in self.peers.values():
@@ -341,6 +352,8 @@ class Leadership:
 
     def _next_beat_ns(self) -> int:
         """Return when all peers get the next heartbeat."""
+        if self._server.now_ns < self.silent_until_ns:
+            return self.silent_until_ns
         if self.asked_few and self.reads.confirming:
             return min(self.beat_ns, self.round_late_ns)
         return self.beat_ns
@@ -371,7 +384,12 @@ class Leadership:
         needed = server.members.quorum - (1 if server.members.is_voter else 0)
         if needed <= 0:
             return None
-        return quorum_contact_ns(others, needed) + self.patience_ns()
+        return max(quorum_contact_ns(others, needed), self._trusted_until_ns) + self.patience_ns()
+
+    def _end_trust(self) -> None:
+        self._trusted_until_ns = 0
+        self.silent_until_ns = 0
+        self.lease_ns = self._lease_end_ns()
 
     def has_lost_quorum(self) -> bool:
         """Return whether no quorum was heard for `patience_ns`.
@@ -440,6 +458,7 @@ class Leadership:
         The transfer is given up after the election timeout (S67).
         """
         server = self._server
+        self.silent_until_ns = 0
         self.transfer_target = target
         self.transfer_ns = server.now_ns + server.config.election_timeout_ns
         self.timeout_now_sent = False
@@ -448,6 +467,17 @@ class Leadership:
         """Give the transfer up, and accept proposals again."""
         self.transfer_target = None
         self._server.out.transfer_ended = False
+
+    def fall_silent(self, time_ns: int) -> None:
+        """Send nothing for a while, so that the others elect a leader if they can.
+
+        This server steps down when it hears of their term. Until then it cannot win with its longer
+        log, because it does not campaign. If they elect nobody, it leads on in its term, on the
+        streams that it has. To Raft and to all leases, this is only a loss of messages.
+        """
+        self.silent_until_ns = self._server.now_ns + time_ns
+        self._trusted_until_ns = self.silent_until_ns + self._server.config.election_timeout_ns
+        self.lease_ns = self._lease_end_ns()
 
     def may_escape_disk(self) -> bool:
         """Return whether a transfer may still end the leadership of a server whose disk hangs.

@@ -40,6 +40,7 @@ class CoreConfig:
             (`Progress.is_batched`), and is asked to confirm frequent reads only after this time.
         unsized_entries_max: the most entries in one request if the core no longer knows their
             sizes, so that it cannot limit their bytes (Go's MaxAppendEntries).
+        leads_last: whether this server lets the others campaign first.
     """
 
     local_id: ServerID
@@ -56,6 +57,7 @@ class CoreConfig:
     append_entries_max: int = 8192
     unsized_entries_max: int = 64
     inflight_appends_max: int = 64
+    leads_last: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -138,12 +138,14 @@ class RequestHandlers:
     ) -> None:
         """Handle a RequestPreVote request (Raft thesis §9.6).
 
-        It changes nothing here. A reply that grants the vote has the term that was asked for.
+        It changes no term and no vote. A reply that grants it has the term that was asked for.
         """
         server = self._server
         server.now_ns = now_ns
         granted = grants_pre_vote(server, candidate, term, last_index, last_term)
         server.reply_vote(rpc, granted=granted, term=term if granted else None)
+        if granted:
+            self._role.yield_to(candidate)
 
     def on_timeout_now(self, rpc: RpcId, leader: ServerID, now_ns: int) -> None:
         """Handle a TimeoutNow request: campaign at once.

@@ -35,6 +35,8 @@ class RoleChanges:
 
     __slots__ = (
         "_epoch",
+        "_started_ns",
+        "_yielded_term",
         "campaign",
         "failover",
         "leadership",
@@ -51,6 +53,8 @@ class RoleChanges:
         self.campaign: Campaign | None = None
         self.failover = FastFailover()
         self._epoch = 0
+        self._started_ns = server.now_ns
+        self._yielded_term: Term = 0
         self.pauses = Pauses(server.now_ns, 10 * server.config.heartbeat_timeout_ns)
         self.reason: Reason | None = None
         self.waiting_since_ns = server.now_ns
@@ -183,13 +187,40 @@ class RoleChanges:
     def time_out(self, cause: RoleCause) -> None:
         """Campaign if this server may, because there is no leader; else wait for the next one."""
         server = self.server
-        if may_campaign(server):
+        if may_campaign(server) and not self._lets_others_campaign():
             if server.state is State.FOLLOWER:
                 heard_ns = server.last_contact_ns
                 since_ns = self.waiting_since_ns if heard_ns is None else heard_ns
                 self._note_reason(cause, server.leader, server.now_ns - since_ns)
             self._start_campaign(Phase.PRE_VOTE if server.config.pre_vote else Phase.VOTE)
         else:
+            self.become_follower(server.term, None, RoleCause.NOT_ELECTED)
+
+    def _lets_others_campaign(self) -> bool:
+        """Return whether this server leads last, and another one may still win.
+
+        The others miss a leader within two heartbeat timeouts, and then need time for a campaign.
+        """
+        server = self.server
+        config = server.config
+        if not config.leads_last or len(server.members.voters) == 1:
+            return False
+        heard_ns = self._started_ns if server.last_contact_ns is None else server.last_contact_ns
+        waited_ns = server.now_ns - heard_ns
+        return waited_ns < 2 * config.heartbeat_timeout_ns + config.election_timeout_ns
+
+    def yield_to(self, rival: ServerID) -> None:
+        """End a slow campaign for pre-votes, if a rival with a lower id has just got this one's.
+
+        Distant servers that campaign within a round trip would split the votes, again and again.
+        A server yields once for each term, because the rival may be unable to win.
+        """
+        server = self.server
+        campaign = self.campaign
+        if campaign is None or campaign.phase is not Phase.PRE_VOTE or rival > server.local_id:
+            return
+        if campaign.term > self._yielded_term and server.now_ns - self.waiting_since_ns > GRACE_NS:
+            self._yielded_term = campaign.term
             self.become_follower(server.term, None, RoleCause.NOT_ELECTED)
 
     def retry_soon(self) -> None:

@@ -22,6 +22,7 @@ def core_config(config: Config) -> CoreConfig:
         # 2 ms by default. A commit waits this much longer when a member of the quorum stalls.
         batch_interval_ns=ns(min(config.commit_timeout, 0.05) / 25),
         pre_vote=config.pre_vote,
+        leads_last=config.leads_last,
         fast_failover=config.fast_failover,
         lease_reads=config.lease_reads,
         append_size_bytes_max=config.append_size_bytes_max,

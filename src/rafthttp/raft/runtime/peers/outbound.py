@@ -38,6 +38,10 @@ _log = logging.getLogger("rafthttp.raft")
 # it, and the pre-vote then counts as granted. Go sends no code, and compares this text itself.
 _UNKNOWN_RPC: Final = "unexpected command"
 
+# A request for a vote outlasts its campaign, because its answer also counts in the next one. The
+# first stream to a server can take nine round trips, which is 2.7 s between continents.
+_VOTE_TIMEOUTS: Final = 4
+
 
 class Owner(Protocol):
     """What this module needs of the driver."""
@@ -78,7 +82,7 @@ class Outbound:
     """The outgoing side of a server.
 
     Args:
-        vote_timeout: seconds that a request for a vote may take.
+        vote_timeout: the election timeout, in seconds, which bounds the requests of an election.
         snapshots: sends snapshots.
     """
 
@@ -123,6 +127,11 @@ class Outbound:
                 self._senders[peer] = PeerSender(
                     server, self._transport, owner.cache, owner.read, self
                 )
+
+    def deliveries(self) -> dict[ServerID, int]:
+        """Return `PeerSender.delivered_bytes` for each server that entries are on their way to."""
+        counts = {peer: sender.delivered_bytes for peer, sender in self._senders.items()}
+        return {peer: count for peer, count in counts.items() if count is not None}
 
     def execute(self, ready: Ready) -> None:
         """Send the messages of a `Ready`."""
@@ -207,7 +216,7 @@ class Outbound:
         server = self._core.configuration.get(vote.peer)
         if server is None:
             return
-        timeout = self.vote_timeout
+        timeout = _VOTE_TIMEOUTS * self.vote_timeout
         try:
             if vote.pre_vote:
                 request = RequestPreVoteRequest(

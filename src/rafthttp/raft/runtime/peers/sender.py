@@ -17,6 +17,7 @@ from rafthttp.raft.errors import PeerUnreachableError
 from rafthttp.raft.runtime.log.cache import LogCache, size_of
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.transport.outbound import AppendFrame
+from rafthttp.raft.transport.pipeline import Pipeline
 from rafthttp.raft.transport.protocols import AppendPipeline, Transport
 from rafthttp.raft.types import Index, Server, ServerID
 from rafthttp.raft.wire.entries import decode_log
@@ -79,8 +80,21 @@ class PeerSender:
         self._beats: deque[Heartbeat] = deque()
         self._beat_works = False  # whether this stream has carried a reply
         self._unheard = 0  # heartbeats since the last reply
+        self._last_log = 0  # the end of the server's log, by its last reply to a heartbeat
         self.epoch = 0
         self._closed = False
+
+    @property
+    def delivered_bytes(self) -> int | None:
+        """How many bytes the open stream has delivered, if entries are on their way; else None.
+
+        Entries that only wait for the server's disk have arrived.
+        """
+        if not self._inflight or not isinstance(self._append, Pipeline):
+            return None
+        oldest, _, _ = self._inflight[0]
+        stream = self._append._stream
+        return None if stream is None or oldest.last <= self._last_log else stream.sent_bytes
 
     def send(self, send: Send) -> None:
         """Send one AppendEntries, after all earlier ones."""
@@ -211,6 +225,7 @@ class PeerSender:
     def _on_beat_response(self, response: AppendEntriesResponse) -> None:
         self._beat_works = True
         self._unheard = 0
+        self._last_log = response.last_log
         self._events.on_heartbeat_response(self._beats.popleft(), response)
 
     def _on_beat_closed(self, error: Exception) -> None:

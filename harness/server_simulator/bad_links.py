@@ -1,0 +1,396 @@
+"""Simulate closed ports, lost large packets, slow links and distance, with the default timeouts.
+
+    simulate_bad_links(4711, "proxy stops")
+
+Each situation checks how soon writes resume, and how many elections it may cost. Afterwards the
+network is mended, and all servers must be ready and have every acknowledged write.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from itertools import permutations
+from typing import Any, Final
+from unittest import mock
+
+from harness.invariants import InvariantError
+from harness.server_simulator.loop import VirtualLoop
+from harness.server_simulator.runs import simulated
+from harness.server_simulator.sick_members.servers import SickHost, SickHosts
+from rafthttp import RaftError
+from rafthttp.http.messages import ForwardResponse
+from rafthttp.member.membership import discovery
+from rafthttp.raft.raft import copy_control
+
+_LARGE: Final = b"0".ljust(3000)
+
+
+class LinkedHosts(SickHosts):
+    """Servers that write only when a situation says so.
+
+    Attributes:
+        leader: the server that leads when the situation begins.
+        others: the other servers.
+        count: the highest result of an acknowledged write.
+        pause_seconds: how long the last checked write took.
+    """
+
+    trailing_logs = (1000,)
+    leader: SickHost
+    others: list[SickHost]
+
+    def __init__(self, loop: VirtualLoop, rng: random.Random) -> None:
+        super().__init__(loop, rng, is_blocking=True)
+        self.count = 0
+        self.pause_seconds = 0.0
+        self._first_term = 0
+
+    async def _use(self, *_: object) -> None:
+        pass
+
+    async def begin(self, seconds: float = 1.0) -> None:
+        """Start the servers, let each write, and count elections from then on."""
+        await self.start()
+        await self.wait(seconds + self.rng.random())
+        for host in self.all:
+            await self.write(host, 10)
+        self.leader = next(host for host in self.all if host is self.leading())
+        self.others = self.followers(self.leader)
+        self._first_term = self._term()
+
+    def _term(self) -> int:
+        return max(host.raft.current_term for host in self.all if host.raft)
+
+    def narrow(self, *hosts: SickHost) -> None:
+        """Lose the large packets from and to these servers."""
+        for source, target in permutations(self.all, 2):
+            if source in hosts or target in hosts:
+                self.network.narrow.add((source.host, target.host))
+
+    def move_away(self, hosts: Sequence[SickHost], round_trip_seconds: float) -> None:
+        """Put these servers at a distance from every other."""
+        for source, target in permutations(self.all, 2):
+            if source in hosts or target in hosts:
+                self.network.distances[source.host, target.host] = round_trip_seconds / 2
+
+    def send(self, host: SickHost, command: bytes, seconds: float = 2) -> asyncio.Task[Any]:
+        """Begin a write. The result of the task is None if it fails."""
+
+        async def apply() -> Any:
+            assert host.node is not None
+            with suppress(RaftError):
+                return await host.node.apply(command, timeout=seconds)
+            return None
+
+        return host.spawn(apply())
+
+    async def write(self, host: SickHost, seconds: float, command: bytes = b"0") -> None:
+        """Check that a write succeeds within some time, and counts on from all earlier ones."""
+        began = self.loop.now
+        task = self.send(host, command, seconds)
+        if not await self.wait(seconds, task.done) or task.result() is None:
+            raise InvariantError(f"writes resume: none through {host.id} in {seconds:g} s")
+        if int(task.result()) <= self.count:
+            raise InvariantError(f"no write is lost: {task.result()} follows {self.count}")
+        self.count = int(task.result())
+        self.pause_seconds = self.loop.now - began
+
+    def check_elections(self, count_max: int) -> None:
+        """Check that a server leads, after at most so many elections."""
+        count = self._term() - self._first_term
+        if count > count_max or self.leading() is None:
+            leader = self.leading()
+            raise InvariantError(f"elections: {leader and leader.id} leads after {count}")
+
+    async def check_blame(self, host: SickHost, cause: str) -> None:
+        """Check that probes and the overview blame only this server, and its probe the cause."""
+        reasons = {sick.id: reason for sick, reason in (await self.probe()).items() if reason}
+        if list(reasons) != [host.id] or cause not in reasons[host.id]:
+            raise InvariantError(f"blame: the probes say {reasons}")
+        overview = await self.overview(self.followers(host)[0])
+        if overview.headline != f"{host.id} is not healthy":
+            raise InvariantError(f"blame: {overview.headline}")
+
+
+def _act_as_earlier_release(host: SickHost) -> None:
+    """Let a server neither ping nor make trials, as in Go and up to release 0.9."""
+
+    async def refuse(_body: bytes) -> ForwardResponse:
+        return ForwardResponse(400, b"unknown operation")
+
+    assert host.node is not None
+    parts = host.node._runner.parts()
+    parts.link_trials.answer = refuse
+    for task in ("pings the leader", "watches its links"):
+        host.spawn(parts.tasks.stop(task))
+
+
+# -- the leader must change
+
+
+async def _port_closes(how: str, hosts: LinkedHosts) -> None:
+    await hosts.begin()
+    hosts.network.close_port(hosts.leader.host, how)
+    await hosts.write(hosts.others[0], 4)
+    await hosts.wait(7)
+    await hosts.check_blame(hosts.leader, "firewall")
+    hosts.check_elections(1)
+
+
+async def _large_packets_are_lost(hosts: LinkedHosts) -> None:
+    await hosts.begin()
+    hosts.narrow(hosts.leader)
+    hosts.send(hosts.leader, _LARGE)
+    await hosts.write(hosts.others[0], 12, _LARGE)
+    await hosts.wait(16)
+    await hosts.check_blame(hosts.leader, "MTU")
+    hosts.check_elections(2)  # the votes may split
+
+
+async def _lost_without_witnesses(hosts: LinkedHosts, *, has_tls: bool) -> None:
+    await hosts.begin(7)  # no idle connection is left
+    hosts.network.has_large_handshakes = has_tls
+    if not has_tls:
+        for host in hosts.others:
+            _act_as_earlier_release(host)
+    hosts.narrow(hosts.leader)
+    hosts.send(hosts.leader, _LARGE)
+    await hosts.write(hosts.others[0], 12, _LARGE)
+    await hosts.wait(8)
+    hosts.check_elections(2)
+
+
+async def _distant_leader_is_lost(round_trip_seconds: float, hosts: LinkedHosts) -> None:
+    hosts.move_away(hosts.all, round_trip_seconds)
+    hosts.network.handshake_round_trips = 1
+    await hosts.begin(12)
+    hosts.leader.crash(silent=hosts.rng.random() < 0.7)
+    await hosts.write(hosts.others[0], 6)
+    await hosts.wait(4)
+    hosts.check_elections(2)
+
+
+async def _streams_open_slowly(hosts: LinkedHosts) -> None:
+    """The distance is new, so no server has spare streams."""
+    await hosts.begin(3)
+    hosts.move_away(hosts.all, 0.3)
+    hosts.network.handshake_round_trips = 1
+    hosts.leader.crash(silent=True)
+    await hosts.write(hosts.others[0], 15)
+    await hosts.wait(4)
+    hosts.check_elections(3)
+
+
+async def _one_leads_last(hosts: LinkedHosts) -> None:
+    distant = hosts.all[0]
+    distant.config = replace(distant.config, leads_last=True)
+    hosts.move_away([distant], 0.1)
+    await hosts.begin(3)
+    hosts.leader.crash(silent=hosts.rng.random() < 0.5)
+    if hosts.leader is distant or await hosts.until(hosts.leading, "one leads") is distant:
+        await hosts.wait(3)  # its log may have been the longest
+    if hosts.leading() is distant:
+        raise InvariantError("leads last: it leads after a failover")
+    await hosts.begin(10)
+    await hosts.lead(distant)
+    await hosts.wait(3)
+    if hosts.leading() is distant:
+        raise InvariantError("leads last: it does not hand back")
+    hosts.check_elections(2)
+
+
+# -- giving way would not help
+
+
+async def _all_lead_last(hosts: LinkedHosts) -> None:
+    for host in hosts.all:
+        host.config = replace(host.config, leads_last=True)
+    await hosts.begin()
+    await hosts.wait(12)
+    hosts.check_elections(0)
+
+
+async def _slow_link(hosts: LinkedHosts) -> None:
+    await hosts.begin()
+    hosts.network.bytes_a_second = 40_000
+    hosts.network.window_bytes = 4000
+    await hosts.write(hosts.leader, 25, b"0".ljust(600_000))
+    hosts.check_elections(0)
+
+
+async def _slow_disks(hosts: LinkedHosts) -> None:
+    await hosts.begin()
+    for host in hosts.all:
+        host.disk.hung_until = hosts.loop.now + 9
+        hosts.network.close_port(host.host, "hangs")  # all workers wait for their writes
+    for host in hosts.others:
+        hosts.send(host, _LARGE)
+    await hosts.write(hosts.leader, 12, _LARGE)
+    hosts.check_elections(0)
+
+
+async def _long_command(hosts: LinkedHosts) -> None:
+    await hosts.begin()
+    await hosts.write(hosts.others[0], 40, b"15")
+    hosts.check_elections(0)
+
+
+async def _overload(hosts: LinkedHosts) -> None:
+    """Commands pile up. The leader's web server loses its streams, and accepts no new ones."""
+    await hosts.begin()
+    for host in hosts.all * 4:
+        hosts.send(host, b"1")
+    await hosts.wait(1)
+    hosts.network.close_port(hosts.leader.host, "refuses")
+    hosts.network.close_port(hosts.leader.host, "hangs")
+    raft = hosts.leader.raft
+    assert raft is not None
+    await hosts.wait(60, lambda: raft.applied_index == raft.last_index)
+    hosts.network.mend_ports_and_packets()
+    await hosts.wait(3)
+    hosts.check_elections(0)
+
+
+async def _migration(hosts: LinkedHosts) -> None:
+    """Each event loop stands still, as announced. That of the leader takes longest."""
+
+    async def migrate(host: SickHost) -> None:
+        assert host.raft is not None
+        copy_control(host.raft).expect_pauses(4, 10)
+        await asyncio.sleep(0.1)
+        hosts.loop.spend(4 if host is hosts.leader else 2)
+
+    await hosts.begin()
+    for host in hosts.all:
+        host.spawn(migrate(host))
+    await hosts.wait(10)
+    hosts.check_elections(0)
+
+
+async def _proxy_reloads(hosts: LinkedHosts) -> None:
+    await hosts.begin()
+    for seconds in (0.0, 0.3, 1.0):
+        hosts.network.close_port(hosts.leader.host, "refuses")
+        await hosts.wait(seconds)
+        hosts.network.mend_ports_and_packets()
+        await hosts.wait(3)
+    hosts.check_elections(0)
+
+
+async def _follower_loses_large_packets(hosts: LinkedHosts) -> None:
+    await hosts.begin()
+    hosts.narrow(hosts.others[0])
+    await hosts.write(hosts.leader, 1, _LARGE)
+    await hosts.wait(15)
+    await hosts.check_blame(hosts.others[0], "MTU")
+    hosts.check_elections(0)
+
+
+async def _followers_port_closes(hosts: LinkedHosts) -> None:
+    await hosts.begin()
+    hosts.network.close_port(hosts.others[0].host, hosts.rng.choice(("refuses", "drops")))
+    await hosts.wait(8)
+    await hosts.check_blame(hosts.others[0], "firewall")
+    hosts.check_elections(0)
+
+
+async def _no_other_can_win(hosts: LinkedHosts) -> None:
+    await hosts.begin()
+    for host in hosts.others[: len(hosts.all) // 2]:
+        host.crash()
+    hosts.network.close_port(hosts.leader.host, "refuses")
+    await hosts.wait(6)
+    await hosts.write(hosts.leader, 1)
+    hosts.narrow(hosts.leader)
+    hosts.send(hosts.leader, _LARGE)
+    await hosts.wait(12)
+    hosts.check_elections(0)
+
+
+async def _followers_are_apart(hosts: LinkedHosts) -> None:
+    await hosts.begin()
+    hosts.network.block(set(permutations([host.host for host in hosts.others], 2)), 0.0)
+    hosts.network.close_port(hosts.leader.host, "refuses")
+    await hosts.wait(10)
+    await hosts.write(hosts.leader, 1)
+    hosts.check_elections(0)
+
+
+async def _all_lose_large_packets(hosts: LinkedHosts, *, has_tls: bool) -> None:
+    await hosts.begin(7)
+    hosts.network.has_large_handshakes = has_tls
+    hosts.narrow(*hosts.all)
+    hosts.send(hosts.leader, _LARGE)
+    await hosts.wait(25)
+    hosts.check_elections(0)
+    if not all(host.node and host.node.leader for host in hosts.all):
+        raise InvariantError("elections: a server knows no leader")
+
+
+async def _earlier_followers(hosts: LinkedHosts) -> None:
+    await hosts.begin()
+    for host in hosts.others:
+        _act_as_earlier_release(host)
+    await hosts.wait(10)
+    hosts.check_elections(0)
+
+
+SITUATIONS: Final[dict[str, Callable[[LinkedHosts], Awaitable[None]]]] = {
+    "proxy stops": partial(_port_closes, "refuses"),
+    "firewall closes": partial(_port_closes, "drops"),
+    "large packets are lost": _large_packets_are_lost,
+    "large packets are lost, with TLS": partial(_lost_without_witnesses, has_tls=True),
+    "large packets are lost, to earlier releases": partial(_lost_without_witnesses, has_tls=False),
+    "leader is lost at 180 ms": partial(_distant_leader_is_lost, 0.18),
+    "leader is lost at 300 ms": partial(_distant_leader_is_lost, 0.3),
+    "streams open slowly": _streams_open_slowly,
+    "one leads last": _one_leads_last,
+    "all lead last": _all_lead_last,
+    "slow link": _slow_link,
+    "slow disks": _slow_disks,
+    "long command": _long_command,
+    "overload": _overload,
+    "migration": _migration,
+    "proxy reloads": _proxy_reloads,
+    "follower loses large packets": _follower_loses_large_packets,
+    "follower's port closes": _followers_port_closes,
+    "no other can win": _no_other_can_win,
+    "followers are apart": _followers_are_apart,
+    "all lose large packets": partial(_all_lose_large_packets, has_tls=False),
+    "all lose large packets, with TLS": partial(_all_lose_large_packets, has_tls=True),
+    "earlier followers": _earlier_followers,
+}
+
+
+async def _run(hosts: LinkedHosts, situation: str) -> float:
+    await SITUATIONS[situation](hosts)
+    pause_seconds = hosts.pause_seconds
+    hosts.network.mend_ports_and_packets()
+    hosts.cut_off()
+    await hosts.begin(0)
+    deadline = hosts.loop.now + 15
+    while any((reasons := await hosts.probe()).values()):
+        if hosts.loop.now > deadline:
+            raise InvariantError(f"healed: not all are ready: {list(reasons.values())}")
+        await hosts.wait(1)
+    return pause_seconds
+
+
+def simulate_bad_links(seed: int, situation: str) -> float:
+    """Run one of `SITUATIONS`, and return how many seconds its last write took.
+
+    Raises:
+        InvariantError: a check has failed; the text starts with its name.
+    """
+    rng = random.Random(seed)  # noqa: S311 - histories must repeat
+    answer_seconds = discovery.ANSWER_SECONDS  # a simulation shortens it to less than a distance
+    with (
+        simulated(rng, f"bad_links.simulate_bad_links({seed}, {situation!r})") as loop,
+        mock.patch.object(discovery, "ANSWER_SECONDS", answer_seconds),
+    ):
+        return loop.run(_run(LinkedHosts(loop, rng), situation))

@@ -1,0 +1,91 @@
+"""Keep enough spare streams (`http/outgoing/spares.py`) for one change of leader.
+
+A member process keeps them to all members. Any other node keeps them to distant members: a new
+stream takes up to nine round trips, and a change of leader needs three in a row.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable
+from typing import Final
+
+from rafthttp.http.outgoing.spares import Spares, StreamTarget
+from rafthttp.http.streams.call_frames import QUERY
+from rafthttp.member.links.trials import LinkTrials, Trial
+from rafthttp.raft.raft import Raft
+from rafthttp.raft.types import Server, ServerAddress
+from rafthttp.support.supervisor import BackgroundTasks
+
+RAFT_STREAMS: Final = 5
+"""One stream is for heartbeats, one for entries, and three for rounds of votes or TimeoutNow."""
+
+CALL_STREAMS: Final = 2
+"""Calls share the open streams. A call whose caller gives up closes its stream."""
+
+_DISTANT_SECONDS: Final = 0.05
+_SAMPLE_COUNT: Final = 4
+"""A member is distant if so many requests in a row take `_DISTANT_SECONDS` or more."""
+
+_ANSWER_SECONDS: Final = 4.0
+_PAUSE_SECONDS: Final = 2.0
+
+
+class SpareStreams:
+    """Decides to which members one server keeps spare streams."""
+
+    def __init__(
+        self,
+        raft: Raft,
+        spares: Spares,
+        address_of: Callable[[Server], ServerAddress],
+        trials: LinkTrials,
+        is_member: Callable[[], bool],
+    ) -> None:
+        self._raft = raft
+        self._spares = spares
+        self._address_of = address_of
+        self._trials = trials
+        self._is_member = is_member
+        self._keeps_all = False
+        self._is_distant: dict[Server, bool | None] = {}
+
+    def keep_to_all(self, tasks: BackgroundTasks) -> None:
+        """Keep streams to every member from now on. Call this regularly."""
+        self._keeps_all = True
+        self._keep(self._list_others(), tasks)
+
+    async def keep_to_distant(self, tasks: BackgroundTasks) -> None:
+        """Measure each member once, and keep streams to the distant ones, until cancelled."""
+        while True:
+            await asyncio.sleep(_PAUSE_SECONDS)
+            if self._keeps_all:
+                continue
+            others = self._list_others()
+            results = await asyncio.gather(*map(self._measure, others))
+            self._is_distant = dict(zip(others, results, strict=True))
+            self._keep(filter(self._is_distant.get, others), tasks)
+
+    async def _measure(self, member: Server) -> bool | None:
+        """Return whether a member is distant, or None if it does not answer."""
+        if (is_distant := self._is_distant.get(member)) is not None:
+            return is_distant
+        for _ in range(_SAMPLE_COUNT):
+            answer = await self._trials.ask(member, Trial(), _ANSWER_SECONDS)
+            if answer is None:
+                return None
+            if answer.seconds < _DISTANT_SECONDS:
+                return False
+        return True
+
+    def _list_others(self) -> list[Server]:
+        members = self._raft.get_configuration().configuration.servers if self._is_member() else ()
+        return [member for member in members if member.id != self._raft.id]
+
+    def _keep(self, members: Iterable[Server], tasks: BackgroundTasks) -> None:
+        counts: dict[StreamTarget, int] = {}
+        for member in members:
+            address = self._address_of(member)
+            counts[StreamTarget(address, "", member.id)] = RAFT_STREAMS
+            counts[StreamTarget(address, QUERY, member.id)] = CALL_STREAMS
+        self._spares.keep(counts, tasks)

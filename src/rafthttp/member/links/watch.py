@@ -1,0 +1,242 @@
+"""Find out whether a leader is of no use, although its heartbeats pass.
+
+A cheap sign raises a suspicion, and trials confirm it. `Succession` decides what follows.
+
+| fault | sign | trial |
+|---|---|---|
+| closed port | no ping or call of a quorum arrives | those voters cannot reach the leader |
+| lost entries | no byte of the entries reaches a quorum | a large request does not, either |
+
+In both cases, the other voters also try whether they reach each other.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import Final, NamedTuple
+
+from rafthttp.member.links.pings import PING_SECONDS
+from rafthttp.member.links.trials import TRIAL_SECONDS_MAX, LinkTrials, Trial, TrialAnswer
+from rafthttp.raft.raft import Raft, deliveries_of
+from rafthttp.raft.types import Server, ServerID
+
+CHECK_SECONDS: Final = 0.25
+
+# These three times grow with a heartbeat timeout of over a second.
+_UNCALLED_SECONDS: Final = 2.5 * PING_SECONDS
+_STALLED_SECONDS: Final = 3.0
+"""TCP has sent a lost packet three more times by then."""
+_ANSWER_SECONDS: Final = 2.0
+
+_PATIENCE_FACTOR: Final = 4
+"""A trial gets this many times as long as a small request has just taken."""
+
+_REPEAT_SECONDS: Final = 5.0
+"""While a sign lasts, its trials are repeated after this time."""
+_UNABLE_REPEAT_SECONDS: Final = 60.0
+"""Members in Go and of earlier releases never ping, and can make no trial."""
+
+
+class LinkFault(NamedTuple):
+    """Why a leader is of no use.
+
+    Attributes:
+        text: This names the fault and its likely cause.
+        can_transfer: Whether a successor can get the leader's whole log.
+        successors: These voters reach a quorum without the leader. None if no voter can tell.
+    """
+
+    text: str
+    can_transfer: bool
+    successors: Collection[ServerID] | None
+
+
+class LinkWatch:
+    """Watches the links of one leadership.
+
+    `called_at` returns when a call of a member was last in progress on an open stream.
+    """
+
+    def __init__(
+        self, raft: Raft, trials: LinkTrials, called_at: Callable[[ServerID], float]
+    ) -> None:
+        self._raft = raft
+        self._trials = trials
+        self._called_at = called_at
+        self._clock = asyncio.get_running_loop().time
+        self._term = raft.current_term
+        self._last_calls: dict[ServerID, float] = {}
+        self._deliveries: dict[ServerID, tuple[int, float]] = {}
+        """For each member that waits for entries: the bytes that it has got, and since when."""
+        self._try_port_at = 0.0
+        self._try_entries_at = 0.0
+        self._port_fault: str | None = None
+        self._entries_fault: str | None = None
+        self._stuck_index = 0
+
+    @property
+    def fault_text(self) -> str | None:
+        """The fault that was last found, until it is over."""
+        return self._entries_fault or self._port_fault
+
+    async def check(self) -> LinkFault | None:
+        """Return a fault that trials have just confirmed. Call this every `CHECK_SECONDS`."""
+        if self._raft.commit_index > self._stuck_index:
+            self._entries_fault = None
+        if self._find_stalled() and self._clock() >= self._try_entries_at:
+            fault = await self._try_entries()
+            self._try_entries_at = self._clock() + _REPEAT_SECONDS
+            if fault is not None:
+                self._entries_fault = fault.text
+                self._stuck_index = self._raft.commit_index
+            return fault
+        if len(self._find_uncalling()) < self._quorum_size:
+            self._port_fault = None
+            self._try_port_at = 0.0
+        elif self._clock() >= self._try_port_at:
+            self._try_port_at = self._clock() + _REPEAT_SECONDS
+            fault = await self._try_port()
+            self._port_fault = None if fault is None else fault.text
+            return fault
+        return None
+
+    # -- signs
+
+    @property
+    def _scale(self) -> float:
+        return max(1.0, self._raft.reloadable_config().heartbeat_timeout)
+
+    @property
+    def _quorum_size(self) -> int:
+        return self._raft.get_configuration().configuration.quorum_size
+
+    def _find_uncalling(self) -> list[Server]:
+        """Return the voters that answer heartbeats, but whose pings do not arrive."""
+        now = self._clock()
+        voters = find_heard_voters(self._raft)
+        self._last_calls = {
+            voter.id: max(self._last_calls.get(voter.id, now), self._called_at(voter.id))
+            for voter in voters
+        }
+        latest = now - _UNCALLED_SECONDS * self._scale
+        return [voter for voter in voters if self._last_calls[voter.id] <= latest]
+
+    def _find_stalled(self) -> list[Server]:
+        """Return the members that answer heartbeats, but get no byte of the entries for them."""
+        raft = self._raft
+        now = self._clock()
+        earlier = self._deliveries
+        self._deliveries = {}
+        for member, count in deliveries_of(raft).items():
+            if _is_heard(raft, member):
+                earlier_count, since = earlier.get(member, (count, now))
+                self._deliveries[member] = (count, since if count == earlier_count else now)
+        latest = now - _STALLED_SECONDS * self._scale
+        stalled = {member for member, (_, since) in self._deliveries.items() if since <= latest}
+        return [member for member in raft.get_configuration().configuration if member.id in stalled]
+
+    def _blocks_commits(self, members: Sequence[Server]) -> bool:
+        supplied = [voter for voter in find_heard_voters(self._raft) if voter not in members]
+        return bool(members) and len(supplied) + 1 < self._quorum_size
+
+    # -- trials
+
+    async def _try_port(self) -> LinkFault | None:
+        raft = self._raft
+        answer_seconds = _ANSWER_SECONDS * self._scale
+        answers = await self._trials.ask_all(self._find_uncalling(), Trial(), answer_seconds)
+        witnesses = _find_witnesses(answers)
+        if len(witnesses) < self._quorum_size:
+            if len(witnesses) < len(answers):
+                self._try_port_at = self._clock() + _UNABLE_REPEAT_SECONDS
+            return None
+        targets = (raft.id, *(voter.id for voter in find_heard_voters(raft)))
+        trial = Trial(targets, _choose_patience(answers, self._scale))
+        reached = await self._ask_witnesses(witnesses, trial)
+        # If this process has only stood still, the pings have arrived by now.
+        cut_off = [
+            voter.id
+            for voter in self._find_uncalling()
+            if voter.id in reached and raft.id not in reached[voter.id]
+        ]
+        if len(cut_off) < self._quorum_size:
+            return None
+        text = (
+            f"{', '.join(cut_off)} cannot connect to {raft.id}. Check the proxy, the web server and"
+            f" the firewall on the host of {raft.id}"
+        )
+        return LinkFault(text, can_transfer=True, successors=self._find_successors(reached))
+
+    async def _try_entries(self) -> LinkFault | None:
+        raft = self._raft
+        answer_seconds = _ANSWER_SECONDS * self._scale
+        stalled = self._find_stalled()
+        # Heartbeats have no commit index, so a member would not know what it lacks.
+        notice = Trial(term=self._term, commit_index=raft.commit_index)
+        answers = await self._trials.ask_all(stalled, notice, answer_seconds)
+        if not self._blocks_commits(self._find_stalled()):
+            return None
+        seconds = _choose_patience(answers, answer_seconds)
+        own_trial = Trial(tuple(member.id for member in answers), seconds, is_large=True)
+        voters = find_heard_voters(raft)
+        trial = Trial(tuple(voter.id for voter in voters), seconds, is_large=True)
+        witnesses = [member for member in _find_witnesses(answers) if member in voters]
+        passed, reached = await asyncio.gather(
+            self._trials.find_reached(own_trial), self._ask_witnesses(witnesses, trial)
+        )
+        starved = [
+            member
+            for member in self._find_stalled()
+            if member in stalled and member.id not in passed
+        ]
+        if not self._blocks_commits(starved):
+            return None
+        text = (
+            f"the entries of {raft.id} do not reach {', '.join(member.id for member in starved)},"
+            " although heartbeats do. Large packets are probably lost: check the MTU between them"
+        )
+        is_unknown = not reached and len(voters) >= self._quorum_size
+        successors = None if is_unknown else self._find_successors(reached)
+        return LinkFault(text, can_transfer=False, successors=successors)
+
+    async def _ask_witnesses(
+        self, witnesses: Sequence[Server], trial: Trial
+    ) -> dict[ServerID, frozenset[ServerID]]:
+        answers = await self._trials.ask_all(witnesses, trial, 2 * trial.seconds)
+        return {
+            witness.id: answer.reached
+            for witness, answer in answers.items()
+            if answer.reached is not None
+        }
+
+    def _find_successors(self, reached: Mapping[ServerID, frozenset[ServerID]]) -> list[ServerID]:
+        return [
+            voter
+            for voter, others in reached.items()
+            if len(others - {self._raft.id}) + 1 >= self._quorum_size
+        ]
+
+
+def find_heard_voters(raft: Raft) -> list[Server]:
+    """Return the other voters that answer the heartbeats of this leader."""
+    voters = raft.get_configuration().configuration.voters
+    return [voter for voter in voters if _is_heard(raft, voter.id)]
+
+
+def _is_heard(raft: Raft, member: ServerID) -> bool:
+    progress = raft.peer_progress(member)
+    if progress is None:
+        return False
+    silent_seconds = asyncio.get_running_loop().time() - progress.contact
+    return silent_seconds <= raft.reloadable_config().heartbeat_timeout / 2
+
+
+def _find_witnesses(answers: Mapping[Server, TrialAnswer]) -> list[Server]:
+    """Return the members that can make trials."""
+    return [member for member, answer in answers.items() if answer.reached is not None]
+
+
+def _choose_patience(answers: Mapping[Server, TrialAnswer], seconds_min: float) -> float:
+    slowest = max((answer.seconds for answer in answers.values()), default=0.0)
+    return min(max(seconds_min, _PATIENCE_FACTOR * slowest), TRIAL_SECONDS_MAX)

@@ -1,0 +1,49 @@
+"""A leader that falls silent, a new one that waits for its streams, and candidates that yield."""
+
+from harness.cores.dialogue import Dialogue
+
+LEASES = "cluster a b c lease=on fast_failover=off\nstart\ntimeout a\n"
+
+
+def run(dialogue, commands):
+    return "\n".join(dialogue.run(commands))
+
+
+def test_a_silent_leader_loses_its_lease_before_another_is_elected():
+    dialogue = Dialogue()
+    run(dialogue, LEASES + "settle\nsleep 200ms\nsettle\nfall-silent a 6s")
+    assert "by lease" in run(dialogue, "read a 1")
+    assert run(dialogue, "sleep 900ms\nread a 2") == ""
+    assert "a  follower, term 3" in run(dialogue, "sleep 100ms\nsettle\n" * 40)
+
+
+def test_a_silent_leader_leads_on_in_its_term_if_nobody_is_elected():
+    dialogue = Dialogue()
+    run(dialogue, LEASES + "settle\nfall-silent a 6s")
+    assert run(dialogue, "sleep 5900ms a") == ""
+    assert "a  read 1 at 2" in run(dialogue, "sleep 200ms a\nsettle\nread a 1\nsettle")
+
+
+def test_a_new_leader_waits_an_election_timeout_longer_for_a_quorum_but_has_no_lease():
+    dialogue = Dialogue()
+    votes = "deliver a->b pre-vote\ndeliver b->a\nwrite a\ndeliver a->b vote\nwrite b\ndeliver b->a"
+    assert "a  leader" in run(dialogue, LEASES + votes)
+    output = run(dialogue, "read a 1\nsleep 1400ms a")
+    assert "follower" not in output
+    assert "read 1 at" not in output
+    assert "a  follower" in run(dialogue, "sleep 200ms a")
+
+
+def test_two_distant_candidates_do_not_split_the_votes():
+    dialogue = Dialogue()
+    run(dialogue, "cluster a b c\nstart a b\nsleep 2s\nsleep 100ms")
+    assert "a  leader, term 2" in run(
+        dialogue, "deliver b->a pre-vote\ndeliver a->b pre-vote\nsettle"
+    )
+
+
+def test_a_server_that_leads_last_campaigns_only_after_the_others_have_had_their_time():
+    dialogue = Dialogue()
+    run(dialogue, "cluster a b c leads_last=c\nstart")
+    assert "pre-vote" not in run(dialogue, "sleep 2900ms c")
+    assert "c  leader" in run(dialogue, "sleep 2100ms c\nsettle")

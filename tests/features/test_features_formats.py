@@ -80,10 +80,10 @@ def test_a_snapshot_of_version_6_is_restored():
 @pytest.mark.parametrize(
     ("request_", "plain"),
     [
-        (UseCache(b"op", None, True, 7), ["usecache", b"op", None, True, 7]),
+        (UseCache(b"op", None, True, 7, 8.0), ["usecache", b"op", None, True, 7, 8.0]),
         (
             UseCache(b"op", SessionRequest(b"s", 2, 1), False),
-            ["usecache", b"op", [b"s", 2, 1], False, None],
+            ["usecache", b"op", [b"s", 2, 1], False, None, None],
         ),
         (Fetch("n", ["k"]), ["fetch", "n", ["k"]]),
         (ReadCounts({"n": Tally(1, 2, 3, 4, 5)}, []), [{"n": [1, 2, 3, 4, 5]}, [], {}]),
@@ -95,13 +95,13 @@ def test_a_snapshot_of_version_6_is_restored():
         (locks.RenewAll([7]), ["renewall", [7]]),
         (locks.Wait([7], 0.5), ["wait", [7], 0.5]),
         (locks.Look("a", 7, True), ["look", "a", 7, True]),
-        (UseLocks(b"op", None, False), ["uselocks", b"op", None, False, None]),
+        (UseLocks(b"op", None, False), ["uselocks", b"op", None, False, None, None]),
         (FindHolder("a"), ["findholder", "a"]),
-        (jobs.UseJobs(b"op", None, False), ["usejobs", b"op", None, False, None]),
+        (jobs.UseJobs(b"op", None, False), ["usejobs", b"op", None, False, None, None]),
         (jobs.RequestRun("a"), ["requestrun", "a"]),
         (jobs.ReadProgress("a"), ["readprogress", "a"]),
         (queues.Cancel("q", "k"), ["cancel", "q", "k"]),
-        (queues.UseQueues(b"op", None, False), ["usequeues", b"op", None, False, None]),
+        (queues.UseQueues(b"op", None, False), ["usequeues", b"op", None, False, None, None]),
         (
             queues.Put("q", b"b", -1, 2, None, "k", 3, True),
             ["put", "q", b"b", -1, 2, None, "k", 3, True],
@@ -196,3 +196,13 @@ async def test_an_overview_of_an_fsm_has_the_same_fields():
         overview = msgspec.json.encode(await node.overview())
     assert overview.endswith(b',"locks":null,"stale_warning":null,"cache":null,"queues":null}')
     assert b'],"jobs":null,"locks"' in overview
+
+
+def test_a_request_of_an_earlier_client_lacks_the_time_of_its_call():
+    earlier = UseCache(b"op", None, True, 7, call_seconds=None)
+    assert (
+        msgspec.msgpack.decode(
+            msgspec.msgpack.encode(["usecache", b"op", None, True, 7]), type=UseCache
+        )
+        == earlier
+    )

@@ -111,10 +111,14 @@ def summary(
     return what, f"{format_median(ours)} {unit}", ", ".join(named)
 
 
-def main(measure: Measure) -> None:
-    """Run one measurement from the command line."""
+def main(measure: Measure, parts: Mapping[str, Measure] | None = None) -> None:
+    """Run one measurement from the command line, or with `--only` one of its `parts`."""
     parser = argparse.ArgumentParser()
     parser.add_argument("--quick", action="store_true", help="a short run")
     parser.add_argument("--directory", type=Path, help="where the clusters keep their files")
+    if parts:
+        parser.add_argument("--only", choices=parts, help="measure only this part")
     given = parser.parse_args()
+    if parts and given.only:
+        measure = parts[given.only]
     print(measure(given.quick, given.directory).markdown())

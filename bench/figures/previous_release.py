@@ -1,10 +1,10 @@
-"""Compare today's code with the previous release: the main rates, the cache and Celery.
+"""Compare today's code with the previous release: the main rates, the cache, Celery and failovers.
 
-    python -m bench.figures.previous_release [--quick]
+    python -m bench.figures.previous_release [--quick] [--only rates|cache|celery|failovers]
 
-The loads are those of `bench.compare.MAIN_TABLES`, `one_member` and `queues`, as plain Python. Each
-version has its own members and callers. They take turns, and each goes first in every other pair.
-A ratio is today's rate divided by the release's.
+The loads are those of `bench.compare.MAIN_TABLES`, `one_member`, `queues` and `failover`, as plain
+Python. Each version has its own members and callers. They take turns, and each goes first in every
+other pair. A ratio is today's rate or time divided by the release's.
 
 A row is marked if today's code is slower in every pair. Equal code gets that mark in one of 64 rows
 by chance, so repeat the run before you look for a cause. A quick run has one pair, and no marks.
@@ -13,6 +13,7 @@ by chance, so repeat the run before you look for a cause. A quick run has one pa
 from __future__ import annotations
 
 import os
+import statistics
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
@@ -23,16 +24,18 @@ from typing import Final
 from unittest.mock import patch
 
 from bench.compare import MAIN_TABLES, Table
-from bench.figures import one_member, queues
+from bench.figures import failover, one_member, queues
 from bench.figures.figure import Figure, Line, main
 from bench.figures.releases import Pair, Values, line
 from bench.pairs import running
+from bench.peers import members
 from bench.peers.base import Cluster, LineProcess, Load, sample
 from bench.peers.standalone_members import TODAY, run_members
 from harness.releases.library import RELEASES, Library, build
 
 PAIRS: Final = 6
 _TASKS: Final = 400
+_KILLS: Final = 3
 
 
 def take_turns(versions: Sequence[Callable[[], Values]], count: int) -> list[Pair]:
@@ -47,10 +50,13 @@ def take_turns(versions: Sequence[Callable[[], Values]], count: int) -> list[Pai
 
 
 def judge(what: str, pairs: Sequence[Pair], key: str = "rate") -> Line:
-    """Return the line for a rate. Fewer than `PAIRS` pairs cannot tell a loss from noise."""
+    """Return the line for a rate or a time. In fewer than `PAIRS` pairs, a loss may be noise."""
     measured = line(what, pairs, key)
     if len(pairs) < PAIRS:
         return measured
+    if key.endswith("_ms"):
+        is_met = any(new[key] <= old[key] for old, new in pairs)
+        return replace(measured, goal="≤ 1 in some pair", met=is_met)
     is_met = any(new[key] >= old[key] for old, new in pairs)
     return replace(measured, goal="≥ 1 in some pair", met=is_met)
 
@@ -112,18 +118,56 @@ def _compare_celery(
     yield judge("Celery: a worker drains", pairs, "drained_a_second")
 
 
-def measure(quick: bool, directory: Path | None) -> Figure:
+def _compare_failovers(
+    libraries: Sequence[Library], count: int, directory: Path | None
+) -> Iterator[Line]:
+    def run(cluster: members.Members) -> Values:
+        killed_ms = statistics.median(failover.outages_ms(cluster, failover.KILL, _KILLS))
+        (frozen_ms,) = failover.outages_ms(cluster, failover.STOP, 1)
+        cluster.wait_converged()
+        return {"killed_ms": killed_ms, "frozen_ms": frozen_ms}
+
+    with ExitStack() as stack:
+        versions: list[Callable[[], Values]] = []
+        for library in libraries:
+            make = partial(members.Serve, library=library)
+            versions.append(partial(run, stack.enter_context(members.running(make, directory))))
+        pairs = take_turns(versions, count)
+    yield judge("writes wait after the leader is killed", pairs, "killed_ms")
+    yield judge("writes wait after the leader freezes", pairs, "frozen_ms")
+
+
+def _compare_tables(
+    libraries: Sequence[Library], count: int, directory: Path | None
+) -> Iterator[Line]:
+    for table in {_name_load(table): table for table in MAIN_TABLES}.values():
+        yield from _compare_table(table, libraries, count, directory)
+
+
+def _compare_cache_rows(
+    libraries: Sequence[Library], count: int, directory: Path | None
+) -> Iterator[Line]:
+    for row in one_member.ROWS:
+        yield _compare_cache(row, libraries, count, directory)
+
+
+_PARTS: Final = {
+    "rates": _compare_tables,
+    "cache": _compare_cache_rows,
+    "celery": _compare_celery,
+    "failovers": _compare_failovers,
+}
+
+
+def measure(quick: bool, directory: Path | None, parts: Sequence[str] = tuple(_PARTS)) -> Figure:
     """Measure both versions in turn under each load."""
     release = build(RELEASES[-1])
-    libraries = (release, TODAY)
     count = 1 if quick else PAIRS
     lines: list[Line] = []
-    for table in {_name_load(table): table for table in MAIN_TABLES}.values():
-        lines += _compare_table(table, libraries, count, directory)
-    lines += (_compare_cache(row, libraries, count, directory) for row in one_member.ROWS)
-    lines += _compare_celery(libraries, count, directory)
-    return Figure(f"Rates, against release {release.name}", lines)
+    for part in parts:
+        lines += _PARTS[part]((release, TODAY), count, directory)
+    return Figure(f"Rates and failovers, against release {release.name}", lines)
 
 
 if __name__ == "__main__":
-    main(measure)
+    main(measure, {part: partial(measure, parts=[part]) for part in _PARTS})

@@ -23,10 +23,11 @@ from typing import Any, Protocol
 from bench.peers.base import MissingPeerError, free_ports, wait_until
 from bench.peers.go import BINARY
 from harness.processes.program import Program
-from rafthttp import form_cluster
+from harness.releases.library import Library
 
 COUNT = 3
 _ANSWER_SECONDS = 2.0
+_FORM_CLUSTER = "import sys, rafthttp; rafthttp.form_cluster(sys.argv[1], sys.argv[2:])"
 
 
 @dataclass(frozen=True)
@@ -159,21 +160,26 @@ class Members:
 
 
 class Serve:
-    """`rafthttp serve` (`Service`)."""
+    """`rafthttp serve`, of the installed package or of a given `library` (`Service`)."""
 
     one_by_one = False
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, library: Library | None = None) -> None:
         self.ports: Sequence[int] = free_ports(COUNT)
         self._directory = directory
-        form_cluster(directory, [f"127.0.0.1:{port}" for port in self.ports])
+        self._python = [sys.executable]
+        if library is not None:
+            self._python = ["env", f"PYTHONPATH={library.source}", sys.executable]
+        addresses = [f"127.0.0.1:{port}" for port in self.ports]
+        Program.run([*self._python, "-c", _FORM_CLUSTER, directory, *addresses], check=True)
 
     def command(self, number: int, *, again: bool) -> list[str]:
         """See `Service`."""
         del again
         node_id, addresses = f"n{number + 1}", [f"127.0.0.1:{port}" for port in self.ports]
         return [
-            *(sys.executable, "-m", "rafthttp", "serve", "--id", node_id),
+            *self._python,
+            *("-m", "rafthttp", "serve", "--id", node_id),
             *("--listen", addresses[number], "--members", ",".join(addresses)),
             *("--data-dir", str(self._directory / node_id)),
             *("--secret-file", str(self._directory / "secret")),

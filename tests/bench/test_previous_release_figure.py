@@ -23,3 +23,10 @@ def test_only_a_loss_in_every_pair_is_marked():
 
 def test_a_single_pair_gets_no_verdict():
     assert judge("a load", [LOSS]).met is None
+
+
+def test_a_longer_failover_is_a_loss():
+    longer = ({"killed_ms": 50}, {"killed_ms": 60})
+    shorter = ({"killed_ms": 50}, {"killed_ms": 40})
+    assert judge("a kill", [longer] * PAIRS, "killed_ms").met is False
+    assert judge("a kill", [shorter] * PAIRS, "killed_ms").met is True

@@ -60,6 +60,8 @@ FIGURES = (
     "growth",
     "busy_loop",
     "wide_area",
+    "distances",
+    "networks",
     "overload",
     "aged_hits",
     "aged_costs",

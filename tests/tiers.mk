@@ -12,7 +12,7 @@ QUICK_TESTS = -m '$(QUICK_MARKS)' $(if $(ALSO),$(CLUSTER_FILES_WITHOUT_ALSO),$(a
 CHEAP_TESTS := -m 'slow and (gate or not wide) and not (mutant or journey or soak)'
 
 # `make wide`. Each test file belongs to one subject.
-WIDE_SUBJECTS := simulators releases hosts features clusters operators
+WIDE_SUBJECTS := simulators releases hosts features clusters networks operators
 WIDE_PARTS := $(WIDE_SUBJECTS) mutants versions compiled site
 wide_in = -m 'wide and not (gate or mutant or journey or soak)' $(addprefix tests/,$(1))
 WIDE_simulators := $(call wide_in,harness fuzz raft state support)
@@ -20,6 +20,7 @@ WIDE_releases := $(call wide_in,release compat)
 WIDE_hosts := $(call wide_in,process/hosts process/member_process host node testing)
 WIDE_features := $(call wide_in,process/cache process/clients process/locks process/queues client contrib features)
 WIDE_clusters := $(call wide_in,process/kv process/membership process/replication process/security interop proxy http kv member)
+WIDE_networks := $(call wide_in,process/networks)
 WIDE_operators := $(call wide_in,process/examples process/operators admin bench cli deploy docs reference test_*.py)
 WIDE_mutants := -m 'slow and mutant and not (journey or soak)'
 WIDE_site := tests/docs/check_site.py

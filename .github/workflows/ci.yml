@@ -54,6 +54,7 @@ jobs:
           - wide hosts
           - wide features
           - wide clusters
+          - wide networks
           - wide operators
           - wide mutants
           - wide versions

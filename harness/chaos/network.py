@@ -8,13 +8,15 @@ so its packets arrive nowhere. Each direction of each link is cut separately.
 
 from __future__ import annotations
 
+import ctypes
 import os
 import shutil
 import sys
-from collections.abc import Iterable
-from contextlib import suppress
+from collections.abc import Generator, Iterable
+from contextlib import contextmanager, suppress
 from functools import cache
 from itertools import count
+from pathlib import Path
 from typing import Final, Protocol
 
 from harness.processes.program import Program
@@ -100,7 +102,7 @@ class Namespaces:
             _ip(
                 [
                     f"link set eth0 address {self._mac(number)}",
-                    f"addr add {self._host(number)}/24 dev eth0",
+                    f"addr add {self.host(number)}/24 dev eth0",
                     "link set lo up",
                     "link set eth0 up",
                 ],
@@ -108,7 +110,8 @@ class Namespaces:
             )
         self.heal()
 
-    def _host(self, number: int) -> str:
+    def host(self, number: int) -> str:
+        """Return the IP address of a namespace."""
         return f"{self._prefix}.{number + 1}"
 
     def _mac(self, number: int) -> str:
@@ -116,7 +119,7 @@ class Namespaces:
 
     def listen(self, number: int) -> str:
         """See `Network`."""
-        return f"{self._host(number)}:{self._port}"
+        return f"{self.host(number)}:{self._port}"
 
     def advertise(self, number: int) -> str:
         """See `Network`."""
@@ -125,6 +128,28 @@ class Namespaces:
     def wrapper(self, number: int) -> list[str]:
         """See `Network`. The command replaces `ip`, so it keeps the PID of the started process."""
         return [_program(), "netns", "exec", self._names[number]]
+
+    @contextmanager
+    def entered(self, number: int) -> Generator[None]:
+        """Move this thread into a namespace. The sockets and programs that it makes stay there."""
+        with (
+            Path("/proc/thread-self/ns/net").open("rb") as outside,
+            Path("/var/run/netns", self._names[number]).open("rb") as inside,
+        ):
+            _set_namespace(inside.fileno())
+            try:
+                yield
+            finally:
+                _set_namespace(outside.fileno())
+
+    def route_through(self, number: int, device: str) -> None:
+        """Send a namespace's packets for the others to a device of its own. `cut` misses them."""
+        routes = [
+            f"route add {self.host(other)} dev {device} src {self.host(number)}"
+            for other in range(self._size)
+            if other != number
+        ]
+        _ip([f"link set {device} up", *routes], self._names[number])
 
     def cut(self, links: Iterable[tuple[int, int]]) -> None:
         """See `Network`."""
@@ -139,7 +164,7 @@ class Namespaces:
 
     def _link(self, sender: int, neighbours: Iterable[tuple[int, str]]) -> None:
         lines = [
-            f"neigh replace {self._host(number)} lladdr {mac} dev eth0 nud permanent"
+            f"neigh replace {self.host(number)} lladdr {mac} dev eth0 nud permanent"
             for number, mac in neighbours
         ]
         _ip(lines, self._names[sender])
@@ -169,6 +194,11 @@ def links_between(one: Iterable[int], other: Iterable[int]) -> list[tuple[int, i
     """Return both directions of all links between two groups."""
     others = list(other)
     return [pair for a in one for b in others for pair in ((a, b), (b, a))]
+
+
+def _set_namespace(descriptor: int) -> None:
+    if ctypes.CDLL(None, use_errno=True).setns(descriptor, 0):  # `os.setns` needs Python 3.12
+        raise OSError(ctypes.get_errno(), "cannot enter a network namespace")
 
 
 def _path() -> str:

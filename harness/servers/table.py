@@ -7,7 +7,7 @@
 from __future__ import annotations
 
 import ssl
-from collections.abc import AsyncGenerator, Callable, Mapping
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -32,14 +32,14 @@ class TlsFiles:
     directory: Path
 
     @classmethod
-    def create(cls, directory: Path) -> TlsFiles:
-        """Write the files of a new authority, with a certificate for 127.0.0.1."""
+    def create(cls, directory: Path, hosts: Sequence[str] = ("127.0.0.1",)) -> TlsFiles:
+        """Write the files of a new authority, with one certificate for all `hosts`."""
         import trustme  # slow to import, and servers do not need it
         from cryptography.hazmat.primitives import serialization as pem
 
         files = cls(directory)
         authority: Any = trustme.CA()
-        issued = authority.issue_cert("127.0.0.1", common_name="member")
+        issued = authority.issue_cert(*hosts, common_name="member")
         authority.cert_pem.write_to_path(files["ca"])
         issued.cert_chain_pems[0].write_to_path(files["cert"])
         # granian only reads keys in PKCS #8.

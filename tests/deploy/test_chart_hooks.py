@@ -102,7 +102,8 @@ class Model:
             "conditions": [{"type": "Ready", "status": str(is_ready)}],
             "containerStatuses": [{"name": "member", "started": pod.is_started, "state": state}],
         }
-        return {"metadata": metadata, "spec": {"containers": [container]}, "status": status}
+        containers = [{"name": "mesh-proxy"}, container, {"name": "log-shipper"}]
+        return {"metadata": metadata, "spec": {"containers": containers}, "status": status}
 
     def read_stateful_set(self):
         return {
@@ -286,7 +287,7 @@ def test_fewer_members_are_refused_until_each_has_left(hooks, before, after):
     for number in reversed(range(after, before)):
         first_step = model.check(after).splitlines()[2]
         leave = f"rafthttp leave --url r-{number}.r-members:8101"
-        assert first_step == f"  kubectl --namespace shop exec r-0 -- {leave}"
+        assert first_step == f"  kubectl --namespace shop exec r-0 -c member -- {leave}"
         model.voters.remove(f"r-{number}")
     assert model.check(after) is None
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 
-from cluster import Cluster, Pod, Values
+from cluster import CONTAINER, Cluster, Pod, Values
 
 
 def find_refusal(values: Values, cluster: Cluster) -> str | None:
@@ -47,7 +47,7 @@ def _check_shrinking(
     if not remaining_members:
         return None
     kubectl = f"kubectl --namespace {values.namespace}"
-    rafthttp = f"{kubectl} exec {values.name}-0 -- rafthttp"
+    rafthttp = f"{kubectl} exec {values.name}-0 -c {CONTAINER} -- rafthttp"
     ready = [name for name in remaining_members if name in pods and pods[name].is_ready]
     # Members that are down go first, so that each step leaves a quorum.
     steps = [f"{rafthttp} remove {name}" for name in remaining_members if name not in ready]

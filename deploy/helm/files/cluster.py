@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any, Final
 
 PORT: Final = 8101
+CONTAINER: Final = "member"  # a service mesh may put its own container first
 _ACCOUNT: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 _ATTEMPTS: Final = 15  # new rights take a moment, and an API server may be restarting
 _RETRY_SECONDS: Final = 2
@@ -63,7 +64,7 @@ class Pod:
     """A pod of the StatefulSet.
 
     Attributes:
-        is_running: Whether its first container runs.
+        is_running: Whether the member's container runs.
         is_started: Whether that container has also passed its startup probe.
         has_member: Whether it runs a member, and not the idle command of a maintenance.
         is_alone: Whether the member lists only itself. It then adds no others.
@@ -86,7 +87,8 @@ class Pod:
     def from_object(cls, pod: dict[str, Any]) -> Pod:
         """Read a pod as the API server returns it."""
         metadata = pod["metadata"]
-        container = pod["spec"]["containers"][0]
+        containers = {entry["name"]: entry for entry in pod["spec"]["containers"]}
+        container = containers[CONTAINER]
         variables = {entry["name"]: entry.get("value", "") for entry in container.get("env", ())}
         conditions = {entry["type"]: entry for entry in pod["status"].get("conditions", ())}
         scheduling = conditions.get("PodScheduled", {})

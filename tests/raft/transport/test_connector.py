@@ -209,6 +209,7 @@ async def test_a_peer_that_moved_is_found_by_a_slow_look_up(
     with recorded_dials() as (connector, dials):
         assert await reach(connector, "peer") == "10.0.0.1"
         connector._reached["peer"] = SILENT
+        connector._found["peer"] = [SILENT]
         names.slow = {"peer"}
         names.found = {"peer": ["10.0.0.3"]}
         moving = asyncio.create_task(reach(connector, "peer"))
@@ -285,6 +286,25 @@ async def test_look_ups_and_remembered_names_are_bounded(
         for name in "cd":
             await reach(connector, name)
         assert list(connector._reached) == ["c", "d"]
+        assert list(connector._found) == ["c", "d"]
         assert await reach(connector, "10.0.0.9") == "10.0.0.9"
         assert await reach(connector, "::1") == "::1"
         assert len(dials.open) == 6
+
+
+@pytest.mark.parametrize("has_moved", [False, True])
+async def test_an_answer_that_came_too_late_serves_the_next_caller(names, has_moved):
+    with recorded_dials() as (connector, _):
+        if has_moved:
+            names.found = {"peer": ["10.0.0.1"]}
+            await reach(connector, "peer")
+        names.found = {"peer": [REFUSED, "10.0.0.2"]}
+        await asyncio.wrap_future(connector.look_up("peer"))  # no connection waits for it
+        names.slow = {"peer"}
+        assert await reach(connector, "peer") == "10.0.0.2"
+        assert connector.is_looking_up("peer")
+
+        names.found = {"peer": ["10.0.0.3"]}
+        asyncio.get_running_loop().call_later(2 * module.RESOLUTION_SECONDS, names.answered.set)
+        with module.looking_up_anew():
+            assert await reach(connector, "peer") == "10.0.0.3"

@@ -4,6 +4,9 @@ If a name server does not answer, `getaddrinfo` blocks for 20 s and more, and as
 threads that the application needs, too. `Connector` looks up each name on a thread of its own.
 Then it tries the addresses of the name, one every quarter of a second, until one connects (RFC
 8305, "happy eyeballs").
+
+A look-up may outlast every caller that waits for it. So its answer is kept, and serves later
+callers while their own look-up is slow.
 """
 
 from __future__ import annotations
@@ -32,10 +35,10 @@ LOOKUPS_MAX: Final = 64
 more can only mean that no name server answers. Further look-ups then fail at once."""
 
 NAMES_MAX: Final = 1024
-"""The most names whose last good address is remembered. The least recently used is dropped."""
+"""The most names whose addresses are remembered. The least recently used is dropped."""
 
 RESOLUTION_SECONDS: Final = 0.05
-"""How long a look-up may take before the last good address is tried, too (RFC 8305 §3)."""
+"""How long a look-up may take before the remembered addresses are tried (RFC 8305 §3)."""
 
 ATTEMPT_SECONDS: Final = 0.25
 """How long to wait for one address before the next one is tried, too (RFC 8305 §5)."""
@@ -58,11 +61,13 @@ def looking_up_anew() -> Generator[None]:
 
 
 class Connector:
-    """Opens connections, and remembers the last good address of each name."""
+    """Opens connections, and remembers the last answer and the last good address of each name."""
 
     def __init__(self) -> None:
         self._lookups: dict[str, Future[list[str]]] = {}
         self._reached: OrderedDict[str, str] = OrderedDict()
+        self._found: OrderedDict[str, list[str]] = OrderedDict()
+        """The answer of each name's last look-up. The threads of the look-ups write it."""
 
     async def connect(
         self, factory: Callable[[], _P], host: str, port: int, **options: Any
@@ -78,14 +83,15 @@ class Connector:
             return await loop.create_connection(factory, host, port, **options)
         last = None if _looks_up_anew.get() else self._reached.get(host)
         lookup = asyncio.wrap_future(self.look_up(host))
+        earlier = [] if _looks_up_anew.get() else self._found.get(host, [])
         attempts: dict[asyncio.Task[tuple[asyncio.Transport, _P]], str] = {}
         reached: asyncio.Task[tuple[asyncio.Transport, _P]] | None = None
         errors: list[BaseException] = []
         tried: set[str] = set()
         try:
-            await asyncio.wait({lookup}, timeout=None if last is None else RESOLUTION_SECONDS)
+            await asyncio.wait({lookup}, timeout=RESOLUTION_SECONDS if last or earlier else None)
             while True:
-                untried = [x for x in _addresses(lookup, last) if x not in tried]
+                untried = [x for x in _addresses(lookup, earlier, last) if x not in tried]
                 if _looks_up_anew.get():
                     random.shuffle(untried)
                 if untried:
@@ -155,13 +161,17 @@ class Connector:
         try:
             found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
         except Exception as error:  # noqa: BLE001 - a thread's top; the callers get the exception
+            self._found.pop(host, None)
             del self._lookups[host]
             lookup.set_exception(error)
         else:
+            addresses = _alternate_families((family, str(name[0])) for family, *_, name in found)
+            self._found.pop(host, None)
+            self._found[host] = addresses
+            if len(self._found) > NAMES_MAX:
+                self._found.popitem(last=False)
             del self._lookups[host]
-            lookup.set_result(
-                _alternate_families((family, str(name[0])) for family, *_, name in found)
-            )
+            lookup.set_result(addresses)
 
 
 @lru_cache(maxsize=NAMES_MAX)
@@ -182,10 +192,14 @@ def _alternate_families(found: Iterable[tuple[int, str]]) -> list[str]:
     return [address for turn in turns for address in turn if address is not None]
 
 
-def _addresses(lookup: asyncio.Future[list[str]], last: str | None) -> list[str]:
-    """Return the addresses to try, the last good one first. It is the only one until `lookup`."""
+def _addresses(
+    lookup: asyncio.Future[list[str]], earlier: list[str], last: str | None
+) -> list[str]:
+    """Return the addresses to try, the last good one first. `earlier` counts until `lookup`."""
     if lookup.done() and lookup.exception() is None:
         return sorted(lookup.result(), key=lambda address: address != last)
+    if earlier and not lookup.done():
+        return sorted(earlier, key=lambda address: address != last)
     return [] if last is None else [last]
 
 

@@ -85,6 +85,11 @@ class Pipeline:
         self._dialing: asyncio.Task[None] | None = None
         self._has_ended = False
 
+    @property
+    def sent_bytes(self) -> int | None:
+        """How many bytes the peer has received; None until the stream is open."""
+        return None if self._stream is None else self._stream.sent_bytes
+
     def open(self, dial: Callable[[], Awaitable[Stream]]) -> asyncio.Task[None]:
         """Begin to open the stream. The caller owns the task.
 

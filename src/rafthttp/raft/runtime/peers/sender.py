@@ -93,8 +93,7 @@ class PeerSender:
         if not self._inflight or not isinstance(self._append, Pipeline):
             return None
         oldest, _, _ = self._inflight[0]
-        stream = self._append._stream
-        return None if stream is None or oldest.last <= self._last_log else stream.sent_bytes
+        return None if oldest.last <= self._last_log else self._append.sent_bytes
 
     def send(self, send: Send) -> None:
         """Send one AppendEntries, after all earlier ones."""

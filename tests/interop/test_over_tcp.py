@@ -136,3 +136,39 @@ async def test_asking_for_snapshots_during_concurrent_writes_does_not_block_the_
         assert ledger.digest.hex() == leader.stats()["fsm"]["digest"]
     finally:
         await raft.shutdown()
+
+
+async def test_a_follower_that_stops_during_writes_gets_entries_after_each_restart(
+    make_cluster, tmp_path
+):
+    """An error in its pipeline can block a leader in Go for the rest of its term."""
+    cluster = make_cluster("g")
+    leader = start_go(cluster)
+    address = cluster.free_address()
+    host, _, port = address.rpartition(":")
+    await asyncio.to_thread(leader.post, "addnonvoter", id="p1", address=address)
+
+    async def write(done):
+        while not done.is_set():
+            await asyncio.to_thread(leader.apply, command("c"))
+
+    async def follow_and_stop():
+        stores = SqliteStore.open(tmp_path / "p1", "p1"), FileSnapshotStore(tmp_path / "snapshots")
+        transport = NetworkTransport(await TCPStreamLayer.listen(host, int(port)))
+        raft = await Raft.start(Config("p1"), Ledger(), *stores, transport)
+        done = asyncio.Event()
+        async with asyncio.TaskGroup() as writers:
+            try:
+                index = (await asyncio.to_thread(leader.apply, command("c")))["index"]
+                await until(lambda: raft.applied_index >= index, "the leader sends entries")
+                for _ in range(6):
+                    writers.create_task(write(done))
+                async with asyncio.timeout(30):
+                    while raft.last_index < index + 30:  # noqa: ASYNC110 - stop before the flush
+                        await asyncio.sleep(0)
+            finally:
+                await raft.shutdown()
+                done.set()
+
+    for _ in range(20):
+        await follow_and_stop()

@@ -502,3 +502,33 @@ async def test_a_pipeline_is_closed_without_the_held_answer_and_without_a_failov
         assert closed.is_set()
         assert not end.data
         assert not node.server.gone
+
+
+@pytest.mark.parametrize("kind", ["memory"])
+async def test_a_pipeline_gets_its_earlier_answers_and_no_error(raw_client):
+    async with raw_client() as (node, dial):
+        node.server.hold = True
+        end = await dial()
+        end.stream.write(3 * _ENCODER.encode(7, 5, 7, [], 5))
+        await until(lambda: len(node.server.held) == 3)
+        first, (_, failing), last = node.server.held
+        failing.fail_or_close("stopping")
+        node.server.answer(*last)
+        node.server.answer(*first)
+        await until(lambda: end.stream.is_closed)
+        assert [answer.error for answer in _answers(end.data, [0, 0, 0])] == [""]
+        assert not node.server.gone
+
+
+async def test_requests_outside_a_pipeline_get_the_reason_of_a_failure(raw_client):
+    async with raw_client() as (node, dial):
+        node.server.hold = True
+        end = await dial()
+        requests = [_HEARTBEAT, _vote(1), encode_request(TimeoutNowRequest(_HEADER))]
+        rpcs = [request[0] for request in requests]
+        end.stream.write(b"".join(requests))
+        await until(lambda: len(node.server.held) == 3)
+        for _, rpc in node.server.held:
+            rpc.fail_or_close("stopping")
+        await until(lambda: len(_answers(end.data, rpcs)) == 3)
+        assert {answer.error for answer in _answers(end.data, rpcs)} == {"stopping"}

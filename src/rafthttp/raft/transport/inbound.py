@@ -37,6 +37,9 @@ _log = logging.getLogger("rafthttp.transport")
 # by default. Beyond that the stream stops reading, and TCP makes the peer wait.
 OUTSTANDING_MAX: Final = 128
 
+# This payload closes the stream in place of an answer.
+_NO_ANSWER: Final = b""
+
 
 class InboundOwner(Protocol):
     """The transport, as an `InboundStream` sees it."""
@@ -53,11 +56,12 @@ class InboundOwner(Protocol):
 class _PendingAnswer:
     """Implements `InboundRpc`, and keeps the answer until those before it are sent."""
 
-    __slots__ = ("body", "payload", "stream")
+    __slots__ = ("body", "may_be_pipelined", "payload", "stream")
 
     def __init__(self, stream: InboundStream, body: SnapshotBody | None) -> None:
         self.stream = stream
         self.body = body
+        self.may_be_pipelined = False
         self.payload: bytes | None = None
 
     def respond(self, response: Response) -> None:
@@ -70,6 +74,12 @@ class _PendingAnswer:
         """Send an error text and a nil body (`InboundRpc`)."""
         assert self.payload is None, "one answer a request"
         self.payload = encode_failure(text)
+        self.stream.answered(self)
+
+    def fail_or_close(self, text: str) -> None:
+        """Send an error text, but never into a pipeline (`StreamedRpc`)."""
+        assert self.payload is None, "one answer a request"
+        self.payload = _NO_ANSWER if self.may_be_pipelined else encode_failure(text)
         self.stream.answered(self)
 
     def close_if_pipelined(self, seconds: float, on_closed: Callable[[], None]) -> None:
@@ -290,6 +300,8 @@ class InboundStream:
             answer.fail(refusal)
         elif isinstance(request, AppendEntriesRequest):
             check_append(request)
+            # Go begins a pipeline after entries were accepted, and sends no heartbeats in it.
+            answer.may_be_pipelined = request.prev_log_index > 0
             self._handler.on_append_entries(request, answer)
         elif isinstance(request, RequestVoteRequest):
             self._handler.on_request_vote(request, answer)
@@ -307,7 +319,7 @@ class InboundStream:
         ready: list[bytes] = []
         while answers:
             answer = answers[0]
-            if answer.payload is None or (answer.body is not None and not answer.body.complete):
+            if not answer.payload or (answer.body is not None and not answer.body.complete):
                 break
             if self._held is not None and answer is self._held.answer:
                 break
@@ -315,3 +327,6 @@ class InboundStream:
             answers.popleft()
         if ready:
             self._stream.write(ready[0] if len(ready) == 1 else b"".join(ready))
+        if answers and answers[0].payload == _NO_ANSWER:
+            self.was_closed_for_pipelining = True
+            self.close()

@@ -26,7 +26,7 @@ from rafthttp.raft.runtime.log.cache import LogCache
 from rafthttp.raft.runtime.number_limits import check_numbers
 from rafthttp.raft.runtime.snapshots.install import Installer, check_snapshot_request
 from rafthttp.raft.runtime.snapshots.new_members import NO_RESTORE, NO_STORE
-from rafthttp.raft.transport.protocols import NO_STATE, InboundRpc, SnapshotReader
+from rafthttp.raft.transport.protocols import NO_STATE, InboundRpc, SnapshotReader, StreamedRpc
 from rafthttp.raft.types import Leader, ServerAddress, ServerID
 from rafthttp.raft.wire.records import (
     AppendEntriesRequest,
@@ -277,12 +277,14 @@ class Inbound:
         self._held.clear()
         waiting, self._waiting = self._waiting, {}
         for rpc, _ in waiting.values():
-            rpc.fail("raft is already shutdown")
+            _fail_or_close(rpc, "raft is already shutdown")
 
     def _refuses(self, request: Request, rpc: InboundRpc) -> bool:
         """Return whether this server answers no RPC, and fail this one if so (S6)."""
         if self._closed or self._core.disk_failed:
-            rpc.fail("raft is already shutdown" if self._closed else "the disk has failed")
+            _fail_or_close(
+                rpc, "raft is already shutdown" if self._closed else "the disk has failed"
+            )
             return True
         if self.refuses_all:
             if len(self.refused) < _REFUSED_MAX:
@@ -329,3 +331,11 @@ class Inbound:
         known = self._heard_leader
         if known is None or known.id != leader or known.address != address:
             self._heard_leader = Leader(leader, address)
+
+
+def _fail_or_close(rpc: InboundRpc, text: str) -> None:
+    """Fail an RPC of a server that has accepted entries so far, and block no leader in Go."""
+    if isinstance(rpc, StreamedRpc):
+        rpc.fail_or_close(text)
+    else:
+        rpc.fail(text)

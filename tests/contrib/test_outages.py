@@ -18,6 +18,7 @@ from rafthttp.contrib.options import (
     parse_connection,
 )
 from rafthttp.features.queues import calls
+from rafthttp.raft.errors import ForwardError
 from rafthttp.state.sessions.patience import OUTLAST_OUTAGE, OUTLAST_RESTART
 
 pytestmark = pytest.mark.slow
@@ -132,3 +133,12 @@ async def test_a_cluster_that_starts_gets_the_timeout_and_its_leader_ends_the_ou
             assert await call
             await until(lambda: outage._until < 0)
             assert await hasty.on_loop.get("k") == 1
+
+
+def test_an_error_begins_with_its_cause_and_claims_nothing_of_silent_members():
+    outage = outages.Outage()
+    cause = ForwardError("the name m1 could not be resolved")
+    outage._refuse({}, {"m1:8100": cause}, now=0)
+    assert str(outage._error(Outcome.DEFINITE)) == (
+        f"m1:8100: {cause}; the call does not wait, and nothing was done"
+    )

@@ -33,7 +33,14 @@ from rafthttp.client.order import LOCAL, NoMemberError
 from rafthttp.client.sender import Sender
 from rafthttp.contrib.reports import host_outage
 from rafthttp.features.probes import CONFIRMED_READ
-from rafthttp.raft.errors import Outcome, OverloadedError, RaftError, ShutdownError, TimedOutError
+from rafthttp.raft.errors import (
+    ForwardError,
+    Outcome,
+    OverloadedError,
+    RaftError,
+    ShutdownError,
+    TimedOutError,
+)
 from rafthttp.raft.support.log_limit import LogLimit
 from rafthttp.raft.types import ServerAddress
 from rafthttp.state.sessions.attempts import NoAccessError
@@ -112,7 +119,7 @@ class Outage:
     def _ask_host(self) -> None:
         self._is_of_host = host_outage(self.node) > 0
         if self._is_of_host:
-            self._cause = "another worker of this host has logged the reason"
+            self._cause = "another worker of this host has logged the reason for an outage"
             self._until = time.monotonic() + _PAUSE_SECONDS
             self.has_answered = True
 
@@ -154,8 +161,8 @@ class Outage:
 
     def _error(self, outcome: Outcome) -> TimedOutError:
         effect = describe_outcome(outcome)
-        text = f"the call does not wait, because no member has a leader, and {effect}"
-        return TimedOutError(f"{text}; {self._cause}", outcome=outcome)
+        text = f"{self._cause}; the call does not wait, and {effect}"
+        return TimedOutError(text, outcome=outcome)
 
     def _suspect(self, sender: Sender, since: float) -> None:
         if (watch := self._watches.get(sender)) is None or watch.done():
@@ -197,7 +204,7 @@ class Outage:
         errors: dict[ServerAddress, RaftError],
         now: float,
     ) -> None:
-        self._cause = "; ".join(f"{address}: {error}" for address, error in errors.items())
+        self._cause = _describe_cause(errors)
         if now >= self._until:
             self._refuses_stale = False
             self._log_limit.forget()
@@ -217,6 +224,17 @@ class Outage:
                     self._refuses_stale = True
                 del waiting[limit]
                 limit.reschedule(0)
+
+
+def _describe_cause(errors: dict[ServerAddress, RaftError]) -> str:
+    """List the errors of a probe. Only a member that answers can say that it has no leader."""
+    reasons = [
+        str(error) if address in str(error) else f"{address}: {error}"
+        for address, error in errors.items()
+    ]
+    if not all(isinstance(error, ForwardError | ShutdownError) for error in errors.values()):
+        reasons.append("of those that answer, no member has a leader")
+    return "; ".join(reasons)
 
 
 def _expects_member(sender: Sender) -> bool:

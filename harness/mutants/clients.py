@@ -7,7 +7,7 @@ from contextlib import nullcontext
 from typing import Final
 
 from harness.mutants.mutant import ExpectedOfClients, Patch
-from rafthttp.client import cluster_search
+from rafthttp.client import cluster_change, cluster_search
 from rafthttp.client.known_cluster import KnownCluster
 
 
@@ -23,17 +23,17 @@ def clients_follow_remembered_addresses(patch: Patch) -> None:
 
 def clients_leave_during_an_election(patch: Patch) -> None:
     """A client leaves its cluster as soon as that has no leader."""
-    patch.set(cluster_search, "LEADERLESS_SECONDS", 0.0)
+    patch.set(cluster_change, "LEADERLESS_SECONDS", 0.0)
 
 
 def clients_leave_during_a_restart(patch: Patch) -> None:
     """A client trusts a name server that may be behind, as soon as its members are silent."""
-    patch.set(cluster_search, "OLD_NAME_SECONDS", 0.0)
+    patch.set(cluster_change, "OLD_NAME_SECONDS", 0.0)
 
 
 def old_members_keep_their_clients(patch: Patch) -> None:
     """A member that will never have a leader again keeps a client from the new cluster."""
-    patch.set(cluster_search, "LEADERLESS_SECONDS", math.inf)
+    patch.set(cluster_change, "LEADERLESS_SECONDS", math.inf)
 
 
 BUGS: Final = (

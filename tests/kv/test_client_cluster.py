@@ -1,6 +1,7 @@
 """A `KVClient` stays with its cluster, and follows when another one has replaced it."""
 
 import asyncio
+from concurrent.futures import Future
 from contextlib import AsyncExitStack, asynccontextmanager
 
 import httpx
@@ -14,6 +15,7 @@ from rafthttp.kv.app import create_app
 from rafthttp.kv.client import KVClient
 from rafthttp.kv.client_cluster import ClientCluster
 from rafthttp.kv.state import KeyValues
+from rafthttp.raft.transport.connector import Connector
 
 
 @asynccontextmanager
@@ -103,3 +105,29 @@ async def test_an_old_node_without_a_leader_holds_the_client_for_a_while(last_co
 )
 async def test_another_cluster_is_not_followed(statuses):
     assert await knowing_own(statuses).follow(["given"], ["given", "found"]) is None
+
+
+@pytest.mark.parametrize(
+    ("host", "second_status", "pause", "seconds"),
+    [
+        ("name", None, 2, 30),
+        ("name", None, 60, 60),
+        ("name", OTHER, 2, 0),
+        ("10.0.0.1", None, 2, 0),
+    ],
+    ids=["a name", "rare calls", "none is silent", "an address"],
+)
+@in_virtual_time
+async def test_a_name_that_may_be_stale_is_waited_out(
+    monkeypatch, host, second_status, pause, seconds
+):
+    lookup = Future()
+    lookup.set_result(["10.0.0.1"])
+    monkeypatch.setattr(Connector, "look_up", lambda *_: lookup)
+    urls = [f"http://{host}", "http://second"]
+    cluster = knowing_own({urls[0]: OTHER, urls[1]: second_status})
+    waited = 0
+    while await cluster.follow(urls, urls) is None and waited < 200:
+        await asyncio.sleep(pause + 0.01)
+        waited += pause
+    assert waited == seconds

@@ -21,12 +21,13 @@ from collections.abc import Awaitable, Callable, Iterable
 from typing import Final, NamedTuple
 
 from rafthttp.client.attempts import UnknownRequestError
+from rafthttp.client.cluster_change import seconds_to_stay
 from rafthttp.client.known_cluster import KnownCluster
-from rafthttp.client.local_addresses import is_remote_name
 from rafthttp.client.order import LOCAL
 from rafthttp.client.routes import Routes
 from rafthttp.features.probes import CONFIRMED_READ
 from rafthttp.http.cluster_view import LEADERLESS_SECONDS, SAMPLES, ClusterView
+from rafthttp.http.validation import split_address
 from rafthttp.member.operations.client_format import ClientRequest
 from rafthttp.raft.errors import OverloadedError, RaftError
 from rafthttp.raft.support.log_limit import REMINDER_SECONDS, LogLimit
@@ -40,9 +41,6 @@ _GREETING_SECONDS: Final = 3.0
 _READ_SECONDS: Final = 2.0
 """Together, a silent member keeps a client for half of a call's default timeout."""
 
-OLD_NAME_SECONDS: Final = 30.0
-"""A name server may give out an old address for so long, as that of Kubernetes does."""
-
 _PAUSE_SECONDS: Final = 1.0
 """The pause after a search that has found the client's own cluster."""
 
@@ -50,6 +48,10 @@ _PAUSE_SECONDS: Final = 1.0
 class _Sighting(NamedTuple):
     address: ServerAddress
     view: ClusterView
+
+    @property
+    def host(self) -> str:
+        return "127.0.0.1" if self.address == LOCAL else split_address(self.address)[0]
 
 
 class ClusterSearch:
@@ -127,25 +129,20 @@ class ClusterSearch:
                 return
             now = loop.time()
             own = [view for _, view in sightings if self._cluster.includes(view)]
-            for view in own:
-                leaderless_since = min(began, now - (view.leaderless_seconds or 0))
-                may_move_at = max(may_move_at, leaderless_since + LEADERLESS_SECONDS)
-            if not own and await self._may_be_misled(sightings, strangers):
-                may_move_at = max(may_move_at, began + OLD_NAME_SECONDS)
+            answering = {LOCAL, *(address for address, _ in sightings)}
+            seconds = await seconds_to_stay(
+                own,
+                (sighting.host for sighting in strangers),
+                is_any_silent=not answering.issuperset(self._routes.list_addresses()),
+                waited=now - began,
+            )
+            may_move_at = max(may_move_at, now + seconds)
             if was_due and now >= may_move_at:
                 self._move(strangers, has_old_members=bool(own))
                 return
             await asyncio.sleep(_PAUSE_SECONDS)
         self._warn_of_stranger(met_at)
         await asyncio.sleep(_PAUSE_SECONDS)
-
-    async def _may_be_misled(self, sightings: list[_Sighting], strangers: list[_Sighting]) -> bool:
-        """Return whether the own members may be restarting, while an old name leads elsewhere."""
-        answering = {LOCAL, *(address for address, _ in sightings)}
-        if answering.issuperset(self._routes.list_addresses()):
-            return False
-        addresses = [address for address, _ in strangers]
-        return LOCAL not in addresses and all(await asyncio.gather(*map(is_remote_name, addresses)))
 
     def _has_own_leader(self, sightings: list[_Sighting]) -> bool:
         return any(

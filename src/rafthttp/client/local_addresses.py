@@ -63,9 +63,8 @@ class LocalAddresses:
         self._ips[host] = [] if lookup.exception() else lookup.result()
 
 
-async def is_remote_name(address: str) -> bool:
-    """Return whether an address has a name that stands for no loopback address."""
-    host, _ = split_address(address)
+async def is_remote_name(host: str) -> bool:
+    """Return whether a host is a name that stands for no loopback address."""
     with suppress(ValueError):
         ipaddress.ip_address(host)
         return False

@@ -7,13 +7,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Container, Sequence
+from collections.abc import Awaitable, Callable, Container, Iterable, Sequence
 from typing import Final
 
 import httpx
 import msgspec
 
-from rafthttp.http.cluster_view import LEADERLESS_SECONDS, SAMPLES
+from rafthttp.client.cluster_change import seconds_to_stay
+from rafthttp.http.cluster_view import SAMPLES, ClusterView
 from rafthttp.http.passwords import shown_url
 from rafthttp.kv.model import ANY_CLUSTER, CLUSTER_HEADER
 from rafthttp.raft.support.log_limit import REMINDER_SECONDS, LogLimit
@@ -34,6 +35,10 @@ class _Status(msgspec.Struct):
     leader: object = None
     last_contact: float | None = None
 
+    @property
+    def view(self) -> ClusterView:
+        return ClusterView(self.cluster_id, 0 if self.leader else self.last_contact or None)
+
 
 class ClientCluster:
     """Names the cluster in each request, and finds out whether it has been replaced.
@@ -51,9 +56,10 @@ class ClientCluster:
         self._id = ANY_CLUSTER
         self._searching = asyncio.Lock()
         self._log_limit = LogLimit(REMINDER_SECONDS)
-        self._leaderless_since = 0.0
+        self._missed_since: float | None = None
+        """Since this time, searches have found another cluster, and no leader of the own one."""
         self._leaderless_at = float("-inf")
-        """The latest search that has found no leader ended at this time."""
+        """The latest search that has found own nodes without a leader ended at this time."""
 
     @property
     def headers(self) -> dict[str, str]:
@@ -62,6 +68,7 @@ class ClientCluster:
 
     def note_answer(self, response: httpx.Response) -> None:
         """Stay with the cluster of a node that has carried a request out, if it is the first."""
+        self._missed_since = None
         if self._id == ANY_CLUSTER:
             self._id = response.headers.get(CLUSTER_HEADER, ANY_CLUSTER)
 
@@ -91,10 +98,14 @@ class ClientCluster:
                 for url, status in statuses
                 if url in given and status.leader and status.cluster_id not in (None, self._id)
             }
-            if not strangers or self._is_held(statuses):
+            if not strangers:
+                self._missed_since = None
+                return None
+            if await self._is_held(statuses, strangers, given):
                 return None
             # A URL may lead to the members of both clusters.
-            if self._is_held(await self._ask_all(list(strangers) * SAMPLES)):
+            statuses += await self._ask_all(list(strangers) * SAMPLES)
+            if await self._is_held(statuses, strangers, given):
                 return None
             url, cluster_id = next(iter(strangers.items()))
             assert cluster_id is not None, "a stranger has an id"
@@ -107,22 +118,30 @@ class ClientCluster:
                 self._id,
             )
             self._id = cluster_id
+            self._missed_since = None
             return url
 
-    def _is_held(self, statuses: list[tuple[str, _Status]]) -> bool:
-        """Return whether a node of the own cluster has a leader, or has lately had one."""
+    async def _is_held(
+        self, statuses: list[tuple[str, _Status]], strangers: Iterable[str], given: Sequence[str]
+    ) -> bool:
+        """Return whether the client must stay with its cluster for now."""
         own = [status for _, status in statuses if status.cluster_id == self._id]
-        if not own:
-            return False
-        if any(status.leader for status in own):
-            self._leaderless_at = float("-inf")
-            return True
         now = asyncio.get_running_loop().time()
-        if now - self._leaderless_at > _SAME_SEARCH_SECONDS:
-            self._leaderless_since = now
-        self._leaderless_at = now
-        waited = now - self._leaderless_since
-        return any(max(status.last_contact or 0, waited) < LEADERLESS_SECONDS for status in own)
+        may_be_new_election = bool(own) and now - self._leaderless_at > _SAME_SEARCH_SECONDS
+        if self._missed_since is None or may_be_new_election:
+            self._missed_since = now
+        waited = now - self._missed_since
+        if any(status.leader for status in own):
+            self._missed_since = None
+        elif own:
+            self._leaderless_at = now
+        seconds = await seconds_to_stay(
+            [status.view for status in own],
+            (httpx.URL(url).host for url in strangers),
+            is_any_silent=not {url for url, _ in statuses}.issuperset(given),
+            waited=waited,
+        )
+        return seconds > 0
 
     async def _ask_all(self, urls: Sequence[str]) -> list[tuple[str, _Status]]:
         statuses = await asyncio.gather(*map(self._ask, urls))

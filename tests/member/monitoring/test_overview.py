@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -15,6 +16,7 @@ from rafthttp import (
     ServerID,
     Suffrage,
 )
+from rafthttp.member.monitoring.clocks import ClockOffset
 from rafthttp.member.monitoring.overview import Overview, PollResult, make_overview
 from rafthttp.member.monitoring.own_report import ServerReport, Times, times
 from rafthttp.raft.runtime.reporting.leader_history import TERMS_MAX, LeaderHistory, LeaderTerm
@@ -50,6 +52,14 @@ def test_of_two_leaders_the_one_with_the_higher_term_is_shown() -> None:
     overview = judge(*terms, a=says("a", "b", 3), b=says("b", "b", 3), c=says("c", "c", 2))
     assert (overview.leader, overview.term, overview.headline) == ("b", 3, "c is not healthy")
     assert [(one.since, one.until) for one in overview.leaders] == [(1090, None), (1010, 1090)]
+
+
+def test_a_wrong_clock_is_named_and_is_no_fault() -> None:
+    right = replace(says("b", "b"), clock=ClockOffset(-0.1, 0.1))
+    ahead = replace(says("c", "b"), clock=ClockOffset(299.9, 300.1))
+    overview = judge(a=says("a", "b"), b=right, c=ahead)
+    assert overview.healthy
+    assert overview.detail.endswith("1 may fail. The clock of c is 300 s ahead of that of a.")
 
 
 def test_format_1_is_noted_and_is_no_fault() -> None:

@@ -4,9 +4,11 @@ import json
 
 import pytest
 
-from harness.servers.typed_nodes import Empty
+from harness.servers.typed_nodes import Empty, EmptyFSM, TypedNodes
+from harness.waiting import until
 from rafthttp import Leader, Node, ShutdownError
 from rafthttp.http import ForwardResponse
+from rafthttp.member.monitoring import poll
 
 OTHER = Leader("n2", "127.0.0.1:2")
 
@@ -48,3 +50,23 @@ async def test_the_report_of_another_server_is_not_kept(node):
         assert "n2" not in monitor._heard
     with pytest.raises(ShutdownError, match="n1 was stopped"):
         await monitor.overview(None)
+
+
+@pytest.mark.slow
+async def test_the_leader_logs_a_wrong_clock_although_nobody_asks(tmp_path, monkeypatch, caplog):
+    real_answer = poll.Monitor.answer
+
+    def answer(monitor, body=b""):
+        fields = json.loads(real_answer(monitor, body).body)
+        fields["unix_time"] += 300  # so the member that asks is behind both others
+        return ForwardResponse(200, json.dumps(fields).encode())
+
+    monkeypatch.setattr(poll.Monitor, "answer", answer)
+    monkeypatch.setattr(poll, "SAMPLE_SECONDS", 0.02)
+    nodes = TypedNodes(tmp_path, EmptyFSM)
+    try:
+        for number in range(3):
+            await nodes.start(number, EmptyFSM())
+        await until(lambda: " s behind that of " in caplog.text)
+    finally:
+        await nodes.close()

@@ -1,7 +1,7 @@
 """Keep a member's `ApplyLag` current, whether or not anybody probes it.
 
 A member that is delayed asks the voters every second, and each request has its own report. So the
-leader knows of it, and the members of a healthy cluster ask each other nothing.
+leader knows of it, and the members of a healthy cluster need not ask each other.
 """
 
 from __future__ import annotations

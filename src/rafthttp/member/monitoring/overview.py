@@ -20,6 +20,7 @@ from rafthttp.features.locks.report import LockSummary
 from rafthttp.features.queues.report import QueueSummary
 from rafthttp.member.membership.health import ClusterHealth
 from rafthttp.member.membership.lost_voters import RECOVERY
+from rafthttp.member.monitoring.clocks import ClockOffset, describe_wrong_clocks
 from rafthttp.member.monitoring.own_report import ServerReport
 from rafthttp.member.monitoring.verdicts import (
     Verdict,
@@ -133,6 +134,7 @@ class PollResult:
         error: This says why there is no current report.
         counts: These counts of the server's features came with the report.
         statuses: This maps the name of each feature to its `Feature.member_status` at that time.
+        clock: This compares the server's time of day with this host's. None up to release 0.9.
     """
 
     report: ServerReport | None = None
@@ -141,6 +143,7 @@ class PollResult:
     error: str | None = None
     counts: dict[str, Counts] = field(default_factory=dict)
     statuses: dict[str, Any] = field(default_factory=dict)
+    clock: ClockOffset | None = None
 
     @property
     def may_vote(self) -> bool:
@@ -229,7 +232,7 @@ def make_overview(
         if any(report.is_format_1 for report in reports.values()):
             detail += " The state is still stored in format 1."
         headline = _build_headline(servers)
-    remarks = _describe_releases(reports)
+    remarks = [*_describe_releases(reports), *find_wrong_clocks(asked, heard).values()]
     if remarks:
         detail = " ".join([f"{detail.removesuffix('.')}.", *remarks])
     changes = _list_leader_changes(terms, None if leader is None else term, unix_now - now)
@@ -262,6 +265,14 @@ def with_summaries(overview: Overview, summaries: Mapping[str, tuple[Any, str | 
     untyped = {name: summary for name, (summary, _) in summaries.items()}
     typed = {name: untyped.pop(name) for name in summaries if name in Overview.__struct_fields__}
     return replace(overview, **typed, stale_warning=warning, features=to_builtins(untyped) or UNSET)
+
+
+def find_wrong_clocks(asked: str, heard: Mapping[str, PollResult]) -> dict[str, str]:
+    """Return a sentence for each member that answers, and whose clock is far from the others'."""
+    offsets = {
+        name: answer.clock for name, answer in heard.items() if answer.clock and not answer.error
+    }
+    return describe_wrong_clocks(asked, offsets)
 
 
 def _describe_releases(reports: Mapping[str, ServerReport]) -> list[str]:

@@ -1,13 +1,14 @@
 """Request the reports of the other members, and answer their requests.
 
-Only one request to each member is in progress, however many operators watch. No two machines'
-wall clocks are compared.
+Only one request to each member is in progress, however many operators watch. Wall clocks are
+compared only to name a wrong one.
 """
 
 from __future__ import annotations
 
 import asyncio
 import json
+import logging
 import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
@@ -20,14 +21,24 @@ from rafthttp.features.feature import Counts, Features, no_counts
 from rafthttp.http.incoming.handler import ForwardResponse
 from rafthttp.http.layer import Layer
 from rafthttp.member.membership.health import ClusterHealth
-from rafthttp.member.monitoring.overview import Overview, PollResult, make_overview, with_summaries
+from rafthttp.member.monitoring.clocks import ClockOffset
+from rafthttp.member.monitoring.overview import (
+    Overview,
+    PollResult,
+    find_wrong_clocks,
+    make_overview,
+    with_summaries,
+)
 from rafthttp.member.monitoring.own_report import SAMPLE_SECONDS, Reporter, ServerReport
 from rafthttp.raft.errors import RaftHttpError, ShutdownError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.runtime.peers.reachability import root_cause
 from rafthttp.raft.runtime.reporting.leader_history import LeaderTerm
+from rafthttp.raft.support.log_limit import REMINDER_SECONDS, LogLimit
 from rafthttp.raft.types import Leader, Server, ServerAddress, ServerID
 from rafthttp.support.supervisor import BackgroundTasks
+
+_log: Final = logging.getLogger("rafthttp.node")
 
 REPORT: Final = "report"
 """This operation requests a member's `_ReportAnswer`. Its body may have the sender's report."""
@@ -46,6 +57,11 @@ _WAIT_SECONDS: Final = 0.25
 _FIRST_WAIT_SECONDS: Final = 1.0
 # A report is current for this long, and a request is given up after it: two refreshes of a page.
 _CURRENT_SECONDS: Final = 2.5
+
+# A leader compares the clocks once in so many samples: it asks at the first, and judges at a later
+# one, when all requests have ended.
+_CLOCK_SAMPLES: Final = 60
+_JUDGING_SAMPLE: Final = int(_CURRENT_SECONDS / SAMPLE_SECONDS) + 1
 
 # An error quotes this much of a response's body, which may be a proxy's whole page.
 _ERROR_TEXT_BYTES_MAX: Final = 200
@@ -68,6 +84,7 @@ class _ReportAnswer(msgspec.Struct):
     clock: float
     terms: list[LeaderTerm]
     statuses: dict[str, Any] = {}
+    unix_time: float | None = None
 
 
 class Monitor:
@@ -105,6 +122,7 @@ class Monitor:
         self._last_overview: Overview | None = None
         self._last_overview_at = float("-inf")
         self._is_closed = False
+        self._clock_log_limit = LogLimit(REMINDER_SECONDS)
 
     async def outage(self, seconds: float | None) -> float:
         """Return for how many more seconds this host's workers should assume an outage.
@@ -118,9 +136,10 @@ class Monitor:
         return max(self._outage_ends_at - now, 0)
 
     async def run(self) -> None:
-        """Measure the load, and copy each new leader's history, so that it outlives that leader."""
+        """Measure the load, compare clocks, and copy each new leader's history to outlive it."""
         raft = self._raft
         copied_term = 0
+        samples_as_leader = 0
         while True:
             await asyncio.sleep(SAMPLE_SECONDS)
             self.reporter.sample()
@@ -128,6 +147,30 @@ class Monitor:
             if leader is not None and leader.id != raft.id and raft.current_term != copied_term:
                 copied_term = raft.current_term
                 self._start_request(leader)
+            if leader is not None and leader.id == raft.id:
+                self._compare_clocks(samples_as_leader % _CLOCK_SAMPLES)
+                samples_as_leader += 1
+            else:
+                samples_as_leader = 0
+
+    def _compare_clocks(self, sample: int) -> None:
+        raft = self._raft
+        configuration = raft.get_configuration().configuration
+        others = [member for member in configuration if member.id != raft.id]
+        if sample == 0 and not self._is_closed:
+            for other in others:
+                self._start_request(Leader(other.id, other.address))
+        elif sample == _JUDGING_SAMPLE:
+            heard: dict[str, PollResult] = {
+                other.id: self._heard.get(other.id, PollResult()) for other in others
+            }
+            for member, sentence in find_wrong_clocks(raft.id, heard).items():
+                if self._clock_log_limit.allow(member):
+                    _log.warning(
+                        "%s Commands get their time from the leader's clock, so deadlines can pass"
+                        " early or late when the leader changes. Synchronise the hosts' clocks",
+                        sentence,
+                    )
 
     async def close(self) -> None:
         """End the requests in progress."""
@@ -142,6 +185,7 @@ class Monitor:
         now = time.monotonic()
         reporter = self.reporter
         answer = _ReportAnswer(reporter.report(), reporter.health(), now, self._history.terms(now))
+        answer.unix_time = time.time()
         if self._features is not None:
             features = self._features.by_name
             answer.statuses = {name: feature.member_status() for name, feature in features.items()}
@@ -301,8 +345,12 @@ class Monitor:
             return None
         if answer.report.id != member.id:
             return f"another server, {answer.report.id}, answers at its address"
+        clock = None
+        if answer.unix_time is not None:
+            least = answer.unix_time - time.time()
+            clock = ClockOffset(least, least + time.monotonic() - sent_at)
         self._heard[member.id] = PollResult(
-            answer.report, answer.health, now, counts=counts, statuses=answer.statuses
+            answer.report, answer.health, now, counts=counts, statuses=answer.statuses, clock=clock
         )
         self._note_report(answer.report)
         # Converting with `sent_at` makes the times a little early. With `now`, the end of a term

@@ -524,7 +524,7 @@ async def test_requests_outside_a_pipeline_get_the_reason_of_a_failure(raw_clien
     async with raw_client() as (node, dial):
         node.server.hold = True
         end = await dial()
-        requests = [_HEARTBEAT, _vote(1), encode_request(TimeoutNowRequest(_HEADER))]
+        requests = [_vote(1), _vote(2), encode_request(TimeoutNowRequest(_HEADER))]
         rpcs = [request[0] for request in requests]
         end.stream.write(b"".join(requests))
         await until(lambda: len(node.server.held) == 3)

@@ -300,8 +300,7 @@ class InboundStream:
             answer.fail(refusal)
         elif isinstance(request, AppendEntriesRequest):
             check_append(request)
-            # Go begins a pipeline after entries were accepted, and sends no heartbeats in it.
-            answer.may_be_pipelined = request.prev_log_index > 0
+            answer.may_be_pipelined = True
             self._handler.on_append_entries(request, answer)
         elif isinstance(request, RequestVoteRequest):
             self._handler.on_request_vote(request, answer)

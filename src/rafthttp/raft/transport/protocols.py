@@ -172,7 +172,7 @@ class StreamedRpc(Protocol):
         ...
 
     def fail_or_close(self, text: str) -> None:
-        """Call `fail`, or close the stream instead if the request may belong to a pipeline.
+        """Call `fail`, or close the stream instead if the request is an AppendEntries.
 
         After a failure, hashicorp/raft takes no more responses from its pipeline, but may send on,
         and then blocks for the rest of its term. Earlier answers are still sent.

@@ -281,10 +281,14 @@ class Inbound:
 
     def _refuses(self, request: Request, rpc: InboundRpc) -> bool:
         """Return whether this server answers no RPC, and fail this one if so (S6)."""
-        if self._closed or self._core.disk_failed:
-            _fail_or_close(
-                rpc, "raft is already shutdown" if self._closed else "the disk has failed"
-            )
+        if self._closed:
+            _fail_or_close(rpc, "raft is already shutdown")
+            return True
+        if self._core.disk_failed:
+            if isinstance(request, AppendEntriesRequest) and request.prev_log_index:
+                _fail_or_close(rpc, "the disk has failed")
+            else:  # Go pipelines no heartbeats, so they can take the reason to the leader's log
+                rpc.fail("the disk has failed")
             return True
         if self.refuses_all:
             if len(self.refused) < _REFUSED_MAX:

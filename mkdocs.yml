@@ -97,6 +97,7 @@ nav:
           - how-to/operating/gunicorn.md
           - how-to/operating/tls.md
           - how-to/operating/proxies.md
+          - how-to/operating/zones-and-regions.md
       - Run:
           - how-to/operating/monitor.md
           - how-to/operating/queues.md

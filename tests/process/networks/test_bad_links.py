@@ -55,6 +55,6 @@ def test_a_worker_behind_a_slow_link_runs_each_large_task_once(tmp_path):
     with open_site(tmp_path) as site:
         drain = slow_worker.drain_members(site)
         assert sorted(drain.runs) == list(range(slow_worker.TASKS))
-        # Base64 adds a third. Tasks that crossed the link twice would exceed the bound.
+        # Tasks that crossed the link twice would exceed the bound.
         payload_bytes = slow_worker.TASKS * slow_worker.TASK_BYTES
         assert payload_bytes < drain.received_bytes < 2 * payload_bytes

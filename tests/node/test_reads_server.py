@@ -6,11 +6,13 @@ import os
 import socket
 import sys
 from contextlib import asynccontextmanager, suppress
+from types import SimpleNamespace
 
 import pytest
 import trustme
 from fastapi import FastAPI
 
+from harness.clocks.virtual_time import in_virtual_time
 from harness.servers.in_process import address_of, loopback_listener, served
 from harness.servers.typed_nodes import Empty, TypedNodes
 from harness.waiting import until
@@ -19,6 +21,7 @@ from rafthttp.client.features.cache import reader_of
 from rafthttp.features.cache.local import link, reader
 from rafthttp.features.cache.local.reader import ReadCounts, Tally
 from rafthttp.features.cache.local.table import NO_TABLE, find, has_lease
+from rafthttp.features.cache.operations import Fetch
 from rafthttp.host.place import reads_dir
 from rafthttp.host.place.place import shorten_path
 from rafthttp.host.place.reads_dir import Challenge, Claim, Verdict, make_proof
@@ -230,6 +233,25 @@ async def test_a_bad_report_ends_only_its_connection(listener, directory, caplog
                 assert await count_tables_until_closed(sock) == 1
         await read_locally(node, "first")
     assert "internal error" not in caplog.text
+
+
+@in_virtual_time
+async def test_the_reports_of_all_readers_get_a_fifth_of_the_members_time(monkeypatch):
+    clock = asyncio.get_running_loop().time
+    began = clock()
+    handled_at = []
+    # Each report takes one second of processor time.
+    monkeypatch.setattr(link, "time", SimpleNamespace(thread_time=lambda: len(handled_at)))
+
+    def handle(report):
+        handled_at.append(clock() - began)
+        assert (len(report.tallies), len(report.lacking)) == (1000, 256)
+
+    tallies = {str(number): Tally() for number in range(1001)}
+    body = framed(ReadCounts(tallies, [Fetch("pages", ["key"])] * 257))[4:]
+    pacer = link.ReportPacer()
+    await asyncio.gather(*(pacer.handle(body, handle) for _ in range(3)))
+    assert handled_at == pytest.approx([0, 4, 8])
 
 
 async def test_a_report_of_many_keys_is_shortened_to_what_the_member_accepts():

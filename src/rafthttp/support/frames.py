@@ -35,13 +35,18 @@ def read_frame(sock: socket.socket, kind: type[_T]) -> _T:
             data += _some(sock.recv(size - len(data)))
         return data
 
-    return _decode(exactly(_LENGTH.unpack(exactly(_LENGTH.size))[0]), kind)
+    return decode_body(exactly(_LENGTH.unpack(exactly(_LENGTH.size))[0]), kind)
 
 
 async def receive_frame(
     sock: socket.socket, kind: type[_T], size_bytes_max: int | None = None
 ) -> _T:
     """Do the same as `read_frame`, with a socket that does not block."""
+    return decode_body(await receive_body(sock, size_bytes_max), kind)
+
+
+async def receive_body(sock: socket.socket, size_bytes_max: int | None) -> bytearray:
+    """Do the same as `receive_frame`, and leave `decode_body` to the caller."""
     loop = asyncio.get_running_loop()
 
     async def exactly(size: int) -> bytearray:
@@ -53,7 +58,7 @@ async def receive_frame(
     (size_bytes,) = _LENGTH.unpack(await exactly(_LENGTH.size))
     if size_bytes_max is not None and size_bytes > size_bytes_max:
         raise ConnectionError(f"a message of the other process has over {size_bytes_max} bytes")
-    return _decode(await exactly(size_bytes), kind)
+    return await exactly(size_bytes)
 
 
 def _some(piece: bytes) -> bytes:
@@ -62,7 +67,8 @@ def _some(piece: bytes) -> bytes:
     return piece
 
 
-def _decode(data: bytearray, kind: type[_T]) -> _T:
+def decode_body(data: bytearray, kind: type[_T]) -> _T:
+    """Return the message of a frame, or raise `ConnectionError`."""
     try:
         return msgspec.msgpack.decode(data, type=kind)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:

@@ -81,6 +81,7 @@ class Holder:
         """This event wakes the task that renews the lease."""
         self._links: set[socket.socket] = set()
         """The processes at these connections have got the table."""
+        self._pacer = link.ReportPacer()
         self._is_closed = False
         self._has_warned_of_limit = False
         """This is true once the log has said that too many namespaces have local reads."""
@@ -134,11 +135,10 @@ class Holder:
         if shared_table is None:
             return
         if shared_table.descriptor is not None:
+            pacer = None if is_trusted else self._pacer
             self._links.add(sock)
             try:
-                await link.serve(
-                    sock, shared_table.descriptor, self._handle_report, is_trusted=is_trusted
-                )
+                await link.serve(sock, shared_table.descriptor, self._handle_report, pacer)
             finally:
                 self._links.remove(sock)
         elif shared_table.failure:

@@ -12,16 +12,25 @@ import mmap
 import os
 import socket
 import struct
+import time
 from collections.abc import Awaitable, Callable
 from contextlib import ExitStack
+from itertools import islice
 from typing import Final
 
 from rafthttp.features.cache.local.reader import REPORT_SECONDS, ReadCounts, TableReader
-from rafthttp.features.cache.local.table import LAYOUT, NO_TABLE, SIZE_BYTES
+from rafthttp.features.cache.local.table import LAYOUT, NO_TABLE, READ_KEYS_MAX, SIZE_BYTES
+from rafthttp.features.cache.records import NAMESPACES_MAX
 from rafthttp.features.cache.samples import SAMPLE_BYTES_MAX, share_bounds
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.runtime.clock import boot_ns
-from rafthttp.support.frames import framed, receive_descriptors, receive_frame
+from rafthttp.support.frames import (
+    decode_body,
+    framed,
+    receive_body,
+    receive_descriptors,
+    receive_frame,
+)
 
 _log: Final = logging.getLogger("rafthttp.node")
 
@@ -29,22 +38,56 @@ _OFFER: Final = struct.Struct(">BQ")
 _REPORT_BYTES_MAX: Final = 2 * SAMPLE_BYTES_MAX
 _REPORT_PAUSE_SECONDS: Final = REPORT_SECONDS / 10
 """These two limit the work that a reader in the shared directory can give the member."""
+_REST_FACTOR: Final = 4
+"""The reports of all those readers together get a fifth of the member's time."""
+_REST_SECONDS_MIN: Final = 0.005
+"""Shorter rests are added up, because a timer would round each of them up."""
+
+
+class ReportPacer:
+    """Handles the reports of the readers in the shared directory one by one, with rests between."""
+
+    def __init__(self) -> None:
+        self._lock = asyncio.Lock()
+        self._rest_seconds = 0.0
+
+    async def handle(self, body: bytearray, handle_report: Callable[[ReadCounts], None]) -> None:
+        """Decode and handle a report when it is its turn, or raise `ConnectionError`."""
+        async with self._lock:
+            if self._rest_seconds >= _REST_SECONDS_MIN:
+                await asyncio.sleep(self._rest_seconds)
+                self._rest_seconds = 0.0
+            began = time.thread_time()
+            try:
+                handle_report(_limit_entries(decode_body(body, ReadCounts)))
+            finally:
+                self._rest_seconds += _REST_FACTOR * (time.thread_time() - began)
+
+
+def _limit_entries(report: ReadCounts) -> ReadCounts:
+    """Leave out more namespaces than a cache can have, and more misses than a table takes."""
+    return ReadCounts(
+        dict(islice(report.tallies.items(), NAMESPACES_MAX)),
+        report.lacking[:READ_KEYS_MAX],
+        dict(islice(report.read_keys.items(), NAMESPACES_MAX)),
+    )
 
 
 async def serve(
     sock: socket.socket,
     descriptor: int,
     handle_report: Callable[[ReadCounts], None],
-    *,
-    is_trusted: bool = True,
+    pacer: ReportPacer | None = None,
 ) -> None:
     """Send a process the table, then handle its reports until `ConnectionError`."""
     socket.send_fds(sock, [_OFFER.pack(LAYOUT, boot_ns())], [descriptor])
-    size_bytes_max = None if is_trusted else _REPORT_BYTES_MAX
-    pause = 0 if is_trusted else _REPORT_PAUSE_SECONDS
     while True:
-        handle_report(await receive_frame(sock, ReadCounts, size_bytes_max))
-        await asyncio.sleep(pause)  # many reports may be waiting
+        if pacer is None:
+            handle_report(await receive_frame(sock, ReadCounts))
+            await asyncio.sleep(0)  # many reports may be waiting
+        else:
+            await pacer.handle(await receive_body(sock, _REPORT_BYTES_MAX), handle_report)
+            await asyncio.sleep(_REPORT_PAUSE_SECONDS)
 
 
 async def follow(reader: TableReader, connect: Callable[[], Awaitable[socket.socket]]) -> None:

@@ -14,7 +14,7 @@ from rafthttp.http.outgoing.attempt_limit import AttemptLimit
 from rafthttp.http.outgoing.requests import MemberClient
 from rafthttp.member.forwarding.format import decode_commands, encode_answers
 from rafthttp.member.forwarding.requests import LeaderClient, MemberRequests
-from rafthttp.raft.errors import RaftError
+from rafthttp.raft.errors import RaftError, RequestRefusedError
 from rafthttp.raft.types import Leader, State
 
 LEADER = Leader("n1", "127.0.0.1:1")
@@ -60,7 +60,7 @@ def slow_link():
 
 
 @asynccontextmanager
-async def following(answer_bytes=1, peer_id="n2"):
+async def following(answer_bytes=1, peer_id="n2", idle_seconds=None):
     """Yield a follower's requests, and its end of the link. The leader gives a call 10 s."""
     near, far = slow_link()
     far.peer_id = peer_id
@@ -72,7 +72,7 @@ async def following(answer_bytes=1, peer_id="n2"):
     async def dial(*_):
         return near
 
-    server = CallServer(CallBudget(10, 1 << 24))
+    server = CallServer(CallBudget(10, 1 << 24), idle_seconds=idle_seconds)
     server.serve(far, answer, 10)
     layer = SimpleNamespace(dial_calls=dial, spares=SimpleNamespace(was_spare=lambda _: False))
     client = LeaderClient(layer, lambda _: LEADER.address, pending_bytes_max=1, applies_once=True)
@@ -136,3 +136,39 @@ async def test_a_request_without_a_stream_goes_on_in_both_directions():
         response = await client.call("a:1", "PUT", "", body, 2, response_size_bytes_max=1 << 20)
     assert response.body == body
     await client.close()
+
+
+@in_virtual_time
+async def test_a_stream_is_idle_only_after_its_answer_has_flowed():
+    async with following(answer_bytes=1_500_000, idle_seconds=3) as (requests, link):
+        assert len(await requests.attempt(b"small", 60)) == 1_500_000  # takes 15 s
+        assert not link.is_closing
+        await asyncio.sleep(2 * 3 + 1)
+        assert link.is_closing
+
+
+@in_virtual_time
+async def test_only_a_signed_body_that_keeps_the_least_rate_gets_more_time():
+    budget = CallBudget(1, 1 << 20)
+    signature = SimpleNamespace(covers=lambda _: True)
+
+    async def count_bytes(body):
+        return len(body)
+
+    async def receive(signature, bytes_each_second):
+        sizes = iter(bytes_each_second)
+
+        async def read_chunk():
+            await asyncio.sleep(1)
+            return bytes(next(sizes, 0))
+
+        request = SimpleNamespace(signature=signature, read_chunk=read_chunk)
+        return await budget.run(request, 10, count_bytes)
+
+    fast = [30_000] * 12  # the least rate is about 26 kB/s
+    slow = [20_000] * 12
+    assert await receive(signature, fast + fast) == 720_000
+    for refused in [(None, fast), (signature, slow), (signature, fast + slow)]:
+        with pytest.raises(RequestRefusedError, match="did not arrive in time"):
+            await receive(*refused)
+    assert (budget.calls, budget.size_bytes) == (0, 0)

@@ -156,6 +156,8 @@ class QueueConsumer:
         ttl: The cluster removes a consumer that has not renewed its lease for this time.
         takes_reports: If true, `on_delivery` also gets a report of each new dead letter of the
             queues. `ack` ends a report, and `dead_letter` gives it up.
+        is_catching_up: This gets a lease and the `turn` of its last confirmed update. It returns
+            whether the copy that serves the deliveries lacks that update, but makes progress.
     """
 
     def __init__(
@@ -165,7 +167,9 @@ class QueueConsumer:
         ttl: Duration = 10.0,
         *,
         takes_reports: bool = False,
+        is_catching_up: Callable[[ConsumerLease, int], bool] = lambda _lease, _turn: False,
     ) -> None:
+        self._is_catching_up = is_catching_up
         self._on_delivery = on_delivery
         self._on_lost = on_lost
         self._ttl = check_ttl(ttl)
@@ -426,6 +430,8 @@ class QueueConsumer:
         committed_prefetch = None
         previous_sent_at = read_clock()
         while True:
+            if lease.stalled_seconds and self._is_catching_up(lease, turn):
+                lease.stalled_seconds = 0.0
             turn += 1
             # Other threads settle meanwhile. Read these first, so the batch has all before them.
             changes = self._changed.changes

@@ -14,7 +14,7 @@ from rafthttp.features.jobs.jobs import Jobs
 from rafthttp.features.jobs.runner import pause_after
 from rafthttp.features.jobs.task_settings import STOP_SECONDS
 from rafthttp.features.queues import calls, records
-from rafthttp.features.queues.consumer import Delivery, QueueConsumer
+from rafthttp.features.queues.consumer import ConsumerLease, Delivery, QueueConsumer
 from rafthttp.features.queues.operations import Update
 from rafthttp.features.queues.running import running_task
 from rafthttp.features.queues.state import QueueState
@@ -66,15 +66,20 @@ class TaskRunner:
         self._worker = worker
         self._copy_failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._tasks_by_queue = tasks_by_queue
+        self._cluster = cluster
+        self._checked_index = 0
+        """The copy had applied this index at the last call of `_is_catching_up`."""
         self._fsm = cluster.fsm
         self._tasks = tasks
         self._jobs = jobs
         self._stop_seconds = jobs.task_settings.stop_seconds
         ttl = jobs.task_settings.ttl
         if ttl is None:
-            self._consumer = QueueConsumer(self._start_run)
+            self._consumer = QueueConsumer(self._start_run, is_catching_up=self._is_catching_up)
         else:
-            self._consumer = QueueConsumer(self._start_run, ttl=ttl)
+            self._consumer = QueueConsumer(
+                self._start_run, ttl=ttl, is_catching_up=self._is_catching_up
+            )
         self._runs: set[asyncio.Task[None]] = set()
         self._timed_out_at: dict[int, float] = {}
         """For each run that outlasts its timeout, this maps its delivery to the timeout's time."""
@@ -121,6 +126,15 @@ class TaskRunner:
         """Begin no further task, and let the running ones go on."""
         self._is_stopping = True
         self._consumer.set_prefetch((), 0)
+
+    def _is_catching_up(self, lease: ConsumerLease, turn: int) -> bool:
+        """Return whether this copy lacks an update, and has advanced since the previous call."""
+        applied_index = self._cluster.applied_index
+        if applied_index == self._checked_index:
+            return False
+        self._checked_index = applied_index
+        consumer = self._cluster.state.consumer_of(lease.name, lease.fence)
+        return applied_index < lease.fence if consumer is None else consumer.turn < turn
 
     async def _ask_or_notice_failure(self, ask: calls.Ask, call: calls.QueueCall[Any]) -> Any:
         """Make a call of the consumer. If the copy has failed, only its updates get through."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import socket
 import ssl
+from contextlib import suppress
 from typing import Any
 
 import pytest
@@ -249,3 +250,16 @@ async def test_a_header_may_be_a_text():
     stream.abort()
     writer.close()
     await layer.close()
+
+
+@pytest.mark.parametrize("iterations", range(5))
+async def test_a_connection_that_arrives_while_the_layer_closes_is_closed(iterations):
+    layer = await TCPStreamLayer.listen("127.0.0.1")
+    with socket.create_connection(("127.0.0.1", int(layer.address.split(":")[1]))) as peer:
+        peer.setblocking(False)
+        for _ in range(iterations):
+            await asyncio.sleep(0)
+        await layer.close()
+        with suppress(ConnectionResetError):  # it was not accepted yet
+            async with asyncio.timeout(5):
+                assert await asyncio.get_running_loop().sock_recv(peer, 1) == b""

@@ -152,8 +152,6 @@ class TCPStreamLayer:
         if self._closed:
             return
         self._closed = True
-        if self._server is not None:
-            self._server.close()
         for reader in self._without_header:
             reader.stream.abort()
         while not self._accepted.empty():
@@ -163,6 +161,8 @@ class TCPStreamLayer:
         self._accepted.put_nowait(None)
         for connection in self._handshakes.values():
             shut_down(connection)
+        if self._server is not None:
+            await _close_server(self._server)
         if self._handshakes:
             await asyncio.wait(list(self._handshakes))
 
@@ -225,6 +225,21 @@ class TCPStreamLayer:
         else:
             reader.stream.rewind(leftover)
             self._accepted.put_nowait(reader.stream)
+
+
+async def _close_server(server: asyncio.Server) -> None:
+    """Close a server, after the connections that it has just accepted have got their transports.
+
+    asyncio would leave those open until the collector runs, and their peers would wait.
+    """
+    loop = asyncio.get_running_loop()
+    try:
+        if isinstance(loop, asyncio.SelectorEventLoop):
+            for listening in server.sockets:
+                loop.remove_reader(listening.fileno())
+            await asyncio.sleep(0)
+    finally:
+        server.close()
 
 
 class _HeaderReader:

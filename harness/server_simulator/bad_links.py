@@ -126,7 +126,7 @@ def _act_as_earlier_release(host: SickHost) -> None:
     assert host.node is not None
     parts = host.node._runner.parts()
     parts.link_trials.answer = refuse
-    for task in ("pings the leader", "watches its links"):
+    for task in ("pings the leader", "watches its links", "reports stuck calls"):
         host.spawn(parts.tasks.stop(task))
 
 
@@ -150,6 +150,40 @@ async def _large_packets_are_lost(hosts: LinkedHosts) -> None:
     await hosts.wait(16)
     await hosts.check_blame(hosts.leader, "MTU")
     hosts.check_elections(2)  # the votes may split
+
+
+async def _large_calls_are_lost(hosts: LinkedHosts) -> None:
+    """No large command reaches the leader, so none of its entries gets stuck."""
+    await hosts.begin()
+    hosts.narrow(hosts.leader)
+    await hosts.write(hosts.others[0], 12, _LARGE)
+    hosts.check_elections(1)
+
+
+async def _port_closes_twice(hosts: LinkedHosts) -> None:
+    await hosts.begin()
+    for _ in range(2):
+        await hosts.lead(hosts.leader)
+        await hosts.write(hosts.others[0], 4)
+        hosts.network.close_port(hosts.leader.host, "refuses")
+        await hosts.write(hosts.others[0], 4)
+        hosts.network.mend_ports_and_packets()
+        await hosts.wait(2)
+    hosts.check_elections(3)
+
+
+async def _port_closes_between_long_commands(hosts: LinkedHosts) -> None:
+    async def send_long_commands() -> None:
+        while hosts.leading() is hosts.leader:
+            hosts.send(hosts.leader, b"1.6")
+            await asyncio.sleep(4)
+
+    await hosts.begin()
+    hosts.leader.spawn(send_long_commands())
+    await hosts.wait(2)
+    hosts.network.close_port(hosts.leader.host, "refuses")
+    await hosts.write(hosts.others[0], 20)
+    hosts.check_elections(1)
 
 
 async def _lost_without_witnesses(hosts: LinkedHosts, *, has_tls: bool) -> None:
@@ -212,6 +246,36 @@ async def _all_lead_last(hosts: LinkedHosts) -> None:
         host.config = replace(host.config, leads_last=True)
     await hosts.begin()
     await hosts.wait(12)
+    hosts.check_elections(0)
+
+
+async def _preferred_voter_cannot_dial(hosts: LinkedHosts) -> None:
+    near = hosts.all[0]
+    for host in hosts.all[1:]:
+        host.config = replace(host.config, leads_last=True)
+    await hosts.begin()
+    hosts.network.cannot_dial.add(near.host)
+    for end in [end for end in hosts.network.ends if end.local == near.host]:
+        hosts.network.reset(end)
+    await hosts.wait(18)
+    hosts.check_elections(1)
+
+
+async def _slow_link_for_calls(hosts: LinkedHosts) -> None:
+    await hosts.begin()
+    hosts.network.bytes_a_second = 40_000
+    hosts.network.window_bytes = 4000
+    await hosts.write(hosts.others[0], 25, b"0".ljust(200_000))
+    hosts.check_elections(0)
+
+
+async def _calls_are_lost_elsewhere(hosts: LinkedHosts) -> None:
+    """First one follower has the fault, and then all servers have it."""
+    await hosts.begin()
+    for faulty in (hosts.others[:1], hosts.all):
+        hosts.narrow(*faulty)
+        hosts.send(hosts.others[0], _LARGE, 8)
+        await hosts.wait(8)
     hosts.check_elections(0)
 
 
@@ -299,6 +363,15 @@ async def _followers_port_closes(hosts: LinkedHosts) -> None:
     hosts.check_elections(0)
 
 
+async def _one_link_is_cut(hosts: LinkedHosts) -> None:
+    await hosts.begin()
+    follower = hosts.others[0]
+    hosts.network.block(set(permutations([hosts.leader.host, follower.host])), 0.0)
+    await hosts.wait(8)
+    await hosts.check_blame(follower, f"between {follower.id} and {hosts.leader.id}")
+    hosts.check_elections(0)
+
+
 async def _no_other_can_win(hosts: LinkedHosts) -> None:
     await hosts.begin()
     for host in hosts.others[: len(hosts.all) // 2]:
@@ -343,6 +416,9 @@ async def _earlier_followers(hosts: LinkedHosts) -> None:
 SITUATIONS: Final[dict[str, Callable[[LinkedHosts], Awaitable[None]]]] = {
     "proxy stops": partial(_port_closes, "refuses"),
     "firewall closes": partial(_port_closes, "drops"),
+    "proxy stops twice": _port_closes_twice,
+    "proxy stops between long commands": _port_closes_between_long_commands,
+    "large calls are lost": _large_calls_are_lost,
     "large packets are lost": _large_packets_are_lost,
     "large packets are lost, with TLS": partial(_lost_without_witnesses, has_tls=True),
     "large packets are lost, to earlier releases": partial(_lost_without_witnesses, has_tls=False),
@@ -351,6 +427,9 @@ SITUATIONS: Final[dict[str, Callable[[LinkedHosts], Awaitable[None]]]] = {
     "streams open slowly": _streams_open_slowly,
     "one leads last": _one_leads_last,
     "all lead last": _all_lead_last,
+    "preferred voter cannot dial": _preferred_voter_cannot_dial,
+    "large calls are lost elsewhere": _calls_are_lost_elsewhere,
+    "slow link for calls": _slow_link_for_calls,
     "slow link": _slow_link,
     "slow disks": _slow_disks,
     "long command": _long_command,
@@ -359,6 +438,7 @@ SITUATIONS: Final[dict[str, Callable[[LinkedHosts], Awaitable[None]]]] = {
     "proxy reloads": _proxy_reloads,
     "follower loses large packets": _follower_loses_large_packets,
     "follower's port closes": _followers_port_closes,
+    "one link is cut": _one_link_is_cut,
     "no other can win": _no_other_can_win,
     "followers are apart": _followers_are_apart,
     "all lose large packets": partial(_all_lose_large_packets, has_tls=False),

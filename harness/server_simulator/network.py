@@ -342,6 +342,7 @@ class VirtualNetwork:
         clogged: pairs (from, to) of hosts between which nothing arrives until the given time.
         powered_off: hosts that answer nothing, not even with a reset.
         closed_ports: how the port of each of these hosts is closed; see `close_port`.
+        cannot_dial: hosts whose own dials are refused, as by a firewall for outgoing connections.
         narrow: pairs (from, to) of hosts between which large packets are lost.
         handshake_round_trips: a new connection takes this many more, as for TLS.
         has_large_handshakes: whether no connection can be opened over a narrow link, as with TLS.
@@ -367,6 +368,7 @@ class VirtualNetwork:
         self.powered_off: set[str] = set()
         self.distances: dict[tuple[str, str], float] = {}
         self.closed_ports: dict[str, str] = {}
+        self.cannot_dial: set[str] = set()
         self.narrow: set[tuple[str, str]] = set()
         self.handshake_round_trips = 0
         self.has_large_handshakes = False
@@ -476,6 +478,7 @@ class VirtualNetwork:
     def mend_ports_and_packets(self) -> None:
         """Open all ports, and let large packets pass."""
         self.closed_ports.clear()
+        self.cannot_dial.clear()
         self.narrow.clear()
         self.check()
         for end in list(self.ends):
@@ -547,7 +550,7 @@ class VirtualNetwork:
             await asyncio.sleep(self.latency(host, process.host) + self.latency(process.host, host))
         server = None if host in self.closed_ports else self.servers.get(key)
         refused = self.refuse_chance > 0 and self._rng.random() < self.refuse_chance
-        if server is None or refused:
+        if server is None or refused or process.host in self.cannot_dial:
             self.seen["refused_dial"] += 1
             self._broken(process.host, host, _BROKEN_SECONDS)
             raise ConnectionRefusedError(111, f"{key} refuses")

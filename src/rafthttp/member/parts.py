@@ -23,6 +23,7 @@ from rafthttp.member.forwarding.requests import LeaderClient, MemberRequests
 from rafthttp.member.hand_over import hand_over_when_web_server_stops, settle_calls
 from rafthttp.member.links.pings import ping_leader
 from rafthttp.member.links.spare_streams import SpareStreams
+from rafthttp.member.links.stuck_calls import report_stuck_calls
 from rafthttp.member.links.trials import LinkTrials
 from rafthttp.member.membership.autopilot import Autopilot
 from rafthttp.member.membership.health import ClusterHealth
@@ -280,6 +281,8 @@ class NodeParts:
         tasks.keep("watches its links", self.succession.watch_links, is_needed=False)
         ping = partial(ping_leader, self.raft, self.leader_client)
         tasks.keep("pings the leader", ping, is_needed=False)
+        report = partial(report_stuck_calls, self.raft, self.leader_client.calls, self.link_trials)
+        tasks.keep("reports stuck calls", report, is_needed=False)
         keep_streams = partial(self.spare_streams.keep_to_distant, tasks)
         tasks.keep("keeps streams to distant members", keep_streams, is_needed=False)
         tasks.keep("watches the web server", self._watch_web_server, is_needed=False)

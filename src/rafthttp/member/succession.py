@@ -16,7 +16,7 @@ from typing import Final
 
 from rafthttp.http.incoming.calls import CallServer
 from rafthttp.member.hand_over import settle_calls
-from rafthttp.member.links.trials import LinkTrials
+from rafthttp.member.links.trials import LinkTrials, Trial
 from rafthttp.member.links.watch import CHECK_SECONDS, LinkFault, LinkWatch, find_heard_voters
 from rafthttp.member.membership.health import ClusterHealth
 from rafthttp.member.monitoring.own_report import SAMPLE_SECONDS
@@ -38,7 +38,8 @@ from rafthttp.raft.types import Server, ServerID, State
 _log: Final = logging.getLogger("rafthttp.node")
 
 HAND_OVER_INTERVAL_SECONDS: Final = 60.0
-"""A member gives up its leadership by itself at most once in this time."""
+"""A member that lags hands over at most once in this time. One with bad links gives way as often
+on average, but may do so twice in a row: a mend often fails at first."""
 
 _ASK_SECONDS: Final = 0.1
 """Before it hands over, the leader waits this long for reports. It goes on serving meanwhile."""
@@ -51,7 +52,8 @@ _GUESS_INTERVAL_SECONDS: Final = 3600.0
 only once in this time, so that leadership does not circle."""
 
 _RECOVERY_SECONDS: Final = 5.0
-"""After an overload, a web server gets this long to accept connections again."""
+"""After an overload, a web server gets this long to accept connections again. While the port stays
+closed, calm times add up, so that a long command now and then does not hide the fault."""
 
 _SILENT_TIMEOUTS: Final = 3
 """Followers miss a leader within two heartbeat timeouts, and may need a second campaign."""
@@ -92,7 +94,8 @@ class Succession:
         self._leads_since = 0.0
         self._may_hand_over_at = -math.inf
         self._may_guess_at = -math.inf
-        self._busy_at = -math.inf
+        self._may_give_way_at = -math.inf
+        self._calm_seconds = math.inf
         self._log_limit = LogLimit(HAND_OVER_INTERVAL_SECONDS)
 
     def health(self) -> ClusterHealth | None:
@@ -107,10 +110,9 @@ class Succession:
         """Rank the successors and check the own lag, until the task is cancelled."""
         while True:
             await asyncio.sleep(SAMPLE_SECONDS)
+            self._count_calm_time()
             if self._raft.state is State.LEADER:
                 self._rank()
-                if is_busy(self._monitor.reporter.conditions()):
-                    self._busy_at = self._clock()
                 await self._hand_over_if_behind()
                 await self._hand_over_if_last()
 
@@ -131,6 +133,13 @@ class Succession:
         if len(heard) > 1:
             await self._monitor.ask(heard, _ASK_SECONDS)
             self._rank()
+
+    def _count_calm_time(self) -> None:
+        reporter = self._monitor.reporter
+        if self._raft.state is not State.LEADER or not is_busy(reporter.conditions()):
+            self._calm_seconds += SAMPLE_SECONDS
+        elif reporter.link_fault is None:
+            self._calm_seconds = 0.0
 
     def _judge(self, contacts: ClusterHealth) -> dict[ServerID, Verdict]:
         raft = self._raft
@@ -199,11 +208,24 @@ class Succession:
         answers = await self._monitor.ask_voters(_DISTANT_ASK_SECONDS)
         for voter in self._rank():
             answer = answers.get(voter.id)
-            if answer and answer.may_vote and not (answer.report and answer.report.leads_last):
+            if not answer or not answer.may_vote or (answer.report and answer.report.leads_last):
+                continue
+            if await self._may_win(voter):
                 text = "%s transfers its leadership to %s, because it is set to lead last"
                 _log.info(text, raft.id, voter.id)
                 await self._transfer(voter, LAG_SECONDS)
                 return
+
+    async def _may_win(self, voter: Server) -> bool:
+        """Return whether a voter's own requests reach a quorum, or whether it cannot try that."""
+        raft = self._raft
+        targets = (raft.id, *(other.id for other in find_heard_voters(raft)))
+        trial = Trial(targets, _DISTANT_ASK_SECONDS, is_large=True)
+        answer = await self._trials.ask(voter, trial, 2 * trial.seconds)
+        if answer is None or raft.state is not State.LEADER:
+            return False
+        quorum_size = raft.get_configuration().configuration.quorum_size
+        return answer.reached is None or len(answer.reached) + 1 >= quorum_size
 
     async def _watch_links_in_term(self, term: int) -> None:
         raft = self._raft
@@ -220,14 +242,18 @@ class Succession:
     async def _give_way(self, fault: LinkFault) -> None:
         raft = self._raft
         now = self._clock()
-        if fault.can_transfer and now - self._busy_at < _RECOVERY_SECONDS:
-            return  # all its workers may wait for commands, and so would those of a successor
+        if fault.can_transfer and self._calm_seconds < _RECOVERY_SECONDS:
+            # All its workers may wait for commands, and so would those of a successor.
+            if self._log_limit.allow("overload"):
+                text = "%s leads on, because it may only be overloaded. But %s"
+                _log.warning(text, raft.id, fault.text)
+            return
         successors = [voter for voter in self._rank() if voter.id in (fault.successors or ())]
         if fault.successors is None:
             is_promising = now >= self._may_guess_at
         else:  # a voter that only lacks this leader's entries counts as unable to serve
             is_promising = bool(successors if fault.can_transfer else fault.successors)
-        if not is_promising or now < self._may_hand_over_at:
+        if not is_promising or now < self._may_give_way_at:
             why = "it has only just given way" if is_promising else "no other is known to do better"
             if self._log_limit.allow("links"):
                 _log.warning("%s leads on, because %s. But %s", raft.id, why, fault.text)
@@ -236,14 +262,21 @@ class Succession:
             _log.warning(text, raft.id, successors[0].id, fault.text)
             await settle_calls(raft, self._call_streams)
             await self._transfer(successors[0], HAND_OVER_INTERVAL_SECONDS)
+            if raft.state is not State.LEADER:
+                self._note_giving_way()
         else:
             _log.warning("%s lets the others elect a leader, because %s", raft.id, fault.text)
             config = raft.reloadable_config()
             timeouts = config.heartbeat_timeout + config.election_timeout
             fall_silent(raft, _SILENT_TIMEOUTS * timeouts)
             self._may_hand_over_at = now + HAND_OVER_INTERVAL_SECONDS
+            self._note_giving_way()
             if fault.successors is None:
                 self._may_guess_at = now + _GUESS_INTERVAL_SECONDS
+
+    def _note_giving_way(self) -> None:
+        next_at = self._may_give_way_at + HAND_OVER_INTERVAL_SECONDS
+        self._may_give_way_at = max(next_at, self._clock())
 
     async def _transfer(self, successor: Server, interval_seconds: float) -> None:
         """Hand over. After a success, do not do so again within `interval_seconds`."""

@@ -67,6 +67,9 @@ error says more, and before the caller's."""
 _REQUEST_SECONDS_MIN: Final = 0.001
 """An HTTP request gets this timeout if the dial before it has used up the time."""
 
+_SMALL_CALL_BYTES_MAX: Final = 1000
+"""Such a call fits into one packet on any usual link."""
+
 
 class CallClient:
     """The call streams that one member has opened. End it with `close`.
@@ -123,6 +126,11 @@ class CallClient:
         return start_task(
             self._open_and_call(member, op, body, now + timeout, answer_bytes_max, limit)
         )
+
+    def deliveries(self) -> set[tuple[bytes, int]]:
+        """Return the name and delivered bytes of each stream on which a large call is under way."""
+        counts = {name: stream.delivered_bytes for name, stream in self._streams.items()}
+        return {(name, count) for name, count in counts.items() if count is not None}
 
     def take_receipt(self, receipt: Receipt) -> None:
         """End the stream that a receipt names, and answer its call."""
@@ -349,6 +357,7 @@ class _CallingEnd:
         self.needs_receipt = False
         self.limit: AttemptLimit | None = None
         self._sent_calls = 0
+        self._large_call_end = 0
         self._stream = stream
         self._streams = streams
         streams[self.name] = self
@@ -359,6 +368,14 @@ class _CallingEnd:
     def is_open(self) -> bool:
         return not self._stream.is_closing
 
+    @property
+    def delivered_bytes(self) -> int | None:
+        """How many bytes the stream has delivered, until a large call has arrived; else None."""
+        if self.answer is None or not self.is_open:
+            return None
+        count = self._stream.sent_bytes
+        return count if count < self._large_call_end else None
+
     def send(self, call: bytes, answer: asyncio.Future[ForwardResponse], bytes_max: int) -> None:
         assert self.answer is None, "a stream carries one call at a time"
         self.answer = answer
@@ -367,6 +384,8 @@ class _CallingEnd:
         stream = self._stream
         if self.limit is not None:
             self.limit.watch_request(lambda: 0 if stream.is_closing else stream.sent_bytes)
+        if len(call) > _SMALL_CALL_BYTES_MAX and self.is_open:
+            self._large_call_end = stream.sent_bytes + len(call)
         stream.write(call)
 
     def abort(self, reason: str = "the stream was closed") -> None:

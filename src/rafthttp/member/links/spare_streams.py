@@ -7,6 +7,7 @@ stream takes up to nine round trips, and a change of leader needs three in a row
 from __future__ import annotations
 
 import asyncio
+import itertools
 from collections.abc import Callable, Iterable
 from typing import Final
 
@@ -29,6 +30,8 @@ _SAMPLE_COUNT: Final = 4
 
 _ANSWER_SECONDS: Final = 4.0
 _PAUSE_SECONDS: Final = 2.0
+_ROUNDS_PER_MEASUREMENT: Final = 30
+"""A member may move and keep its address, or may only have been busy."""
 
 
 class SpareStreams:
@@ -56,24 +59,25 @@ class SpareStreams:
         self._keep(self._list_others(), tasks)
 
     async def keep_to_distant(self, tasks: BackgroundTasks) -> None:
-        """Measure each member once, and keep streams to the distant ones, until cancelled."""
-        while True:
+        """Measure the members, and keep streams to the distant ones, until cancelled."""
+        for number in itertools.count():
             await asyncio.sleep(_PAUSE_SECONDS)
             if self._keeps_all:
                 continue
             others = self._list_others()
-            results = await asyncio.gather(*map(self._measure, others))
-            self._is_distant = dict(zip(others, results, strict=True))
+            self._is_distant = {member: self._is_distant.get(member) for member in others}
+            are_all_due = number % _ROUNDS_PER_MEASUREMENT == 0
+            due = [member for member in others if are_all_due or self._is_distant[member] is None]
+            results = await asyncio.gather(*map(self._measure, due))
+            self._is_distant.update(zip(due, results, strict=True))
             self._keep(filter(self._is_distant.get, others), tasks)
 
     async def _measure(self, member: Server) -> bool | None:
-        """Return whether a member is distant, or None if it does not answer."""
-        if (is_distant := self._is_distant.get(member)) is not None:
-            return is_distant
+        """Return whether a member is distant. Without an answer, return the last result, if any."""
         for _ in range(_SAMPLE_COUNT):
             answer = await self._trials.ask(member, Trial(), _ANSWER_SECONDS)
             if answer is None:
-                return None
+                return self._is_distant[member]
             if answer.seconds < _DISTANT_SECONDS:
                 return False
         return True

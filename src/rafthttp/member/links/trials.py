@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import math
 from collections.abc import Callable, Sequence
 from typing import Annotated, Final, NamedTuple
 
@@ -41,6 +42,7 @@ class Trial(msgspec.Struct, frozen=True, omit_defaults=True):
         seconds: It keeps trying for this long.
         is_large: Whether it pads its requests.
         commit_index: The sender has committed this entry, as the leader of `term`.
+        has_stuck_call: A large call of the sender makes no progress on its way to the receiver.
     """
 
     targets: tuple[str, ...] = ()
@@ -48,6 +50,7 @@ class Trial(msgspec.Struct, frozen=True, omit_defaults=True):
     is_large: bool = False
     term: int = 0
     commit_index: int = 0
+    has_stuck_call: bool = False
 
 
 class TrialAnswer(NamedTuple):
@@ -72,6 +75,8 @@ class LinkTrials:
         self._address_of = address_of
         self._note_commit = note_commit
         self._clock = asyncio.get_running_loop().time
+        self.stuck_call_at = -math.inf
+        """When a member last said that its call to this one is stuck."""
 
     async def ask(
         self, member: Server, trial: Trial, seconds: float, *, is_padded: bool = False
@@ -116,6 +121,8 @@ class LinkTrials:
             trial = msgspec.convert(json.loads(body), Trial)
         except (ValueError, RecursionError, msgspec.MsgspecError):
             return ForwardResponse(400, b"the body is not a trial of links")
+        if trial.has_stuck_call:
+            self.stuck_call_at = self._clock()
         if trial.term == self._raft.current_term:
             self._note_commit(trial.commit_index)
         return ForwardResponse(200, json.dumps(await self.find_reached(trial)).encode())

@@ -6,8 +6,9 @@ A cheap sign raises a suspicion, and trials confirm it. `Succession` decides wha
 |---|---|---|
 | closed port | no ping or call of a quorum arrives | those voters cannot reach the leader |
 | lost entries | no byte of the entries reaches a quorum | a large request does not, either |
+| lost calls | a member says that its large call is stuck | only a quorum's small requests arrive |
 
-In both cases, the other voters also try whether they reach each other.
+In each case, the other voters also try whether they reach each other.
 """
 
 from __future__ import annotations
@@ -71,6 +72,8 @@ class LinkWatch:
         """For each member that waits for entries: the bytes that it has got, and since when."""
         self._try_port_at = 0.0
         self._try_entries_at = 0.0
+        self._try_calls_at = 0.0
+        self._calls_fault: str | None = None
         self._port_fault: str | None = None
         self._entries_fault: str | None = None
         self._stuck_index = 0
@@ -78,7 +81,7 @@ class LinkWatch:
     @property
     def fault_text(self) -> str | None:
         """The fault that was last found, until it is over."""
-        return self._entries_fault or self._port_fault
+        return self._entries_fault or self._port_fault or self._calls_fault
 
     async def check(self) -> LinkFault | None:
         """Return a fault that trials have just confirmed. Call this every `CHECK_SECONDS`."""
@@ -98,6 +101,13 @@ class LinkWatch:
             self._try_port_at = self._clock() + _REPEAT_SECONDS
             fault = await self._try_port()
             self._port_fault = None if fault is None else fault.text
+            return fault
+        if self._clock() - self._trials.stuck_call_at > _REPEAT_SECONDS:
+            self._calls_fault = None
+        elif self._clock() >= self._try_calls_at and not self._has_stopped_deliveries():
+            fault = await self._try_calls()
+            self._try_calls_at = self._clock() + _REPEAT_SECONDS
+            self._calls_fault = None if fault is None else fault.text
             return fault
         return None
 
@@ -135,6 +145,11 @@ class LinkWatch:
         latest = now - _STALLED_SECONDS * self._scale
         stalled = {member for member, (_, since) in self._deliveries.items() if since <= latest}
         return [member for member in raft.get_configuration().configuration if member.id in stalled]
+
+    def _has_stopped_deliveries(self) -> bool:
+        """Return whether entries have not moved since the last check. Their trial goes first."""
+        latest = self._clock() - CHECK_SECONDS
+        return any(since <= latest for _, since in self._deliveries.values())
 
     def _blocks_commits(self, members: Sequence[Server]) -> bool:
         supplied = [voter for voter in find_heard_voters(self._raft) if voter not in members]
@@ -199,6 +214,34 @@ class LinkWatch:
         is_unknown = not reached and len(voters) >= self._quorum_size
         successors = None if is_unknown else self._find_successors(reached)
         return LinkFault(text, can_transfer=False, successors=successors)
+
+    async def _try_calls(self) -> LinkFault | None:
+        raft = self._raft
+        answer_seconds = _ANSWER_SECONDS * self._scale
+        voters = find_heard_voters(raft)
+        answers = await self._trials.ask_all(voters, Trial(), answer_seconds)
+        witnesses = _find_witnesses(answers)
+        if len(witnesses) < self._quorum_size:
+            return None
+        seconds = _choose_patience(answers, _STALLED_SECONDS * self._scale)
+        large_trial = Trial((raft.id, *(voter.id for voter in voters)), seconds, is_large=True)
+        small_trial = Trial((raft.id,), seconds / _PATIENCE_FACTOR)
+        reached, reached_by_small = await asyncio.gather(
+            self._ask_witnesses(witnesses, large_trial), self._ask_witnesses(witnesses, small_trial)
+        )
+        cut_off = [
+            voter
+            for voter, targets in reached.items()
+            if raft.id not in targets and reached_by_small.get(voter)
+        ]
+        if len(cut_off) < self._quorum_size:
+            return None
+        text = (
+            f"large requests of {', '.join(cut_off)} do not reach {raft.id}, although small ones"
+            " do. Large packets are probably lost: check the MTU between them"
+        )
+        can_transfer = not deliveries_of(raft)  # entries may have got stuck meanwhile
+        return LinkFault(text, can_transfer, self._find_successors(reached))
 
     async def _ask_witnesses(
         self, witnesses: Sequence[Server], trial: Trial

@@ -134,13 +134,18 @@ async def _find_link_fault(raft: Raft, monitor: Monitor) -> str | None:
         return monitor.reporter.link_fault
     if raft.leader_with_id() is not None or raft.last_contact is None:
         return None
-    for voter, answer in (await monitor.ask_voters()).items():
+    answers = await monitor.ask_voters()
+    for voter, answer in answers.items():
         led_servers = answer.health.servers if answer and answer.health else ()
         if any(server.id == raft.id and not server.healthy for server in led_servers):
             return (
                 f"{voter} leads, but does not reach {raft.id}. Check the proxy, the web server"
                 f" and the firewall on the host of {raft.id}"
             )
+    for voter, answer in answers.items():
+        leader = answer.report.leader if answer and answer.report else None
+        if leader not in (None, voter, raft.id):
+            return f"{voter} follows {leader}. Check the link between {raft.id} and {leader}"
     return None
 
 

@@ -33,6 +33,7 @@ def access_log(caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
     ("op", "status", "level", "is_logged"),
     [
         ("state", 200, logging.INFO, False),
+        ("links", 200, logging.INFO, False),
         ("state", 403, logging.INFO, True),
         ("state", 200, logging.DEBUG, True),
         ("leave", 200, logging.INFO, True),

@@ -14,9 +14,12 @@ from typing import Final
 from rafthttp.http.uvicorn_support.server import logged_request
 from rafthttp.member.copies.reports import STATE
 from rafthttp.member.forwarding.format import APPLY, READ_INDEX
+from rafthttp.member.links.trials import LINKS
 from rafthttp.member.monitoring.poll import REPORT
 
 _log: Final = logging.getLogger("rafthttp.node")
+
+_ROUTINE_OPERATIONS: Final = (APPLY, LINKS, READ_INDEX, REPORT, STATE)
 
 _WSGI_LOGS: Final = ("gunicorn.access", "werkzeug", "django.server")
 
@@ -30,7 +33,7 @@ def without_routine_requests(path: str) -> Generator[None]:
     Requests that fail, and those of clients and administrators, are still logged.
     """
     routine_requests = [("GET", path)]
-    routine_requests += [("PUT", f"{path}?op={op}") for op in (APPLY, READ_INDEX, REPORT, STATE)]
+    routine_requests += [("PUT", f"{path}?op={op}") for op in _ROUTINE_OPERATIONS]
 
     def is_logged(record: logging.LogRecord) -> bool:
         match logged_request(record):

@@ -106,3 +106,11 @@ def test_the_manifests_of_member_and_service_differ_only_in_their_command():
     member = re.sub("#.*", "", (DEPLOY / "celery/kubernetes.yaml").read_text()).strip()
     assert "[rafthttp, serve," in service
     assert service.replace("[rafthttp, serve,", "[rafthttp, member,") == member
+
+
+def test_the_unit_for_another_user_is_whole_and_has_nothing_of_the_member():
+    """systemd gives a unit's user its credentials, and all files in its directories."""
+    keys = [line.partition("=")[0] for line in block(SYSTEMD, "User=shop").splitlines()]
+    assert "ExecStart" in keys  # single lines would be added to a copy of the worker's unit
+    assert not {"StateDirectory", "CacheDirectory", "RuntimeDirectory"}.intersection(keys)
+    assert "/etc/rafthttp/secret" not in block(SYSTEMD, "User=shop")

@@ -57,6 +57,7 @@ class Config:
             time is random, between once and twice this value.
         commit_timeout: an idle follower learns of new commits within this time.
         leader_lease_timeout: a leader that hears nothing from a quorum for this time steps down.
+            Until its first commit, a new leader has `election_timeout` more, to open its streams.
         disk_timeout: a leader steps down if one write to its own disk takes longer than this. Until
             then it commits entries that a quorum of the other servers has on disk. The default of
             10 s covers a cloud volume that fails over and a disk that retries a sector: both are

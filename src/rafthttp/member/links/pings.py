@@ -19,6 +19,9 @@ PING_SECONDS: Final = 0.5
 _TIMEOUT_SECONDS: Final = 10.0
 """A ping that is given up closes its stream, and a busy leader may accept no other."""
 
+_REFUSED_PAUSE_SECONDS: Final = 30.0
+"""An `authorize` function may refuse all calls, or only until a token is renewed."""
+
 _ANSWER_BYTES_MAX: Final = 64 << 10
 
 
@@ -45,5 +48,7 @@ async def ping_leader(raft: Raft, leader_client: LeaderClient) -> None:
         if isinstance(outcome, ForwardResponse):
             if outcome.status in UNKNOWN_OPERATION:
                 term_without_pings = term
+            elif outcome.status in (401, 403):
+                await asyncio.sleep(_REFUSED_PAUSE_SECONDS)
         elif not isinstance(outcome, RaftHttpError | asyncio.CancelledError):
             raise outcome  # of any other failure, the leader looks for the cause

@@ -175,7 +175,8 @@ async def test_a_report_and_an_overview_have_their_fields():
         async with node.lock("a"):
             overview = msgspec.json.encode(await node.overview())
         report = node._runner.running.monitor.answer().body
-    assert list(json.loads(report)) == ["report", "health", "clock", "terms", "statuses", "reads"]
+    fields = ["report", "health", "clock", "terms", "statuses", "unix_time", "reads"]
+    assert list(json.loads(report)) == fields
     assert report.endswith(b'"reads": {"default": [1, 0]}}')
     overview = re.sub(rb'"(since|age)":[\d.e-]+', rb'"\1":0', overview)
     assert overview.endswith(

@@ -4,6 +4,7 @@ import asyncio
 import os
 import signal
 import socket
+import sys
 import threading
 from contextlib import closing
 
@@ -77,12 +78,25 @@ async def test_the_exception_of_a_signal_reaches_the_caller_and_ends_the_connect
     try:
         with pytest.raises(error, match="of the signal"):  # noqa: PT012 - the signal may come early
             thread.start()
-            pool.call(connection, b"call", 60)
+            # Python handles a signal that comes just before a `poll` only when that ends.
+            pool.call(connection, b"call", 5)
     finally:
         thread.join()
         signal.signal(signal.SIGUSR1, before)
         await tasks.close()
     assert (pool.take(), len(pool), theirs.recv(100)) == (None, 0, b"")
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux reports acknowledged bytes")
+def test_the_timeout_of_a_signal_is_not_lost_while_sent_bytes_are_counted(ends, monkeypatch):
+    connection, _ = ends
+
+    def interrupt(*_):
+        raise TimeoutError("of the signal")
+
+    monkeypatch.setattr(socket.socket, "getsockopt", interrupt)
+    with pytest.raises(TimeoutError, match="of the signal"):
+        connection.call(bytes(100_000), 0.01)
 
 
 async def test_a_cancelled_call_leaves_neither_a_reader_nor_a_usable_connection(ends):

@@ -108,9 +108,12 @@ def peer_certificate(transport: asyncio.BaseTransport) -> dict[str, Any] | None:
 def acknowledged_bytes(raw: socket.SocketType) -> int | None:
     """Return how many bytes the peer of a TCP socket has acknowledged, if the system reports it."""
     if sys.platform == "linux":  # other systems have another layout
-        with contextlib.suppress(*_SOCKET_CLOSED, struct.error):
+        try:
             info = raw.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 256)
             return int(_BYTES_ACKED.unpack_from(info, _BYTES_ACKED_AT)[0])
+        except (OSError, ValueError, struct.error) as error:
+            if isinstance(error, OSError) and error.errno is None:
+                raise  # a signal handler has raised it, as a TimeoutError
     return None
 
 

@@ -140,7 +140,7 @@ class Tasks(Work):
         """See `Work`."""
         return mock.patch.object(runner, "QueueConsumer", self._consumer)
 
-    def _consumer(self, take: Callable[[Delivery], object]) -> QueueConsumer:
+    def _consumer(self, take: Callable[[Delivery], object], **options: Any) -> QueueConsumer:
         """Return a consumer with a short lease, whose deliveries are checked."""
 
         def checked(delivery: Delivery) -> None:
@@ -151,7 +151,7 @@ class Tasks(Work):
             DELIVERY.set(delivery)
             take(delivery)
 
-        consumer = QueueConsumer(checked, ttl=_TTL_SECONDS)
+        consumer = QueueConsumer(checked, ttl=_TTL_SECONDS, **options)
         return consumer
 
     def _check_handed_again(self, holder: _Holder, delivery: Delivery) -> None:

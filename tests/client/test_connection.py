@@ -16,6 +16,7 @@ from rafthttp.http.outgoing.attempt_limit import AttemptLimit
 from rafthttp.http.streams.call_frames import HEAD, NOT_DONE, frame
 from rafthttp.http.streams.framing import Framing
 from rafthttp.raft.errors import ForwardError, Outcome
+from rafthttp.raft.transport.socket_stream import acknowledged_bytes
 from rafthttp.support.supervisor import BackgroundTasks
 
 
@@ -88,15 +89,13 @@ async def test_the_exception_of_a_signal_reaches_the_caller_and_ends_the_connect
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux reports acknowledged bytes")
-def test_the_timeout_of_a_signal_is_not_lost_while_sent_bytes_are_counted(ends, monkeypatch):
-    connection, _ = ends
+def test_the_timeout_of_a_signal_is_not_lost_while_sent_bytes_are_counted():
+    class Interrupted(socket.socket):
+        def getsockopt(self, *_):
+            raise TimeoutError("of the signal")
 
-    def interrupt(*_):
-        raise TimeoutError("of the signal")
-
-    monkeypatch.setattr(socket.socket, "getsockopt", interrupt)
-    with pytest.raises(TimeoutError, match="of the signal"):
-        connection.call(bytes(100_000), 0.01)
+    with Interrupted() as sock, pytest.raises(TimeoutError, match="of the signal"):
+        acknowledged_bytes(sock)
 
 
 async def test_a_cancelled_call_leaves_neither_a_reader_nor_a_usable_connection(ends):

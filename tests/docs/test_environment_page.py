@@ -90,6 +90,7 @@ async def test_each_default_is_that_of_the_code(tmp_path):
         "SNAPSHOT_FORK": shown(defined("_is_allowed")()),
         "CLOSE_SILENT_CONNECTIONS": shown(defined("closes_silent_connections")()),
         "LEADS_LAST": shown(defined("is_set_to_lead_last")()),
+        "READS_DIR": shown(defined("find_reads_dir")()),
         "ACCEPT_REPLAY": shown(defined("read_accepted_index")()),
         "ACCEPT_DEFAULTS": "all" if defined("is_accepted")("Order.at") else "none",
     }

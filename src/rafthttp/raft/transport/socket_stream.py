@@ -7,7 +7,6 @@ given to asyncio in pieces, as fast as the connection accepts them.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import socket
 import struct
 import sys

@@ -63,7 +63,7 @@ def test_a_sole_member_goes_back_after_a_failed_trial_and_then_migrates() -> Non
     ],
 )
 def test_a_release_becomes_active_and_keeps_every_value(step, cases) -> None:
-    assert missing(simulate_marks(0, [step]), *cases) == []
+    run_until_seen(lambda seed: simulate_marks(seed, [step]).seen, cases)
 
 
 @pytest.mark.wide

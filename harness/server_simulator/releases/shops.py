@@ -45,7 +45,8 @@ class ShopHost(Host):
         shop: the class of the running process.
         answered_at: when the last read began that the running process has answered.
         forbidden: effects with which its copy must not answer, because it is known to differ.
-        has_rejoined: whether it has lost its disk while copies differed, and so outvotes nobody.
+        is_rejoining: whether it has lost its disk, and has answered no read since.
+        has_rejoined: whether copies have differed meanwhile, so that it outvotes nobody.
         refusal: why the running process has refused to start.
         may_be_too_old: whether it has gone back from a release that all members have had.
     """
@@ -55,6 +56,7 @@ class ShopHost(Host):
     shop: Any
     answered_at = 0.0
     forbidden: dict[int, Effect] | None = None
+    is_rejoining = False
     has_rejoined = False
     refusal = ""
     may_be_too_old = False
@@ -194,6 +196,7 @@ class Shops(Hosts):
             if stop.done():
                 stop.result()
         if way == "empty":
+            host.is_rejoining = True
             host.has_rejoined = bool(self.ledger.disputed)
             host.wipe()
         host.crash()
@@ -272,4 +275,7 @@ class Shops(Hosts):
                 if host.forbidden and all(effects.get(n) == e for n, e in host.forbidden.items()):
                     raise InvariantError(f"outvoted: {host.id} answers, though it differs")
                 host.answered_at = began
+                if host.is_rejoining:  # its source may have come to differ since the loss
+                    host.is_rejoining = False
+                    host.has_rejoined |= bool(self.ledger.disputed)
             await asyncio.sleep(self.rng.uniform(0.02, 0.25))

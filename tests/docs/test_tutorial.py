@@ -153,5 +153,6 @@ def test_the_commands_that_start_the_test_suite_exist() -> None:
     """Only as dry runs, because the suite cannot run itself."""
     dry = {"$ make": "$ make --dry-run", ".venv/bin/python -m pytest": "pytest --collect-only"}
     with Terminal(ROOT, dry) as terminal:
+        terminal.environment.update(MAKEFLAGS="", PART="")  # of the `make wide` that runs this test
         terminal.run(block("CONTRIBUTING.md", "make verify"))
         terminal.run(block("docs/reliability.md", "make soak"))

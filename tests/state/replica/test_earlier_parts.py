@@ -3,15 +3,18 @@
 import dataclasses
 import random
 from decimal import Decimal
+from enum import Enum
 from typing import Annotated, NamedTuple
 
 import msgspec
+import pydantic
 import pytest
 
 from harness.state.typed_members import Members
 from rafthttp import Removed, Renamed, StateMachine, Was, command, migration
 from rafthttp.raft.errors import ReplicaFailedError
 from rafthttp.state.replica import active_rules
+from rafthttp.state.replica.trial import TrialOrder, try_activation
 
 pytestmark = pytest.mark.slow
 
@@ -153,6 +156,41 @@ def test_a_skipped_default_is_converted_once():
     members = take(release(1), release(2, FEE, Decimal(5), [(2, to_euros)]))
 
     assert fees(members.first) == fees(members.replayed()) == [5, 5]
+
+
+def test_the_converter_of_a_skipped_part_needs_no_second_trial():
+    fee = Annotated[Decimal, Was(int, default=500, convert=to_euros)]
+    members = take(release(1))
+    members.deploy(release(2, fee, Decimal(5), [(2, lambda fee: fee)]))
+
+    result = try_activation(members.first.fsm, TrialOrder(len(members.log), 0, reverses_sets=True))
+
+    assert result.faults == []
+    assert not result.has_reversed_sets
+
+
+def test_a_skipped_enum_may_have_its_values_in_a_dataclass_of_pydantic():
+    class Fee(Enum):
+        LOW = "low"
+        HIGH = "high"
+
+    @pydantic.dataclasses.dataclass(config={"use_enum_values": True})
+    class Order:
+        id: int = 0
+        fee: Annotated[Fee, Was(int, default=500)] = Fee.LOW
+
+    class Shop(StateMachine):
+        version = 2
+        orders: list[Order]
+
+        @command
+        def add(self) -> None: ...
+
+        @migration(version=2)
+        def name_fees(self):
+            self.orders = [Order(order.id, Fee.HIGH) for order in self.orders]
+
+    assert take(release(1), Shop).first.state.orders[0].fee == "high"
 
 
 def test_an_activation_of_an_earlier_library_migrates_the_present_default(monkeypatch):

@@ -12,9 +12,8 @@ from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 from typing import Any, TypeAlias
 
-from rafthttp.raft.types import Log, LogType
 from rafthttp.state.encoding.schema import PassedTrial
-from rafthttp.state.marks.conversions import ShapeError
+from rafthttp.state.marks.part_conversion import stores_enum_values
 from rafthttp.state.marks.skipped import (
     StatePart,
     find_skipped,
@@ -23,13 +22,12 @@ from rafthttp.state.marks.skipped import (
     is_new_with_alias,
     list_marked_parts,
 )
-from rafthttp.state.replica.migration import MigrationFailedError, migrate
+from rafthttp.state.replica.migration import MigrationFailedError, convert_state, migrate
 from rafthttp.state.replica.refusals import list_faults
 from rafthttp.state.replica.rules import Rules
 from rafthttp.state.values.annotations.admission import ShapeCheck
 from rafthttp.state.values.annotations.declared import NO_DEFAULT
 from rafthttp.state.values.annotations.earlier import empty_values, names_default, possible_defaults
-from rafthttp.state.values.annotations.names import FIELDS
 from rafthttp.state.values.resets import with_defaults
 from rafthttp.state.values.writer import dump
 
@@ -108,8 +106,8 @@ class EarlierParts:
             if not (has_converter and names_default(part.typed)):
                 self._replace_untouched(part, default)
             if has_converter:
-                with around():
-                    self._convert(part, trial)
+                conversions = self._fit.conversions({part.owner: [part.name]})
+                convert_state(self._after.machine, conversions, trial, around)
             if not self._are_converted(part, self._find(part)):
                 raise MigrationFailedError(
                     f"{part.place} does not have its new type: convert it in a @migration, or first"
@@ -132,8 +130,7 @@ class EarlierParts:
     def _has_present_type(self, part: StatePart, value: Any) -> bool:
         if _is_same(value, part.typed.default):
             return True
-        config = getattr(part.kind, "model_config", {})
-        self._check.takes_enum_values = bool(config.get("use_enum_values"))
+        self._check.takes_enum_values = part.kind is not None and stores_enum_values(part.kind)
         return self._check.admits_exactly(part.typed.kind.shape(self._fit.table.names), value)
 
     def _are_converted(self, part: StatePart, found: _Found) -> bool:
@@ -178,19 +175,6 @@ class EarlierParts:
             for holder, value in self._find(part):
                 if _is_same(value, earlier):
                     search.set_part(part.kind, holder, part.name, copy.deepcopy(present))
-
-    def _convert(self, part: StatePart, trial: PassedTrial) -> None:
-        machine = self._after.machine
-        conversions = self._fit.conversions({part.owner: [part.name]})
-        log = Log(trial.entry_index, 0, LogType.COMMAND, b"", appended_at_ns=trial.time_ns)
-        arguments = (FIELDS, self._fit.definition.fields, self._values)
-        last_run_index = machine._last_run_index
-        try:
-            machine._run(log, conversions.to_present, arguments)
-        except ShapeError as error:
-            raise MigrationFailedError(str(error), error.__cause__) from error.__cause__
-        finally:
-            machine._last_run_index = last_run_index
 
     @contextmanager
     def _watching_new_objects(self, around: _Around) -> Generator[None]:

@@ -33,6 +33,11 @@ def test_line_ends_comments_docstrings_and_quotes_do_not_count():
     assert checksum(other) == checksum("def f(a): return f'x{a}', 1000")
 
 
+def test_a_number_with_more_digits_than_python_prints_counts_to_its_last():
+    huge = "a = 0x" + "f" * 4000
+    assert checksum(huge + "0") != checksum(huge + "1")
+
+
 @pytest.mark.parametrize(
     ("first", "second"),
     [

@@ -9,6 +9,7 @@ from __future__ import annotations
 import ast
 import hashlib
 from collections.abc import Iterator
+from decimal import Decimal
 from itertools import groupby
 from typing import Any, Final
 
@@ -23,7 +24,9 @@ def checksum_of(syntax: ast.AST | list[Any]) -> str:
 def _spell(syntax: object) -> Iterator[str]:
     waiting = [syntax]
     for item in waiting:
-        if isinstance(item, ast.Constant):
+        if isinstance(item, ast.Constant) and type(item.value) is int:
+            yield str(Decimal(item.value))  # Python limits the digits of an `int` as text
+        elif isinstance(item, ast.Constant):
             yield ascii(item.value)  # `repr` depends on the version of Unicode
         elif isinstance(item, ast.AST):
             fields = _fields_of(item)

@@ -177,6 +177,21 @@ def test_subscribers_of_each_release_get_a_moved_value(form):
     assert build_value_reader(clean)(body).last == "Lee"
 
 
+@pytest.mark.parametrize(
+    ("back", "cause"),
+    [(None, "no mark with back="), (int, "raised ValueError"), (str.upper, "cannot have this")],
+)
+def test_a_broadcast_without_a_way_back_is_sent_with_one_warning(back, cause, caplog):
+    moved = Annotated[str, Removed(into="title", convert=str, back=back)]
+    order = make_dataclass(int, title=str, heading=moved)(1, "private")
+    for _ in range(2):
+        assert build_value_reader(type(order))(write_broadcast(order)) == order
+    (warning,) = caplog.messages
+    assert "Order.heading" in warning
+    assert cause in warning
+    assert "private" not in warning
+
+
 def test_an_old_subscriber_does_not_take_euros_for_cents():
     body = write_broadcast(make_dataclass(Price)(Decimal(5)))
     with pytest.raises(TypeError, match="price"):

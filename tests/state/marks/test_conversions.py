@@ -15,7 +15,7 @@ import pytest
 from harness.state.converted_shops import ORDER_MAKERS, Name, Price, shop_of, split, to_euros
 from harness.state.typed_members import Member, Members
 from rafthttp import Removed, StateMachine, Was, command, migration
-from rafthttp.raft.errors import ReplicaFailedError
+from rafthttp.raft.errors import ReplicaFailedError, VersionError
 from rafthttp.state.marks.conversions import ShapeError
 from rafthttp.state.replica.trial import TrialOrder, try_activation
 
@@ -209,6 +209,24 @@ def test_a_patch_that_clears_a_moved_value_clears_it_in_both_shapes():
     members.activate()
     patch = members.first.state.value.model_dump(exclude_unset=True)
     assert patch == {"price": 1, "first": "", "last": ""}
+
+
+@pytest.mark.parametrize("given", ["Ann", ""])
+def test_a_patch_with_half_of_a_split_value_gets_one_warning(given, caplog):
+    first = ORDER_MAKERS["model"](int, name=str)
+    second = ORDER_MAKERS["model"](Price, first=str, last=str, name=Name)
+    members = deployed(list[first], [], shop_of(list[second], 2))
+    converted_back(members, [second(price=1), second(price=1, first="Ann", last="")])
+    assert "partial update" not in caplog.text
+    converted_back(members, [second(price=1, first=given), second(price=2, first=given)])
+    assert caplog.text.count("Order leaves last unset") == 1
+
+
+def test_a_call_that_meets_a_faulty_converter_is_not_told_to_wait():
+    shop = shop_of(Annotated[Decimal, Was(int, convert=len, back=int)], 2)
+    members = deployed(int, 1, shop)
+    with pytest.raises(VersionError, match=r"raised TypeError.*needs a corrected converter"):
+        members.call(shop.store, Decimal(1))
 
 
 def test_a_refused_value_of_a_merge_has_advice_that_needs_no_converter():

@@ -13,7 +13,6 @@ from __future__ import annotations
 import copy
 import logging
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
 from functools import cache, cached_property, lru_cache
 from typing import Any, Final
 from uuid import UUID
@@ -32,6 +31,7 @@ from rafthttp.state.encoding.methods import Method, MethodSignature
 from rafthttp.state.encoding.wrong_calls import why_no_task
 from rafthttp.state.marks.conversions import Conversions, ShapeError
 from rafthttp.state.marks.fit import Fit
+from rafthttp.state.marks.retyping import NO_BACK
 from rafthttp.state.values.annotations.declared import form_of
 from rafthttp.state.values.annotations.descriptions import Typed
 from rafthttp.state.values.annotations.nested_kinds import AnyKind
@@ -284,23 +284,32 @@ def write_broadcast(value: object) -> bytes:
     """Do the same as `write_body`. A moved value also gets its old place, for old subscribers."""
     body, classes = _write_with_classes([value], {})
     if conversions := _build_moves_back(classes):
-        with suppress(ShapeError):  # new subscribers must get a value that has no way back
+        try:
             filled = conversions.to_earlier("", {"value": Typed(AnyKind())}, {"value": value})
+        except ShapeError as error:  # new subscribers must get a value that has no way back
+            _warn_of_old_subscribers(str(error))
+        else:
             return write_body([filled["value"]], {})
     return body
 
 
 @lru_cache(maxsize=256)
+def _warn_of_old_subscribers(cause: str) -> None:
+    _log.warning(
+        "subscribers with the earlier release do not get the moved values of a broadcast: %s", cause
+    )
+
+
+@lru_cache(maxsize=256)
 def _build_moves_back(classes: tuple[type, ...]) -> Conversions:
     types = _collect_types(classes)
-    places = {
-        kind: [
-            name
-            for name, marks in known.marks.items()
-            if marks.is_removed and marks.conversion and marks.conversion.back
-        ]
-        for kind, known in types.classes.items()
-    }
+    places: dict[type, list[str]] = {}
+    for kind, known in types.classes.items():
+        for name, marks in known.marks.items():
+            if marks.is_removed and marks.conversion and marks.conversion.back:
+                places.setdefault(kind, []).append(name)
+            elif marks.is_removed and marks.conversion:
+                _warn_of_old_subscribers(f"{known.name}.{name} {NO_BACK}")
     return Conversions([types], places, None, keeps_filled=True)
 
 

@@ -1,4 +1,4 @@
-"""`MovedValues`: finds moved parts in a call that was encoded before their activation.
+"""`LateValues`: finds moved parts in a call that was encoded before their activation.
 
 Readers skip a removed part, so this looks at the stored form. Only the active description says
 what has moved: a program with the marks finds the same as one that has deleted them.
@@ -14,7 +14,7 @@ from rafthttp.state.values.annotations.search import Roots
 from rafthttp.state.values.table import renamed_keys
 
 
-class MovedValues:
+class LateValues:
     """Finds the moved attributes, items and keys of one state machine's classes."""
 
     def __init__(self, fit: Fit) -> None:

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import copy
+import logging
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from itertools import compress, repeat
-from typing import Any
+from typing import Any, Final
 
 from rafthttp.state.marks.retyping import (
     NO_BACK,
@@ -21,6 +22,8 @@ from rafthttp.state.values.annotations.declared import NO_DEFAULT, is_validated,
 from rafthttp.state.values.annotations.descriptions import Typed
 from rafthttp.state.values.packing import SCALARS
 from rafthttp.state.values.records import Record
+
+_log: Final = logging.getLogger("rafthttp.node")
 
 
 class PartConversion:
@@ -42,6 +45,7 @@ class PartConversion:
         self._part = parts[name]
         self._record = record
         self._keeps_filled = keeps_filled
+        self._has_warned = False
         self._get: Callable[[Any, str, Any], Any] = record.get if record else dict.get
         self._put: Callable[[Any, str, Any], None] = record.put if record else dict.__setitem__
         if record is not None and record.has_caches:
@@ -79,7 +83,24 @@ class PartConversion:
         default = self._part.default
         for holder in holders:
             if self._get(holder, self._name, default) == default:
+                self._warn_if_partial(holder)
                 self._move_back(holder)
+
+    def _warn_if_partial(self, holder: Any) -> None:
+        """Warn once of a model that sets only some new parts. That is wrong only in an update."""
+        if self._has_warned or self._keeps_filled:
+            return
+        for fields_set in self._find_fields_sets([holder], self._name):
+            unset = [target for target in self._new_defaults if target not in fields_set]
+            if 0 < len(unset) < len(self._new_defaults):
+                self._has_warned = True
+                _log.warning(
+                    "an object of %s leaves %s unset, but the earlier release has %s as one value."
+                    " If it is a partial update, give all of these until the new release is active",
+                    type(holder).__name__,
+                    " and ".join(unset),
+                    " and ".join(self._new_defaults),
+                )
 
     def _find_values(self, holders: list[Any]) -> tuple[list[Any], list[Any]]:
         """Return the holders that have a value in the part, and those values."""

@@ -25,7 +25,7 @@ from rafthttp.state.marks.calls import MarkedCall, removed_error
 from rafthttp.state.marks.constructors import EarlierConstructors
 from rafthttp.state.marks.conversions import ShapeError
 from rafthttp.state.marks.fit import Fit
-from rafthttp.state.marks.late_values import MovedValues
+from rafthttp.state.marks.late_values import LateValues
 from rafthttp.state.marks.removed import RemovedParts
 from rafthttp.state.marks.retyped import RetypedParts
 from rafthttp.state.marks.shapes import Shapes, describe_with_generations
@@ -127,7 +127,11 @@ class Rules:
         try:
             return given if self.shapes is None else self.shapes.to_active(method, given)
         except ShapeError as error:
-            raise VersionError(f"{method.label}: {error}. {UNTIL}") from error
+            raise VersionError(
+                f"{method.label}: {error}. Nothing was done. This value needs a corrected"
+                " converter, or the activation of this release: `rafthttp status` shows what that"
+                " waits for"
+            ) from error
 
     def knows_generation(self, answer: bytes) -> bool:
         """Return False if an answer has a result in the shape of a later activation."""
@@ -261,7 +265,7 @@ class ExactRules(Rules):
         """Prepare what the marks of this program, and of earlier releases, need for each call."""
         removed = RemovedParts(fit)
         retyped = RetypedParts(fit)
-        moved = MovedValues(fit)
+        moved = LateValues(fit)
         if self.why_unfit is None:
             self.shapes = Shapes(fit, self._own) or None
         self.removed = removed or None
@@ -336,4 +340,7 @@ def leave_out_new(method: Method, values: dict[str, Any], active: Collection[str
 
 def new_error(what: str) -> VersionError:
     """Return the error for a call that needs something that is not active."""
-    return VersionError(f"{what} is new, and not all members of the cluster know it yet. {UNTIL}")
+    return VersionError(
+        f"{what} is new, and not all members of the cluster know it yet. {UNTIL}. A failed trial"
+        " prevents that: see `rafthttp status`"
+    )

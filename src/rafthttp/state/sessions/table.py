@@ -123,7 +123,10 @@ class KeyedRequest:
     def repeat(self, fingerprint: int) -> bytes | Exception:
         """Return the answer for another request with this key, or its refusal."""
         if fingerprint and self.fingerprint and fingerprint != self.fingerprint:
-            return RequestReusedError("another request had this request_id, with another payload")
+            return RequestReusedError(
+                "another request had this request_id, with another payload. If this is its retry,"
+                " and a release has changed its arguments, a new key would apply it twice"
+            )
         return self.answer
 
 

@@ -7,7 +7,7 @@ others could read the new alternatives, but their commands do not expect them.
 from __future__ import annotations
 
 from collections import deque
-from datetime import datetime
+from datetime import date, datetime
 from enum import Enum
 from functools import lru_cache
 from typing import Any, Final
@@ -18,7 +18,9 @@ from rafthttp.state.values.annotations.kinds import ANY, CLASS, ITEMS, LITERAL, 
 from rafthttp.state.values.packing import SCALARS
 from rafthttp.state.values.table import ClassTable, renamed_keys
 
-_STAND_INS: Final = frozenset({(".float", int), (".date", datetime)})
+INEXACT_TYPES: Final = ((float, int), (date, datetime))
+"""Each annotation accepts the class beside it, unless a change of type must tell them apart."""
+_STAND_INS: Final = frozenset((library.name_of(declared), kind) for declared, kind in INEXACT_TYPES)
 
 
 class ShapeCheck:

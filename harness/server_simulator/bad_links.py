@@ -72,6 +72,12 @@ class LinkedHosts(SickHosts):
             if source in hosts or target in hosts:
                 self.network.narrow.add((source.host, target.host))
 
+    def stop_dials(self, host: SickHost) -> None:
+        """Reset the connections of a server, and let it open no new ones."""
+        self.network.cannot_dial.add(host.host)
+        for end in [end for end in self.network.ends if end.local == host.host]:
+            self.network.reset(end)
+
     def move_away(self, hosts: Sequence[SickHost], round_trip_seconds: float) -> None:
         """Put these servers at a distance from every other."""
         for source, target in permutations(self.all, 2):
@@ -106,6 +112,15 @@ class LinkedHosts(SickHosts):
         if count > count_max or self.leading() is None:
             leader = self.leading()
             raise InvariantError(f"elections: {leader and leader.id} leads after {count}")
+
+    async def check_status(
+        self, headline: str, host: SickHost, cause: str, asked: SickHost | None = None
+    ) -> None:
+        """Check the headline of an overview, by default the leader's, and its words on a server."""
+        overview = await self.overview(asked or self.leader)
+        reason = next(server.reason for server in overview.servers if server.id == host.id)
+        if overview.headline != headline or cause not in (reason or ""):
+            raise InvariantError(f"blame: {overview.headline}; {host.id}: {reason}")
 
     async def check_blame(self, host: SickHost, cause: str) -> None:
         """Check that probes and the overview blame only this server, and its probe the cause."""
@@ -254,9 +269,7 @@ async def _preferred_voter_cannot_dial(hosts: LinkedHosts) -> None:
     for host in hosts.all[1:]:
         host.config = replace(host.config, leads_last=True)
     await hosts.begin()
-    hosts.network.cannot_dial.add(near.host)
-    for end in [end for end in hosts.network.ends if end.local == near.host]:
-        hosts.network.reset(end)
+    hosts.stop_dials(near)
     await hosts.wait(18)
     hosts.check_elections(1)
 
@@ -363,6 +376,42 @@ async def _followers_port_closes(hosts: LinkedHosts) -> None:
     hosts.check_elections(0)
 
 
+async def _follower_cannot_dial(hosts: LinkedHosts) -> None:
+    await hosts.begin()
+    follower = hosts.others[0]
+    hosts.stop_dials(follower)
+    await hosts.wait(20)
+    await hosts.check_status(f"{follower.id} is not healthy", follower, "outgoing connections")
+    hosts.network.mend_ports_and_packets()
+    await hosts.wait(12)
+    await hosts.check_status("All servers are healthy", follower, "")
+    hosts.check_elections(0)
+
+
+async def _port_closes_with_one_witness(hosts: LinkedHosts) -> None:
+    await hosts.begin()
+    witness, *earlier_hosts = hosts.others
+    for host in earlier_hosts:
+        _act_as_earlier_release(host)
+    hosts.network.close_port(hosts.leader.host, "refuses")
+    await hosts.wait(10)
+    await hosts.check_status("All servers are healthy", witness, f"host of {hosts.leader.id}")
+    hosts.check_elections(0)
+
+
+async def _large_calls_and_handshakes_are_lost(hosts: LinkedHosts) -> None:
+    """No trial reaches the leader, so only the follower can name the fault."""
+    await hosts.begin(7)
+    hosts.network.has_large_handshakes = True
+    hosts.narrow(hosts.leader)
+    follower = hosts.others[0]
+    hosts.send(follower, _LARGE, 20)
+    await hosts.wait(35)
+    cause = f"MTU on the host of {hosts.leader.id}"
+    await hosts.check_status(f"{hosts.leader.id} is not healthy", follower, cause, asked=follower)
+    hosts.check_elections(0)
+
+
 async def _one_link_is_cut(hosts: LinkedHosts) -> None:
     await hosts.begin()
     follower = hosts.others[0]
@@ -438,6 +487,9 @@ SITUATIONS: Final[dict[str, Callable[[LinkedHosts], Awaitable[None]]]] = {
     "proxy reloads": _proxy_reloads,
     "follower loses large packets": _follower_loses_large_packets,
     "follower's port closes": _followers_port_closes,
+    "follower cannot dial": _follower_cannot_dial,
+    "proxy stops, with one witness": _port_closes_with_one_witness,
+    "large calls are lost, with TLS": _large_calls_and_handshakes_are_lost,
     "one link is cut": _one_link_is_cut,
     "no other can win": _no_other_can_win,
     "followers are apart": _followers_are_apart,

@@ -51,6 +51,7 @@ HAND_OVER_SECONDS: Final = 1.0
 """A stop waits at most this long until another member leads, which is the default election timeout.
 In a healthy cluster, the transfer takes milliseconds."""
 
+_SPARES_TASK: Final = "keeps spare streams"
 _MEMBERSHIP_TASK: Final = "changes the membership"
 
 _FINISH_SECONDS_MAX: Final = 5.0
@@ -279,12 +280,12 @@ class NodeParts:
         tasks.keep("measures its lag", partial(watch_lag, self.raft, self.monitor), is_needed=False)
         tasks.keep("chooses its successor", self.succession.run, is_needed=False)
         tasks.keep("watches its links", self.succession.watch_links, is_needed=False)
-        ping = partial(ping_leader, self.raft, self.leader_client)
+        ping = partial(ping_leader, self.raft, self.leader_client, self.succession.dial_watch)
         tasks.keep("pings the leader", ping, is_needed=False)
         report = partial(report_stuck_calls, self.raft, self.leader_client.calls, self.link_trials)
         tasks.keep("reports stuck calls", report, is_needed=False)
         keep_streams = partial(self.spare_streams.keep_to_distant, tasks)
-        tasks.keep("keeps streams to distant members", keep_streams, is_needed=False)
+        tasks.keep(_SPARES_TASK, keep_streams, is_needed=False)
         tasks.keep("watches the web server", self._watch_web_server, is_needed=False)
         self.autopilot.start(tasks)
         if self.features is not None:
@@ -295,6 +296,12 @@ class NodeParts:
             self.copy.start(tasks)
         if self.clock is not None:
             tasks.keep("removes expired keys", partial(self.clock.remove_expired, self.raft))
+
+    async def keep_spare_streams_to_all(self) -> None:
+        """Keep spare streams to near members, too, whose web servers may have no free worker."""
+        await self.tasks.stop(_SPARES_TASK)
+        keep_streams = partial(self.spare_streams.keep_to_all, self.tasks)
+        self.tasks.keep(_SPARES_TASK, keep_streams, is_needed=False)
 
     async def _handle_change_requests(self) -> None:
         await handle_change_requests(

@@ -16,6 +16,7 @@ from typing import Final
 
 from rafthttp.http.incoming.calls import CallServer
 from rafthttp.member.hand_over import settle_calls
+from rafthttp.member.links.dial_watch import DialWatch
 from rafthttp.member.links.trials import LinkTrials, Trial
 from rafthttp.member.links.watch import CHECK_SECONDS, LinkFault, LinkWatch, find_heard_voters
 from rafthttp.member.membership.health import ClusterHealth
@@ -88,6 +89,7 @@ class Succession:
         self._monitor = monitor
         self._contacts = contacts
         self._trials = trials
+        self.dial_watch = DialWatch(raft, trials)
         self._call_streams = call_streams
         self._clock = asyncio.get_running_loop().time
         self._term = 0
@@ -117,13 +119,14 @@ class Succession:
                 await self._hand_over_if_last()
 
     async def watch_links(self) -> None:
-        """Give way if the network makes this leader useless, until the task is cancelled."""
+        """Report faults of the network, and give way if they make this leader useless."""
         raft = self._raft
         reporter = self._monitor.reporter
         while True:
             await asyncio.sleep(CHECK_SECONDS)
             if raft.leader_with_id() is not None:  # until then, the fault explains why none is
                 reporter.link_fault = None
+            reporter.dial_fault = await self.dial_watch.check()
             if raft.state is State.LEADER:
                 await self._watch_links_in_term(raft.current_term)
 

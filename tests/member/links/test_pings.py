@@ -22,5 +22,5 @@ async def test_a_leader_that_refuses_pings_gets_few_in_a_minute(status, ping_cou
     leader_client = Mock()
     leader_client.calls.call.return_value = answer
     with pytest.raises(TimeoutError):
-        await asyncio.wait_for(ping_leader(Mock(), leader_client), 60.25)
+        await asyncio.wait_for(ping_leader(Mock(), leader_client, Mock()), 60.25)
     assert leader_client.calls.call.call_count == ping_count

@@ -97,6 +97,7 @@ class CallClient:
         self._opening: dict[asyncio.Timeout, Leader] = {}
         """Each call that dials or pings has a timeout here, by which `follow` can end it. A web
         server that is stopping may never answer."""
+        self._large_call_sent = asyncio.Event()
         self._is_closed = False
 
     def call(
@@ -126,6 +127,12 @@ class CallClient:
         return start_task(
             self._open_and_call(member, op, body, now + timeout, answer_bytes_max, limit)
         )
+
+    async def wait_for_large_call(self) -> None:
+        """Wait until a large call is sent, unless one is under way."""
+        if not self.deliveries():
+            self._large_call_sent.clear()
+            await self._large_call_sent.wait()
 
     def deliveries(self) -> set[tuple[bytes, int]]:
         """Return the name and delivered bytes of each stream on which a large call is under way."""
@@ -194,7 +201,10 @@ class CallClient:
         if limit is not None:
             now = self._loop.time()
             deadline = now + limit.start(deadline - now, len(body))
-        stream.send(frame(OPERATIONS.index(op), body), answer, answer_bytes_max)
+        call = frame(OPERATIONS.index(op), body)
+        stream.send(call, answer, answer_bytes_max)
+        if len(call) > _SMALL_CALL_BYTES_MAX:
+            self._large_call_sent.set()
         self._timeouts.add(answer, deadline, partial(self._time_out, stream))
         return answer
 

@@ -10,6 +10,7 @@ from typing import Final
 
 from rafthttp.http.messages import ForwardResponse
 from rafthttp.member.forwarding.requests import LeaderClient
+from rafthttp.member.links.dial_watch import DialWatch
 from rafthttp.member.links.trials import UNKNOWN_OPERATION
 from rafthttp.raft.errors import RaftHttpError
 from rafthttp.raft.raft import Raft
@@ -25,7 +26,7 @@ _REFUSED_PAUSE_SECONDS: Final = 30.0
 _ANSWER_BYTES_MAX: Final = 64 << 10
 
 
-async def ping_leader(raft: Raft, leader_client: LeaderClient) -> None:
+async def ping_leader(raft: Raft, leader_client: LeaderClient, watch: DialWatch) -> None:
     """Ping each leader while this member votes and follows, until the task is cancelled."""
     term_without_pings = None
     while True:
@@ -46,9 +47,12 @@ async def ping_leader(raft: Raft, leader_client: LeaderClient) -> None:
             ping.cancel()
             (outcome,) = await asyncio.gather(ping, return_exceptions=True)
         if isinstance(outcome, ForwardResponse):
+            watch.note_answer()
             if outcome.status in UNKNOWN_OPERATION:
                 term_without_pings = term
             elif outcome.status in (401, 403):
                 await asyncio.sleep(_REFUSED_PAUSE_SECONDS)
-        elif not isinstance(outcome, RaftHttpError | asyncio.CancelledError):
-            raise outcome  # of any other failure, the leader looks for the cause
+        elif isinstance(outcome, RaftHttpError):
+            watch.note_failure(term)
+        elif not isinstance(outcome, asyncio.CancelledError):
+            raise outcome

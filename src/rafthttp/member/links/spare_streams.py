@@ -29,6 +29,7 @@ _SAMPLE_COUNT: Final = 4
 """A member is distant if so many requests in a row take `_DISTANT_SECONDS` or more."""
 
 _ANSWER_SECONDS: Final = 4.0
+_REFILL_SECONDS: Final = 0.25
 _PAUSE_SECONDS: Final = 2.0
 _ROUNDS_PER_MEASUREMENT: Final = 30
 """A member may move and keep its address, or may only have been busy."""
@@ -50,20 +51,18 @@ class SpareStreams:
         self._address_of = address_of
         self._trials = trials
         self._is_member = is_member
-        self._keeps_all = False
         self._is_distant: dict[Server, bool | None] = {}
 
-    def keep_to_all(self, tasks: BackgroundTasks) -> None:
-        """Keep streams to every member from now on. Call this regularly."""
-        self._keeps_all = True
-        self._keep(self._list_others(), tasks)
+    async def keep_to_all(self, tasks: BackgroundTasks) -> None:
+        """Keep streams to every member, until cancelled."""
+        while True:
+            self._keep(self._list_others(), tasks)
+            await asyncio.sleep(_REFILL_SECONDS)
 
     async def keep_to_distant(self, tasks: BackgroundTasks) -> None:
         """Measure the members, and keep streams to the distant ones, until cancelled."""
         for number in itertools.count():
             await asyncio.sleep(_PAUSE_SECONDS)
-            if self._keeps_all:
-                continue
             others = self._list_others()
             self._is_distant = {member: self._is_distant.get(member) for member in others}
             are_all_due = number % _ROUNDS_PER_MEASUREMENT == 0

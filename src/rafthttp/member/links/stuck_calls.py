@@ -21,6 +21,7 @@ _ANSWER_SECONDS: Final = 2.0
 async def report_stuck_calls(raft: Raft, calls: CallClient, trials: LinkTrials) -> None:
     """Watch the calls of this member, until the task is cancelled."""
     while True:
+        await calls.wait_for_large_call()
         earlier = calls.deliveries()
         await asyncio.sleep(_STUCK_SECONDS)
         leader = raft.leader_with_id()

@@ -71,6 +71,8 @@ class LinkWatch:
         self._deliveries: dict[ServerID, tuple[int, float]] = {}
         """For each member that waits for entries: the bytes that it has got, and since when."""
         self._try_port_at = 0.0
+        self._asked_about_port: set[Server] = set()
+        """Pings cease one by one, so a further voter may be the witness that a trial has lacked."""
         self._try_entries_at = 0.0
         self._try_calls_at = 0.0
         self._calls_fault: str | None = None
@@ -94,10 +96,12 @@ class LinkWatch:
                 self._entries_fault = fault.text
                 self._stuck_index = self._raft.commit_index
             return fault
-        if len(self._find_uncalling()) < self._quorum_size:
+        uncalling = set(self._find_uncalling())
+        if len(uncalling) < self._quorum_size:
             self._port_fault = None
-            self._try_port_at = 0.0
-        elif self._clock() >= self._try_port_at:
+            self._asked_about_port.clear()
+        elif self._clock() >= self._try_port_at or uncalling - self._asked_about_port:
+            self._asked_about_port |= uncalling
             self._try_port_at = self._clock() + _REPEAT_SECONDS
             fault = await self._try_port()
             self._port_fault = None if fault is None else fault.text

@@ -14,6 +14,7 @@ from msgspec import Struct, convert
 from msgspec.structs import replace
 
 from rafthttp.http.incoming.admission import Conflict
+from rafthttp.member.links.dial_watch import DialFault
 from rafthttp.member.membership.health import ClusterHealth
 from rafthttp.member.monitoring.apply_lag import ApplyLag
 from rafthttp.member.monitoring.log_stall import LogStall
@@ -67,7 +68,9 @@ class ServerReport(Struct, frozen=True):
         obstacle: This says what else keeps the server from serving, and what to do.
         stalled_seconds: The server has lacked committed entries for this long, and has got none.
         link_fault: This says why the server is, or was, of no use as the leader, and what to check.
+            A follower has it if it can connect to no member.
         leads_last: Whether the server leads only while no other can.
+        link_remark: This says what to check if the server reaches others, but not its leader.
     """
 
     id: str
@@ -101,6 +104,7 @@ class ServerReport(Struct, frozen=True):
     stalled_seconds: float = 0.0
     link_fault: str | None = None
     leads_last: bool = False
+    link_remark: str | None = None
 
     @property
     def reached_index(self) -> Index:
@@ -124,6 +128,7 @@ class Reporter:
         lag: This measures how far the server is behind.
         stall: This measures for how long its log has got no entries.
         link_fault: `Succession` sets this field of the reports.
+        dial_fault: `Succession` sets this while the server cannot connect to its leader.
         version: The reports name this release of raft-http.
     """
 
@@ -143,6 +148,7 @@ class Reporter:
         self.lag = ApplyLag(lambda: control.reached_index, asyncio.get_running_loop().time)
         self.stall = LogStall(raft)
         self.link_fault: str | None = None
+        self.dial_fault: DialFault | None = None
         self._obstacle = obstacle
         self._raft = raft
         self._hold = hold
@@ -202,6 +208,8 @@ class Reporter:
             "link_fault": self.link_fault,
             "leads_last": leads_last(raft),
         }
+        if (fault := self.dial_fault) is not None:
+            fields["link_fault" if fault.is_own else "link_remark"] = fault.text
         return convert(fields, ServerReport)
 
     def disk_free_bytes(self) -> int | None:

@@ -20,6 +20,7 @@ import msgspec
 from rafthttp.features.feature import Counts, Features, no_counts
 from rafthttp.http.incoming.handler import ForwardResponse
 from rafthttp.http.layer import Layer
+from rafthttp.member.links.trials import UNKNOWN_OPERATION
 from rafthttp.member.membership.health import ClusterHealth
 from rafthttp.member.monitoring.clocks import ClockOffset
 from rafthttp.member.monitoring.overview import (
@@ -332,8 +333,7 @@ class Monitor:
     def _receive(self, member: Leader, response: ForwardResponse, sent_at: float) -> str | None:
         """Keep a member's answer, or return what is wrong with it."""
         now = time.monotonic()
-        # An older release does not know the operation (400), and Go not the method (405).
-        if response.status not in (200, 400, 405):
+        if response.status not in (200, *UNKNOWN_OPERATION):
             text = response.body[:_ERROR_TEXT_BYTES_MAX].decode("utf-8", "replace").strip()
             return f"answers {self._raft.id} with status {response.status}: {text}"
         try:

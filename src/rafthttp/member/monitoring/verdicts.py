@@ -123,7 +123,7 @@ def judge_member(
     if (warning := report.conflict or report.link_fault or _describe_backlog(report)) is not None:
         return Verdict(can_serve=True, is_healthy=False, reason=warning)
     remark = report.snapshot_error and f"its last snapshot failed: {report.snapshot_error}"
-    return Verdict(can_serve=True, is_healthy=True, reason=remark)
+    return Verdict(can_serve=True, is_healthy=True, reason=report.link_remark or remark)
 
 
 def find_serving_voters(

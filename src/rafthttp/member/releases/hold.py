@@ -22,6 +22,7 @@ from rafthttp.http.incoming.handler import ForwardResponse
 from rafthttp.http.layer import Layer
 from rafthttp.http.streams.handshake import printable
 from rafthttp.member.copies.reports import ANSWER_SECONDS
+from rafthttp.member.links.trials import UNKNOWN_OPERATION
 from rafthttp.member.releases.filled import FilledParts
 from rafthttp.member.releases.hold_file import has_hold, store_hold
 from rafthttp.raft.errors import ForwardError
@@ -223,7 +224,7 @@ class ReleaseHold:
                 return
             if response.status == 200:
                 reports[member.id] = msgspec.json.decode(response.body, type=ReleaseReport)
-            elif response.status in (400, 405):  # a member in Go answers 405
+            elif response.status in UNKNOWN_OPERATION:
                 failures.append(f"{member.id} runs an earlier release of raft-http, without holds")
             else:
                 failures.append(f"{member.id} has failed ({printable(response.body)})")

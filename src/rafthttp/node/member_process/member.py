@@ -44,7 +44,6 @@ from rafthttp.node.member_process.loaded_code import LoadedCode
 from rafthttp.node.member_process.local_server import LocalServer, Serve
 from rafthttp.node.member_process.passed import PassedSockets
 from rafthttp.node.member_process.signposts import make_signpost, serve_signpost
-from rafthttp.node.member_process.spare_streams import keep_spare_streams
 from rafthttp.node.served import ServedNode
 from rafthttp.raft.errors import ConfigError, DirectoryInUseError, RaftError, describe_failure
 from rafthttp.raft.raft import is_only_voter
@@ -161,6 +160,7 @@ class HostMember(ABC):
             finally:
                 progress_task.cancel()
             stack.push_async_callback(self._stop_node)
+            await node._runner.parts().keep_spare_streams_to_all()
             server = LocalServer(self._place, services, self._name)
             stack.push_async_callback(server.close)
             stack.callback(self._note_servers)
@@ -169,11 +169,6 @@ class HostMember(ABC):
             self._note_servers()
             self._serve_signposts(clients.run_id)
             self._tasks.keep("keeps its files", partial(self._keep_files, server), is_needed=False)
-            self._tasks.keep(
-                "keeps spare streams",
-                lambda: keep_spare_streams(node._runner, self._tasks),
-                is_needed=False,
-            )
             if self._order.supervision is None or self._order.supervision.restarts_stopped:
                 ending = self._end_after_failure(starting.read().earlier_starts)
                 self._tasks.start("watches for a failure", ending)

@@ -1,0 +1,34 @@
+"""When a leader lets the voters try its port, in virtual time."""
+
+import asyncio
+import math
+from unittest.mock import Mock
+
+from harness.clocks.virtual_time import in_virtual_time
+from rafthttp.member.links import watch
+from rafthttp.member.links.trials import TrialAnswer
+
+
+@in_virtual_time
+async def test_a_voter_in_go_does_not_delay_the_last_witness_of_a_closed_port(monkeypatch):
+    voters = [Mock(id=name) for name in ("go", "n3", "n4", "n5")]
+    monkeypatch.setattr(watch, "find_heard_voters", lambda _: voters)
+    monkeypatch.setattr(watch.LinkWatch, "_find_stalled", lambda _: [])
+    raft = Mock(id="n1", commit_index=0)
+    raft.reloadable_config().heartbeat_timeout = 1
+    raft.get_configuration().configuration.quorum_size = 3
+
+    async def ask_all(members, trial, _seconds):
+        reached = frozenset(trial.targets) - {"n1"}
+        return {
+            member: TrialAnswer(0, None if member.id == "go" else reached) for member in members
+        }
+
+    last_pings = {"n5": asyncio.get_running_loop().time() + 0.4}
+    trials = Mock(ask_all=ask_all, stuck_call_at=-math.inf)
+    links = watch.LinkWatch(raft, trials, lambda voter: last_pings.get(voter, -math.inf))
+    assert await links.check() is None
+    await asyncio.sleep(1.5)  # three voters seem cut off, but only two can confirm it
+    assert await links.check() is None
+    await asyncio.sleep(0.25)
+    assert (await links.check()).text.startswith("n3, n4, n5 cannot connect to n1")

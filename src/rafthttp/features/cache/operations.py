@@ -45,9 +45,9 @@ from rafthttp.state.expiring import TTL_SECONDS_MAX
 _TTL_NS_MAX: Final = TTL_SECONDS_MAX * 10**9
 _BODY_BYTES_MAX: Final = 4096
 
-_Name: TypeAlias = Annotated[str, Meta(min_length=1, max_length=NAME_LENGTH_MAX)]
-_Key: TypeAlias = Annotated[str, Meta(max_length=KEY_LENGTH_MAX)]
-_Keys: TypeAlias = Annotated[list[_Key], Meta(max_length=KEYS_MAX)]
+NamespaceName: TypeAlias = Annotated[str, Meta(min_length=1, max_length=NAME_LENGTH_MAX)]
+Key: TypeAlias = Annotated[str, Meta(max_length=KEY_LENGTH_MAX)]
+_Keys: TypeAlias = Annotated[list[Key], Meta(max_length=KEYS_MAX)]
 _Value: TypeAlias = Annotated[bytes, Meta(min_length=1, max_length=1 + VALUE_SIZE_BYTES_MAX)]
 _Integer: TypeAlias = Annotated[int, Meta(ge=INTEGER_MIN, le=INTEGER_MAX)]
 _Count: TypeAlias = Annotated[int, Meta(ge=0, le=INTEGER_MAX)]
@@ -58,7 +58,7 @@ REFUSALS: Final = (KeyError, TypeError, OverflowError, EntryTooLargeError, Overl
 
 
 class _Operation(Struct, array_like=True, tag=str.lower, forbid_unknown_fields=True, gc=False):
-    namespace: _Name
+    namespace: NamespaceName
 
     is_query: ClassVar[bool] = False
     since: ClassVar[int] = 5
@@ -86,7 +86,7 @@ class Scan(_Operation):
     The result is the number of the scan, the next position or 0 at the end, and the keys.
     """
 
-    prefix: _Key
+    prefix: Key
     number: _Count
     position: _Count
 
@@ -102,7 +102,7 @@ class _WriteOperation(_Operation):
 class Store(_WriteOperation):
     """Store values. The result has a byte for each key: whether it was stored."""
 
-    values: Annotated[dict[_Key, _Value], Meta(max_length=KEYS_MAX)]
+    values: Annotated[dict[Key, _Value], Meta(max_length=KEYS_MAX)]
     ttl_ns: _Ttl
     replaces: bool
 
@@ -118,7 +118,7 @@ class Store(_WriteOperation):
 class Increase(_WriteOperation):
     """Add to integers. The result has their new values."""
 
-    amounts: Annotated[dict[_Key, _Integer], Meta(max_length=KEYS_MAX)]
+    amounts: Annotated[dict[Key, _Integer], Meta(max_length=KEYS_MAX)]
     ttl_ns: _Ttl
     creates: bool
 
@@ -180,7 +180,7 @@ class Clear(_WriteOperation):
 class Hit(_WriteOperation):
     """Count a hit of a rate limit if it fits (`windows.py`). The result is whether it did."""
 
-    key: _Key
+    key: Key
     amount: _Count
     limit: _Count
     window_ns: Annotated[int, Meta(gt=0, le=_TTL_NS_MAX)]
@@ -233,8 +233,8 @@ class Append(_WriteOperation):
     It is refused if the namespace would exceed `room_bytes` or its limit, so it evicts nothing.
     """
 
-    key: _Key
-    name: _Key
+    key: Key
+    name: Key
     value: _Value
     ttl_ns: _Ttl
     room_bytes: _Count

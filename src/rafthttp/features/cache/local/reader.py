@@ -12,8 +12,7 @@ from typing import Annotated, Final, TypeAlias
 from msgspec import Meta, Struct
 
 from rafthttp.features.cache.local import table
-from rafthttp.features.cache.operations import Fetch
-from rafthttp.features.cache.records import KEY_LENGTH_MAX, NAME_LENGTH_MAX
+from rafthttp.features.cache.operations import Fetch, Key, NamespaceName
 from rafthttp.features.cache.samples import SAMPLE_BYTES_MAX, SAMPLE_KEYS_MAX, first_keys
 from rafthttp.raft.support.tasks import post
 
@@ -23,10 +22,8 @@ BUSY_READS: Final = 32
 _NOTED_KEYS_MAX: Final = 8 * SAMPLE_KEYS_MAX
 """A report chooses its sample of a namespace among about this many keys at most."""
 
-# The member checks these bounds, because names reach its log, and counts its metrics.
+# The member checks the bounds of a report, because names reach its log, and counts its metrics.
 _Count: TypeAlias = Annotated[int, Meta(ge=0, lt=1 << 32)]
-_Name: TypeAlias = Annotated[str, Meta(min_length=1, max_length=NAME_LENGTH_MAX)]
-_Key: TypeAlias = Annotated[str, Meta(max_length=KEY_LENGTH_MAX)]
 
 
 class Tally(Struct, array_like=True, gc=False):
@@ -57,9 +54,9 @@ class ReadCounts(Struct, array_like=True):
             sample, as only the member knows which are full. Release 0.7 ignores this field.
     """
 
-    tallies: dict[_Name, Tally]
+    tallies: dict[NamespaceName, Tally]
     lacking: list[Fetch]
-    read_keys: dict[_Name, list[_Key]] = {}
+    read_keys: dict[NamespaceName, list[Key]] = {}
 
 
 class TableReader:

@@ -98,7 +98,19 @@ def wait_for_hits(host: Host, read: Callable[[], object] = lambda: None) -> None
         now = figures(host)
         return now.hits > before and now.lease == 1
 
-    wait_until(has_hits, f"the table of {host} answers reads")
+    with explained(host):
+        wait_until(has_hits, f"the table of {host} answers more than {before} reads")
+
+
+@contextmanager
+def explained(host: Host) -> Generator[None]:
+    """Add a host's figures, and what it has logged of its local reads, to a failure."""
+    try:
+        yield
+    except AssertionError as error:
+        lines = re.findall(r"(?m)^.*(?:no lease|local reads).*", host.output())
+        error.add_note("\n".join([str(figures(host)), *lines[-5:]]))
+        raise
 
 
 def check_no_lease(*watches: Watch) -> None:

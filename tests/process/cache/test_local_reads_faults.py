@@ -17,7 +17,7 @@ import pytest
 from harness.chaos.network import links_between
 from harness.hosts import Hosts, gunicorn, kill, paused
 from harness.hosts.cache_load import CacheLoad
-from harness.hosts.local_reads import WSGI, figures, wait_for_hits
+from harness.hosts.local_reads import WSGI, explained, figures, wait_for_hits
 from harness.hosts.relays import MemberRelays
 from harness.waiting import until, wait_until
 
@@ -29,6 +29,15 @@ pytestmark = [
 FAULT_SECONDS = 0.2
 """A fault lasts so long after a write, which is longer than a lease."""
 HITS_BEFORE_FAULT = 100
+
+NODE = "node = Node(Ledger)"
+NODE_WITHOUT_BARS = f"""{NODE}
+from unittest import mock
+mock.patch("rafthttp.raft.core.lease_delays.Delays.is_barred", lambda *_: False).start()"""
+"""A follower that keeps delaying writes gets no lease for as long as that lasts.
+
+On a busy machine, that can be as long as the load runs. Safety must not depend on such a bar.
+"""
 
 
 class Scene:
@@ -125,7 +134,8 @@ def run_fault(hosts, relays, fault, role):
             now = figures(victim)
             return now.lease and now.hits >= before[victim] + HITS_BEFORE_FAULT and now.hits
 
-        hits = wait_until(reads_its_table, f"the table of {victim} answers many reads")
+        with explained(victim):
+            hits = wait_until(reads_its_table, f"the table of {victim} answers many reads")
         with fault(scene):
             load.change_quiet_key(scene.witness)
             time.sleep(FAULT_SECONDS)
@@ -148,11 +158,15 @@ def run_fault(hosts, relays, fault, role):
 )
 def test_no_read_is_stale_under_kills_stops_and_splits(tmp_path, size, workers, faults):
     server = gunicorn("-k", "gthread", "--threads", "8", app=WSGI, workers=workers)
+    variables = {"REFRESH_AFTER": "60"}
     counts = Counter()
     with (
         closing(MemberRelays(size)) as relays,
-        Hosts(tmp_path, server, size, relays=relays, variables={"REFRESH_AFTER": "60"}) as hosts,
+        Hosts(tmp_path, server, size, relays=relays, variables=variables, starts=False) as hosts,
     ):
+        for host in hosts:
+            host.edit("shared.py", NODE, NODE_WITHOUT_BARS)
+        hosts.start()
         for fault, role in faults:
             print(time.strftime("%X"), f"a {role} is {fault.__name__}")
             counts += run_fault(hosts, relays, fault, role)

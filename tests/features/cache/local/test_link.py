@@ -59,6 +59,32 @@ async def test_a_reader_reports_and_finds_the_next_member(monkeypatch):
         await until(lambda: reader.find("n", ["k"]) or reader.count_miss("n"))
 
 
+@pytest.mark.parametrize("turns", range(12))
+async def test_a_reader_finds_the_next_member_whenever_the_first_one_ends(turns, monkeypatch):
+    """The end comes before the offer, before the first report, or among later reports."""
+    monkeypatch.setattr(link, "REPORT_SECONDS", 0)
+    reports_by_member = []
+
+    async def serve(sock, descriptor):
+        reports = []
+        reports_by_member.append(reports)
+        if len(reports_by_member) > 1:
+            await link.serve(sock, descriptor, reports.append)
+        elif turns:
+            socket.send_fds(sock, [link._OFFER.pack(LAYOUT, boot_ns())], [descriptor])
+            for _ in range(turns - 1):
+                reader.ask_for(Fetch("n", ["other"]))
+                await asyncio.sleep(0)
+
+    def reads_from_next_member():
+        reader.count_miss("n")
+        return any(reports_by_member[1:]) and reader.find("n", ["k"])
+
+    async with following(serve) as (reader, _):
+        await until(reads_from_next_member)
+    assert len(reports_by_member) == 2
+
+
 @pytest.mark.parametrize(
     ("layout", "ahead_ns", "cause"),
     [

@@ -22,6 +22,8 @@ from rafthttp import AutopilotConfig, Config, Node
 from rafthttp.kv.state import KeyValues
 from rafthttp.member.membership import find_members
 from rafthttp.member.membership import member as membership
+from rafthttp.member.membership.formation import Introduction, Stage
+from rafthttp.raft.types import Configuration, Server, State
 
 FAST = Config(heartbeat_timeout=0.2, election_timeout=0.2, leader_lease_timeout=0.2)
 
@@ -170,3 +172,35 @@ async def test_a_member_that_has_failed_waits_for_no_leader(monkeypatch, caplog)
     finally:
         task.cancel()
         await asyncio.wait([task])
+
+
+@pytest.mark.parametrize(
+    ("closed", "advice"),
+    [
+        (["a:1"], "That is its own address"),
+        (["b:1"], "More than half"),
+        (["a:1", "b:1"], "More than half"),
+    ],
+)
+async def test_a_member_that_reaches_all_but_itself_blames_its_port(monkeypatch, closed, advice):
+    addresses = ("a:1", "b:1")
+    configuration = Configuration(tuple(Server(id=one, address=one) for one in addresses))
+
+    def introduce(address):
+        return Introduction(address, address, address, Stage.MEMBER, addresses)
+
+    async def ask(_layer, address):
+        return "connection refused" if address in closed else introduce(address)
+
+    monkeypatch.setattr(find_members, "ask", ask)
+    raft = SimpleNamespace(
+        state=State.FOLLOWER,
+        failure=None,
+        leader_with_id=lambda: None,
+        get_configuration=lambda: SimpleNamespace(configuration=configuration),
+    )
+    transport = SimpleNamespace(moved={})
+    finder = find_members.MemberFinder(
+        raft, None, transport, lambda: introduce("a:1"), lambda: True
+    )
+    assert advice in await finder._ask_all()

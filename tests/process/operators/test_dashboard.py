@@ -147,7 +147,7 @@ def test_the_page_follows_a_cluster_through_failures(
     write_faults(faults, ServerFaults(disk_hangs=True))
     servers.http.put(f"{asked.url}/kv/a", content=b"1").raise_for_status()
     expect(behind).to_have_text(re.compile("^[1-9]"))
-    expect(row(page, first)).to_contain_text("it is catching up, or its disk is slow")
+    expect(row(page, first)).to_contain_text("it is catching up, or its disk or link is slow")
     expect(row(page, other)).to_contain_text("needed for the quorum")
     metrics = servers.http.get(f"{servers.leader().url}/metrics").text
     assert "raft_autopilot_failure_tolerance 0.0" in metrics

@@ -136,6 +136,9 @@ class MemberFinder:
         reason = f"no member answers at {', '.join(reasons)}"
         if not reasons:
             reason = "all members answer, but no election succeeds: read their logs"
+        elif len(reasons) == 1 and isinstance(answers.get(own.address), str):
+            advice = "That is its own address: check its proxy, web server and firewall"
+            return f"{reason}. {self.old_addresses or advice}"
         voters = ", ".join(map(id_and_address, configuration.voters))
         return f"{reason}. {self.old_addresses or f'More than half of {voters} must run'}"
 

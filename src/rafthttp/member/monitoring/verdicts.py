@@ -265,4 +265,4 @@ def _describe_contact_problem(contact: ServerHealth) -> str:
         return "has not replied to the leader yet"
     if contact.last_contact >= _SILENT_SECONDS or not contact.lag:
         return f"has not replied to the leader for {contact.last_contact:.1f} s"
-    return f"behind by {contact.lag:,}: it is catching up, or its disk is slow"
+    return f"behind by {contact.lag:,}: it is catching up, or its disk or link is slow"

@@ -21,6 +21,7 @@ from typing import Final, Protocol
 from rafthttp.features.jobs.call import SLEEP_SECONDS_MAX
 from rafthttp.features.jobs.job import Job
 from rafthttp.features.jobs.job_call import JobCall
+from rafthttp.features.jobs.run_hooks import FunctionRun, around_run
 from rafthttp.features.jobs.schedules import zone_of
 from rafthttp.features.jobs.state import CLOCK_SECONDS_MAX, STEADY_SECONDS, Permit, Runs
 from rafthttp.features.locks.lock import Lock
@@ -225,20 +226,21 @@ class JobRunner:
         thread_tries = 0
         while True:
             call, began = JobCall(job, lock, self._time_of(due, permit.zone)), time.monotonic()
-            try:
-                await call.run(self._shared.tasks)
-            except asyncio.CancelledError:  # the function may have ended just before
-                await self._record(call, lock, due, self._count(call, lock), is_recorded)
-                raise
-            if call.lacks_thread:
-                thread_tries += 1
-                if thread_tries >= _THREAD_TRIES_MAX and (job.retry or job.schedule is None):
-                    return False
-                continue
-            thread_tries = 0
-            if job.schedule is None and time.monotonic() - began > STEADY_SECONDS:
-                self._failures = 0
-            pause = self._count(call, lock)
+            with around_run(FunctionRun(job.name, call)):
+                try:
+                    await call.run(self._shared.tasks)
+                except asyncio.CancelledError:  # the function may have ended just before
+                    await self._record(call, lock, due, self._count(call, lock), is_recorded)
+                    raise
+                if call.lacks_thread:
+                    thread_tries += 1
+                    if thread_tries >= _THREAD_TRIES_MAX and (job.retry or job.schedule is None):
+                        return False
+                    continue
+                thread_tries = 0
+                if job.schedule is None and time.monotonic() - began > STEADY_SECONDS:
+                    self._failures = 0
+                pause = self._count(call, lock)
             is_news = job.schedule is not None or call.ending != "done" or permit.failures > 0
             if is_news:
                 await self._record(call, lock, due, pause, is_recorded)

@@ -11,6 +11,7 @@ from functools import partial
 from typing import Any, Final, Literal, Protocol
 
 from rafthttp.features.jobs.jobs import Jobs
+from rafthttp.features.jobs.run_hooks import FunctionRun, around_run
 from rafthttp.features.jobs.runner import pause_after
 from rafthttp.features.jobs.task_settings import STOP_SECONDS
 from rafthttp.features.queues import calls, records
@@ -220,6 +221,10 @@ class TaskRunner:
             self._refuse_message(task, delivery, error)
             return
         call = TaskCall(task, arguments, delivery.number, self._jobs.wrapped)
+        with around_run(FunctionRun(task.signature.name, call, delivery)):
+            await self._call_and_settle(task, delivery, call)
+
+    async def _call_and_settle(self, task: Task, delivery: Delivery, call: TaskCall) -> None:
         worker_generation = generation()
 
         def is_attempt_over() -> bool:

@@ -1,0 +1,70 @@
+"""What this process does around each run of a task or job, for the tools that observe it.
+
+A hook is entered on the event loop, before the function gets its own asyncio task or thread. The
+function inherits the hook's context variables, and those that it sets end with it. The hook is left
+after a failure has been logged, so the report of an error has what the run has told Sentry.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, ExitStack, contextmanager
+from dataclasses import dataclass
+from typing import Final, Protocol, TypeAlias
+
+from rafthttp.features.jobs.call import FunctionCall
+
+
+class TaskMessage(Protocol):
+    """What hooks may read of the `Delivery` for which a task runs."""
+
+    @property
+    def message(self) -> int:
+        """The number of the message, which is the same in each attempt."""
+
+
+@dataclass(frozen=True, slots=True)
+class FunctionRun:
+    """One attempt of a task or job.
+
+    Attributes:
+        name: The task or job has this name.
+        call: When a hook is left, this has the outcome. The function's error is not raised there.
+        delivery: This is None for a job.
+    """
+
+    name: str
+    call: FunctionCall
+    delivery: TaskMessage | None = None
+
+
+RunHook: TypeAlias = Callable[[FunctionRun], AbstractContextManager[object]]
+
+
+@contextmanager
+def _own_sentry_scope(_run: FunctionRun) -> Iterator[None]:
+    """Give a run its own user, tags and breadcrumbs, if the application has imported Sentry.
+
+    A copy of the context is not enough, because Sentry changes the scope that all copies share.
+    """
+    isolation_scope = getattr(sys.modules.get("sentry_sdk"), "isolation_scope", None)
+    if isolation_scope is None:
+        yield
+        return
+    with isolation_scope() as scope:
+        scope.clear_breadcrumbs()
+        yield
+
+
+run_hooks: Final[list[RunHook]] = [_own_sentry_scope]
+"""The first is the outermost. A hook must neither raise an exception nor suppress one."""
+
+
+@contextmanager
+def around_run(run: FunctionRun) -> Iterator[None]:
+    """Enter all hooks for a run."""
+    with ExitStack() as stack:
+        for hook in tuple(run_hooks):
+            stack.enter_context(hook(run))
+        yield

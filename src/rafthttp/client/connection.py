@@ -21,6 +21,7 @@ from rafthttp.http.streams.call_frames import FrameReader
 from rafthttp.member.forwarding.format import ANSWER_SIZE_BYTES_MAX
 from rafthttp.raft.errors import ForwardError, Outcome
 from rafthttp.raft.support import green_threads
+from rafthttp.raft.support.forks import keep_from_children
 from rafthttp.raft.transport.socket_stream import acknowledged_bytes
 
 if TYPE_CHECKING:
@@ -97,8 +98,6 @@ class CallConnection:
         self.is_cut = False
         self.idle_since = 0.0
         self.expires_at = math.inf
-        from rafthttp.host.place.forks import keep_from_children
-
         keep_from_children(self)
 
     def __del__(self) -> None:

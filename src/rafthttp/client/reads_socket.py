@@ -13,10 +13,10 @@ from rafthttp.client.known_cluster import KnownCluster
 from rafthttp.client.order import NoMemberError
 from rafthttp.client.remote import Access
 from rafthttp.host.place import reads_dir
-from rafthttp.host.place.forks import keep_from_children
 from rafthttp.host.place.place import shorten_path
 from rafthttp.host.place.reads_dir import MESSAGE_BYTES_MAX, Challenge, Claim, Verdict, make_proof
 from rafthttp.http.security.roles import Role
+from rafthttp.raft.support.forks import keep_from_children
 from rafthttp.support.frames import framed, receive_frame
 
 

@@ -16,11 +16,11 @@ from typing import Final
 import msgspec
 
 from rafthttp.host.log_lines import Levels, levels_now
-from rafthttp.host.place.forks import spawning
 from rafthttp.host.place.origin import Origin, entry_module
 from rafthttp.host.place.place import MemberPlace
 from rafthttp.host.place.starting import Starting
 from rafthttp.host.protocol.messages import Hello, Supervision
+from rafthttp.raft.support.forks import spawning
 from rafthttp.support.secrecy import hides_variables
 
 POLL_SECONDS: Final = 0.02

@@ -17,7 +17,6 @@ from typing import Final
 from rafthttp.features.cache.feature import CacheFeature
 from rafthttp.features.cache.local.holder import Holder
 from rafthttp.host.place import reads_dir
-from rafthttp.host.place.forks import keep_from_children
 from rafthttp.host.place.place import shorten_path
 from rafthttp.host.place.reads_dir import Challenge, Claim, Verdict, make_proof
 from rafthttp.http.cluster_view import ClusterView
@@ -28,6 +27,7 @@ from rafthttp.http.security.roles import Role, role_key
 from rafthttp.http.security.tls_files import TLSFiles
 from rafthttp.member.connections import Connections
 from rafthttp.member.parts import NodeParts
+from rafthttp.raft.support.forks import keep_from_children
 from rafthttp.raft.support.log_limit import REMINDER_SECONDS, LogLimit
 from rafthttp.support.frames import framed, receive_frame
 from rafthttp.support.secrecy import Secret, hides_variables

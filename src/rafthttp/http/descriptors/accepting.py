@@ -16,6 +16,7 @@ from contextlib import suppress
 from typing import Final
 
 from rafthttp.raft.errors import HandshakeError
+from rafthttp.raft.support.forks import keep_from_children
 from rafthttp.raft.support.log_limit import BURST_LINES, LogLimit
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.transport.socket_stream import format_address
@@ -225,7 +226,7 @@ class SocketAcceptor:
             loop.remove_reader(self.listening)
             loop.call_later(_PAUSE_SECONDS, self._listen)
             return False
-        task = start_task(self._open(connection, address))
+        task = start_task(self._open(keep_from_children(connection), address))
         self._opening[task] = connection
         task.add_done_callback(self._opening.pop)
         return True

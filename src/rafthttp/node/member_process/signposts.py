@@ -11,12 +11,12 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
-from rafthttp.host.place.forks import keep_from_children
 from rafthttp.host.place.place import MemberPlace
 from rafthttp.host.place.signposts import Signpost, is_own_user, sign_run_id
 from rafthttp.host.protocol.messages import Supervision
 from rafthttp.http.security.roles import Role, role_key
 from rafthttp.node.served import ServedNode
+from rafthttp.raft.support.forks import keep_from_children
 from rafthttp.support.frames import framed
 from rafthttp.support.secrecy import hides_variables
 

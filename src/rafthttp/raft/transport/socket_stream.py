@@ -14,6 +14,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, Final, cast
 
+from rafthttp.raft.support.forks import keep_from_children
 from rafthttp.raft.transport.protocols import StreamReceiver
 from rafthttp.raft.types import ServerID
 
@@ -221,6 +222,11 @@ class TransportStream(asyncio.Protocol):
         """The peer's verified TLS certificate, or None."""
         return peer_certificate(self.transport)
 
+    def fileno(self) -> int:
+        """Return the descriptor of the socket, or -1 if there is none any more."""
+        raw = None if self._lost else _extra_info(self.transport, "socket")
+        return -1 if raw is None else int(raw.fileno())
+
     def add_lost_callback(self, callback: Callable[[], None]) -> None:
         """Call `callback` when the connection has ended, before the receiver's `closed`."""
         self._on_lost.append(callback)
@@ -397,6 +403,7 @@ class TransportStream(asyncio.Protocol):
         if isinstance(cast("object", transport), asyncio.Transport):  # uvloop does it itself
             send_at_once(transport)
         self._peer = _extra_info(transport, "peername")
+        keep_from_children(self)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Take the transport of a new connection."""

@@ -15,6 +15,7 @@ from functools import partial
 from typing import Any, Final
 
 from rafthttp.raft.errors import ConfigError, HandshakeError, PeerUnreachableError, TransportError
+from rafthttp.raft.support.forks import keep_from_children
 from rafthttp.raft.support.log_limit import BURST_LINES, LogLimit
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.transport.connector import Connector
@@ -58,6 +59,7 @@ class TCPStreamLayer:
         self._handshakes: dict[asyncio.Task[None], socket.socket] = {}
         self._log_limit = LogLimit(lines_max=BURST_LINES)
         self._server: asyncio.Server | None = None
+        self._listening: list[_Listening] = []
         # None means that the layer is closed.
         self._accepted: asyncio.Queue[TransportStream | None] = asyncio.Queue()
         self._connector = Connector()
@@ -107,6 +109,9 @@ class TCPStreamLayer:
         except OSError as error:
             raise TransportError(f"cannot listen on {host}:{port}: {error}") from error
         layer._server = server
+        layer._listening = [
+            keep_from_children(_Listening(bound.fileno)) for bound in server.sockets
+        ]
         if advertise is None:
             layer._address = ServerAddress(format_address(server.sockets[0].getsockname()))
         return layer
@@ -163,6 +168,7 @@ class TCPStreamLayer:
             shut_down(connection)
         if self._server is not None:
             await _close_server(self._server)
+            self._listening.clear()
         if self._handshakes:
             await asyncio.wait(list(self._handshakes))
 
@@ -177,7 +183,7 @@ class TCPStreamLayer:
             return
         finally:
             plain.abort()  # the copy of the descriptor keeps the connection open
-        connection = socket.socket(fileno=descriptor)
+        connection = keep_from_children(socket.socket(fileno=descriptor))
         task = start_task(self._run_handshake(connection, context, plain.peer))
         self._handshakes[task] = connection
         task.add_done_callback(self._handshakes.pop)
@@ -240,6 +246,13 @@ async def _close_server(server: asyncio.Server) -> None:
             await asyncio.sleep(0)
     finally:
         server.close()
+
+
+class _Listening:
+    """Stands for a socket of an event loop's server, to which no weak reference can be made."""
+
+    def __init__(self, fileno: Callable[[], int]) -> None:
+        self.fileno = fileno
 
 
 class _HeaderReader:

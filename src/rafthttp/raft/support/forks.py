@@ -1,7 +1,8 @@
 """Keep locks and connections from the children that this process forks.
 
 Workers and members learn of each other's end from the kernel, which closes these descriptors. A
-child that had a copy, such as a worker of a process pool, would hide that end.
+child that had a copy, such as a worker of a process pool, would hide that end. It would also keep a
+restarted member from opening its port.
 """
 
 from __future__ import annotations
@@ -13,8 +14,6 @@ import weakref
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
 from typing import Final, Protocol, TypeVar
-
-from rafthttp.raft.storage.system import after_fork
 
 
 class _OpenFile(Protocol):
@@ -54,4 +53,5 @@ def _disconnect_in_child() -> None:
     _parent_only_files.clear()
 
 
-after_fork(_disconnect_in_child)
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_disconnect_in_child)

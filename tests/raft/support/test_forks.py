@@ -8,7 +8,7 @@ from harness.waiting import TIMEOUT_SECONDS
 PROGRAM = """
 import os, socket, sys
 from pathlib import Path
-from rafthttp.host.place.forks import keep_from_children
+from rafthttp.raft.support.forks import keep_from_children
 from rafthttp.host.place.starting import Starting
 
 path = Path(sys.argv[1])

@@ -4,10 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import atexit
-import selectors
-import sys
 from collections.abc import Callable, Coroutine, Sequence
-from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from typing import Any, Protocol, TypeAlias, TypeVar
@@ -21,6 +18,7 @@ from rafthttp.raft.support import green_threads
 from rafthttp.raft.support.tasks import post
 from rafthttp.raft.support.threads import run_on_thread
 from rafthttp.support.generations import generation
+from rafthttp.support.thread_loop import new_thread_loop
 
 _T = TypeVar("_T")
 _Begin: TypeAlias = Callable[[asyncio.AbstractEventLoop], object]
@@ -137,7 +135,7 @@ class Background:
         if self._is_closed:
             raise ShutdownError("the client was closed")
         if self._loop is None:
-            self._loop = _new_loop()
+            self._loop = new_thread_loop()
         if self._join is None:
             if green_threads.uses_gevent():
                 atexit.register(self._end_before_exit)
@@ -170,36 +168,3 @@ class Background:
             task.cancel()
         await self.sender.close()
         await asyncio.gather(*others, return_exceptions=True)
-
-
-def _new_loop() -> asyncio.AbstractEventLoop:
-    # A forked child shares an epoll object with its parent. When the child drops its copies of the
-    # connections, the parent would get no more events for them. `poll` has no shared state.
-    selector: selectors.BaseSelector
-    if sys.platform == "linux" or green_threads.uses_gevent():
-        selector = green_threads.PollSelector()
-    else:
-        selector = selectors.DefaultSelector()
-    loop = _Loop(selector)
-    loop.set_default_executor(_Executor())
-    return loop
-
-
-class _Loop(asyncio.SelectorEventLoop):
-    async def shutdown_default_executor(self, *args: Any, **kwargs: Any) -> None:
-        if not green_threads.uses_gevent():  # else it has no threads, and asyncio would start one
-            await super().shutdown_default_executor(*args, **kwargs)
-
-
-class _Executor(ThreadPoolExecutor):
-    """Reads keys and certificates, also while other threads outlive the main thread."""
-
-    def submit(self, fn: Callable[..., _T], /, *args: Any, **kwargs: Any) -> Future[_T]:
-        if green_threads.uses_gevent():
-            return green_threads.start_thread(partial(fn, *args, **kwargs))
-        try:
-            return super().submit(fn, *args, **kwargs)
-        except RuntimeError:  # Python closes all executors when the main thread ends
-            future = Future[_T]()
-            future.set_result(fn(*args, **kwargs))
-            return future

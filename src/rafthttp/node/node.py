@@ -112,6 +112,7 @@ if TYPE_CHECKING:
     from typing_extensions import TypeVar as TypeVarWithDefault
 
     from rafthttp.host.copy.worker_parts import WorkerParts
+    from rafthttp.node.threaded.member import ThreadedMember
 
     App = TypeVar("App", bound=Callable[..., Awaitable[None]])
     WsgiApp = TypeVar("WsgiApp", bound=WSGIApplication)
@@ -330,12 +331,33 @@ class Node(Generic[M]):
             await self.stop()
 
     def __enter__(self) -> Self:
-        """Run the member on a thread of this process, for `Client(node)` in a test."""
+        """Run a member alone and in memory, for a test. `in_thread` runs the real member."""
         self._thread.enter()
         return self
 
     def __exit__(self, *_: object) -> None:
         self._thread.exit()
+
+    def in_thread(self, *, listen: str | None = None) -> ThreadedMember:
+        """Run the member on a thread during a `with` block, in a program without asyncio.
+
+            with node.in_thread(listen="10.0.0.1:8100") as member:
+                Client(node).call(Store.put, "key", "value")
+
+        The block begins without a quorum, and a leader hands over at its end. No signal handler is
+        changed. A program that forks to become a daemon must do so first.
+
+        Args:
+            listen: `HOST:PORT` of the member's own port, with the probes, and with TLS if the node
+                has a certificate. Without it, pass `member.http_handler(…)` to `http.server`.
+
+        Raises:
+            ConfigError: `listen` cannot be used, or is missing although the node has a certificate.
+            Exception: as `start`, when the block begins.
+        """
+        from rafthttp.node.threaded.member import ThreadedMember
+
+        return ThreadedMember(self, listen)
 
     def wsgi(self, app: WsgiApp) -> WsgiApp:
         """Add this node to a WSGI application, and return the application to serve.

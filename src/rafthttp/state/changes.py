@@ -293,6 +293,26 @@ class Changes:
             if not readers.count:
                 del groups[group]
 
+    async def wait_for_any(self, index: int) -> int:
+        """Wait until this copy may have a change behind an index, and return its newest index.
+
+        Unlike `after`, it needs no quorum, decodes no command, and is not ended by `end`.
+        """
+        fsm = self._fsm
+
+        def has_changed() -> bool:
+            nonlocal index
+            while fsm.history.continues_from(index):
+                if (following := fsm.history.next_after(index)) is None:
+                    return False
+                index, entry = following
+                if entry:
+                    break
+            return True
+
+        await fsm.waiters.until(has_changed)
+        return fsm.history.index
+
     async def after(
         self,
         index: int | None,

@@ -6,33 +6,30 @@ apply to it, and no development server is touched.
 
 from __future__ import annotations
 
-import asyncio
 import logging
 import shutil
 import sys
 import tempfile
 import threading
-from collections.abc import Callable
-from concurrent.futures import Future
 from contextlib import AsyncExitStack, ExitStack
 from functools import partial
 from pathlib import Path
 from typing import Final
 from weakref import WeakSet
 
-from rafthttp.host.guesses.runners import has_django_test_environment
+from rafthttp.host.guesses.runners import has_django_test_environment, has_test_runner
 from rafthttp.host.place.place import MemberPlace
 from rafthttp.host.protocol import messages
 from rafthttp.host.role import Decision, ProcessRole, given_role
 from rafthttp.member.data_dirs import temporary_parent
+from rafthttp.node.loop_thread import LoopThread
 from rafthttp.node.member_process.calls import serve_question
 from rafthttp.node.member_process.clients import LocalClients
 from rafthttp.node.member_process.local_server import LocalServer, Serve
 from rafthttp.node.member_process.passed import PassedSockets
 from rafthttp.node.served import ServedNode
+from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.storage.system import IS_WINDOWS
-from rafthttp.raft.support.green_threads import GreenFuture, uses_gevent
-from rafthttp.raft.support.threads import run_on_thread
 from rafthttp.support.generations import generation
 
 _log: Final = logging.getLogger("rafthttp.node")
@@ -98,6 +95,7 @@ class MemberThread:
                     " time, and none beside `async with node:` or the lifespan of an application"
                 )
             self._stop_member()
+            self._warn_of_ignored_settings()
             self._start_member("it has entered `with node:`", is_asked=given_role() is not None)
             self._is_in_block = True
 
@@ -135,10 +133,9 @@ class MemberThread:
             )
             stack.callback(setattr, runner, "caller_starts_jobs", runner.caller_starts_jobs)
             runner.caller_starts_jobs = is_django_test
-            started: Future[Callable[[], object]] = GreenFuture() if uses_gevent() else Future()
-            join = run_on_thread(lambda: asyncio.run(self._run_node(started)), "rafthttp-member")
-            stack.callback(_end_thread, generation(), join, started)
-            started.result()
+            thread = LoopThread(self._open_parts)
+            thread.start()
+            stack.callback(thread.stop)
             self._cleanup = stack.pop_all()
         if self._exit_hook_generation != generation():
             self._exit_hook_generation = generation()
@@ -151,21 +148,34 @@ class MemberThread:
         if cleanup is not None:
             cleanup.close()
 
-    async def _run_node(self, started: Future[Callable[[], object]]) -> None:
-        loop = asyncio.get_running_loop()
-        stop = asyncio.Event()
-        node = self._node
-        async with AsyncExitStack() as stack:
-            try:
-                await node._runner.lifetime.start()
-                stack.push_async_callback(node._runner.lifetime.stop, 0)
-                if not IS_WINDOWS:  # `Client` needs no socket in this process
-                    self._open_local_socket(stack)
-            except BaseException as error:  # noqa: BLE001 - raised by `_start_member`
-                started.set_exception(error)
-                return
-            started.set_result(lambda: loop.call_soon_threadsafe(stop.set))
-            await stop.wait()
+    def _warn_of_ignored_settings(self) -> None:
+        if given_role() is ProcessRole.TEST or has_test_runner():
+            return
+        try:
+            settings = self._node._host.meeting_settings()
+        except ConfigError:
+            ignored = ["settings"]
+        else:
+            values = {
+                "members": settings.members,
+                "data_dir": settings.data_dir,
+                "log_store": self._node._runner.arguments.stores,
+            }
+            ignored = [name for name, value in values.items() if value]
+        if ignored:
+            _log.warning(
+                "`with node:` is for tests, and ignores this node's %s: the member runs alone, and"
+                " its state is lost when the block ends. Write `with node.in_thread():` for a real"
+                " member, or set RAFTHTTP_ROLE=test if this is a test",
+                " and ".join(ignored),
+            )
+
+    async def _open_parts(self, stack: AsyncExitStack) -> None:
+        lifetime = self._node._runner.lifetime
+        await lifetime.start()
+        stack.push_async_callback(lifetime.stop, 0)
+        if not IS_WINDOWS:  # `Client` needs no socket in this process
+            self._open_local_socket(stack)
 
     def _open_local_socket(self, stack: AsyncExitStack) -> None:
         """Serve a test client's probes, the metrics, and the clients of forked children."""
@@ -186,13 +196,3 @@ class MemberThread:
 def _remove_directory(own_generation: int, place: MemberPlace) -> None:
     if own_generation == generation():
         shutil.rmtree(place.directory, ignore_errors=True)
-
-
-def _end_thread(
-    own_generation: int, join: Callable[[], object], started: Future[Callable[[], object]]
-) -> None:
-    if own_generation == generation():
-        if started.exception() is None:
-            request_stop = started.result()
-            request_stop()
-        join()

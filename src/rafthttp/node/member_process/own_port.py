@@ -1,4 +1,4 @@
-"""`OwnPort`: the port of `rafthttp member --listen`, with endpoint, probes and pages."""
+"""`OwnPort`: the port of `--listen` and of `Node.in_thread`, with endpoint, probes and pages."""
 
 from __future__ import annotations
 
@@ -28,6 +28,10 @@ class _AllPaths:
         return True
 
 
+async def _answer_not_found(_: Request) -> Response:
+    return text_response(404, "not found", close=True)
+
+
 class OwnPort:
     """Serves a node from `open` until `close`, with TLS if the node has a certificate.
 
@@ -43,10 +47,12 @@ class OwnPort:
         self._root_path: str = supervision.node_options.get("root_path", "")
         self._probe_paths = (*probe_paths(node.path), *probe_paths(""))
         self._tasks = BackgroundTasks("the member's port")
-        open_pages = pkgutil.resolve_name(supervision.pages)  # the supervisor sends this name
-        self._serve_page: Handle = open_pages(
-            node, supervision.token_file, supervision.allow, self._tasks
-        )
+        self._serve_page: Handle = _answer_not_found
+        if supervision.pages:
+            open_pages = pkgutil.resolve_name(supervision.pages)  # the supervisor sends this name
+            self._serve_page = open_pages(
+                node, supervision.token_file, supervision.allow, self._tasks
+            )
         self._connections = ServedConnections(_AllPaths())
         self._acceptors: list[SocketAcceptor] = []
         self._first_tls = node._host.settings().tls

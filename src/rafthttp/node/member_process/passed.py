@@ -17,6 +17,7 @@ from rafthttp.http.probes import is_probe, probe_paths
 from rafthttp.http.servers.listener import ServedConnections
 from rafthttp.http.streams.handshake import printable
 from rafthttp.node.served import ServedNode
+from rafthttp.raft.support.forks import keep_from_children
 from rafthttp.raft.support.log_limit import BURST_LINES, LogLimit
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.transport.socket_stream import TransportStream, socket_port
@@ -52,6 +53,11 @@ class PassedSockets:
             except OSError:
                 return  # the worker has given up, and answers by itself
             cleanup.pop_all()
+        await self.adopt(connection, request)
+
+    async def adopt(self, connection: socket.socket, request: PassedRequest) -> None:
+        """Serve a connection from which a web server has read the beginning of a request."""
+        keep_from_children(connection)
         # If this were cancelled, uvloop would close the transport without telling its protocol.
         await asyncio.shield(start_task(self._open_stream(connection, request)))
 

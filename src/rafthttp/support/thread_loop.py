@@ -1,0 +1,64 @@
+"""The event loop of a thread that runs a client or a member inside a blocking program."""
+
+from __future__ import annotations
+
+import asyncio
+import selectors
+import sys
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future, ThreadPoolExecutor
+from functools import partial
+from typing import Any, TypeVar
+
+from rafthttp.raft.support import green_threads
+from rafthttp.raft.support.threads import run_on_thread
+
+_T = TypeVar("_T")
+
+
+def new_thread_loop() -> asyncio.AbstractEventLoop:
+    """Return a loop that goes on after a fork, under gevent, and after the main thread's end."""
+    # A forked child shares an epoll object with its parent. When the child drops its copies of the
+    # connections, the parent would get no more events for them. `poll` has no shared state.
+    selector: selectors.BaseSelector
+    if sys.platform == "linux" or green_threads.uses_gevent():
+        selector = green_threads.PollSelector()
+    else:
+        selector = selectors.DefaultSelector()
+    loop = _Loop(selector)
+    loop.set_default_executor(_Executor())
+    return loop
+
+
+class _Loop(asyncio.SelectorEventLoop):
+    async def shutdown_default_executor(self, *args: Any, **kwargs: Any) -> None:
+        if not green_threads.uses_gevent():  # else it has no threads, and asyncio would start one
+            await super().shutdown_default_executor(*args, **kwargs)
+
+
+class _Executor(ThreadPoolExecutor):
+    """Runs blocking calls, also while other threads outlive the main thread."""
+
+    def submit(self, fn: Callable[..., _T], /, *args: Any, **kwargs: Any) -> Future[_T]:
+        if green_threads.uses_gevent():
+            return green_threads.start_thread(partial(fn, *args, **kwargs))
+        future = Future[_T]()
+        # A `submit` that gets no thread raises, but keeps the call for a later one.
+        first_run = threading.Lock()
+
+        def run() -> None:
+            if first_run.acquire(blocking=False) and future.set_running_or_notify_cancel():
+                try:
+                    future.set_result(fn(*args, **kwargs))
+                except BaseException as error:  # noqa: BLE001 - raised by `result`
+                    future.set_exception(error)
+
+        try:
+            super().submit(run)
+        except RuntimeError:  # Python closes all executors when the main thread ends
+            try:
+                run_on_thread(run, "rafthttp-call")
+            except RuntimeError:  # Python 3.12 may start no thread then
+                run()
+        return future

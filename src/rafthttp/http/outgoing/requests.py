@@ -25,6 +25,7 @@ from rafthttp.http.outgoing.foreign_answer import (
     suggests_another_secret,
     summarize,
 )
+from rafthttp.http.outgoing.untraced import untraced_headers
 from rafthttp.http.security.access import HeadersFactory, ip_address
 from rafthttp.http.security.identity import NOBODY, Identity
 from rafthttp.http.security.signatures import (
@@ -462,6 +463,7 @@ class MemberClient:
         for name, value in fields:
             if not is_header(name, value):  # the value may be a credential, so it is not shown
                 raise HeadersError(f"the header {name!r} from headers= is not valid HTTP")
+        fields.extend(untraced_headers(fields))
         cluster_id = self._cluster_id()
         if cluster_id is not None:
             fields.append((CLUSTER_ID_HEADER, cluster_id))

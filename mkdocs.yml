@@ -100,6 +100,7 @@ nav:
           - how-to/operating/zones-and-regions.md
       - Run:
           - how-to/operating/monitor.md
+          - how-to/operating/sentry.md
           - how-to/operating/queues.md
           - how-to/operating/restart-one-by-one.md
           - how-to/operating/deploy-a-migration.md

@@ -12,6 +12,7 @@ import sys
 from typing import Final, NamedTuple
 
 from rafthttp.http.details import ERROR_ID_HEADER, logged_id
+from rafthttp.node.web.error_events import ErrorEvents
 from rafthttp.raft.errors import Outcome, RaftError, RequestReusedError, describe_error
 from rafthttp.support.effects import Effects, current_effects
 
@@ -88,7 +89,7 @@ class Visit(Effects):
             outer.note()
 
     def answer(self, error: RaftError) -> ErrorAnswer:
-        """Return the answer as of now, and log the error."""
+        """Return the answer as of now, and log and report the error."""
         is_definite = error.outcome is Outcome.DEFINITE and not self.are_possible
         if isinstance(error, RequestReusedError):
             status = 422
@@ -98,6 +99,8 @@ class Visit(Effects):
             status = 504
         outcome = Outcome.DEFINITE if is_definite else Outcome.UNKNOWN
         answer = ErrorAnswer(status, outcome, logged_id(describe_error(error), status))
+        if status != 422:
+            _error_events.report(error, answer.error_id)
         self._answered = error, answer
         return answer
 
@@ -123,13 +126,22 @@ def current_visit() -> Visit:
     return visit
 
 
+def _find_request_errors() -> list[BaseException | None] | None:
+    visit = current_effects.get()
+    return visit.errors if isinstance(visit, Visit) and visit.is_served else None
+
+
+_error_events: Final = ErrorEvents(_find_request_errors)
+
+
 def wants_page(accept: str) -> bool:
     """Return whether an `Accept` header is that of a browser, which names HTML first."""
     return accept.partition(",")[0].partition(";")[0].strip().lower() == "text/html"
 
 
 def watch_frameworks() -> None:
-    """Let Django and Flask, if they are in use, add to `Visit.errors`."""
+    """Let Django and Flask, if they are in use, add to `Visit.errors`, and limit their events."""
+    _error_events.watch_sentry()
     for module in ("django.core.signals", "flask.signals"):
         signals = sys.modules.get(module)
         # Flask before 2.3 has signals only with blinker.

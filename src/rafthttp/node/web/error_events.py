@@ -1,0 +1,59 @@
+"""Report to Sentry the errors for which visitors get 503 or 504, once a minute for each class.
+
+Sentry sees no error that a handler has answered, as in FastAPI, and its SDK 3 makes no event of a
+log line. Under Django it sees the error of every request, so an outage could use up a quota.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from typing import Any, Final
+
+from rafthttp.raft.errors import RaftError
+from rafthttp.raft.support.log_limit import LogLimit
+
+_SDK: Final = "sentry_sdk"
+
+
+class ErrorEvents:
+    """Sends the events, and holds those of Sentry's own integrations to the same limit.
+
+    Args:
+        find_request_errors: Returns what the framework has caught in the current request, or None
+            outside a request.
+    """
+
+    def __init__(
+        self, find_request_errors: Callable[[], list[BaseException | None] | None]
+    ) -> None:
+        self._find_request_errors = find_request_errors
+        self._limit = LogLimit()
+        self._is_watching = False
+
+    def watch_sentry(self) -> None:
+        """Begin to limit Sentry's own events, if the application has imported SDK 2 or newer."""
+        scopes = getattr(sys.modules.get(_SDK), "Scope", None)
+        if not self._is_watching and scopes is not None and hasattr(scopes, "get_global_scope"):
+            self._is_watching = True
+            scopes.get_global_scope().add_error_processor(self._limit_event, RaftError)
+
+    def report(self, error: RaftError, error_id: str) -> None:
+        """Send an event, unless there was one for such an error in the last minute."""
+        self.watch_sentry()
+        if self._is_watching and self._limit.allow(type(error)):
+            sys.modules[_SDK].capture_exception(error, tags={"raft_error_id": error_id})
+
+    def _limit_event(
+        self, event: dict[str, Any], exc_info: tuple[Any, ...]
+    ) -> dict[str, Any] | None:
+        """Drop a surplus event of a request's uncaught error. The application's own events stay."""
+        request_errors = self._find_request_errors()
+        if request_errors is None:
+            return event
+        error = exc_info[1]
+        mechanism = event["exception"]["values"][-1].get("mechanism") or {}
+        is_logged_by_framework = mechanism.get("type") == "logging" and error in request_errors
+        if mechanism.get("handled") is False or is_logged_by_framework:
+            return event if self._limit.allow(type(error)) else None
+        return event

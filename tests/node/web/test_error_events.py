@@ -1,0 +1,83 @@
+"""An outage that visitors see makes one event a minute in Sentry, whatever the framework."""
+
+import pytest
+
+from harness.processes.sentry import run_beside_sentry
+
+VIEW = """
+import asyncio, logging, time, httpx
+from sentry_sdk.integrations.logging import LoggingIntegration
+from rafthttp import Node, Outcome, RaftError
+from rafthttp.node.web.wsgi_errors import WsgiErrorAnswers
+from rafthttp.raft.support import log_limit
+
+class Clock:
+    now = 0
+    monotonic = lambda: Clock.now
+
+log_limit.time = Clock
+logged = [LoggingIntegration(event_level=logging.ERROR)] if sys.argv[1] == "logged" else []
+
+def view(request=None):
+    sentry_sdk.capture_exception(RaftError("caught"))
+    outcome = Outcome.DEFINITE if Clock.now < 60 else Outcome.UNKNOWN
+    raise RaftError(f"outage at {Clock.now}", outcome=outcome)
+
+def visit():
+    client = httpx.Client(transport=httpx.WSGITransport(app), headers={"Accept": "text/html"})
+    return client.get("http://localhost/")
+"""
+
+SITES = {
+    "FastAPI": """
+from fastapi import FastAPI
+from sentry_sdk.integrations.starlette import StarletteIntegration
+sentry_sdk.init(integrations=[StarletteIntegration(), *logged])
+node = Node()
+app = node.mount(FastAPI())
+app.get("/")(view)
+
+async def get():
+    async with node, httpx.AsyncClient(transport=httpx.ASGITransport(app)) as client:
+        return await client.get("http://localhost/")
+
+def visit():
+    return asyncio.run(get())
+""",
+    "Flask": """
+from flask import Flask
+from sentry_sdk.integrations.flask import FlaskIntegration
+sentry_sdk.init(integrations=[FlaskIntegration(), *logged])
+app = Flask("shop")
+app.get("/")(view)
+app.wsgi_app = WsgiErrorAnswers(app.wsgi_app)
+""",
+    "Django": """
+from django.conf import settings
+from django.core.wsgi import get_wsgi_application
+from django.urls import path
+from sentry_sdk.integrations.django import DjangoIntegration
+settings.configure(ROOT_URLCONF="__main__", ALLOWED_HOSTS=["*"], SECRET_KEY="x")
+sentry_sdk.init(integrations=[DjangoIntegration(), *logged])
+urlpatterns = [path("", view)]
+app = WsgiErrorAnswers(get_wsgi_application())
+""",
+}
+
+VISITS = """
+statuses = []
+for Clock.now in (0, 59, 60, 61):
+    statuses.append(visit().status_code)
+assert {event["level"] for event in events} == {"error"}
+result = statuses, [event["exception"]["values"][-1]["value"] for event in events]
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("logging", ["logged", pytest.param("default", marks=pytest.mark.wide)])
+@pytest.mark.parametrize("site", SITES)
+def test_an_outage_makes_one_event_a_minute(site, logging, tmp_path):
+    statuses, errors = run_beside_sentry(VIEW + SITES[site] + VISITS, tmp_path, logging)
+    assert statuses == [503, 503, 504, 504]
+    assert [error for error in errors if error != "caught"] == ["outage at 0", "outage at 60"]
+    assert errors.count("caught") == 4  # the application's own events have no limit

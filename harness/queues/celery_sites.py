@@ -37,7 +37,7 @@ class Site:
         self, stack: ExitStack, directory: Path, addresses: list[str], cluster: Any
     ) -> None:
         self.directory, self.cluster, self._stack = directory, cluster, stack
-        self.url = "rafthttp://" + ",".join(addresses)
+        self.url = "rafthttp://" + "/,".join(addresses)
         self.app = stack.enter_context(app_with(self.url, broker_url=self.url))
         self.ask = clients.cluster_for(addresses).ask
         (directory / "runs").touch()

@@ -155,3 +155,8 @@ def test_a_member_prints_all_that_programs_need(run_member, capsys, tmp_path, fl
         f"URL for your settings: rafthttp://127.0.0.1:8100{query}",
         *(f"Programs also need: RAFTHTTP_{name}={tmp_path / file}" for name, file in files.items()),
     ]
+
+
+def test_the_url_of_several_members_has_a_slash_before_each_comma(run_member, capsys):
+    run_member(f"{LISTEN} --members 127.0.0.1:8100,127.0.0.1:8101,127.0.0.1:8102")["on_serving"]()
+    assert "rafthttp://127.0.0.1:8100/,127.0.0.1:8101/,127.0.0.1:8102\n" in capsys.readouterr().out

@@ -106,5 +106,5 @@ async def test_requests_that_reach_another_member_are_explained_with_the_url_to_
                 with pytest.raises(TimedOutError) as caught:
                     await client.call(Tally.add)
                 assert caught.value.outcome is Outcome.DEFINITE
-    assert caplog.text.count(f"rafthttp://{','.join(members)}") == 1
+    assert caplog.text.count(f"rafthttp://{'/,'.join(members)}") == 1
     assert cause in caplog.text

@@ -51,7 +51,7 @@ def _project():
     st.lists(st.sampled_from(["a:1", "10.0.0.1:8101", "[::1]:2"]), unique=True),
     st.text("a0._-", max_size=3),
     st.sampled_from(["{}", " {}\n", '"{}"', '["{}"]', "{0};{0}"]),
-    st.sampled_from([",", ", "]),
+    st.sampled_from(["/,", ",", ", "]),
     st.sampled_from(["/key", "/a@b,c"]),
 )
 def test_a_url_gives_its_parts_back(addresses, app, form, separator, key_file):

@@ -157,7 +157,8 @@ def test_the_number_of_members_gives_their_list(count):
     assert read_variables(pods["statefulset/shop-rafthttp"])["RAFTHTTP_MEMBERS"] == addresses
     worker = read_variables(pods["deployment/shop-rafthttp-worker"])
     backup = read_variables(pods["cronjob/shop-rafthttp-backup"])
-    assert worker["CELERY_BROKER_URL"] == backup["RAFTHTTP_URL"] == f"rafthttp://{addresses}"
+    url = "rafthttp://" + addresses.replace(",", "/,")
+    assert worker["CELERY_BROKER_URL"] == backup["RAFTHTTP_URL"] == url
     assert read_variables(pods["job/shop-rafthttp-check"])["MEMBERS"] == str(count)
     for rule in objects["role/shop-rafthttp-hooks"]["rules"]:
         assert rule["verbs"] in (["get"], ["list"]) or rule["resourceNames"] == names

@@ -20,6 +20,11 @@
 {{- end -}}
 {{- end }}
 
+{{/* The members' URL, as `rafthttp member` prints it. */}}
+{{- define "rafthttp.url" -}}
+rafthttp://{{ include "rafthttp.members" . | replace "," "/," }}
+{{- end }}
+
 {{- define "rafthttp.image" -}}
 {{- required "Name the members' image: --set image=REGISTRY/NAME:TAG. deploy/kubernetes/Dockerfile builds one" .Values.image | quote -}}
 {{- end }}

@@ -86,7 +86,7 @@ spec:
                 - {name: BACKUPS, value: /backups}
                 - {name: KEEP, value: {{ int $backup.keep | quote }}}
                 - {name: HOME, value: /tmp}
-                - {name: RAFTHTTP_URL, value: "rafthttp://{{ include "rafthttp.members" . }}"}
+                - {name: RAFTHTTP_URL, value: "{{ include "rafthttp.url" . }}"}
                 - {name: RAFTHTTP_SECRET_FILE, value: /secrets/secret}
               resources:
                 requests: {cpu: 100m, memory: 256Mi}

@@ -1,7 +1,7 @@
 {{- if .Values.worker.enabled -}}
 {{- $name := include "rafthttp.name" . -}}
 {{- $worker := .Values.worker -}}
-{{- $url := printf "rafthttp://%s" (include "rafthttp.members" .) -}}
+{{- $url := include "rafthttp.url" . -}}
 apiVersion: apps/v1
 kind: Deployment
 metadata:

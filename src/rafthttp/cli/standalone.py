@@ -7,6 +7,7 @@ import os
 import shlex
 import socket
 from argparse import Namespace
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -22,6 +23,7 @@ from rafthttp.cli.node_flags import check_path, read_node_options, read_server_t
 from rafthttp.cli.options import host_and_port
 from rafthttp.cli.output import CommandFailedError, ExitCode
 from rafthttp.http.address_lists import names_tls, parse_addresses
+from rafthttp.http.cluster_url import format_cluster_url
 from rafthttp.http.security.secret_files import STATE_REMEDY, shared_secret_file, state_directory
 from rafthttp.node.options import NodeOptions
 from rafthttp.raft.errors import ConfigError
@@ -60,7 +62,7 @@ def complete_options(options: Namespace) -> str:
         address_for_clients = options.listen
     if options.data_dir is None:
         options.data_dir = _default_data_dir(port)
-    return _describe(options, ",".join(members) or address_for_clients)
+    return _describe(options, members or [address_for_clients])
 
 
 def announce(text: str, *, as_json: bool) -> None:
@@ -73,7 +75,7 @@ def announce(text: str, *, as_json: bool) -> None:
             print(text, flush=True)  # noqa: T201 - for the operator
 
 
-def _describe(options: Namespace, addresses: str) -> str:
+def _describe(options: Namespace, addresses: Sequence[str]) -> str:
     """Return where the data are, and all settings that programs need to reach the members."""
     query = {}
     files = {"RAFTHTTP_SECRET_FILE": options.secret_file}
@@ -88,7 +90,7 @@ def _describe(options: Namespace, addresses: str) -> str:
     path = read_node_options(options).public_path
     if path != NodeOptions().path:
         query["path"] = path
-    url = f"rafthttp://{addresses}?{urlencode(query, safe='/')}".removesuffix("?")
+    url = f"{format_cluster_url(addresses)}?{urlencode(query, safe='/')}".removesuffix("?")
     lines = [
         f"Data directory: {os.path.abspath(options.data_dir)}",
         f"URL for your settings: {url}",

@@ -87,7 +87,7 @@ def parse_targets(text: str, tls: TLSFiles | None, path: str | None = None) -> l
     except ConfigError as error:
         raise CommandFailedError(
             "--url or RAFTHTTP_URL is not a URL of the form http[s]://HOST:PORT or"
-            f" rafthttp://HOST:PORT,HOST:PORT: {error}",
+            f" rafthttp://HOST:PORT/,HOST:PORT: {error}",
             ExitCode.USAGE,
         ) from None
 

@@ -115,7 +115,7 @@ class Storage(_Base, storage.Storage, storage.MovingWindowSupport, SlidingSuppor
     It connects at its first use. Times that it returns are by the clock of this host.
 
     Args:
-        uri: `rafthttp://` finds the members by itself, and `rafthttp://HOST:PORT,HOST:PORT` names
+        uri: `rafthttp://` finds the members by itself, and `rafthttp://HOST:PORT/,HOST:PORT` names
             them. Its query may have the options, as in `rafthttp://?namespace=shop&timeout=2`.
             `limits` may refuse a list with an IPv6 address; put that into RAFTHTTP_MEMBERS.
             For tests, `rafthttp+memory://` has a member in memory that is empty for each test.

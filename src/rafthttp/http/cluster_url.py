@@ -1,12 +1,12 @@
 """Read a cluster's URL, for the adapters, `Client` and the command line.
 
-The URL is `rafthttp://[HOST:PORT,...][/APP][?option=value]`, as `rafthttp member` prints it.
+The URL is `rafthttp://[HOST:PORT/,...][/APP][?option=value]`, as `rafthttp member` prints it.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import cache
 from typing import Any, Final, NamedTuple
 from urllib.parse import parse_qsl
@@ -41,6 +41,14 @@ class Location(NamedTuple):
     members: list[str]
     app: str
     options: dict[str, Any]
+
+
+def format_cluster_url(addresses: Iterable[str]) -> str:
+    """Return the URL of these members.
+
+    The slash before each comma lets other parsers, such as Sentry's, read one host and a path.
+    """
+    return "rafthttp://" + "/,".join(addresses)
 
 
 def is_cluster_url(location: object) -> bool:
@@ -82,7 +90,7 @@ def parse_location(location: str | Sequence[str] | None) -> Location:
             raise
     raise ConfigError(
         "the URL is not valid, and is not shown because its @ may end a password. Write"
-        " rafthttp://[HOST:PORT,...][/APP][?option=value], without a user or a password"
+        " rafthttp://[HOST:PORT/,...][/APP][?option=value], without a user or a password"
     )
 
 
@@ -96,8 +104,8 @@ def _parse_cluster_url(text: str) -> Location:
         parts = _ENTRY.fullmatch(_SCHEME.sub("", entry, count=1))
         if parts is None:
             raise ConfigError(
-                f"the URL has {entry!r:.200}; write rafthttp://[HOST:PORT,...][/APP], where APP has"
-                " up to 64 letters, digits, dots, dashes and underscores"
+                f"the URL has {entry!r:.200}; write rafthttp://[HOST:PORT/,...][/APP], where APP"
+                " has up to 64 letters, digits, dots, dashes and underscores"
             )
         if parts["member"]:
             members.append(parts["member"])

@@ -22,7 +22,7 @@ def site(open_site):
     site = open_site()
     site.module = "celery_settings_only"
     (unused_port,) = free_ports(1)
-    site.url += f",127.0.0.1:{unused_port}"
+    site.url += f"/,127.0.0.1:{unused_port}"
     return site
 
 

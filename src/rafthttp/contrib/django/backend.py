@@ -17,6 +17,7 @@ from rafthttp.contrib.django import plans
 from rafthttp.contrib.django.calls import CachePlans
 from rafthttp.contrib.django.layout import Layout
 from rafthttp.contrib.django.locks import CacheLock
+from rafthttp.contrib.django.sentry import respell_for_sentry
 from rafthttp.contrib.options import read_settings, warn_of_ignored_options
 from rafthttp.contrib.plans import (
     Plan,
@@ -109,6 +110,7 @@ class Cache(BaseCache):
         )
         _warn_of_shared_keys()
         _warn_of_django_redis_settings()
+        respell_for_sentry(location)
 
     def _open(self, location: str | list[str] | None, options: dict[str, Any]) -> AdapterCluster:
         return cluster_for(location, **options)

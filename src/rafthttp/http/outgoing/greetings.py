@@ -20,6 +20,7 @@ from weakref import WeakKeyDictionary
 
 import msgspec
 
+from rafthttp.http.cluster_url import format_cluster_url
 from rafthttp.http.cluster_view import ClusterView
 from rafthttp.http.headers import HeaderFields
 from rafthttp.http.messages import CLUSTER_ID_HEADER, OUTCOME_HEADER
@@ -65,7 +66,7 @@ may come from a member that stops."""
 _MISROUTED: Final = (
     "{address} leads to several members, and {cause}. Only the member that a request is signed for"
     " accepts it, so calls are slow or fail. List the members themselves, as in"
-    " rafthttp://{members}, or {remedy}"
+    " {url}, or {remedy}"
 )
 _BY_BALANCER: Final = {
     "cause": "chooses one for each request, as an HTTP load balancer does",
@@ -332,6 +333,6 @@ class GreetingClient(MemberClient):
 
     def _explain_misrouting(self, address: ServerAddress) -> str:
         greeting = self._latest[address]
-        members = ",".join(greeting.members) or greeting.address
+        url = format_cluster_url(greeting.members or [greeting.address])
         reason = _BY_CLOSING if self._closes[address] else _BY_BALANCER
-        return _MISROUTED.format(address=address, members=members, **reason)
+        return _MISROUTED.format(address=address, url=url, **reason)

@@ -73,7 +73,7 @@ class LoopThread:
                     "the member runs in the parent of this process, and nothing was done. Fork"
                     " first, and then enter `node.in_thread()`"
                 )
-            outcome = call_locked(self._mutex, self._submit, coroutine)
+            outcome: Future[_R] = call_locked(self._mutex, self._submit, coroutine)
         except (ShutdownError, RuntimeError):
             coroutine.close()
             raise

@@ -181,7 +181,8 @@ class Runner:
         return Obstacle(
             f"{self._name} is not running: it was never started. Serve the application that"
             " `node.mount` returns, or use `async with node:`. Flask and Django serve"
-            " `node.wsgi(app)` instead; their views, Celery tasks and scripts call `Client(node)`",
+            " `node.wsgi(app)` instead; their views, Celery tasks and scripts call `Client(node)`."
+            " A program without asyncio uses `with node.in_thread():`",
             "is not running: it was never started",
         )
 

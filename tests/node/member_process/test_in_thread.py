@@ -165,3 +165,25 @@ def test_django_needs_no_setting_and_nothing_is_printed_at_the_end(tmp_path, arg
     lines = [line for line in lines if "gets a member in memory" not in line]
     assert (done.returncode, lines[-1]) == (0, last_line), lines
     assert not (tmp_path / "live").exists()
+
+
+@pytest.mark.parametrize(
+    ("has_runner", "variables", "ignored"),
+    [
+        (False, {"DATA_DIR": "data", "MEMBERS": "127.0.0.1:1"}, "members and data_dir"),
+        (False, {"MEMBERS": "no address"}, "settings"),
+        (False, {}, None),
+        (False, {"DATA_DIR": "data", "ROLE": "test"}, None),
+        (True, {"DATA_DIR": "data"}, None),
+    ],
+)
+def test_outside_tests_a_block_warns_of_the_settings_that_it_ignores(
+    has_runner, variables, ignored, monkeypatch, caplog
+):
+    name = "rafthttp.node.member_process.in_thread.has_test_runner"
+    monkeypatch.setattr(name, lambda: has_runner)
+    for variable, value in variables.items():
+        monkeypatch.setenv(f"RAFTHTTP_{variable}", value)
+    with Node(Counter):
+        warnings = [text for text in caplog.messages if "node.in_thread()" in text]
+    assert [f"node's {ignored}:" in text for text in warnings] == ([True] if ignored else [])

@@ -2,6 +2,8 @@
 
 import sys
 
+import pytest
+
 from harness.processes.program import Program
 from harness.waiting import TIMEOUT_SECONDS
 
@@ -34,3 +36,53 @@ def test_a_child_that_lives_on_hides_no_end(tmp_path):
     command = [sys.executable, "-c", PROGRAM, str(tmp_path / "starting")]
     output = Program.check_output(command, text=True, timeout=TIMEOUT_SECONDS)
     assert output == "True\nFalse b''\n"
+
+
+PORTS = """
+import asyncio, importlib, os, socket, sys
+from rafthttp import Node
+from rafthttp.http import Listener
+from rafthttp.raft import TCPStreamLayer
+
+def list_tcp_sockets():
+    found = []
+    for descriptor in range(3, 100):
+        try:
+            opened = socket.socket(fileno=descriptor)
+        except OSError:
+            continue
+        if opened.family == socket.AF_INET:
+            found.append(descriptor)
+        opened.detach()
+    return found
+
+async def main():
+    async with Node() as node, Listener(node.handler, "127.0.0.1", 0):
+        layer = await TCPStreamLayer.listen("127.0.0.1")
+        streams = [await layer.dial(layer.address, 60), await layer.accept()]
+        ended = [await layer.dial(layer.address, 60), await layer.accept()]
+        for stream in ended:
+            stream.abort()
+        while len(list_tcp_sockets()) > 4:
+            await asyncio.sleep(0)
+        own = socket.create_server(("127.0.0.1", 0))  # reuses the descriptor of an ended stream
+        if os.fork() == 0:
+            print(list_tcp_sockets() == [own.fileno()], flush=True)
+            os._exit(0)
+        os.wait()
+        print(len(list_tcp_sockets()))
+        for stream in streams:
+            stream.abort()
+        await layer.close()
+
+with asyncio.Runner(loop_factory=importlib.import_module(sys.argv[1]).new_event_loop) as runner:
+    runner.run(main())
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("loop", ["asyncio", "uvloop"])
+def test_a_child_keeps_only_the_programs_own_socket(loop):
+    command = [sys.executable, "-c", PORTS, loop]
+    output = Program.check_output(command, text=True, timeout=TIMEOUT_SECONDS)
+    assert output == "True\n5\n"  # the parent has three ports, and both ends of a stream

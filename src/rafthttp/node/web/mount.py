@@ -207,5 +207,6 @@ def _check_asgi(app: Any) -> None:
         raise ConfigError(
             f"node.mount takes an ASGI application, and {type(app).__name__} is none. For Django,"
             " pass get_asgi_application(); for aiohttp, use rafthttp.http.servers.aiohttp.setup; a"
-            " WSGI application, such as Flask, needs node.wsgi"
+            " WSGI application, such as Flask, needs node.wsgi. Beside any other server, such as"
+            " Tornado, use node.in_thread(listen=...)"
         ) from None

@@ -10,7 +10,7 @@ import re
 import sys
 from typing import Final
 
-from django.core.cache import caches
+from django.conf import settings
 
 _FIRST_ADDRESS: Final = re.compile(r"[\w+]+://[^/?,;\s]*")
 
@@ -19,7 +19,7 @@ def respell_for_sentry(location: object) -> None:
     """If Sentry is in use, replace a location in the settings by one with the same meaning."""
     if "sentry_sdk" not in sys.modules or not isinstance(location, str) or "://" not in location:
         return
-    for params in caches.settings.values():
+    for params in settings.CACHES.values():
         if params.get("LOCATION") == location:
             params["LOCATION"] = _respell(location)
 

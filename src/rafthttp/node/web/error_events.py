@@ -41,7 +41,7 @@ class ErrorEvents:
     def report(self, error: RaftError, error_id: str) -> None:
         """Send an event, unless there was one for such an error in the last minute."""
         self.watch_sentry()
-        if self._is_watching and self._limit.allow(type(error)):
+        if self._is_watching and self._limit.allow(type(error).__name__):
             sys.modules[_SDK].capture_exception(error, tags={"raft_error_id": error_id})
 
     def _limit_event(
@@ -55,5 +55,5 @@ class ErrorEvents:
         mechanism = event["exception"]["values"][-1].get("mechanism") or {}
         is_logged_by_framework = mechanism.get("type") == "logging" and error in request_errors
         if mechanism.get("handled") is False or is_logged_by_framework:
-            return event if self._limit.allow(type(error)) else None
+            return event if self._limit.allow(type(error).__name__) else None
         return event

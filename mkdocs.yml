@@ -102,6 +102,7 @@ nav:
       - Run:
           - how-to/operating/monitor.md
           - how-to/operating/sentry.md
+          - how-to/operating/traces.md
           - how-to/operating/queues.md
           - how-to/operating/restart-one-by-one.md
           - how-to/operating/deploy-a-migration.md
@@ -137,6 +138,7 @@ nav:
           - api/rafthttp.contrib.channels.md
           - api/rafthttp.contrib.cachelib.md
           - api/rafthttp.contrib.limits.md
+          - api/rafthttp.contrib.opentelemetry.md
           - api/rafthttp.admin.md
           - api/rafthttp.kv.client.md
           - api/rafthttp.raft.md
@@ -152,6 +154,7 @@ nav:
       - reference/chart.md
       - HTTP API: reference/key-value-api.md
       - reference/metrics-and-logs.md
+      - reference/traces.md
       - reference/servers.md
       - reference/your-process.md
       - reference/state-machines.md

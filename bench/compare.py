@@ -34,6 +34,7 @@ FIGURES = (
     "carriers",
     "dial",
     "typed_calls",
+    "tracing",
     "exact_values",
     "releases",
     "previous_release",

@@ -55,7 +55,7 @@ def used_state(activation=None):
 
 
 def test_the_schema_has_its_digest_and_its_commands():
-    assert TypedFSM(StateMachine, ClusterState).digest.hex() == "50c8f014b49cc4845a84ba2fb23406aa"
+    assert TypedFSM(StateMachine, ClusterState).digest.hex() == "5747a8e38cfeb48dbc0f297bf2ff9e7b"
     names = """acquire activate begin begin_attempt change_cache change_queues compare
         confirm_lease_members consume declare end end_attempt expire expire_all find_holders
         mark_cache_reads poll_clocks release renew report_clock request_run rewind_cache share_cache
@@ -64,7 +64,7 @@ def test_the_schema_has_its_digest_and_its_commands():
 
 
 def test_a_snapshot_has_its_bytes():
-    assert crc32(snapshot_of(used_state())) == 0x749D0ED1
+    assert crc32(snapshot_of(used_state())) == 0xB6CAF177
 
 
 def test_a_snapshot_of_version_6_is_restored():
@@ -101,7 +101,14 @@ def test_a_snapshot_of_version_6_is_restored():
         (jobs.RequestRun("a"), ["requestrun", "a"]),
         (jobs.ReadProgress("a"), ["readprogress", "a"]),
         (queues.Cancel("q", "k"), ["cancel", "q", "k"]),
-        (queues.UseQueues(b"op", None, False), ["usequeues", b"op", None, False, None, None]),
+        (
+            queues.UseQueues(b"op", None, False, trace="t"),
+            ["usequeues", b"op", None, False, None, None, "t"],
+        ),
+        (
+            queues.PutTraced("q", b"b", -1, 2, None, "k", 3, True, "t"),
+            ["puttraced", "q", b"b", -1, 2, None, "k", 3, True, "t"],
+        ),
         (
             queues.Put("q", b"b", -1, 2, None, "k", 3, True),
             ["put", "q", b"b", -1, 2, None, "k", 3, True],
@@ -135,6 +142,7 @@ def test_a_snapshot_of_version_6_is_restored():
             ["update", "c", 1, 2, None, [[5, 7, "lost", 0, "", b""]], [], False, 3, True, False],
         ),
         (queues.Receive("c", 1, 2), ["receive", "c", 1, 2]),
+        (queues.ReceiveTraced("c", 1, 2), ["receivetraced", "c", 1, 2]),
         (queues.Listen(["t"], 1), ["listen", ["t"], 1]),
         (queues.Count(None, "p", "a"), ["count", None, "p", "a"]),
         (queues.Find("q", 1), ["find", "q", 1]),

@@ -34,11 +34,13 @@ from rafthttp.client.internals import AsyncClientInternals, BaseInternals, Clien
 from rafthttp.client.invocation import Invocation
 from rafthttp.client.settings import ClientSettings
 from rafthttp.client.url import read_url
+from rafthttp.features import tracing
 from rafthttp.features.cache.handles import AsyncCache, Cache
 from rafthttp.features.locks.hold import current_task, watch_enclosing_locks
 from rafthttp.features.locks.holders import HolderCall, LockHolder
 from rafthttp.features.locks.lock import Lock
 from rafthttp.features.queues.arguments import build_cancel_call, build_enqueue_call
+from rafthttp.features.queues.enqueuing import send_task, send_task_on_loop
 from rafthttp.features.queues.signatures import (
     Argument,
     BareContainer,
@@ -53,7 +55,6 @@ from rafthttp.features.queues.subscription import (
     Subscription,
     build_publish_call,
 )
-from rafthttp.features.queues.timely import ask_in_time, await_in_time
 from rafthttp.http.cluster_url import is_cluster_url
 from rafthttp.http.security.access import HeadersFactory
 from rafthttp.http.security.tls_files import TLSFiles
@@ -169,7 +170,8 @@ class Client(_BaseClient[ClientInternals]):
             TypeError: the arguments do not fit, and nothing was sent.
         """
         call = Invocation(function, args, kwargs, None)
-        result: R = call.result(self.internals.send(call, self._find_patience()))
+        with tracing.call_span("call", function):
+            result: R = call.result(self.internals.send(call, self._find_patience()))
         return result
 
     def call_once(
@@ -182,7 +184,8 @@ class Client(_BaseClient[ClientInternals]):
     ) -> R:
         """Call a command once for a key, such as the id of a task; see `Node.call_once`."""
         call = Invocation(function, args, kwargs, key)
-        result: R = call.result(self.internals.send(call, self._find_patience()))
+        with tracing.call_span("call_once", function):
+            result: R = call.result(self.internals.send(call, self._find_patience()))
         return result
 
     def call_stale(
@@ -198,7 +201,8 @@ class Client(_BaseClient[ClientInternals]):
             Exception: the other errors of `call`.
         """
         call = Invocation(function, args, kwargs, None, is_stale=True)
-        result: R = call.result(self.internals.send(call, self._find_patience()))
+        with tracing.call_span("call_stale", function):
+            result: R = call.result(self.internals.send(call, self._find_patience()))
         return result
 
     def lock(
@@ -221,7 +225,8 @@ class Client(_BaseClient[ClientInternals]):
 
     def lock_holder(self, name: str) -> LockHolder | None:
         """Return who holds a lock and since when, or None; see `Node.lock_holder`."""
-        return self.internals.ask(HolderCall(name))
+        with tracing.call_span("lock_holder"):
+            return self.internals.ask(HolderCall(name))
 
     @overload
     def enqueue(
@@ -281,15 +286,17 @@ class Client(_BaseClient[ClientInternals]):
     ) -> int:
         """Let a task run, and return the number of its message; see `Node.enqueue`."""
         call = build_enqueue_call(task, args, kwargs, delay, key, priority, expires)
-        return ask_in_time(self.internals.ask, call)
+        return send_task(self.internals.ask, call)
 
     def cancel_task(self, task: Callable[..., Any] | str, /, *, key: str | int | UUID) -> bool:
         """Remove a waiting task, and return whether that was in time; see `Node.cancel_task`."""
-        return self.internals.ask(build_cancel_call(task, key))
+        with tracing.call_span("cancel_task"):
+            return self.internals.ask(build_cancel_call(task, key))
 
     def publish(self, topic: str, value: object) -> int:
         """Send a value to all subscribers of a topic; see `Node.publish`."""
-        return self.internals.ask(build_publish_call(topic, value))
+        with tracing.send_span("publish"):
+            return self.internals.ask(build_publish_call(topic, value))
 
     @overload
     def subscribe(
@@ -348,7 +355,8 @@ class AsyncClient(_BaseClient[AsyncClientInternals]):
     ) -> R:
         """Call a command or a query; see `Client.call`."""
         call = Invocation(function, args, kwargs, None)
-        result: R = call.result(await self.internals.send(call, self._find_patience()))
+        with tracing.call_span("call", function):
+            result: R = call.result(await self.internals.send(call, self._find_patience()))
         return result
 
     async def call_once(
@@ -361,7 +369,8 @@ class AsyncClient(_BaseClient[AsyncClientInternals]):
     ) -> R:
         """Call a command once for a key; see `Node.call_once`."""
         call = Invocation(function, args, kwargs, key)
-        result: R = call.result(await self.internals.send(call, self._find_patience()))
+        with tracing.call_span("call_once", function):
+            result: R = call.result(await self.internals.send(call, self._find_patience()))
         return result
 
     async def call_stale(
@@ -369,7 +378,8 @@ class AsyncClient(_BaseClient[AsyncClientInternals]):
     ) -> R:
         """Call a query on a copy of the state that may be behind; see `Client.call_stale`."""
         call = Invocation(function, args, kwargs, None, is_stale=True)
-        result: R = call.result(await self.internals.send(call, self._find_patience()))
+        with tracing.call_span("call_stale", function):
+            result: R = call.result(await self.internals.send(call, self._find_patience()))
         return result
 
     def lock(
@@ -382,7 +392,8 @@ class AsyncClient(_BaseClient[AsyncClientInternals]):
 
     async def lock_holder(self, name: str) -> LockHolder | None:
         """Return who holds a lock and since when, or None; see `Node.lock_holder`."""
-        return await self.internals.ask(HolderCall(name))
+        with tracing.call_span("lock_holder"):
+            return await self.internals.ask(HolderCall(name))
 
     @overload
     async def enqueue(
@@ -444,17 +455,19 @@ class AsyncClient(_BaseClient[AsyncClientInternals]):
     ) -> int:
         """Let a task run, and return the number of its message; see `Node.enqueue`."""
         call = build_enqueue_call(task, args, kwargs, delay, key, priority, expires)
-        return await await_in_time(self.internals.ask, call)
+        return await send_task_on_loop(self.internals.ask, call)
 
     async def cancel_task(
         self, task: Callable[..., Any] | str, /, *, key: str | int | UUID
     ) -> bool:
         """Remove a waiting task, and return whether that was in time; see `Node.cancel_task`."""
-        return await self.internals.ask(build_cancel_call(task, key))
+        with tracing.call_span("cancel_task"):
+            return await self.internals.ask(build_cancel_call(task, key))
 
     async def publish(self, topic: str, value: object) -> int:
         """Send a value to all subscribers of a topic; see `Node.publish`."""
-        return await self.internals.ask(build_publish_call(topic, value))
+        with tracing.send_span("publish"):
+            return await self.internals.ask(build_publish_call(topic, value))
 
     @overload
     def subscribe(

@@ -23,7 +23,7 @@ class SendableUse:
     def request(self, *, is_described: bool = False) -> Use:
         """Return the request. It has no class to describe."""
         assert not isinstance(self.request_id, str), "only `call_once` has a key"
-        return self._call.kind(self._call.data, self.request_id, self.is_stale, self._call.after)
+        return self._call.kind.of(self._call, self.request_id)
 
     def is_answered_by(self, answer: object) -> bool:
         """Return True, as a member never asks for more."""

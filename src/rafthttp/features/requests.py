@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable
-from typing import Any, ClassVar, Final, Generic, Protocol, TypeVar
+from typing import Any, ClassVar, Final, Generic, Protocol, Self, TypeVar
 
 from msgspec import Struct, msgpack
 
@@ -48,6 +48,15 @@ class Use(TaggedRequest, frozen=True):
 
     subject: ClassVar[str]
     decoder: ClassVar[msgpack.Decoder[Any]]
+
+    @classmethod
+    def of(cls, call: FeatureCall, request_id: SessionRequest | None) -> Self:
+        """Return the request that carries a call."""
+        return cls(call.data, request_id, call.is_stale, call.after)
+
+    def read_operation(self) -> Any:
+        """Return the checked operation of that call."""
+        return self.decoder.decode(self.operation)
 
 
 class PlainRequest(TaggedRequest, frozen=True):

@@ -24,6 +24,7 @@ from typing import (
 )
 from uuid import UUID
 
+from rafthttp.features import tracing
 from rafthttp.features.cache.feature import CacheFeature
 from rafthttp.features.cache.handles import AsyncCache
 from rafthttp.features.cache.local.reader import TableReader
@@ -35,6 +36,7 @@ from rafthttp.features.locks.hold import LockHold, watch_enclosing_locks
 from rafthttp.features.locks.holders import HolderCall, LockHolder
 from rafthttp.features.locks.lock import Lock
 from rafthttp.features.queues.arguments import build_cancel_call, build_enqueue_call
+from rafthttp.features.queues.enqueuing import send_task_on_loop
 from rafthttp.features.queues.feature import QueueFeature
 from rafthttp.features.queues.signatures import (
     Argument,
@@ -51,7 +53,6 @@ from rafthttp.features.queues.subscription import (
     build_publish_call,
 )
 from rafthttp.features.queues.tasks import TaskRegistry
-from rafthttp.features.queues.timely import await_in_time
 from rafthttp.features.requests import Decoding, FeatureCall, result_of
 from rafthttp.host.host import Host
 from rafthttp.host.passing import Passer
@@ -217,7 +218,7 @@ class Node(Generic[M]):
         self._typed: TypedState | None = None
         if given.typed is not None:
             self._typed = TypedState(
-                given.typed, self._replicate, self.read_index, self._call_timeout
+                given.typed, self._replicate, self._read_index, self._call_timeout
             )
             self._typed.on_end_reads = partial(vars(self).pop, "state", None)
         self.applies_once: Final = given.applies_once
@@ -478,7 +479,7 @@ class Node(Generic[M]):
             call = self._typed_calls().call(function, args, kwargs)
         else:
             call = self._call_patiently(function, args, kwargs, None, patience)
-        result: R = await counted(call, _is_query(function))
+        result: R = await tracing.traced(counted(call, _is_query(function)), "call", function)
         return result
 
     async def call_once(
@@ -510,7 +511,7 @@ class Node(Generic[M]):
             call = self._typed_calls().call(function, args, kwargs, key=key)
         else:
             call = self._call_patiently(function, args, kwargs, key, patience)
-        result: R = await counted(call, _is_query(function))
+        result: R = await tracing.traced(counted(call, _is_query(function)), "call_once", function)
         return result
 
     @refusable
@@ -523,12 +524,13 @@ class Node(Generic[M]):
         Raises:
             RaftError: always definite, as a read changes nothing.
         """
-        if (patience := find_patience()) is FAIL_FAST:
-            await self._for_call().requests.read_index(None)
-            if self._typed is not None and self._typed.fsm.rules.needs_trial:
-                await self._typed.calls.wait_for_migration()
-        else:
-            await self._limit_patience(patience).repeat(self._wait_readable, Effect.HARMLESS)
+        with tracing.call_span("read"):
+            if (patience := find_patience()) is FAIL_FAST:
+                await self._for_call().requests.read_index(None)
+                if self._typed is not None and self._typed.fsm.rules.needs_trial:
+                    await self._typed.calls.wait_for_migration()
+            else:
+                await self._limit_patience(patience).repeat(self._wait_readable, Effect.HARMLESS)
         state: M = self._given.state
         return state
 
@@ -577,7 +579,8 @@ class Node(Generic[M]):
         Raises:
             RaftError: no leader could be reached within the node's own timeout.
         """
-        return await self._ask(HolderCall(name), is_own=False)
+        with tracing.call_span("lock_holder"):
+            return await self._ask(HolderCall(name), is_own=False)
 
     @overload
     async def enqueue(
@@ -660,7 +663,7 @@ class Node(Generic[M]):
             TypeError: the arguments do not fit, and nothing was sent.
         """
         call = build_enqueue_call(self.task.find(task), args, kwargs, delay, key, priority, expires)
-        return await await_in_time(self._send_message, call)
+        return await send_task_on_loop(self._send_message, call)
 
     async def cancel_task(
         self, task: Callable[..., Any] | str, /, *, key: str | int | UUID
@@ -678,7 +681,8 @@ class Node(Generic[M]):
             RaftError: its `outcome` says whether the task may still be cancelled.
             TypeError: the key is no text, integer or UUID, and nothing was sent.
         """
-        return await self._send_message(build_cancel_call(task, key))
+        with tracing.call_span("cancel_task"):
+            return await self._send_message(build_cancel_call(task, key))
 
     async def publish(self, topic: str, value: object) -> int:
         """Send a value to all who subscribe to a topic, on any host, and return its log index.
@@ -689,7 +693,8 @@ class Node(Generic[M]):
             RaftError: its `outcome` says whether subscribers may still get it.
             TypeError: the value cannot be kept, and nothing was sent.
         """
-        return await self._send_message(build_publish_call(topic, value))
+        with tracing.send_span("publish"):
+            return await self._send_message(build_publish_call(topic, value))
 
     @overload
     def subscribe(
@@ -772,7 +777,8 @@ class Node(Generic[M]):
                     await self._typed_calls().wait_active(timeout or self._call_timeout)
                 self._typed.fsm.check_readable(data)
             check_command(data)
-            return await counted(requests.apply(data, timeout, request_id, request_payload))
+            call = counted(requests.apply(data, timeout, request_id, request_payload))
+            return await tracing.traced(call, "apply")
         except RaftError:
             await asyncio.sleep(0)  # as `refusable`, which would cost every command a coroutine
             raise
@@ -787,13 +793,16 @@ class Node(Generic[M]):
         """
         return await self._for_call().requests.open_session(_seconds(timeout))
 
-    @refusable
     async def read_index(self, *, timeout: Duration | None = None) -> Index:
         """Wait until reads of this copy are linearizable, and return the log index they include.
 
         Raises:
             RaftError: always definite, as a read changes nothing.
         """
+        return await tracing.traced(self._read_index(timeout=timeout), "read_index")
+
+    @refusable
+    async def _read_index(self, *, timeout: Duration | None = None) -> Index:
         return await self._for_call().requests.read_index(_seconds(timeout))
 
     async def linearizable(self, *, timeout: Duration | None = None) -> None:
@@ -804,14 +813,15 @@ class Node(Generic[M]):
         Raises:
             RaftError: as `read_index`.
         """
-        if timeout is not None or (patience := find_patience()) is FAIL_FAST:
-            await self._wait_readable(_seconds(timeout))
-        else:
-            await self._limit_patience(patience).repeat(self._wait_readable, Effect.HARMLESS)
+        with tracing.call_span("linearizable"):
+            if timeout is not None or (patience := find_patience()) is FAIL_FAST:
+                await self._wait_readable(_seconds(timeout))
+            else:
+                await self._limit_patience(patience).repeat(self._wait_readable, Effect.HARMLESS)
 
     async def _wait_readable(self, seconds: float | None = None) -> None:
         if self._typed is None:
-            await self.read_index(timeout=seconds)
+            await self._read_index(timeout=seconds)
         else:
             await self._typed.calls.read_application(timeout=seconds)
 
@@ -1030,7 +1040,8 @@ class Node(Generic[M]):
     def _lock_job(self, name: str, *, ttl: Duration) -> AbstractAsyncContextManager[Lock]:
         """Leave a job to the other members while it could not read the state here."""
         self._check_copy()
-        return self.lock(name, ttl=ttl)
+        keeper = self._features("a job")[LockFeature].keeper
+        return LockBlock(keeper, LockHold(name, ttl, None), is_traced=False)
 
     def _replicate(
         self, entry: bytes, timeout: float, key: str | SessionRequest | None, payload: Payload

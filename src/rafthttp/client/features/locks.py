@@ -10,6 +10,7 @@ from typing import Any, cast
 from rafthttp.client.background import Background
 from rafthttp.client.features.remote_claims import RemoteClaims
 from rafthttp.client.sender import Sender
+from rafthttp.features import tracing
 from rafthttp.features.locks.block import Canceller
 from rafthttp.features.locks.hold import LockHold, works_under_lock
 from rafthttp.features.locks.keeper import LockKeeper
@@ -63,7 +64,8 @@ def block(
     try:
         try:
             hold.enter(blocks=True)
-            background.run(lambda _: keeper.take(hold))
+            with tracing.call_span("lock"):
+                background.run(lambda _: keeper.take(hold))
             yield Lock._of(hold)
             _raise_if_lost(hold)
         finally:
@@ -98,7 +100,8 @@ async def async_block(
 
     hold.on_lost = on_lost
     try:
-        await background.run_on_loop(lambda _: keeper.take(hold))
+        with tracing.call_span("lock"):
+            await background.run_on_loop(lambda _: keeper.take(hold))
         _raise_if_lost(hold)
         yield Lock._of(hold)
         _raise_if_lost(hold)

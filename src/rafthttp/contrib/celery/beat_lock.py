@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from rafthttp.contrib.celery.embedded_beat import exit_if_orphaned
 from rafthttp.contrib.clients import AdapterCluster
+from rafthttp.features import tracing
 from rafthttp.features.locks.lock import Lock
 from rafthttp.features.queues import calls
 from rafthttp.raft.errors import ConfigError, LockLostError, RaftError, TimedOutError
@@ -97,7 +98,8 @@ class BeatLock:
         timeout = TICK_SECONDS_MAX if self._is_standing_by else 0
         block = self.cluster.client.lock(self.name, ttl=_TTL_SECONDS, timeout=timeout)
         try:
-            self._lock = self._lock_block.enter_context(block)
+            with tracing.untraced():
+                self._lock = self._lock_block.enter_context(block)
         except TimedOutError as error:
             if not self._is_standing_by:
                 _log.info("this beat stands by: %s", error)

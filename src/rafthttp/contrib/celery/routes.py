@@ -21,6 +21,7 @@ from kombu.transport.virtual.exchange import STANDARD_EXCHANGE_TYPES
 
 from rafthttp.client.features.queues import ClientListener
 from rafthttp.contrib.clients import AdapterCluster
+from rafthttp.features import tracing
 from rafthttp.state.sessions.patience import OUTLAST_RESTART, repeat_harmless
 
 NAMESPACE: Final = "celery-bindings"
@@ -100,7 +101,8 @@ class Bindings:
         )
 
     def _read_stored(self, exchange: str) -> set[QueueBinding]:
-        rows = json.loads(str(self._cache.get(self._prefix + exchange, "[]")))
+        with tracing.untraced():
+            rows = json.loads(str(self._cache.get(self._prefix + exchange, "[]")))
         return {QueueBinding(exchange, *row) for row in rows}
 
     def _update_stored(
@@ -108,7 +110,7 @@ class Bindings:
     ) -> set[QueueBinding]:
         """Apply `change` to an exchange's stored bindings under a lock, and return the new set."""
         name = self._prefix + exchange
-        with self._cluster.client.lock(name, timeout=_LOCK_WAIT_SECONDS):
+        with tracing.untraced(), self._cluster.client.lock(name, timeout=_LOCK_WAIT_SECONDS):
             bindings = change(self._read_stored(exchange))
             rows = sorted((binding.kind, binding.key, binding.queue) for binding in bindings)
             self._cache.set(name, json.dumps(rows))

@@ -19,6 +19,7 @@ from rafthttp.contrib.plans import (
     delete_matching_keys,
 )
 from rafthttp.contrib.signing import decode
+from rafthttp.features import tracing
 from rafthttp.features.cache.arguments import decode_value
 from rafthttp.features.cache.scans import escaped
 from rafthttp.raft.errors import RaftHttpError
@@ -85,6 +86,8 @@ class CachePlans:
 
     def look_up(self, place: KeyPlace, default: object) -> tuple[Any] | None:
         """Return the result of a blocking `get` if this host's table has it, without a plan."""
+        if tracing.tracer is not None:  # the plan reads the table within a span
+            return None
         space = place.space
         if not space.local_reads or (self._ignores and self._is_unused_copy(place)):
             return None

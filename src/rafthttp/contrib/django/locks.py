@@ -22,6 +22,7 @@ from rafthttp.client.background import Background
 from rafthttp.client.features.locks import LocksOfClient, release_hold
 from rafthttp.client.sender import Sender
 from rafthttp.contrib.clients import AdapterCluster, never_definite
+from rafthttp.features import tracing
 from rafthttp.features.locks.claims import TTL_SECONDS_MIN
 from rafthttp.features.locks.hold import LockHold
 from rafthttp.features.locks.keeper import LockKeeper
@@ -164,7 +165,8 @@ class CacheLock:
         hold.client = client
         held = _Acquisition(client.internals.get_background(), hold)
         try:
-            is_taken = self._run(held.background, lambda _: held.take(self.timeout))
+            with tracing.call_span("lock"):
+                is_taken = self._run(held.background, lambda _: held.take(self.timeout))
             if is_taken:
                 self._cluster.outage.has_answered = True
         except BaseException:  # after a signal's exception, it could be renewed for ever

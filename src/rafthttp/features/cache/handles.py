@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Any, TypeVar, overload
 
+from rafthttp.features import tracing
 from rafthttp.features.cache.arguments import Value
 from rafthttp.features.cache.internals import AsyncCacheInternals, CacheInternals
 from rafthttp.features.cache.local.reader import TableReader
@@ -51,7 +52,10 @@ class Cache:
         self._reader = reader
         self._pending = pending or PendingWrites()
 
-    def _run(self, request: CacheRequest[_T]) -> _T:
+    def _run(self, request: CacheRequest[_T], has_span: bool = False) -> _T:
+        if tracing.tracer is not None and not has_span:  # even an empty span slows a local read
+            with request.start_span():
+                return self._run(request, has_span=True)
         if found := request.look_up(self._reader, self._pending):
             let_others_run()
             return found[0]
@@ -198,7 +202,10 @@ class AsyncCache:
         self._reader = reader
         self._pending = pending or PendingWrites()
 
-    async def _run(self, request: CacheRequest[_T]) -> _T:
+    async def _run(self, request: CacheRequest[_T], has_span: bool = False) -> _T:
+        if tracing.tracer is not None and not has_span:
+            with request.start_span():
+                return await self._run(request, has_span=True)
         if found := request.look_up(self._reader, self._pending):
             await asyncio.sleep(0)  # a task that polls a key must not block the one that writes it
             return found[0]

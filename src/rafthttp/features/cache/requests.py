@@ -11,6 +11,7 @@ from itertools import compress
 from operator import itemgetter
 from typing import Any, ClassVar, Final, Generic, TypeVar
 
+from rafthttp.features import tracing
 from rafthttp.features.cache import arguments, operations
 from rafthttp.features.cache.arguments import (
     Value,
@@ -62,6 +63,19 @@ class CacheRequest(Generic[_T]):
     def result(self, answer: bytes) -> _T:
         """Return the result in an answer, or raise its exception."""
         return self._convert(operations.result_of(answer))
+
+    def start_span(self) -> tracing.Span:
+        """Return the span of this call, which is named like the method of `Cache`."""
+        match self.operation:
+            case Get():
+                name = "get"
+            case Store(replaces=replaces):
+                name = "set" if replaces else "add"
+            case operations.Increase():
+                name = "incr"
+            case other:
+                name = type(other).__name__.lower()
+        return tracing.call_span(name, namespace=self.operation.namespace)
 
 
 class LocalRead(CacheRequest[_T]):

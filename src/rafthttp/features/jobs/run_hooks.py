@@ -13,6 +13,7 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass
 from typing import Final, Protocol, TypeAlias
 
+from rafthttp.features import tracing
 from rafthttp.features.jobs.call import FunctionCall
 
 
@@ -22,6 +23,14 @@ class TaskMessage(Protocol):
     @property
     def message(self) -> int:
         """The number of the message, which is the same in each attempt."""
+
+    @property
+    def queue(self) -> str:
+        """The name of the task's queue."""
+
+    @property
+    def trace(self) -> str:
+        """The trace of the sender, or an empty text."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +66,27 @@ def _own_sentry_scope(_run: FunctionRun) -> Iterator[None]:
         yield
 
 
-run_hooks: Final[list[RunHook]] = [_own_sentry_scope]
+@contextmanager
+def _own_span(run: FunctionRun) -> Iterator[None]:
+    """Give a run its span, if tracing is on."""
+    tracer = tracing.tracer
+    if tracer is None:
+        span = tracing.NO_SPAN
+    elif run.delivery is None:
+        span = tracer.trace_job(run.name)
+    else:
+        span = tracer.trace_task(run.delivery.queue, run.delivery.message, run.delivery.trace)
+    with span:
+        try:
+            yield
+        finally:
+            if run.call.ending == "timed out":
+                span.note_failure(TimeoutError)
+            elif run.call.ending == "failed" and run.call.error is not None:
+                span.note_failure(type(run.call.error))
+
+
+run_hooks: Final[list[RunHook]] = [_own_sentry_scope, _own_span]
 """The first is the outermost. A hook must neither raise an exception nor suppress one."""
 
 

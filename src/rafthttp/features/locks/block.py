@@ -7,6 +7,7 @@ import logging
 from contextlib import AbstractAsyncContextManager
 from typing import Any, Final
 
+from rafthttp.features import tracing
 from rafthttp.features.locks.hold import LockHold, current_task
 from rafthttp.features.locks.keeper import LockKeeper
 from rafthttp.features.locks.leases import RELIED_ON
@@ -91,8 +92,9 @@ class Canceller:
 class LockBlock(AbstractAsyncContextManager[Lock]):
     """One `async with node.lock(...)`, on the event loop of its keeper."""
 
-    def __init__(self, keeper: LockKeeper, hold: LockHold) -> None:
+    def __init__(self, keeper: LockKeeper, hold: LockHold, *, is_traced: bool = True) -> None:
         self._keeper = keeper
+        self._is_traced = is_traced
         self._hold = hold
         self._creator = current_task()
         self._is_used = False
@@ -105,7 +107,8 @@ class LockBlock(AbstractAsyncContextManager[Lock]):
         hold = self._hold
         hold.enter()
         try:
-            await self._keeper.take(hold)
+            with tracing.call_span("lock") if self._is_traced else tracing.NO_SPAN:
+                await self._keeper.take(hold)
         except BaseException:
             hold.leave()
             self._keeper.give_back(hold)

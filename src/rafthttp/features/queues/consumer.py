@@ -36,6 +36,7 @@ from rafthttp.features.queues.operations import (
     Prefetch,
     Receive,
     Received,
+    ReceiveTraced,
     Settlement,
     Update,
 )
@@ -122,6 +123,7 @@ class Delivery:
         refused_seconds: The message was first refused this long ago. The time counts only if all
             other consumers refuse the message.
         is_revoked: The message was revoked, so its task must not run.
+        trace: This is the trace of the sender, if it had one and the consumer takes traces.
         lease: The consumer holds the message under this lease.
     """
 
@@ -136,6 +138,7 @@ class Delivery:
     error: str
     refused_seconds: float
     is_revoked: bool
+    trace: str
     lease: ConsumerLease
 
     @property
@@ -156,6 +159,8 @@ class QueueConsumer:
         ttl: The cluster removes a consumer that has not renewed its lease for this time.
         takes_reports: If true, `on_delivery` also gets a report of each new dead letter of the
             queues. `ack` ends a report, and `dead_letter` gives it up.
+        takes_traces: If true, deliveries have their `trace`. Members before 0.10 refuse that, so it
+            is for a consumer that reads the copy of its own process.
         is_catching_up: This gets a lease and the `turn` of its last confirmed update. It returns
             whether the copy that serves the deliveries lacks that update, but makes progress.
     """
@@ -167,6 +172,7 @@ class QueueConsumer:
         ttl: Duration = 10.0,
         *,
         takes_reports: bool = False,
+        takes_traces: bool = False,
         is_catching_up: Callable[[ConsumerLease, int], bool] = lambda _lease, _turn: False,
     ) -> None:
         self._is_catching_up = is_catching_up
@@ -180,6 +186,7 @@ class QueueConsumer:
         self._concurrency = 0
         """This many held messages run at a time. 0 means all."""
         self._takes_reports = takes_reports
+        self._receive_class = ReceiveTraced if takes_traces else Receive
         self._is_stopping = False
         """A stopping consumer takes no more messages, but keeps those that it holds."""
         self._retry_update_at = -math.inf
@@ -500,7 +507,7 @@ class QueueConsumer:
             _LeaseLostError: The cluster has removed the consumer, which was not leaving.
         """
         while True:
-            receive = Receive(lease.name, lease.fence, lease.last_received)
+            receive = self._receive_class(lease.name, lease.fence, lease.last_received)
             call = calls.QueueCall[Any](receive, list[Received])
             call.on_receiving = lease.note_receiving
             batch = await retrier.poll(call, has_news=lambda result: result != [])

@@ -169,6 +169,8 @@ class QueueFeature(Feature):
         """
         fsm = self._cluster.fsm
         least_ns, seconds = await self._features[CacheFeature].clock.for_change(seconds)
+        if not self._cluster.has_version(records.TRACES_SINCE):  # some member could not read it
+            operation, _ = operations.split_trace(operation)
         method, entry = fsm.encode(command, (least_ns, operations.encode(operation)), {})
         applied = await self._cluster.calls.replicate(entry, seconds, session_request, None)
         return bytes(fsm.result(method, applied))
@@ -211,14 +213,17 @@ class QueueFeature(Feature):
             fields: _Received = (delivery_number, message.number, message.queue, message.body)
             fields += (message.attempts, message.losses, message.times)
             is_revoked = self._state.is_revoked(message)
-            if (message.label or is_revoked) and consumer.sends_updates:
+            trace = message.trace if isinstance(receive, operations.ReceiveTraced) else ""
+            if trace or ((message.label or is_revoked) and consumer.sends_updates):
                 queue = self._state.message_queues[message.queue]
                 refused_ns = time_refused_ns(queue, message, receive.consumer, self._state.clock_ns)
                 fields += (message.is_report, message.error, refused_ns / _NS_PER_SECOND)
-                if is_revoked:
+                if trace:
+                    fields += (is_revoked, trace)
+                elif is_revoked:
                     fields += (True,)
             deliveries.append(fields)
-            size_bytes += len(message.body) + len(message.queue)
+            size_bytes += len(message.body) + len(message.queue) + len(trace)
         return deliveries
 
     async def _poll_broadcasts(self, listen: Listen, seconds: float) -> BroadcastBatch:

@@ -7,7 +7,7 @@ no query, because logs have it.
 
 from __future__ import annotations
 
-from typing import Annotated, Any, ClassVar, Final, Literal, TypeAlias
+from typing import Annotated, Any, ClassVar, Final, Literal, Self, TypeAlias
 
 from msgspec import Meta, Struct, msgpack
 from msgspec.structs import astuple, replace
@@ -15,8 +15,9 @@ from msgspec.structs import astuple, replace
 from rafthttp.features.locks.claims import TTL_SECONDS_MIN
 from rafthttp.features.queues import records
 from rafthttp.features.queues.records import Disposition
-from rafthttp.features.requests import Use
+from rafthttp.features.requests import FeatureCall, Use
 from rafthttp.state.expiring import TTL_SECONDS_MAX
+from rafthttp.state.sessions.envelope import SessionRequest
 
 LISTED_MAX: Final = 1000
 """An answer for operators lists at most this many queues or messages."""
@@ -34,6 +35,7 @@ _Count: TypeAlias = Annotated[int, Meta(ge=0, le=(1 << 63) - 1)]
 _Ns: TypeAlias = Annotated[int, Meta(ge=0, le=TTL_SECONDS_MAX * 10**9)]
 _Time: TypeAlias = Annotated[int, Meta(ge=-(1 << 63), le=(1 << 63) - 1)]
 _Error: TypeAlias = Annotated[str, Meta(max_length=records.ERROR_LENGTH_MAX)]
+_Trace: TypeAlias = Annotated[str, Meta(max_length=records.TRACE_LENGTH_MAX)]
 _RevocationId: TypeAlias = Annotated[bytes, Meta(min_length=1, max_length=REVOCATION_ID_BYTES)]
 _Consumer: TypeAlias = Annotated[str, Meta(pattern=f"^{records.CLAIM_PREFIX}", max_length=64)]
 
@@ -94,6 +96,12 @@ class PutRevocable(Put):
     """Add a message that a `Revoke` with its id finds."""
 
     revocation_id: _RevocationId
+
+
+class PutTraced(Put):
+    """Add a message with its sender's trace. Logs have it from `records.TRACES_SINCE` on."""
+
+    trace: _Trace
 
 
 class Revoke(_QueueOperation):
@@ -198,7 +206,7 @@ class Timely(_QueueOperation):
     """
 
     latest_ns: _Time
-    change: Put | PutRevocable | PutReply | PutBatch | SendRun
+    change: Put | PutTraced | PutRevocable | PutReply | PutBatch | SendRun
 
 
 class Join(_QueueOperation):
@@ -287,6 +295,10 @@ class Receive(_Query):
     after: _Count
 
 
+class ReceiveTraced(Receive):
+    """Do the same as `Receive`, and also get the trace of each message that has one."""
+
+
 class Listen(_Query):
     """Wait a short time for broadcasts behind a log index. The result is a `BroadcastBatch`.
 
@@ -326,7 +338,7 @@ class Received(Struct, array_like=True, frozen=True):
     """A delivery, with the fields of its `records.Message`.
 
     Only a consumer that sends `Update` gets the fields with defaults. One of release 0.7 ignores
-    `is_revoked`.
+    `is_revoked`. Only `ReceiveTraced` returns `trace`.
     """
 
     number: int
@@ -340,11 +352,13 @@ class Received(Struct, array_like=True, frozen=True):
     error: str = ""
     refused_seconds: float = 0.0
     is_revoked: bool = False
+    trace: str = ""
 
 
 _FullQueuesChange: TypeAlias = PutRevocable | Revoke | PutReply | DeclareReplies
 Change: TypeAlias = (
     Put
+    | PutTraced
     | Publish
     | Cancel
     | Purge
@@ -356,15 +370,34 @@ Change: TypeAlias = (
     | _FullQueuesChange
 )
 Operation: TypeAlias = (
-    Change | Timely | Join | Work | Update | Receive | Listen | Count | Find | Peek
+    Change | Timely | Join | Work | Update | Receive | ReceiveTraced | Listen | Count | Find | Peek
 )
 
 
 class UseQueues(Use, frozen=True):
-    """A client's request with one of these operations."""
+    """A client's request with one of these operations.
+
+    Attributes:
+        trace: A `PutTraced` travels as a `Put` with this field. Members before 0.10 ignore the
+            field, so a client need not know which release it calls.
+    """
+
+    trace: _Trace = ""
 
     subject: ClassVar[str] = "a queue or a broadcast"
     decoder: ClassVar[msgpack.Decoder[Any]] = msgpack.Decoder(Operation)
+
+    @classmethod
+    def of(cls, call: FeatureCall, request_id: SessionRequest | None) -> Self:
+        """Return the request that carries a call, with any trace beside its operation."""
+        operation, trace = split_trace(call.operation)
+        data = encode(operation) if trace else call.data
+        return cls(data, request_id, call.is_stale, call.after, trace=trace)
+
+    def read_operation(self) -> Operation:
+        """Return the checked operation, with its trace."""
+        operation: Operation = self.decoder.decode(self.operation)
+        return with_trace(operation, self.trace) if self.trace else operation
 
 
 encode: Final = msgpack.Encoder().encode
@@ -382,12 +415,32 @@ def needs_full_queues(operation: Operation) -> bool:
 
 
 def with_plain_puts(operation: Operation) -> Operation:
-    """Return an operation with a `Put` in place of each `PutRevocable` and `PutReply`."""
+    """Return an operation with a `Put` in place of each of its subclasses."""
     if isinstance(operation, SendRun):
         return replace(operation, messages=list(map(with_plain_puts, operation.messages)))
     if isinstance(operation, Put):
         return Put(*astuple(operation)[: len(Put.__struct_fields__)])
     return operation
+
+
+def with_trace(operation: Operation, trace: str) -> Operation:
+    """Return an operation with a `PutTraced` in place of a plain `Put`."""
+    if isinstance(operation, Timely):
+        return replace(operation, change=with_trace(operation.change, trace))
+    if type(operation) is Put:
+        fields = (*astuple(operation), trace)
+        return PutTraced(*fields)
+    return operation
+
+
+def split_trace(operation: Operation) -> tuple[Operation, str]:
+    """Undo `with_trace`. For any other operation, the trace is empty."""
+    if isinstance(operation, Timely):
+        change, trace = split_trace(operation.change)
+        return replace(operation, change=change), trace
+    if isinstance(operation, PutTraced):
+        return with_plain_puts(operation), operation.trace
+    return operation, ""
 
 
 def answer_with(result: object, refusal: str = "") -> bytes:

@@ -21,10 +21,13 @@ FULL_QUEUES_SINCE: Final = 13
 """The version that has `revocations`, `replies`, and `allowances` for delayed messages."""
 BUSY_QUEUES_SINCE: Final = 15
 """The version in which neither revoked messages nor replies take the room of live messages."""
+TRACES_SINCE: Final = 16
+"""The version that has `operations.PutTraced` and `Message.trace`."""
 
 NAME_LENGTH_MAX: Final = 500
 KEY_LENGTH_MAX: Final = 1024
 ERROR_LENGTH_MAX: Final = 500
+TRACE_LENGTH_MAX: Final = 1024
 BODY_SIZE_BYTES_MAX: Final = 8 << 20
 PRIORITY_MAX: Final = 32767
 HELD_MAX: Final = 10_000
@@ -42,7 +45,7 @@ UNLIMITED: Final = (1 << 63) - 1
 SIZE_BYTES_DEFAULT: Final = 64 << 20
 TOTAL_BYTES_DEFAULT: Final = 256 << 20
 MESSAGE_COST_BYTES: Final = 400
-"""About what Python needs for a message, beside its body and its key."""
+"""About what Python needs for a message, beside its body, its key and its trace."""
 
 DEAD_MAX: Final = 10_000
 DEAD_BYTES_MAX: Final = 32 << 20
@@ -97,6 +100,7 @@ class Message(PartlyCompared):
         dead_letter: A report has the number of its dead letter here. Other messages have 0.
         revocation_id: `revocations` finds the message by this id, unless it is empty.
         is_reply: The message is dropped once its queue is unused for long (`replies`).
+        trace: Each attempt continues this trace of the sender, unless it is empty.
     """
 
     number: int
@@ -117,6 +121,7 @@ class Message(PartlyCompared):
     dead_letter: int = 0
     revocation_id: bytes = b""
     is_reply: bool = False
+    trace: str = ""
 
     @property
     def is_report(self) -> bool:
@@ -143,7 +148,7 @@ class Message(PartlyCompared):
     @property
     def cost(self) -> int:
         """The bytes that the whole message counts towards the limits."""
-        return MESSAGE_COST_BYTES + self.size_bytes + len(self.key)
+        return MESSAGE_COST_BYTES + self.size_bytes + len(self.key) + len(self.trace)
 
     @property
     def rank(self) -> int:

@@ -76,10 +76,12 @@ class TaskRunner:
         self._stop_seconds = jobs.task_settings.stop_seconds
         ttl = jobs.task_settings.ttl
         if ttl is None:
-            self._consumer = QueueConsumer(self._start_run, is_catching_up=self._is_catching_up)
+            self._consumer = QueueConsumer(
+                self._start_run, takes_traces=True, is_catching_up=self._is_catching_up
+            )
         else:
             self._consumer = QueueConsumer(
-                self._start_run, ttl=ttl, is_catching_up=self._is_catching_up
+                self._start_run, ttl=ttl, takes_traces=True, is_catching_up=self._is_catching_up
             )
         self._runs: set[asyncio.Task[None]] = set()
         self._timed_out_at: dict[int, float] = {}

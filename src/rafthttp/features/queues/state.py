@@ -359,6 +359,8 @@ class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
         message.due_ns = put.delay_ns
         message.expires_ns = expires_ns
         message.set_measure(measure)
+        if isinstance(put, operations.PutTraced) and self._active_version >= records.TRACES_SINCE:
+            message.trace = put.trace
         if may_refuse:
             factor = SEQUEL_LIMIT_FACTOR if put.is_sequel else 1
             is_delayed = self._counts_as_delayed(put)
@@ -450,6 +452,7 @@ class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
             message = Message(letter.number, name, letter.body, letter.priority)
             message.measure = letter.measure
             message.revocation_id = letter.revocation_id
+            message.trace = letter.trace
             self._add_message(message, None)
         self._dispatch_queues([name])
         return len(dead)

@@ -17,6 +17,7 @@ from typing import BinaryIO, Final, TypeVar
 
 import msgspec
 
+from rafthttp.features import tracing
 from rafthttp.http.administrator import PIECE_BYTES
 from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
 from rafthttp.member.copies.repair import Repairs, Wanted
@@ -160,7 +161,8 @@ class Backups:
     async def _begin_backup(self, store: SnapshotStore, *, stale: bool) -> ForwardResponse:
         if not stale:
             try:
-                await self._node.linearizable()
+                with tracing.untraced():
+                    await self._node.linearizable()
             except RaftError as error:
                 if isinstance(error.__cause__ or error, ShutdownError):  # as for a withheld copy
                     raise  # the administrator would take a 503 for a lost quorum

@@ -58,6 +58,7 @@ from rafthttp.host.host import Host
 from rafthttp.host.passing import Passer
 from rafthttp.host.place.origin import Origin, note_entry
 from rafthttp.host.role import is_task_worker
+from rafthttp.http.details import ERROR_ID_HEADER
 from rafthttp.http.incoming.handler import Handler
 from rafthttp.http.messages import Request, Response
 from rafthttp.http.outgoing.dial import Dial
@@ -78,6 +79,7 @@ from rafthttp.node.member_process.in_thread import MemberThread
 from rafthttp.node.process import NodeProcess
 from rafthttp.node.runner import Runner
 from rafthttp.node.web.asgi import Endpoint
+from rafthttp.node.web.failed_requests import current_visit, wants_page
 from rafthttp.node.web.first_request import FirstRequest
 from rafthttp.node.web.lifespan import Lifespan
 from rafthttp.node.web.mount import Mount, mount
@@ -368,6 +370,7 @@ class Node(Generic[M]):
 
         `rafthttp member`, or else the first request, starts the member process. Views call it with
         `Client(node)`. A `RaftError` is answered with 503, or with 504 if a command may be applied.
+        Falcon needs a handler with `error_response` for that.
         In a worker, `leader`, `health` and the like ask the member, and raise `ShutdownError` if
         there is none.
 
@@ -387,6 +390,7 @@ class Node(Generic[M]):
 
         The node starts and stops with the application; without lifespan events it starts at the
         first request. A `RaftError` is answered with 503, or with 504 if a command may be applied.
+        Quart, Litestar, Falcon and Sanic need a handler with `error_response` for that.
 
         The node's own paths are served in front of the application's middleware and routes. With
         `trust=`, the middleware stays in front, so it needs Starlette or FastAPI.
@@ -1012,6 +1016,23 @@ class Node(Generic[M]):
         from rafthttp.node.web.metrics import NodeCollector
 
         return NodeCollector(self._runner, self._host)
+
+    def error_response(
+        self, error: RaftError, accept: str | None = None
+    ) -> tuple[bytes, int, dict[str, str]]:
+        """Log an error of a view, and return the body, status and headers that answer it.
+
+        Call this in an error handler of Quart, Litestar, Falcon or Sanic. The status is 503 if the
+        whole request has changed nothing in the cluster, 504 if it may have, and 422 for a reused
+        key. Only `mount` and `wsgi` count a request's commands, so without them it is never 503.
+
+        Args:
+            error: what the view has raised. Its text goes only to the log.
+            accept: the request's header `Accept`. A browser gets a page, and other clients JSON.
+        """
+        answer = current_visit().answer(error)
+        body, media_type = answer.body(wants_page(accept or ""))
+        return body, answer.status, {"Content-Type": media_type, ERROR_ID_HEADER: answer.error_id}
 
     async def probe(self, request: Request) -> Response:
         """Answer `GET …/healthz` and `GET …/readyz`, for adapters to web servers."""

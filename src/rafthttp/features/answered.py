@@ -21,6 +21,7 @@ from typing import Final
 from zlib import crc32
 
 from rafthttp.raft.errors import OverloadedError
+from rafthttp.support.unnamed_files import create_memory_file
 
 _KEY_ROWS: Final = 1024
 """Many more than the changes that are under way. Keys that share a row wait for each other."""
@@ -118,7 +119,7 @@ class Answered:
 
 def _anonymous_file() -> int:
     if sys.platform == "linux":
-        with suppress(OSError, AttributeError):  # a sandbox or an old C library lacks it
-            return os.memfd_create("rafthttp-answered")
+        with suppress(OSError):  # a sandbox or an old C library lacks it
+            return create_memory_file("rafthttp-answered")
     with tempfile.TemporaryFile() as file:
         return os.dup(file.fileno())

@@ -10,6 +10,7 @@ from typing import BinaryIO
 from rafthttp.raft.errors import RaftHttpError
 from rafthttp.raft.offline.backup_file import read_backup
 from rafthttp.state.sessions.snapshot import read_parts, split
+from rafthttp.support.unnamed_files import open_unnamed_file
 
 
 @contextmanager
@@ -25,7 +26,11 @@ def snapshot_in(backup: BinaryIO) -> Generator[BinaryIO]:
         RaftHttpError: the temporary file cannot be written.
         OSError: the backup cannot be read.
     """
-    with tempfile.TemporaryFile(buffering=0) as unpacked:
+    try:
+        unpacked = open_unnamed_file(buffering=0)
+    except OSError as error:
+        raise temporary_file_error(error) from None
+    with unpacked:
 
         def keep(_: object, piece: bytes) -> None:
             try:
@@ -43,7 +48,9 @@ def snapshot_in(backup: BinaryIO) -> Generator[BinaryIO]:
 
 def temporary_file_error(error: OSError) -> RaftHttpError:
     """Return the error for a temporary file that cannot take a backup or its state."""
+    # `gettempdir` would raise if there is no such directory.
+    place = f" in {tempfile.tempdir}" if tempfile.tempdir else ""
     return RaftHttpError(
-        f"cannot write a temporary file in {tempfile.gettempdir()}: {error.strerror}. Set TMPDIR to"
+        f"cannot write a temporary file{place}: {error.strerror}. Set TMPDIR to"
         " a directory with room for the state"
     )

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sys
-import tempfile
 from argparse import Namespace
 from contextlib import ExitStack
 from typing import BinaryIO
@@ -18,6 +17,7 @@ from rafthttp.cli.parser import Parser
 from rafthttp.cli.targets import read_only_target
 from rafthttp.features.queues.bodies.masking import MASK
 from rafthttp.state.backups import snapshot_in, temporary_file_error
+from rafthttp.support.unnamed_files import open_unnamed_file
 
 
 def dump_options(parser: Parser) -> None:
@@ -64,7 +64,7 @@ def _open_snapshot(options: Namespace, stack: ExitStack) -> BinaryIO:
             return stack.enter_context(snapshot_in(file))
     target = read_only_target(options, "dump --stale") if options.stale else None
     try:
-        with tempfile.TemporaryFile() as file:
+        with open_unnamed_file() as file:
             fetch_backup(options, file, "Fetching", target)
             file.seek(0)
             return stack.enter_context(snapshot_in(file))

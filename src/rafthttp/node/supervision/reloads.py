@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Final
 
 from rafthttp.host.place.processes import Process
-from rafthttp.member.data_dirs import temporary_path
+from rafthttp.member.data_dirs import is_writable, temporary_path
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.storage.private_files import FILE_MODE
 from rafthttp.raft.support.tasks import start_task
@@ -125,7 +125,8 @@ def request_reload(pid: int, warn: Callable[[str], object] = lambda _: None) -> 
     raise ConfigError(
         f"process {pid} is no `rafthttp member` that takes requests, and nothing was done."
         " Give the id of that command, as its user and with its /tmp; under systemd, use"
-        " `systemctl reload`. If it runs raft-http 0.6, send HUP or restart it"
+        " `systemctl reload`. If it runs raft-http 0.6, send HUP or restart it. If it has no"
+        " writable temporary directory, send HUP"
     )
 
 
@@ -135,6 +136,7 @@ def _socket_paths(pid: int) -> list[Path]:
     paths = []
     if runtime := os.environ.get("RUNTIME_DIRECTORY", "").partition(":")[0]:
         paths.append(Path(runtime, f"reload-{process.pid}.sock"))
-    with suppress(OSError):  # there is no place for temporary files
-        paths.append(temporary_path("reload", process))
+    shared = temporary_path("reload", process)
+    if is_writable(shared.parent) or not paths:  # a supervisor without any socket warns of that
+        paths.append(shared)
     return paths

@@ -10,6 +10,7 @@ from typing import Final
 from weakref import WeakSet
 
 from rafthttp.raft.storage.system import after_fork
+from rafthttp.support.unnamed_files import create_memory_file
 
 # These values are from memfd_create(2) and fcntl(2).
 # A Python that was built for an old C library, as that of conda,
@@ -55,12 +56,9 @@ def _create_sealed_file(size_bytes: int) -> tuple[int, mmap.mmap]:
     """Create a sealed file in memory, and return its descriptor and only writable mapping."""
     if sys.platform != "linux":
         raise OSError("only Linux can seal a file")
-    import ctypes
     import fcntl
 
-    file = ctypes.CDLL(None).memfd_create(b"rafthttp-cache", _CLOSE_ON_EXEC_AND_ALLOW_SEALING)
-    if file < 0:
-        raise OSError("memfd_create has failed")
+    file = create_memory_file("rafthttp-cache", _CLOSE_ON_EXEC_AND_ALLOW_SEALING)
     try:
         os.fchmod(file, 0o400)
         os.ftruncate(file, size_bytes)

@@ -24,6 +24,7 @@ from uuid import UUID
 
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.durations import Duration, seconds_of
+from rafthttp.raft.support.frozen_time import real_class
 from rafthttp.raft.types import Log, LogType
 from rafthttp.state.encoding.caches import (
     Lent,
@@ -47,7 +48,7 @@ from rafthttp.state.source.files import keep_sources
 
 _logger: Final = logging.getLogger("rafthttp.node")
 
-_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+_EPOCH: Final[datetime] = real_class(datetime)(1970, 1, 1, tzinfo=UTC)
 
 _F = TypeVar("_F", bound=Callable[..., Any])
 

@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from rafthttp.raft.support import green_threads
+from rafthttp.raft.support.frozen_time import real_monotonic
 from rafthttp.raft.support.threads import run_on_thread
 
 _T = TypeVar("_T")
@@ -32,6 +33,10 @@ def new_thread_loop() -> asyncio.AbstractEventLoop:
 
 
 class _Loop(asyncio.SelectorEventLoop):
+    def time(self) -> float:
+        # A timer that was set by freezegun's clock would not fire for decades after the test.
+        return real_monotonic()
+
     async def shutdown_default_executor(self, *args: Any, **kwargs: Any) -> None:
         if not green_threads.uses_gevent():  # else it has no threads, and asyncio would start one
             await super().shutdown_default_executor(*args, **kwargs)

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from datetime import datetime
 from typing import Annotated, Any, ClassVar
 
 from msgspec import Meta, Struct, msgpack
 
 from rafthttp.features.locks.claims import NAME_LENGTH_MAX, check_name
 from rafthttp.features.requests import TypedCall, Use
+from rafthttp.raft.support.frozen_time import RealDatetime
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,7 +25,7 @@ class LockHolder:
     """
 
     owner: str
-    since: datetime | None
+    since: RealDatetime | None
     fence: int
     waiters: int
 

@@ -14,6 +14,7 @@ from msgspec import Struct
 from rafthttp.features.feature import Family, shortened
 from rafthttp.features.locks.holders import LockHolder
 from rafthttp.features.locks.state import Claim, Locks
+from rafthttp.raft.support.frozen_time import real_value
 
 LOCKS_MAX: Final = 10
 BEATS_MAX: Final = 50
@@ -99,7 +100,7 @@ def find_holder(state: Locks, name: str) -> LockHolder | None:
     if not queue or claim is None:
         return None
     since = datetime.fromtimestamp(claim.held_since / 1000, UTC) if claim.held_since else None
-    return LockHolder(claim.owner, since, queue[0], len(queue) - 1)
+    return LockHolder(claim.owner, real_value(since), queue[0], len(queue) - 1)
 
 
 def summarize_locks(state: Locks, hidden: set[str], unix_now: float) -> LockSummary:

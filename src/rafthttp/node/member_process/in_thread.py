@@ -31,6 +31,7 @@ from rafthttp.node.served import ServedNode
 from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.support.generations import generation
+from rafthttp.support.thread_loop import new_thread_loop
 
 _log: Final = logging.getLogger("rafthttp.node")
 
@@ -133,7 +134,9 @@ class MemberThread:
             )
             stack.callback(setattr, runner, "caller_starts_jobs", runner.caller_starts_jobs)
             runner.caller_starts_jobs = is_django_test
-            thread = LoopThread(self._open_parts)
+            # freezegun would stop the timers of asyncio's default loop.
+            make_loop = new_thread_loop if "freezegun" in sys.modules else None
+            thread = LoopThread(self._open_parts, make_loop)
             thread.start()
             stack.callback(thread.stop)
             self._cleanup = stack.pop_all()

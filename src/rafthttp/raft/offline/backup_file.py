@@ -11,13 +11,13 @@ import hashlib
 import tarfile
 import zlib
 from collections.abc import AsyncIterable, Callable, Iterator
-from datetime import datetime
 from typing import Annotated, BinaryIO, Final, Literal
 
 import msgspec
 from msgspec import Meta, Struct, field
 
 from rafthttp.raft.errors import CorruptSnapshotError
+from rafthttp.raft.support.frozen_time import RealDatetime
 
 _META: Final = "meta.json"
 _STATE: Final = "state.bin"
@@ -61,7 +61,7 @@ class BackupInfo(Struct, frozen=True, kw_only=True, rename="pascal"):
     configuration_index: _Number
     size: _Number
     cluster_id: str | None = field(name="ClusterID", default=None)
-    taken_at: Annotated[datetime, Meta(tz=True)] | None = None
+    taken_at: Annotated[RealDatetime, Meta(tz=True)] | None = None
 
 
 async def write_backup(file: BinaryIO, info: BackupInfo, state: AsyncIterable[bytes]) -> None:

@@ -20,6 +20,7 @@ import msgspec
 from msgspec import inspect
 from msgspec.msgpack import Ext
 
+from rafthttp.raft.support.frozen_time import real_class
 from rafthttp.state.values.conversion import ENCODER, UNFIT, decode_model, encode_model
 from rafthttp.state.values.limits import type_of_rule
 from rafthttp.state.values.records import is_model
@@ -69,7 +70,9 @@ def _simpler(value: Any) -> object:
     if dataclasses.is_dataclass(value):
         items = [(field.name, getattr(value, field.name)) for field in dataclasses.fields(value)]
         return {name: item for name, item in items if item is not msgspec.UNSET}
-    return msgspec.to_builtins(value, builtin_types=(bytes, datetime), enc_hook=encode_model)
+    return msgspec.to_builtins(
+        value, builtin_types=(bytes, real_class(datetime)), enc_hook=encode_model
+    )
 
 
 def _extension(code: int, data: bytes) -> Any:

@@ -12,6 +12,7 @@ from enum import Enum
 from itertools import repeat
 from typing import Any, Final, TypeAlias
 
+from rafthttp.raft.support.frozen_time import real_class
 from rafthttp.state.values import library
 from rafthttp.state.values.annotations.admission import INEXACT_TYPES
 from rafthttp.state.values.annotations.kinds import (
@@ -202,7 +203,7 @@ class Retyping:
         """Check a type. With `is_exact`, no `int` is a `float`, and no `datetime` a `date`."""
         if isinstance(kind, UnionKind | LimitedKind):
             return any(self._has_type(part, value, is_exact=is_exact) for part in kind.parts)
-        if (kind.annotation, type(value)) in INEXACT_TYPES:
+        if (kind.annotation, real_class(type(value))) in INEXACT_TYPES:
             return not is_exact
         if isinstance(kind, ClassKind):
             return self._has_class(kind, value)

@@ -18,6 +18,7 @@ from typing import Any, Final, TypeAlias
 from uuid import UUID
 from zlib import crc32
 
+from rafthttp.raft.support.frozen_time import real_class
 from rafthttp.state.values.library import Box, factory_of, keys_and_items
 from rafthttp.state.values.packing import SCALARS, pack
 from rafthttp.state.values.reader import load
@@ -42,7 +43,7 @@ FILLED_MAX: Final = 1000
 _ZERO_KINDS: Final = (int, float, bool, str, bytes, Decimal, deque)
 _EMPTY_FACTORIES: Final = (*_ZERO_KINDS, list, dict, Counter, OrderedDict)
 _IPV6: Final = (IPv6Address, IPv6Interface, IPv6Network)
-_SORTED_KEYS: Final = (str, int, bytes, UUID, date)
+_SORTED_KEYS: Final = (str, int, bytes, UUID, real_class(date))
 
 
 class PartlyCompared:
@@ -170,7 +171,7 @@ def filled_entries(
     pairs = [pair for pair in newest if not _is_empty(as_restored(table, pair[1]))][::-1]
     if len(value) <= count_max:
         keys = [as_restored(table, key) for key, _ in pairs]
-        kinds = set(map(type, keys))
+        kinds = {real_class(kind) for kind in set(map(type, keys))}
         if len(kinds) == 1 and kinds.issubset(_SORTED_KEYS):
             pairs = [pairs[at] for at in sorted(range(len(keys)), key=keys.__getitem__)]
     return [key for key, _ in pairs], [item for _, item in pairs]

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 import msgspec
 
+from rafthttp.raft.support.frozen_time import is_frozen_class, real_class, real_value
 from rafthttp.state.values.records import is_model
 
 UNFIT: Final = (ArithmeticError, TypeError, ValueError, msgspec.MsgspecError)
@@ -18,9 +19,11 @@ UNFIT: Final = (ArithmeticError, TypeError, ValueError, msgspec.MsgspecError)
 
 
 def encode_model(value: Any) -> object:
-    """Return a model as plain values. Raise `TypeError` for any other value."""
+    """Return a model as plain values, or a frozen time as a real one. Else raise `TypeError`."""
     if is_model(type(value)):
         return value.model_dump(mode="json", by_alias=True, round_trip=True)
+    if is_frozen_class(type(value)):
+        return real_value(value)
     raise TypeError(
         f"a value of type {type(value).__name__} cannot be sent: use str, bytes, int, float, bool,"
         " None, list, dict, tuple, dates, enums, dataclasses or models of pydantic"
@@ -28,7 +31,9 @@ def encode_model(value: Any) -> object:
 
 
 def decode_model(kind: Any, value: object) -> object:
-    """Return the model that `encode_model` was called with."""
+    """Return the value that `encode_model` was called with."""
+    if is_frozen_class(kind):
+        return msgspec.convert(value, real_class(kind))
     return kind.model_validate(value)
 
 

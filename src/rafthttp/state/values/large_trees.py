@@ -20,6 +20,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 import msgpack
 
+from rafthttp.raft.support.frozen_time import real_class
 from rafthttp.state.values.packing import SCALARS, Later, pack, unpack
 from rafthttp.support.object_graphs import free
 from rafthttp.support.steps import spend
@@ -35,7 +36,7 @@ _TREE_BYTES: Final = 256
 """About the memory of the tree of one value that is not plain."""
 
 _CONTAINERS: Final = frozenset({list, tuple, dict})
-_PLAIN: Final = SCALARS | _CONTAINERS | {datetime}
+_PLAIN: Final = SCALARS | _CONTAINERS | {real_class(datetime)}
 
 _SHORT_MAP: Final = 0x80
 _SHORT_ARRAY: Final = 0x90

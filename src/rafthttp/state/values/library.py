@@ -20,6 +20,7 @@ from typing import Any, Final, TypeAlias
 
 import msgspec
 
+from rafthttp.raft.support.frozen_time import is_frozen_class, real_class, real_value
 from rafthttp.state.values.packing import SCALARS, RefusedError
 
 
@@ -193,9 +194,11 @@ _ROWS: Final[dict[type, Row]] = {
     deque: Box(".deque", lambda one: (one.maxlen,), partial(deque, ())),
     bytearray: Box(".bytearray", lambda one: (bytes(one),), bytearray().__add__),
     tuple: Value(".tuple", tuple, lambda *items: items, False),
-    datetime: Value(".datetime", _clock_parts, partial(_clock, datetime)),
+    real_class(datetime): Value(".datetime", _clock_parts, partial(_clock, real_class(datetime))),
     time: Value(".time", _clock_parts, partial(_clock, time)),
-    date: Value(".date", lambda one: (one.isoformat(),), date.fromisoformat),
+    real_class(date): Value(
+        ".date", lambda one: (one.isoformat(),), real_class(date).fromisoformat
+    ),
     timedelta: Value(".timedelta", lambda one: one.__reduce__()[1], timedelta),
     timezone: Value(".timezone", lambda one: one.__getinitargs__(), timezone),
     complex: Value(".complex", lambda one: (one.real, one.imag), complex),
@@ -270,7 +273,16 @@ def row_of(kind: type) -> Row | None:
         module = sys.modules.get(_OTHERS[kind.__name__][0])
         if getattr(module, kind.__name__, None) is kind:
             row = _ROWS[kind] = row_named(f".{kind.__name__}")
+    elif row is None and is_frozen_class(kind):
+        row = _frozen_row(_ROWS[real_class(kind)])
+        _ROWS[kind] = row
     return row
+
+
+def _frozen_row(base: Row) -> Row:
+    """Return the row for a class of freezegun, whose objects are kept as those of its base."""
+    assert isinstance(base, Value), "a date cannot change"
+    return Value(base.name, lambda value: base.parts(real_value(value)), base.build)
 
 
 def name_of(kind: type) -> str | None:

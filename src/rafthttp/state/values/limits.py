@@ -11,6 +11,8 @@ from typing import Annotated, Any, Final
 
 import msgspec
 
+from rafthttp.raft.support.frozen_time import real_class
+
 RULES: Final[dict[str, Any]] = {
     **dict.fromkeys(("AwareDatetime", "NaiveDatetime", "FutureDatetime", "PastDatetime"), datetime),
     **dict.fromkeys(("FutureDate", "PastDate"), date),
@@ -82,9 +84,19 @@ def checks_of(annotation: Any, limits: Sequence[Any]) -> list[Callable[[Any], ob
             import pydantic
         except ImportError:
             raise TypeError(f"{others[0]} is checked by pydantic: pip install pydantic") from None
-        whole: Any = Annotated[(annotation, *others)] if others else annotation
+        whole: Any = Annotated[(_for_pydantic(annotation), *others)] if others else annotation
         checks.append(partial(pydantic.TypeAdapter(whole).validate_python, strict=True))
     return checks
+
+
+def _for_pydantic(annotation: Any) -> Any:
+    """Give a date's class its schema. While freezegun runs, pydantic may not know the class."""
+    from pydantic import GetPydanticSchema
+
+    if annotation not in (real_class(date), real_class(datetime)):
+        return annotation
+    schema: Any = {"type": annotation.__name__}
+    return Annotated[annotation, GetPydanticSchema(lambda *_: schema.copy())]
 
 
 def why_refused(error: Exception) -> str:

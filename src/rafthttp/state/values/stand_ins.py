@@ -6,13 +6,14 @@ import sys
 from datetime import date, datetime, time, timedelta, timezone
 from typing import Any, Final
 
+from rafthttp.raft.support.frozen_time import real_class
 from rafthttp.state.values import library
 
 _CLOCK: Final = ("hour", "minute", "second", "microsecond")
 _DAY: Final = ("year", "month", "day")
 _PARTS: Final[dict[Any, tuple[str, ...]]] = {
-    datetime: (*_DAY, *_CLOCK),
-    date: _DAY,
+    real_class(datetime): (*_DAY, *_CLOCK),
+    real_class(date): _DAY,
     time: _CLOCK,
     timedelta: ("days", "seconds", "microseconds"),
 }

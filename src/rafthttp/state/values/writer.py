@@ -14,6 +14,7 @@ from enum import Enum, Flag
 from functools import cache
 from typing import Any, Final
 
+from rafthttp.raft.support.frozen_time import is_frozen_class, real_class, real_value
 from rafthttp.state.values import exceptions
 from rafthttp.state.values.custom import CUSTOM, dump_field
 from rafthttp.state.values.library import Box, keys_and_items
@@ -32,7 +33,7 @@ from rafthttp.state.values.table import (
 _log = logging.getLogger("rafthttp.node")
 
 EXCEPTION: Final = ".exception"
-_DATETIME: Final = frozenset({datetime})
+_DATETIME: Final = frozenset({real_class(datetime)})
 """The class itself. In a test with freezegun, the name `datetime` of this module is another one."""
 
 
@@ -94,6 +95,9 @@ class Writer:
             if self.ignores_parameters and kind not in self.table.rows:
                 record = self.table.record_of(kind)
             if record is None:
+                # Few classes have a metaclass, so the first check saves most values a call.
+                if type(kind) is not type and is_frozen_class(kind):
+                    return self.take(real_value(value), left)
                 return self._other(value, left)
         reference = self.number(value)
         if reference is not None:

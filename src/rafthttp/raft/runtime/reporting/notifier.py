@@ -24,6 +24,7 @@ from rafthttp.raft.observer import (
     RaftState,
 )
 from rafthttp.raft.runtime.reporting.leader_history import LeaderHistory
+from rafthttp.raft.support.frozen_time import is_clock_frozen
 from rafthttp.raft.support.log_limit import LogLimit
 from rafthttp.raft.types import Leader, Server, ServerID, State, Suffrage, Term, id_and_address
 
@@ -129,7 +130,7 @@ class Notifier:
     def paused(self, pause_ns: int, config: Config) -> None:
         """Log that the event loop stood still, if that puts the leadership at risk."""
         seconds = pause_ns / 1e9
-        if seconds <= min(_BLOCKED_SECONDS, config.leader_lease_timeout):
+        if seconds <= min(_BLOCKED_SECONDS, config.leader_lease_timeout) or is_clock_frozen():
             return
         if seconds >= config.heartbeat_timeout:  # such a pause is always logged
             self._blocked_log_limit.forget()

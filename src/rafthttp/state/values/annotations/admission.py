@@ -12,13 +12,14 @@ from enum import Enum
 from functools import lru_cache
 from typing import Any, Final
 
+from rafthttp.raft.support.frozen_time import real_class
 from rafthttp.state.values import library
 from rafthttp.state.values.annotations.descriptions import Classes
 from rafthttp.state.values.annotations.kinds import ANY, CLASS, ITEMS, LITERAL, Shape, literal_key
 from rafthttp.state.values.packing import SCALARS
 from rafthttp.state.values.table import ClassTable, renamed_keys
 
-INEXACT_TYPES: Final = ((float, int), (date, datetime))
+INEXACT_TYPES: Final = ((float, int), (real_class(date), real_class(datetime)))
 """Each annotation accepts the class beside it, unless a change of type must tell them apart."""
 _STAND_INS: Final = frozenset((library.name_of(declared), kind) for declared, kind in INEXACT_TYPES)
 
@@ -86,7 +87,7 @@ class ShapeCheck:
             is_list = isinstance(value, list | tuple | deque)
             return is_list and all(self.admits(parts[0], item) for item in value)
         kind: Any = type(value)
-        return tag in _tags(kind) and not (self._is_exact and (tag, kind) in _STAND_INS)
+        return tag in _tags(kind) and not (self._is_exact and (tag, real_class(kind)) in _STAND_INS)
 
     def _is_enum_value(self, name: str, value: Any) -> bool:
         kind = self._table.classes.get(name, object)

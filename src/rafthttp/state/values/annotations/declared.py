@@ -23,6 +23,7 @@ from typing import (
 
 import msgspec
 
+from rafthttp.raft.support.frozen_time import real_class
 from rafthttp.state.values.annotations.marks import with_marks
 from rafthttp.state.values.limits import type_of_rule
 from rafthttp.state.values.records import has_only_attributes, is_model
@@ -157,7 +158,7 @@ def _has_type(value: Any, annotation: Any) -> bool:
     if origin is Literal:
         return any(type(value) is type(one) and value == one for one in args)
     if type(value) is not origin or not args:
-        return origin is Any or type(value) is origin
+        return origin is Any or real_class(type(value)) is real_class(origin)
     if isinstance(value, dict):
         return all(all(map(_has_type, pair, args)) for pair in value.items())
     if isinstance(value, tuple) and ... not in args:

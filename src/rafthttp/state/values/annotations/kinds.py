@@ -16,6 +16,7 @@ from datetime import UTC, datetime, time
 from enum import Enum
 from typing import Any, Final, TypeAlias, TypeGuard
 
+from rafthttp.raft.support.frozen_time import real_value
 from rafthttp.state.values import library, limits
 from rafthttp.state.values.annotations.marks import Was
 from rafthttp.state.values.conversion import ENCODER, make_decoder
@@ -371,14 +372,15 @@ class LimitedKind(Kind):
             return value
         # The limits are given the value's class alone. With the whole annotation, the validators of
         # the models in it would run a second time.
-        kind = self._rule or _without_application(value)
+        checked = real_value(value)
+        kind = self._rule or _without_application(checked)
         if kind is int and not self.accepts(value):  # in an object, it may stand for a float
             kind = float
         if kind not in self._checks:
             self._checks[kind] = limits.checks_of(kind, self._marks)
         for function in self._checks[kind]:
             try:
-                function(list(value) if kind is list else value)
+                function(list(value) if kind is list else checked)
             except Exception as error:
                 raise MisfitError(limits.why_refused(error)) from error
         return value

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field, replace
 from types import NoneType, UnionType
 from typing import Annotated, Any, Final, Literal, TypeVar, Union, get_args, get_origin
 
+from rafthttp.raft.support.frozen_time import real_class
 from rafthttp.state.values import library, limits
 from rafthttp.state.values.annotations.aliases import value_of
 from rafthttp.state.values.annotations.conversion_checks import check_distinct, check_moves
@@ -196,7 +197,7 @@ class Types:
             kinds = {at: self._kind(type(args[at]), place) for at in _in_order(map(type, args))}
             return LiteralKind(annotation, args, [kinds[at] for at in range(len(args))])
         if isinstance(origin, type) or origin is None:
-            return self._class_kind(annotation, origin or NoneType, args, place)
+            return self._class_kind(annotation, real_class(origin or NoneType), args, place)
         if args and getattr(origin, "_name", None) in WRAPPERS:
             return self._kind(args[0], place)
         if hasattr(origin, "__supertype__"):  # a `NewType`
@@ -398,6 +399,7 @@ def _sort_key(annotation: Any) -> str:
         return "|".join(sorted(map(_sort_key, args)))
     if not isinstance(origin, type):
         return ""
+    origin = real_class(origin)
     return (
         f"{origin.__name__} {origin.__module__} {origin.__qualname__}{list(map(_sort_key, args))}"
     )

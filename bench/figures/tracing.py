@@ -3,8 +3,8 @@
     python -m bench.figures.tracing [--quick]
 
 Each value is processor time, and each ratio is the median of pairs that take turns. Reads are
-paired with 0.9, which has no hooks. The node is a single member with a disk. The SDK samples every
-span, and passes it in batches to an exporter that only counts. Its thread's time is included.
+paired with 0.9, which has no hooks. The node is a single member with a disk. The SDK passes the
+sampled spans in batches to an exporter that only counts. Its thread's time is included.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ def _compare_reads(count: int, directory: Path | None) -> Iterator[Line]:
             readers.append(reader)
         for cache, title in _READS.items():
             versions = [partial(reader.ask, {"cache": cache}) for reader in readers]
-            take_turns(versions, 3)  # the readers connect, and get their tables
+            take_turns(versions, 20)  # the readers connect, and get their tables
             pairs = take_turns(versions, count)
             yield _judge(f"off: {title}, against 0.9", pairs, _READ_RATIO_MAX)
         if not all(member.read_metrics().get("raft_cache_table_hits_total") for member in members):
@@ -71,18 +71,19 @@ def _compare_calls(count: int, directory: Path | None) -> Iterator[Line]:
         command = TODAY.command("bench.peers.traced_node", home / "data")
         node = LineProcess(command, TODAY.environment(home))
         stack.callback(node.stop)
-        for callers in (1, 16):
-            requests = [{"is_on": is_on, "callers": callers} for is_on in (False, True)]
+        for callers, share in ((1, 1.0), (1, 0.1), (16, 1.0)):
+            requests = [{"share": sampled, "callers": callers} for sampled in (None, share)]
             versions = [partial(node.ask, request) for request in requests]
             take_turns(versions, 1)
             pairs = take_turns(versions, count)
-            yield _judge(f"on: `node.call`, {callers} at a time", pairs, _CALL_RATIO_MAX)
+            what = f"on: `node.call`, {callers} at a time, {share:.0%} sampled"
+            yield _judge(what, pairs, _CALL_RATIO_MAX)
 
 
 def measure(quick: bool, directory: Path | None) -> Figure:
     """Measure both costs."""
-    count = 10 if quick else 40
-    lines = [*_compare_reads(count, directory), *_compare_calls(count, directory)]
+    count = 6 if quick else 30
+    lines = [*_compare_reads(5 * count, directory), *_compare_calls(count, directory)]
     return Figure("The cost of tracing", lines)
 
 

@@ -17,7 +17,7 @@ from django.conf import settings
 from rafthttp import Client
 from rafthttp.contrib.django import Cache
 
-_READS: Final = 4000
+_READS: Final = 500
 
 
 def _time_read_us(cache: Any) -> float:

@@ -2,7 +2,8 @@
 
     python -m bench.peers.traced_node DATA_DIR
 
-It is a `LineProcess`. A request has `is_on` and `callers`, and the answer a call's processor time.
+It is a `LineProcess`. A request has the number of `callers`, and the `share` of spans that are
+sampled, which is null while tracing is off. The answer has a call's processor time.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from typing import Final
 
 from opentelemetry.sdk.trace import ReadableSpan, TracerProvider
 from opentelemetry.sdk.trace.export import BatchSpanProcessor, SpanExporter, SpanExportResult
+from opentelemetry.sdk.trace.sampling import ParentBasedTraceIdRatio
 
 from bench.figures.typed_calls import Seats
 from rafthttp import Node
@@ -37,11 +39,11 @@ async def _book(node: Node[Seats], count: int) -> None:
         await node.call(Seats.book, "A1", user="ann")
 
 
-async def _time_call_us(node: Node[Seats], is_on: bool, callers: int) -> float:
+async def _time_call_us(node: Node[Seats], share: float | None, callers: int) -> float:
     exporter = _CountingExporter()
-    provider = TracerProvider()
+    provider = TracerProvider(ParentBasedTraceIdRatio(share or 0))
     provider.add_span_processor(BatchSpanProcessor(exporter))
-    if is_on:
+    if share is not None:
         RaftHttpInstrumentor().instrument(tracer_provider=provider)
     began = time.process_time()
     await asyncio.gather(*(_book(node, _CALLS // callers) for _ in range(callers)))
@@ -49,7 +51,7 @@ async def _time_call_us(node: Node[Seats], is_on: bool, callers: int) -> float:
     seconds = time.process_time() - began
     RaftHttpInstrumentor().uninstrument()
     provider.shutdown()
-    if exporter.count != (_CALLS if is_on else 0):
+    if bool(exporter.count) != bool(share) or (share == 1 and exporter.count != _CALLS):
         raise RuntimeError(f"{_CALLS} calls have made {exporter.count} spans")
     return seconds / _CALLS * 1e6
 

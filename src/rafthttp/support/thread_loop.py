@@ -9,13 +9,18 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 from rafthttp.raft.support import green_threads
-from rafthttp.raft.support.frozen_time import real_monotonic
+from rafthttp.raft.support.frozen_time import is_clock_frozen, real_monotonic
 from rafthttp.raft.support.threads import run_on_thread
 
 _T = TypeVar("_T")
+
+_LEAP_SECONDS_MIN: Final = 0.05
+"""Less may be the time between the readings of two clocks."""
+_LEAP_SECONDS_MAX: Final = 86_400.0
+"""Each frozen block begins with a leap of decades, which must not add up over many tests."""
 
 
 def new_thread_loop() -> asyncio.AbstractEventLoop:
@@ -33,9 +38,20 @@ def new_thread_loop() -> asyncio.AbstractEventLoop:
 
 
 class _Loop(asyncio.SelectorEventLoop):
+    """Its clock follows freezegun's forwards, but neither stands still nor goes back with it."""
+
+    _frozen_lead = 0.0
+    """The frozen clock was this far ahead of the real one at the last reading."""
+    _leaped_seconds = 0.0
+
     def time(self) -> float:
-        # A timer that was set by freezegun's clock would not fire for decades after the test.
-        return real_monotonic()
+        now = real_monotonic()
+        lead = super().time() - now if is_clock_frozen() else 0.0
+        leap = lead - self._frozen_lead
+        self._frozen_lead = lead
+        if leap > _LEAP_SECONDS_MIN:
+            self._leaped_seconds += min(leap, _LEAP_SECONDS_MAX)
+        return now + self._leaped_seconds
 
     async def shutdown_default_executor(self, *args: Any, **kwargs: Any) -> None:
         if not green_threads.uses_gevent():  # else it has no threads, and asyncio would start one

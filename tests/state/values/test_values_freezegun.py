@@ -150,6 +150,28 @@ def test_the_timers_of_a_member_on_a_thread_run_during_and_after_a_frozen_time()
         assert received.get(timeout=TIMEOUT_SECONDS) == NOON
 
 
+@pytest.mark.slow
+def test_a_tick_ends_the_timers_of_a_member_on_a_thread():
+    node = Node(Diary)
+    received = SimpleQueue()
+
+    @node.task
+    async def set_alarm() -> None:
+        asyncio.get_running_loop().call_later(3600, received.put, "rings")
+        received.put("set")
+
+    with node, Client(node) as client:
+        with freeze_time(NOON) as clock:
+            client.enqueue(set_alarm)
+            assert received.get(timeout=TIMEOUT_SECONDS) == "set"
+            clock.tick(3600)
+            # The tick also ends the worker's lease, so the task may run again.
+            while received.get(timeout=TIMEOUT_SECONDS) != "rings":
+                pass
+        with client.lock("desk", timeout=TIMEOUT_SECONDS):
+            assert client.cache.incr("visits") == 1
+
+
 FIRST_USE = """
 from __future__ import annotations
 from freezegun import freeze_time

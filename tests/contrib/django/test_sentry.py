@@ -1,10 +1,13 @@
 """Django's cache works beside Sentry, however its `LOCATION` is written."""
 
 import json
+from functools import partial
 
 import pytest
+from django.conf import UserSettingsHolder, global_settings, settings
 
 from harness.processes.sentry import run_beside_sentry
+from rafthttp.contrib.django import MemoryCache
 from rafthttp.http.address_lists import parse_addresses
 from rafthttp.http.cluster_url import format_cluster_url, parse_location
 
@@ -62,3 +65,19 @@ def test_django_environ_passes_the_printed_url_on(tmp_path, monkeypatch):
     assert env.url("CACHE_URL").port == 1
     for location in (env("CACHE_URL"), env.list("CACHE_URL"), env.url("CACHE_URL").geturl()):
         assert parse_location(location) == (ADDRESSES, "shop", {})
+
+
+def test_a_site_is_warned_if_django_environ_has_dropped_members(request, monkeypatch, caplog):
+    import environ
+
+    request.addfinalizer(partial(setattr, settings, "_wrapped", settings._wrapped))
+    settings._wrapped = UserSettingsHolder(global_settings)
+    settings.SECRET_KEY = "x" * 50
+    monkeypatch.setitem(environ.Env.CACHE_SCHEMES, "rafthttp", "rafthttp.contrib.django.Cache")
+    monkeypatch.setenv("CACHE_URL", format_cluster_url(["127.0.0.1:81", "127.0.0.1:82"]))
+    env = environ.Env()
+    MemoryCache(env("CACHE_URL"), {})
+    assert "CACHE_URL" not in caplog.text
+    assert env.cache()["LOCATION"] == "127.0.0.1:81"
+    MemoryCache(env.cache()["LOCATION"], {})
+    assert 'Write "LOCATION": env("CACHE_URL")' in caplog.text

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import os
 from collections.abc import Iterable, Mapping
 from functools import cache
 from typing import Any, Final, TypeVar
@@ -110,6 +111,8 @@ class Cache(BaseCache):
         )
         _warn_of_shared_keys()
         _warn_of_django_redis_settings()
+        if isinstance(location, str):
+            _warn_of_cut_url(location)
         respell_for_sentry(location)
 
     def _open(self, location: str | list[str] | None, options: dict[str, Any]) -> AdapterCluster:
@@ -386,6 +389,19 @@ def _warn_of_shared_keys() -> None:
                     other,
                     alias,
                 )
+
+
+@cache
+def _warn_of_cut_url(location: str) -> None:
+    """Name a variable with several members, of which `LOCATION` has only the first."""
+    for name in os.environ:
+        if os.environ.get(name, "").startswith(f"rafthttp://{location}/,"):
+            _log.warning(
+                "CACHES: LOCATION has only the first address of %s, and no APP, as env.cache() of"
+                ' django-environ leaves it. Write "LOCATION": env("%s")',
+                name,
+                name,
+            )
 
 
 @cache

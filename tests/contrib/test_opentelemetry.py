@@ -402,3 +402,39 @@ with Node() as node, Client(node) as client:
     launcher = str(Path(sys.executable).with_name("opentelemetry-instrument"))
     arguments = [sys.executable, launcher, sys.executable, "-c", code]
     assert Program.check_output(arguments, text=True) == "get default"
+
+
+async def test_queries_and_jobs_call_the_methods_of_a_subclass_without_further_spans(spans):
+    called = set()
+
+    class WatchedNode(Node):
+        async def read_index(self, *, timeout=None):
+            called.add("read_index")
+            return await super().read_index(timeout=timeout)
+
+        def lock(self, name, **options):
+            called.add("lock")
+            return super().lock(name, **options)
+
+    node = WatchedNode(Shop)
+
+    @node.job(name="count", once=True)
+    async def count(lock):
+        await node.call(Shop.count)
+
+    async with node:
+        await spans.wait_for("run job/count")
+    assert called == {"read_index", "lock"}
+    assert spans.names() == ["call Shop.count", "run job/count"]
+
+
+@pytest.mark.slow
+async def test_suppressed_calls_make_no_spans(spans):
+    from opentelemetry.instrumentation.utils import suppress_instrumentation
+
+    async with Node(Shop) as node:
+        with suppress_instrumentation():
+            await node.cache.get(PRIVATE)
+            await node.publish(PRIVATE, PRIVATE)
+        await node.read()
+    assert spans.names() == ["read"]

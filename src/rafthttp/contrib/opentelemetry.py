@@ -10,6 +10,7 @@ text of an error.
 
 from __future__ import annotations
 
+import sys
 from typing import Final, Self
 
 from rafthttp.features import tracing
@@ -68,6 +69,8 @@ class _Tracer:
         self._tracer = tracer
 
     def trace_call(self, operation: str, method: str, namespace: str) -> tracing.Span:
+        if _is_suppressed():
+            return tracing.NO_SPAN
         attributes = {"db.system.name": _SYSTEM, "db.operation.name": operation}
         if method:
             attributes["db.stored_procedure.name"] = method
@@ -77,6 +80,8 @@ class _Tracer:
         return _CallSpan(self._tracer.start_span(name, None, SpanKind.CLIENT, attributes))
 
     def trace_send(self, operation: str, queue: str) -> tracing.Span:
+        if _is_suppressed():
+            return tracing.NO_SPAN
         attributes = _describe_messaging(operation, "send", queue)
         name = _name_span(operation, queue)
         return _CallSpan(self._tracer.start_span(name, None, SpanKind.PRODUCER, attributes))
@@ -137,6 +142,13 @@ class _RunSpan(_CallSpan):
     def __exit__(self, kind: type[BaseException] | None, error: object, traceback: object) -> None:
         detach(self._token)
         super().__exit__(kind, error, traceback)
+
+
+def _is_suppressed() -> bool:
+    """Return whether the caller is in `suppress_instrumentation()`, which the API does not have."""
+    utils = sys.modules.get("opentelemetry.instrumentation.utils")
+    is_enabled = getattr(utils, "is_instrumentation_enabled", None)
+    return is_enabled is not None and not is_enabled()
 
 
 def _name_span(operation: str, target: str) -> str:

@@ -94,6 +94,16 @@ async def _await_in_span(call: Awaitable[_T], operation: str, function: object) 
         return await call
 
 
+def without_spans(call: Awaitable[_T]) -> Awaitable[_T]:
+    """Return a call to await within `untraced`. While tracing is off, this costs less."""
+    return call if tracer is None else _await_untraced(call)
+
+
+async def _await_untraced(call: Awaitable[_T]) -> _T:
+    with untraced():
+        return await call
+
+
 def _is_silent() -> bool:
     # A command runs on every copy of the state, and again in each replay.
     return _is_untraced.get() or inside.get() is not None

@@ -797,17 +797,19 @@ class Node(Generic[M]):
         """
         return await self._for_call().requests.open_session(_seconds(timeout))
 
+    @refusable
     async def read_index(self, *, timeout: Duration | None = None) -> Index:
         """Wait until reads of this copy are linearizable, and return the log index they include.
 
         Raises:
             RaftError: always definite, as a read changes nothing.
         """
-        return await tracing.traced(self._read_index(timeout=timeout), "read_index")
+        with tracing.call_span("read_index"):
+            return await self._for_call().requests.read_index(_seconds(timeout))
 
-    @refusable
-    async def _read_index(self, *, timeout: Duration | None = None) -> Index:
-        return await self._for_call().requests.read_index(_seconds(timeout))
+    def _read_index(self, *, timeout: Duration | None = None) -> Awaitable[Index]:
+        """Call `read_index`, which a subclass may override, as a part of another call."""
+        return tracing.without_spans(self.read_index(timeout=timeout))
 
     async def linearizable(self, *, timeout: Duration | None = None) -> None:
         """Wait until reads of this copy are linearizable. Read the state machine afterwards.
@@ -1061,8 +1063,7 @@ class Node(Generic[M]):
     def _lock_job(self, name: str, *, ttl: Duration) -> AbstractAsyncContextManager[Lock]:
         """Leave a job to the other members while it could not read the state here."""
         self._check_copy()
-        keeper = self._features("a job")[LockFeature].keeper
-        return LockBlock(keeper, LockHold(name, ttl, None), is_traced=False)
+        return self.lock(name, ttl=ttl)
 
     def _replicate(
         self, entry: bytes, timeout: float, key: str | SessionRequest | None, payload: Payload

@@ -13,11 +13,12 @@ import logging
 import math
 import time
 from collections.abc import Callable
-from contextlib import AbstractAsyncContextManager, suppress
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Final, Protocol
 
+from rafthttp.features import tracing
 from rafthttp.features.jobs.call import SLEEP_SECONDS_MAX
 from rafthttp.features.jobs.job import Job
 from rafthttp.features.jobs.job_call import JobCall
@@ -103,7 +104,9 @@ class JobRunner:
                 await self._sleep(job.schedule.following(now) - time.time(), was_declared)
                 continue
             try:
-                async with self._shared.take_lock(job.lock_name, ttl=job.ttl) as lock:
+                async with AsyncExitStack() as stack:
+                    block = self._shared.take_lock(job.lock_name, ttl=job.ttl)
+                    lock = await tracing.without_spans(stack.enter_async_context(block))
                     self._shared.locks[job.name] = lock
                     answer = await self._use(lock)
             except RaftError as error:

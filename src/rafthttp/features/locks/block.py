@@ -92,9 +92,8 @@ class Canceller:
 class LockBlock(AbstractAsyncContextManager[Lock]):
     """One `async with node.lock(...)`, on the event loop of its keeper."""
 
-    def __init__(self, keeper: LockKeeper, hold: LockHold, *, is_traced: bool = True) -> None:
+    def __init__(self, keeper: LockKeeper, hold: LockHold) -> None:
         self._keeper = keeper
-        self._is_traced = is_traced
         self._hold = hold
         self._creator = current_task()
         self._is_used = False
@@ -107,7 +106,7 @@ class LockBlock(AbstractAsyncContextManager[Lock]):
         hold = self._hold
         hold.enter()
         try:
-            with tracing.call_span("lock") if self._is_traced else tracing.NO_SPAN:
+            with tracing.call_span("lock"):
                 await self._keeper.take(hold)
         except BaseException:
             hold.leave()

@@ -47,6 +47,8 @@ async def main():
 
 asyncio.run(main())
 assert all(event["tags"]["site"] == "shop" for event in events)
+traces = {event["contexts"]["trace"]["trace_id"] for event in events}
+assert len(traces) == 7, traces  # six runs and the visit
 result = [
     (event.get("message") or event["exception"]["values"][-1]["value"], event.get("user"))
     for event in events

@@ -63,6 +63,7 @@ def _own_sentry_scope(_run: FunctionRun) -> Iterator[None]:
         return
     with isolation_scope() as scope:
         scope.clear_breadcrumbs()
+        scope.set_new_propagation_context()  # or all runs of this process would share one trace
         yield
 
 

@@ -36,6 +36,7 @@ from rafthttp.features.cache.requests import CacheRequest
 from rafthttp.features.requests import Decoding
 from rafthttp.host.guesses import callers
 from rafthttp.host.guesses.runners import is_test_process
+from rafthttp.node.web.failed_requests import error_events
 from rafthttp.raft.errors import RaftError, SessionExpiredError
 from rafthttp.state.sessions.patience import (
     FAIL_FAST,
@@ -150,7 +151,7 @@ class AdapterCluster:
                 # Unlike a message, a task's result can be stored twice.
                 answer = clients.blocking.internals.send_to_cache(request, patience, outage)
         except RaftError:
-            note_effect()  # the view may have written to its database, and expects no such error
+            _note_failure()
             raise
         if not request.is_stale:  # a stale read needs no leader
             outage.has_answered = True
@@ -168,7 +169,7 @@ class AdapterCluster:
             outage.raise_if_known(patience, is_stale=request.is_stale)
             answer = await clients.on_loop.internals.send_to_cache(request, patience, outage)
         except RaftError:
-            note_effect()
+            _note_failure()
             raise
         if not request.is_stale:
             outage.has_answered = True
@@ -314,8 +315,14 @@ def never_definite() -> Generator[None]:
     try:
         yield
     except RaftError:
-        note_effect()
+        _note_failure()
         raise
+
+
+def _note_failure() -> None:
+    """Prepare for a `RaftError` that an adapter is about to raise in a view."""
+    note_effect()  # the view may have written to its database, and expects no such error
+    error_events.watch_sentry()
 
 
 def expect_blocked_loop() -> None:

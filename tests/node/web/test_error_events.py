@@ -81,3 +81,40 @@ def test_an_outage_makes_one_event_a_minute(site, logging, tmp_path):
     assert statuses == [503, 503, 504, 504]
     assert [error for error in errors if error != "caught"] == ["outage at 0", "outage at 60"]
     assert errors.count("caught") == 4  # the application's own events have no limit
+
+
+WITHOUT_NODE = """
+import socket
+WsgiErrorAnswers = lambda app: app
+closed_port = socket.socket()
+closed_port.bind(("127.0.0.1", 0))
+url = f"rafthttp://127.0.0.1:{closed_port.getsockname()[1]}?timeout=0.01"
+
+def view(request=None):
+    sentry_sdk.capture_exception(RaftError("caught"))
+    use_adapter()
+"""
+
+ADAPTERS = {
+    "cache": """
+def use_adapter():
+    from rafthttp.contrib.django import Cache
+    Cache(url, {}).get("key")
+""",
+    "Celery": """
+def use_adapter():
+    from celery import Celery
+    celery = Celery(broker=url, broker_transport="rafthttp.contrib.celery:Transport")
+    celery.send_task("receipt", retry=False)
+""",
+}
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize(("site", "adapter"), [("Django", "cache"), ("Flask", "Celery")])
+def test_the_limit_holds_for_a_site_that_only_uses_an_adapter(site, adapter, tmp_path):
+    program = VIEW + WITHOUT_NODE + ADAPTERS[adapter] + SITES[site] + VISITS
+    statuses, errors = run_beside_sentry(program, tmp_path, "logged")
+    assert statuses == [500] * 4
+    kinds = ["caught" if error == "caught" else "outage" for error in errors]
+    assert kinds == ["caught", "outage", "caught"] * 2, errors  # at 0 s and 60 s

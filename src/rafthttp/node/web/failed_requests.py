@@ -100,7 +100,7 @@ class Visit(Effects):
         outcome = Outcome.DEFINITE if is_definite else Outcome.UNKNOWN
         answer = ErrorAnswer(status, outcome, logged_id(describe_error(error), status))
         if status != 422:
-            _error_events.report(error, answer.error_id)
+            error_events.report(error, answer.error_id)
         self._answered = error, answer
         return answer
 
@@ -131,7 +131,7 @@ def _find_request_errors() -> list[BaseException | None] | None:
     return visit.errors if isinstance(visit, Visit) and visit.is_served else None
 
 
-_error_events: Final = ErrorEvents(_find_request_errors)
+error_events: Final = ErrorEvents(_find_request_errors)
 
 
 def wants_page(accept: str) -> bool:
@@ -141,7 +141,7 @@ def wants_page(accept: str) -> bool:
 
 def watch_frameworks() -> None:
     """Let Django and Flask, if they are in use, add to `Visit.errors`, and limit their events."""
-    _error_events.watch_sentry()
+    error_events.watch_sentry()
     for module in ("django.core.signals", "flask.signals"):
         signals = sys.modules.get(module)
         # Flask before 2.3 has signals only with blinker.

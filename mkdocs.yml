@@ -63,10 +63,8 @@ nav:
   - Building:
       - how-to/building/which-object.md
       - how-to/building/share-state.md
-      - how-to/building/lay-out-an-application.md
       - how-to/building/use-a-database.md
       - how-to/building/take-a-lock.md
-      - how-to/building/use-workers.md
       - how-to/building/use-a-client.md
       - how-to/building/write-a-daemon.md
       - how-to/building/choose-background-work.md
@@ -74,7 +72,6 @@ nav:
       - how-to/building/run-a-task.md
       - how-to/building/broadcast.md
       - how-to/building/coming-from-redis.md
-      - how-to/building/move-an-application.md
       - how-to/building/use-the-cache.md
       - how-to/building/use-celery.md
       - how-to/building/run-celery-beat.md
@@ -82,7 +79,6 @@ nav:
       - how-to/building/use-channels.md
       - how-to/building/retry-safely.md
       - how-to/building/test-your-application.md
-      - how-to/building/test-without-waiting.md
       - how-to/building/look-at-the-state.md
       - how-to/building/release-a-change.md
   - Operating:

@@ -12,7 +12,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.process]
 
 CELERY = "docs/how-to/building/use-celery.md"
 CHANNELS = "docs/how-to/building/use-channels.md"
-MOVE = "docs/how-to/building/move-an-application.md"
+MOVE = "docs/how-to/building/coming-from-redis.md"
 TASKS = "docs/how-to/building/use-django-tasks.md"
 TUTORIAL = "docs/tutorial/celery.md"
 HOSTS = ("10.0.0.1", "10.0.0.2", "10.0.0.3")

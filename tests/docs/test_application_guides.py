@@ -11,8 +11,8 @@ from harness.waiting import until
 from rafthttp import Node, StateMachine, command
 
 DATABASE = "docs/how-to/building/use-a-database.md"
-MODULES = "docs/how-to/building/lay-out-an-application.md"
-WAITING = "docs/how-to/building/test-without-waiting.md"
+MODULES = "docs/how-to/building/share-state.md"
+WAITING = "docs/how-to/building/test-your-application.md"
 
 
 async def open_theatre(tmp_path, monkeypatch):
@@ -64,7 +64,8 @@ async def test_a_row_of_the_outbox_frees_its_seat_once(tmp_path, monkeypatch):
 @pytest.mark.process
 def test_the_modules_make_one_application(tmp_path):
     (tmp_path / "shop").mkdir()
-    for code in blocks(MODULES, "python"):
+    modules = [code for code in blocks(MODULES, "python") if code.startswith("# shop/")]
+    for code in modules:
         (tmp_path / code.splitlines()[0].removeprefix("# ")).write_text(code)
     with Terminal(tmp_path) as terminal:
         terminal.run(
@@ -97,11 +98,16 @@ async def test_a_field_and_its_command_can_move_to_a_base_class(tmp_path):
 @pytest.mark.wide
 @pytest.mark.process
 def test_the_tests_that_do_not_wait_pass(tmp_path):
-    application, *tests = blocks(WAITING, "python")
+    application = block(WAITING, "class Holds")
+    tests = [
+        block(WAITING, "with_entry"),
+        block(WAITING, "gets_a_reminder"),
+        block(WAITING, "await clean_up"),
+    ]
     (tmp_path / "holds.py").write_text(application)
     (tmp_path / "test_holds.py").write_text("\n\n".join(tests))
     with Terminal(tmp_path) as terminal:
-        assert "3 passed" in terminal.run(block(WAITING, "$ pytest"))
+        assert "3 passed" in terminal.run(block(WAITING, "$ pytest -q test_holds.py"))
 
 
 async def test_the_startup_code_of_a_single_member_takes_a_lock():

@@ -27,7 +27,7 @@ from rafthttp.http import new_secret, write_secret
 from rafthttp.raft import TCPStreamLayer
 
 JOINING = "docs/explanation/how-a-node-joins.md"
-RETRY = "docs/how-to/building/retry-safely.md"
+STATE_MACHINES = "docs/reference/state-machines.md"
 # The pages leave out the imports of these.
 NAMES: dict[str, Any] = {name: getattr(rafthttp, name) for name in dir(rafthttp)}
 
@@ -43,7 +43,7 @@ class Counter(EmptyFSM):
 def test_the_event_stream_is_that_of_the_example() -> None:
     """`tests/state/test_changes.py` runs the example."""
     example = (ROOT / "examples" / "live_seats.py").read_text("utf-8")
-    assert block("docs/how-to/building/share-state.md", '"/live"') in example
+    assert block(STATE_MACHINES, '"/live"') in example
 
 
 def test_the_page_about_locks_has_their_shortest_ttl() -> None:
@@ -78,7 +78,7 @@ async def test_a_database_refuses_the_fence_of_an_earlier_holder() -> None:
 
 
 async def test_a_numbered_request_is_applied_once() -> None:
-    code = block(RETRY, "open_session")
+    code = block(STATE_MACHINES, "open_session")
     (call,) = (line for line in code.splitlines(keepends=True) if "node.apply" in line)
     async with Node(SessionFSM(Counter())) as node:
         page = await run_python(code.replace(call, 2 * call), node=node, command=b"pay")
@@ -87,7 +87,7 @@ async def test_a_numbered_request_is_applied_once() -> None:
 
 NODES = {
     "joining": block(JOINING, "Node("),
-    "sessions": block(RETRY, "SessionFSM("),
+    "sessions": block(STATE_MACHINES, "SessionFSM("),
     "autopilot": block("docs/how-to/operating/autopilot.md", "Node("),
     "go": block("docs/how-to/extending/go-members.md", "Node("),
     "tls": block("docs/how-to/operating/tls.md", "Node("),

@@ -18,7 +18,7 @@ RETRY = "docs/how-to/building/retry-safely.md"
 STATE = "docs/how-to/building/share-state.md"
 TASK = "docs/how-to/building/run-a-task.md"
 TESTS = "docs/how-to/building/test-your-application.md"
-WORKERS = "docs/how-to/building/use-workers.md"
+WORKERS = "docs/how-to/building/which-object.md"
 CACHE = "docs/how-to/building/use-the-cache.md"
 
 
@@ -36,12 +36,17 @@ def follow(directory, program, console):
     assert output == shown
 
 
-@pytest.mark.parametrize(
-    "page", [BROADCAST, CLIENT, JOB, LOCK, RELEASE, RETRY, STATE, TASK, TESTS, WORKERS]
-)
+@pytest.mark.parametrize("page", [BROADCAST, CLIENT, JOB, LOCK, RELEASE, RETRY, STATE, TASK, TESTS])
 def test_a_page_begins_with_a_program_and_its_output_and_has_no_bold_text(page):
     text = (ROOT / page).read_text("utf-8")
     assert re.findall(r"(?m)^```(\w+)", text.partition("\n## ")[0])[:2] == ["python", "console"]
+    assert "**" not in text
+
+
+def test_the_section_on_workers_begins_with_a_program_and_its_output_and_has_no_bold_text():
+    text = (ROOT / WORKERS).read_text("utf-8")
+    section = text.partition("\n## Run several workers\n")[2].partition("\n##")[0]
+    assert re.findall(r"(?m)^```(\w+)", section) == ["python", "console"]
     assert "**" not in text
 
 
@@ -73,8 +78,15 @@ class TestPrograms:
     def test_one_task_at_a_time_sends_the_invoice(self, tmp_path):
         follow(tmp_path, block(LOCK, "send_invoice"), block(LOCK, "$ python"))
 
+    @pytest.mark.wide
     def test_an_order_gets_its_receipt(self, tmp_path):
-        follow(tmp_path, block(TASK, "class Shop"), block(TASK, "$ python"))
+        (tmp_path / "orders.py").write_text(block(TASK, "class Shop"))
+        with Terminal(tmp_path) as terminal:
+            terminal.run(
+                block(TASK, "$ uvicorn"),
+                started=lambda: terminal.ready("127.0.0.1:8000", path="/raft/healthz"),
+            )
+            terminal.servers[0].wait_for("receipt for tea")
 
     def test_a_subscriber_gets_a_broadcast(self, tmp_path):
         follow(tmp_path, block(BROADCAST, "asyncio.run"), block(BROADCAST, "$ python"))

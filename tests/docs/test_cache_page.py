@@ -14,6 +14,7 @@ from rafthttp.contrib.outages import Outage
 pytestmark = pytest.mark.usefixtures("own_adapters")
 
 PAGE = "docs/how-to/building/use-the-cache.md"
+ADAPTERS = "docs/reference/adapters.md"
 
 FASTAPI_APP = """
 import rafthttp.contrib.limits
@@ -75,7 +76,7 @@ def test_a_new_django_project_keeps_its_sessions_in_the_cache(terminal, tmp_path
     additions = {"settings": block(PAGE, "CACHES"), "urls": DJANGO_VIEW}
     if has_node:
         additions["settings"] = re.sub(r'"LOCATION".*', "", additions["settings"])
-        additions["wsgi"] = block(PAGE, "node.wsgi(application)")
+        additions["wsgi"] = block(ADAPTERS, "node.wsgi(application)")
     else:
         start_member(terminal)
     terminal.run("$ django-admin startproject shop .")

@@ -38,7 +38,7 @@ async def test_each_shop_is_a_job():
     async def sync_shop(shop, lock, due):
         synced.add((shop, lock.name))
 
-    code = block(PAGE, "sync_shop").replace("minutes=10", "seconds=0.1")
+    code = block(REFERENCE, "sync_shop").replace("minutes=10", "seconds=0.1")
     await run_python(code, node=node, sync_shop=sync_shop, timedelta=timedelta, partial=partial)
     async with node:
         await until(lambda: len(synced) == 2)
@@ -56,7 +56,9 @@ async def test_orders_are_imported_by_a_plain_function():
 
 async def test_a_download_that_hangs_is_cancelled():
     node = Node(Empty)
-    code = block(PAGE, "fetch_prices").replace("every=60, timeout=45", "every=0.1, timeout=0.01")
+    code = block(REFERENCE, "fetch_prices").replace(
+        "every=60, timeout=45", "every=0.1, timeout=0.01"
+    )
     names = {"Lock": Lock, "datetime": datetime, "download_prices": asyncio.Event().wait}
     await run_python(code, node=node, **names)
     async with node:

@@ -17,6 +17,7 @@ from rafthttp.features.queues import calls, ring
 
 BROADCAST = "docs/how-to/building/broadcast.md"
 OPERATING = "docs/how-to/operating/queues.md"
+REFERENCE = "docs/reference/queues.md"
 TASK = "docs/how-to/building/run-a-task.md"
 
 FAILING_SITE = """
@@ -43,13 +44,16 @@ async def test_a_message_with_options_is_delayed_and_takes_a_second_one_with_its
     async def receipt(item: str) -> None: ...
 
     async with node:
-        await run_python(block(TASK, "delay=60") * 2, node=node, receipt=receipt)
+        code = block(TASK, "delay=60")
+        await run_python(
+            code.replace("delay=60", "delay=60, priority=5") + code, node=node, receipt=receipt
+        )
         (message,) = await node._ask(calls.peek("task/receipt"))
     assert (message.state, message.priority) == ("delayed", 5)
 
 
 async def test_a_task_is_moved_by_a_command_and_cancelled_by_its_key():
-    code = "class Shop(StateMachine):\n" + indent(block(TASK, "def postpone"), "    ")
+    code = "class Shop(StateMachine):\n" + indent(block(REFERENCE, "def postpone"), "    ")
     names = {"StateMachine": StateMachine, "command": command, "cancel_task": cancel_task}
     shop = (await run_python(code, **names)).Shop
     node = Node(shop)
@@ -137,12 +141,30 @@ def test_an_operator_revives_a_dead_letter_and_makes_room(tmp_path):
 @pytest.mark.process
 def test_a_task_runs_in_the_worker_beside_its_member(tmp_path):
     (tmp_path / "orders.py").write_text(block(TASK, "class Shop"))
-    export, member, worker = block(TASK, "$ rafthttp worker").splitlines()
-    variables = f"PYTHONUNBUFFERED=1 {export.removeprefix('$ export ')}"
+    *exports, member, worker = block(TASK, "$ rafthttp worker").splitlines()
+    variables = " ".join(line.removeprefix("$ export ") for line in exports)
     with Terminal(tmp_path) as terminal:
         terminal.start(member.replace("$", variables))
         tasks = terminal.start(worker.replace("$", variables))
         tasks.wait_for("runs the tasks receipt")
-        enqueue = 'import orders, rafthttp; rafthttp.Client(orders.node).enqueue("receipt", "tea")'
-        terminal.run(f"$ env {variables} python -c '{enqueue}'")
+        terminal.ready("127.0.0.1:8000")
+        terminal.run(block(TASK, "$ curl").splitlines()[-1])
         tasks.wait_for("receipt for tea")
+
+
+@pytest.mark.wide
+@pytest.mark.process
+def test_a_dead_letter_shows_its_error_and_runs_once_the_cause_is_fixed(tmp_path):
+    program = block(TASK, "class Shop").replace("@node.task", "@node.task(attempts=1)")
+    program = program.replace("    print(", '    open("letterhead").close()\n    print(')
+    (tmp_path / "orders.py").write_text(program)
+    with Terminal(tmp_path) as terminal:
+        terminal.run(
+            block(TASK, "$ uvicorn"),
+            started=lambda: terminal.ready("127.0.0.1:8000", path="/raft/healthz"),
+        )
+        list_queues = "$ rafthttp queue list --json --url http://127.0.0.1:8000"
+        wait_until(lambda: '"dead": 1' in terminal.run(list_queues))
+        (tmp_path / "letterhead").touch()
+        assert "FileNotFoundError" in terminal.run(block(TASK, "queue revive"))
+        terminal.servers[0].wait_for("receipt for tea")

@@ -14,7 +14,7 @@ import httpx
 import pytest
 from fastapi import FastAPI, HTTPException
 
-from harness.pages import blocks
+from harness.pages import block
 from rafthttp import Client, Node, StateMachine, command, query
 from rafthttp.testing import TestCluster
 from rafthttp.testing.fixtures import raft_in_memory
@@ -175,8 +175,10 @@ async def test_an_application_that_does_not_start_is_reported_with_its_last_line
 @pytest.mark.wide
 @pytest.mark.filterwarnings("ignore:Using `httpx`")  # newer releases of Starlette want another one
 async def test_the_examples_of_the_page_run(monkeypatch: pytest.MonkeyPatch) -> None:
-    page = blocks("docs/how-to/building/test-your-application.md", "python")
-    alone, fixture, several, simulated = page
+    alone = block("docs/how-to/building/test-your-application.md", "test_a_booking")
+    fixture = block("docs/how-to/building/test-your-application.md", "fresh_state")
+    several = block("docs/how-to/building/test-your-application.md", "TestCluster")
+    simulated = block("docs/reference/state-machines.md", "test_all_copies_agree")
     monkeypatch.setattr(sys, "path", [str(ROOT / "examples"), *sys.path])
     names: dict[str, Any] = {}
     exec(alone + fixture + several + simulated, names)  # a page is run as it stands

@@ -82,8 +82,7 @@ nav:
       - how-to/building/look-at-the-state.md
       - how-to/building/release-a-change.md
   - Operating:
-      - how-to/operating/choose-a-way.md
-      - how-to/operating/ten-questions.md
+      - how-to/operating/production.md
       - Set up:
           - how-to/operating/run-the-member.md
           - how-to/operating/run-your-node.md
@@ -93,14 +92,12 @@ nav:
           - how-to/operating/kubernetes-manifests.md
           - how-to/operating/gunicorn.md
           - how-to/operating/tls.md
-          - how-to/operating/proxies.md
           - how-to/operating/zones-and-regions.md
       - Run:
           - how-to/operating/monitor.md
           - how-to/operating/sentry.md
           - how-to/operating/traces.md
           - how-to/operating/queues.md
-          - how-to/operating/restart-one-by-one.md
           - how-to/operating/deploy-a-migration.md
           - how-to/operating/upgrade.md
           - how-to/operating/back-up.md
@@ -108,9 +105,7 @@ nav:
           - how-to/operating/autopilot.md
       - Repair:
           - how-to/operating/troubleshoot.md
-          - how-to/operating/full-disk.md
           - how-to/operating/repair-a-copy.md
-          - how-to/operating/fatal-command.md
           - how-to/operating/recover.md
           - how-to/operating/kubernetes-repair.md
       - The key-value service:
@@ -148,6 +143,9 @@ nav:
       - Command line: reference/command-line.md
       - reference/member-command.md
       - reference/chart.md
+      - reference/deployment.md
+      - reference/repairs.md
+      - reference/dashboard.md
       - HTTP API: reference/key-value-api.md
       - reference/metrics-and-logs.md
       - reference/traces.md

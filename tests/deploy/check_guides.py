@@ -20,6 +20,7 @@ SYSTEMD = "docs/how-to/operating/systemd.md"
 GUNICORN = "docs/how-to/operating/gunicorn.md"
 COMPOSE = "docs/how-to/operating/compose.md"
 KUBERNETES = "docs/how-to/operating/kubernetes.md"
+DEPLOYMENT = "docs/reference/deployment.md"
 KEY_VALUE = "docs/how-to/key-value/deploy.md"
 
 APP = "/opt/rafthttp/app"
@@ -262,7 +263,7 @@ class TestExistingMember:
             systemctl stop rafthttp-by-hand
         """)
         add_variables(host, f"RAFTHTTP_ADDRESS={address}\nRAFTHTTP_MEMBERS={address}")
-        host.follow(block(SYSTEMD, "celery/rafthttp.service"), block(SYSTEMD, "mv -T"))
+        host.follow(block(SYSTEMD, "celery/rafthttp.service"), block(DEPLOYMENT, "mv -T"))
         start_member(host, url)
         assert_tasks_wait(host, url, "/home/shop/secret")
         assert status_of(host, f"{url}/metrics") == 200

@@ -20,7 +20,7 @@ from harness.pages.markdown import ROOT
 
 SYSTEMD = "docs/how-to/operating/systemd.md"
 KUBERNETES = "docs/how-to/operating/kubernetes.md"
-GUNICORN = "docs/how-to/operating/gunicorn.md"
+MANIFESTS = "docs/how-to/operating/kubernetes-manifests.md"
 
 # The node has one processor and 4 GiB.
 VALUES = """
@@ -175,7 +175,7 @@ def gunicorn(node):
         sed -i 's/replicas: 3/replicas: 1/; s/,rafthttp-1.*443//; /minDomains/d' \\
             deploy/gunicorn/kubernetes.yaml
     """)
-    node.follow(block(GUNICORN, "kubectl apply"))
+    node.follow(block(MANIFESTS, "rafthttp-nginx"))
     wait_until_ready(node, 1)
 
 

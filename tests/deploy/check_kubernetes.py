@@ -29,6 +29,7 @@ from harness.releases.library import NUMBERS, RELEASES
 from rafthttp.version import VERSION
 
 CHART = "docs/how-to/operating/kubernetes.md"
+CHART_REFERENCE = "docs/reference/chart.md"
 REPAIR = "docs/how-to/operating/kubernetes-repair.md"
 MANIFESTS = "docs/how-to/operating/kubernetes-manifests.md"
 KEY_VALUE = "docs/how-to/key-value/deploy.md"
@@ -102,7 +103,7 @@ def refusal_of(cluster, flags):
     output = cluster.run_refused(f"{commands_of(block(CHART, 'helm upgrade')).strip()} {flags}")
     assert "Nothing was changed" in output
     assert (members.uids(), cluster.get("statefulset rafthttp")["spec"]) == before
-    return cluster.follow(block(CHART, "kubectl logs job/rafthttp-check"))
+    return cluster.follow(block(CHART_REFERENCE, "kubectl logs job/rafthttp-check"))
 
 
 def fetch(cluster, method, url, token=""):
@@ -218,9 +219,9 @@ class TestChart:
 
         assert "would still count" in refusal_of(cluster, "--set members=3")
         members.make_leader("rafthttp-4")
-        follow(cluster, block(CHART, "rafthttp leave"))
+        follow(cluster, block(CHART_REFERENCE, "rafthttp leave"))
         set_values(cluster, members=3)
-        follow(cluster, block(CHART, "kubectl delete pvc"))
+        follow(cluster, block(CHART_REFERENCE, "kubectl delete pvc"))
         members.wait_until_complete(3)
 
         for count in (2, 1):
@@ -509,7 +510,7 @@ class TestManifests:
         cluster.run(restart)
         members.wait_until_complete(3)
 
-        leave = replace(block(CHART, "rafthttp leave"), "rafthttp-4", "rafthttp-2")
+        leave = replace(block(CHART_REFERENCE, "rafthttp leave"), "rafthttp-4", "rafthttp-2")
         follow(cluster, replace(leave, "rafthttp-3", "rafthttp-1"))
         set_member_count(cluster, 1)
         cluster.run(apply)

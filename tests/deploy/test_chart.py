@@ -343,6 +343,7 @@ def test_the_guides_name_only_objects_that_their_values_and_flags_render():
     for code in blocks(GUIDE, "yaml") + blocks(REPAIR, "yaml"):
         values |= parse(code)[0]
     commands = "".join(blocks(GUIDE, "console") + blocks(REPAIR, "console"))
+    commands += "".join(blocks("docs/reference/chart.md", "console"))
     objects = {}
     for release, flags in re.findall(r"helm (?:install|upgrade) (\S+) deploy/helm (.*)", commands):
         flags = flags.replace("-f values.yaml", "").replace("--timeout 30m", "")

@@ -90,7 +90,7 @@ NODES = {
     "sessions": block(STATE_MACHINES, "SessionFSM("),
     "autopilot": block("docs/how-to/operating/autopilot.md", "Node("),
     "go": block("docs/how-to/extending/go-members.md", "Node("),
-    "tls": block("docs/how-to/operating/tls.md", "Node("),
+    "tls": block("docs/reference/deployment.md", "Node("),
 }
 
 

@@ -64,7 +64,7 @@ def test_key_value_servers_form_a_cluster_lose_a_disk_and_are_backed_up(tmp_path
     ("code", "address"),
     [
         (block("docs/reference/command-line.md", "rafthttp serve"), "127.0.0.1:8101"),
-        (block("docs/how-to/operating/proxies.md", "--advertise"), "127.0.0.1:8100"),
+        (block("docs/how-to/operating/gunicorn.md", "--advertise"), "127.0.0.1:8100"),
     ],
     ids=["plain", "behind a proxy"],
 )

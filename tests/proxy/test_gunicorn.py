@@ -27,6 +27,7 @@ from harness.waiting import wait_until
 
 pytestmark = pytest.mark.proxy
 
+MANIFESTS = "docs/how-to/operating/kubernetes-manifests.md"
 PAGE = "docs/how-to/operating/gunicorn.md"
 FILES = ROOT / "deploy/gunicorn"
 HOSTS = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
@@ -176,7 +177,7 @@ def test_the_manifest_is_valid_and_gets_its_files_from_the_commands_of_the_page(
     assert checked.count(" passed for resource ") == len(manifest()), checked
     members = manifest()["StatefulSet/rafthttp"]
     assert manifest()[f"Service/{members['serviceName']}"]["publishNotReadyAddresses"]
-    pod, commands = members["template"]["spec"], block(PAGE, "kubectl apply")
+    pod, commands = members["template"]["spec"], block(MANIFESTS, "rafthttp-nginx")
     created = re.findall(r"create (?:secret generic|configmap) (\S+) (.*)", commands)
     files = {name: re.findall(r"--from-file=(?:\S+/)?(\S+)", flags) for name, flags in created}
     sources = {

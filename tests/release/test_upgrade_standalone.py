@@ -62,7 +62,7 @@ class Site:
 
     def start(self, library, *addresses, flags=""):
         """Starts or restarts members with the command of the page."""
-        command = block(PAGE, "$ rafthttp member").strip().removeprefix("$ ")
+        command = block(PAGE, "$ rafthttp member").splitlines()[0].removeprefix("$ ")
         for address in addresses:
             if address in self.members:
                 self.members[address].stop()

@@ -30,6 +30,7 @@ KUBERNETES = "docs/how-to/operating/kubernetes.md"
 MANIFESTS = "docs/how-to/operating/kubernetes-manifests.md"
 REPAIR = "docs/how-to/operating/kubernetes-repair.md"
 COMPOSE = "docs/how-to/operating/compose.md"
+DEPLOYMENT = "docs/reference/deployment.md"
 KEY_VALUE = "docs/how-to/key-value/deploy.md"
 MEMBER_MANIFEST = "deploy/celery/kubernetes.yaml"
 SERVICE_MANIFEST = "deploy/kubernetes/cluster.yaml"
@@ -125,12 +126,12 @@ def test_a_web_server_with_the_settings_for_its_own_user_reads_locally(tmp_path)
     }
     with Terminal(tmp_path, places) as terminal:
         terminal.run(block(SYSTEMD, "rafthttp secret"))
-        terminal.run(block(SYSTEMD, "reads.conf"))
+        terminal.run(block(DEPLOYMENT, "reads.conf"))
         unit = (ROOT / "deploy/celery/rafthttp.service").read_text()
         unit += (tmp_path / "etc/systemd/system/rafthttp.service.d/reads.conf").read_text()
         start_unit(terminal, unit, HOSTS[0], "RAFTHTTP_MEMBERS=10.0.0.1:8101")
         terminal.ready("10.0.0.1:8101")
-        web_unit = block(SYSTEMD, "User=shop")
+        web_unit = block(DEPLOYMENT, "User=shop")
         name, source = re.search(r"LoadCredential=(.*):(.*)", web_unit).groups()
         variables = re.findall(r"Environment=(.*)", web_unit.replace(f"%d/{name}", source))
         terminal.run(f"$ env {' '.join(variables)} python reader.py 10.0.0.1:8101")

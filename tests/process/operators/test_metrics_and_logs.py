@@ -285,7 +285,7 @@ def test_a_bad_night_logs_every_documented_line(servers_to_ruin: ServeCluster) -
         found = [line for line in lines if (line["event"], line["level"]) == (event, level)]
         assert_shows(example, "\n".join(line["message"] for line in found))
         assert ", ".join(name for name in list(found[0])[5:] if name != "traceback") == names
-    sections = "The state has a problem|A lock or a job has a problem"
+    sections = "A lock or a job has a problem"
     for example, _ in rows("docs/how-to/operating/troubleshoot.md", without=sections):
         assert_shows(example, logs)  # only applications cause the lines that are left out
     assert_shows(block(REFERENCE, "INFO    n1 serves"), logs)

@@ -14,11 +14,11 @@ from harness.waiting import TIMEOUT_SECONDS, wait_until
 
 AUTOPILOT = "docs/how-to/operating/autopilot.md"
 BACKUP = "docs/how-to/operating/back-up.md"
+DEPLOYMENT = "docs/reference/deployment.md"
 MEMBER = "docs/how-to/operating/run-the-member.md"
 MONITOR = "docs/how-to/operating/monitor.md"
-QUESTIONS = "docs/how-to/operating/ten-questions.md"
 RECOVER = "docs/how-to/operating/recover.md"
-RESTART = "docs/how-to/operating/restart-one-by-one.md"
+RESTART = "docs/how-to/operating/upgrade.md"
 SERVERS = "docs/how-to/operating/change-servers.md"
 TLS = "docs/how-to/operating/tls.md"
 TUTORIAL = "docs/tutorial/celery.md"
@@ -105,7 +105,7 @@ def test_a_worker_goes_on_through_a_crash_a_new_server_a_new_disk_and_restarts(h
     first, second, third, fourth = hosts
     worker = first.start_worker()
     first.assert_sums([1, 2])
-    first.run(block(QUESTIONS, "export"))
+    first.run(block(MONITOR, "export"))
     watch = first.terminal.start("rafthttp status --watch")
     watch.wait_for("All servers are healthy")
     third_id = first.terminal.local("10.0.0.3:8100")
@@ -121,11 +121,11 @@ def test_a_worker_goes_on_through_a_crash_a_new_server_a_new_disk_and_restarts(h
     first.send_task(3)
 
     # Either server may lead now, and the write may be too old for a flush time.
-    shown = re.sub(r"(leader|follower)( +0 +)\S+ ms", r"…\2…", block(QUESTIONS, "may stop"))
+    shown = re.sub(r"(leader|follower)( +0 +)\S+ ms", r"…\2…", block(MONITOR, "may stop"))
     first.run(shown, exit_code=3)
-    first.run(block(QUESTIONS, "--history"), exit_code=3)
-    first.run(block(QUESTIONS, "rafthttp snapshot"))
-    first.run(block(QUESTIONS, "rafthttp backup"))
+    first.run(block(MONITOR, "--history"), exit_code=3)
+    first.run(block(MONITOR, "rafthttp snapshot"))
+    first.run(block(MONITOR, "rafthttp backup"))
     first.run("$ rafthttp remove 10.0.0.2:8100\n… First start or remove …\n", exit_code=3)
 
     first.run(block(SERVERS, "rafthttp remove 10."))
@@ -202,10 +202,10 @@ def test_waiting_tasks_outlive_tls_a_lost_quorum_a_restore_and_the_way_back_to_o
         host.start()
     first.wait_for_three_voters()
 
-    first.run(block(MEMBER, "rafthttp leave"))
+    first.run(block(DEPLOYMENT, "rafthttp leave"))
     for host in members:
         host.member.stop()
-    first.start(block(MEMBER, "unset"))
+    first.start(block(DEPLOYMENT, "unset"))
     worker = first.start_worker()
     first.assert_sums([1, 2, 3])
     worker.stop()  # before its member

@@ -22,6 +22,7 @@ from typing import Final
 
 from rafthttp.http.descriptors.accepting import HEAD_SECONDS, NODE_SHARE, descriptors_max
 from rafthttp.http.descriptors.listening_socket import borrowed, has_port
+from rafthttp.raft.support import green_threads
 from rafthttp.raft.support.log_limit import LogLimit
 
 log: Final = logging.getLogger("rafthttp.http")
@@ -75,7 +76,9 @@ class DescriptorGuard:
         if sys.platform == "linux":
             # A flood takes the last descriptors faster than a timer notices. Unlike a duplicate of
             # the socket, this reports new connections without keeping the port open.
-            self._arrivals = select.epoll()
+            # gevent removes `epoll` from its module.
+            epoll = getattr(select, "epoll", None) or green_threads.original("select", "epoll")
+            self._arrivals = epoll()
             self._arrivals.register(listening, select.EPOLLIN | select.EPOLLET)
             self._loop.add_reader(self._arrivals.fileno(), self.check)
 

@@ -86,3 +86,25 @@ def test_a_child_keeps_only_the_programs_own_socket(loop):
     command = [sys.executable, "-c", PORTS, loop]
     output = Program.check_output(command, text=True, timeout=TIMEOUT_SECONDS)
     assert output == "True\n5\n"  # the parent has three ports, and both ends of a stream
+
+
+DAEMON = """
+import asyncio, os
+from rafthttp.raft import TCPStreamLayer
+
+loop = asyncio.new_event_loop()
+layer = loop.run_until_complete(TCPStreamLayer.listen("127.0.0.1"))
+if os.fork() == 0:
+    dialled = loop.run_until_complete(layer.dial(layer.address, 5))
+    loop.run_until_complete(asyncio.wait_for(layer.accept(), 5))
+    print("accepted", flush=True)
+else:
+    os.wait()
+os._exit(0)
+"""
+
+
+@pytest.mark.slow
+def test_a_daemon_serves_the_port_that_it_opened_before_its_fork():
+    command = [sys.executable, "-c", DAEMON]
+    assert Program.check_output(command, text=True, timeout=TIMEOUT_SECONDS) == "accepted\n"

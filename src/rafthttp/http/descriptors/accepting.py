@@ -226,7 +226,9 @@ class SocketAcceptor:
             loop.remove_reader(self.listening)
             loop.call_later(_PAUSE_SECONDS, self._listen)
             return False
-        task = start_task(self._open(keep_from_children(connection), address))
+        task = start_task(
+            self._open(keep_from_children(connection, asyncio.get_running_loop()), address)
+        )
         self._opening[task] = connection
         task.add_done_callback(self._opening.pop)
         return True

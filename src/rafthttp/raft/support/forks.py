@@ -20,15 +20,23 @@ class _OpenFile(Protocol):
     def fileno(self) -> int: ...
 
 
+class _Loop(Protocol):
+    def is_running(self) -> bool: ...
+
+
 _O = TypeVar("_O", bound=_OpenFile)
 
-_parent_only_files: Final[weakref.WeakSet[_OpenFile]] = weakref.WeakSet()
+_parent_only_files: Final = weakref.WeakKeyDictionary[_OpenFile, "weakref.ref[_Loop] | None"]()
 _spawning_threads: Final[set[int]] = set()
 
 
-def keep_from_children(opened: _O) -> _O:
-    """Return `opened`. In each child forked from now on, an unconnected socket replaces it."""
-    _parent_only_files.add(opened)
+def keep_from_children(opened: _O, loop: _Loop | None = None) -> _O:
+    """Return `opened`. In each child forked from now on, an unconnected socket replaces it.
+
+    A child keeps it if `loop`, which serves it, does not run at the fork: a daemon may open its
+    port, fork, and run the loop in the child.
+    """
+    _parent_only_files[opened] = None if loop is None else weakref.ref(loop)
     return opened
 
 
@@ -47,10 +55,13 @@ def _disconnect_in_child() -> None:
         return
     # The objects will close their descriptors, so these numbers must not be given out again.
     with socket.socket(socket.AF_UNIX) as unconnected:
-        for opened in list(_parent_only_files):
+        for opened, find_loop in list(_parent_only_files.items()):
+            loop = None if find_loop is None else find_loop()
+            if loop is not None and not loop.is_running():
+                continue
+            del _parent_only_files[opened]
             with suppress(OSError, ValueError):  # it is closed
                 os.dup2(unconnected.fileno(), opened.fileno(), inheritable=False)
-    _parent_only_files.clear()
 
 
 if hasattr(os, "register_at_fork"):

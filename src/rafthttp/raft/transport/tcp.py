@@ -110,7 +110,7 @@ class TCPStreamLayer:
             raise TransportError(f"cannot listen on {host}:{port}: {error}") from error
         layer._server = server
         layer._listening = [
-            keep_from_children(_Listening(bound.fileno)) for bound in server.sockets
+            keep_from_children(_Listening(bound.fileno), loop) for bound in server.sockets
         ]
         if advertise is None:
             layer._address = ServerAddress(format_address(server.sockets[0].getsockname()))
@@ -183,7 +183,9 @@ class TCPStreamLayer:
             return
         finally:
             plain.abort()  # the copy of the descriptor keeps the connection open
-        connection = keep_from_children(socket.socket(fileno=descriptor))
+        connection = keep_from_children(
+            socket.socket(fileno=descriptor), asyncio.get_running_loop()
+        )
         task = start_task(self._run_handshake(connection, context, plain.peer))
         self._handshakes[task] = connection
         task.add_done_callback(self._handshakes.pop)

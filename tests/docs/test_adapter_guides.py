@@ -114,8 +114,6 @@ def test_the_test_of_a_celery_task_needs_no_member(terminal):
 @pytest.mark.wide
 def test_celery_in_django_runs_on_three_hosts_of_which_one_is_lost(terminal):
     deploy = block(CELERY, "--members")
-    assert block(TASKS, "--members") == deploy
-    assert block(CHANNELS, "--members") == deploy
     terminal.run("$ rafthttp secret secret.txt")
     for host in HOSTS:
         terminal.run(deploy.replace(HOSTS[0], host, 1).replace("raft-data", host))

@@ -62,7 +62,7 @@ def start_member(terminal):
 @pytest.mark.process
 def test_the_fastapi_application_admits_three_requests(terminal, tmp_path):
     start_member(terminal)
-    (tmp_path / "shop.py").write_text(terminal.local(FASTAPI_APP + block(PAGE, "limiter.hit")))
+    (tmp_path / "shop.py").write_text(terminal.local(FASTAPI_APP + block(ADAPTERS, "limiter.hit")))
     terminal.run("$ uvicorn shop:app")
     terminal.ready("127.0.0.1:8000", path="/docs")
     output = terminal.run("$ curl -s 'http://127.0.0.1:8000/?[1-4]'")
@@ -160,7 +160,7 @@ async def test_starsessions_keeps_and_removes_a_session(lifetime, monkeypatch):
             request.session.clear()
         return visits
 
-    code = block(PAGE, "SessionStore") + "\nstores.append(Store())"
+    code = block(ADAPTERS, "SessionStore") + "\nstores.append(Store())"
     code = code.replace('members="rafthttp://127.0.0.1:8100", ', "")  # it has its own node
     await run_python(code, SECRET_KEY="secret", stores=stores)
     app.add_middleware(SessionAutoloadMiddleware)

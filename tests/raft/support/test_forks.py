@@ -108,3 +108,32 @@ os._exit(0)
 def test_a_daemon_serves_the_port_that_it_opened_before_its_fork():
     command = [sys.executable, "-c", DAEMON]
     assert Program.check_output(command, text=True, timeout=TIMEOUT_SECONDS) == "accepted\n"
+
+
+HANDSHAKE = """
+import asyncio, os, socket, ssl
+from rafthttp.raft.transport.connector import Connector
+
+async def main():
+    server = socket.create_server(("127.0.0.1", 0))
+    server.setblocking(False)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    dial = Connector().connect(asyncio.Protocol, *server.getsockname(), ssl=context)
+    dialling = asyncio.create_task(dial)
+    accepted, _ = await asyncio.get_running_loop().sock_accept(server)
+    if os.fork() == 0:
+        accepted.settimeout(30)
+        while accepted.recv(65536):
+            pass
+        print("the parent's end has closed its connection", flush=True)
+    os._exit(0)
+
+asyncio.run(main())
+"""
+
+
+@pytest.mark.slow
+def test_a_child_keeps_no_connection_that_is_being_opened():
+    command = [sys.executable, "-c", HANDSHAKE]
+    output = Program.check_output(command, text=True, timeout=TIMEOUT_SECONDS)
+    assert output == "the parent's end has closed its connection\n"

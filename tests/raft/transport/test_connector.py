@@ -8,6 +8,7 @@ import threading
 from collections.abc import Generator
 from contextlib import contextmanager
 from typing import Any
+from unittest import mock
 
 import pytest
 
@@ -54,7 +55,7 @@ def names(monkeypatch: pytest.MonkeyPatch) -> Names:
 
 
 class Dials:
-    """Replaces the event loop's `create_connection`, and records the attempts."""
+    """Replaces the opening of each connection, and records the attempts."""
 
     def __init__(self) -> None:
         self.begun: list[str] = []
@@ -87,10 +88,13 @@ class FakeTransport:
 def recorded_dials() -> Generator[tuple[Connector, Dials]]:
     """Yield a connector and the record of its dials; check that it leaves no task behind."""
     dials = Dials()
-    loop: Any = asyncio.get_running_loop()
-    loop.create_connection = dials.create_connection
     before = asyncio.all_tasks()
-    yield Connector(), dials
+
+    def open_connection(*arguments: Any, **options: Any) -> Any:
+        return dials.create_connection(*arguments, **options)
+
+    with mock.patch.object(module, "_open_connection", open_connection):
+        yield Connector(), dials
     assert asyncio.all_tasks() == before
 
 
@@ -233,8 +237,7 @@ async def test_the_error_says_why_no_address_could_be_connected_to(names: Names)
         async def refuse(factory: Any, host: str, port: int) -> Any:
             return await create(factory, REFUSED if host == "192.0.2.3" else host, port)
 
-        loop: Any = asyncio.get_running_loop()
-        loop.create_connection = refuse
+        dials.create_connection = refuse
         for name, text in {
             "one": "^192.0.2.2 refuses$",
             "none": "the name has no address",
@@ -260,8 +263,7 @@ async def test_ipv6_and_ipv4_addresses_are_tried_alternately(
             dials.begun.append(host)
             await asyncio.Event().wait()
 
-        loop: Any = asyncio.get_running_loop()
-        loop.create_connection = never
+        dials.create_connection = never
         with pytest.raises(TimeoutError):
             await reach(connector, "peer", 0.1)
         assert dials.begun == ["2001:db8::1", "10.0.0.1", "2001:db8::2", "10.0.0.2"]

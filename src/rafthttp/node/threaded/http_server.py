@@ -10,6 +10,7 @@ import logging
 import socket
 import ssl
 from collections.abc import Callable, Container
+from contextlib import suppress
 from http.server import BaseHTTPRequestHandler
 from typing import Final, TypeVar, cast
 
@@ -79,7 +80,8 @@ class SharedPort:
             refusal = self._take(handler.connection, request_line + _read_buffered(handler))
         if refusal is not None:
             handler.request_version = "HTTP/1.1"  # `parse_request` would have set it
-            _send(handler, refusal, has_body=method != "HEAD")
+            with suppress(ConnectionError):  # the sender has given up
+                _send(handler, refusal, has_body=method != "HEAD")
         return True
 
 

@@ -26,6 +26,7 @@ from contextvars import ContextVar
 from functools import lru_cache
 from typing import Any, Final, TypeVar
 
+from rafthttp.raft.support.forks import keep_from_children
 from rafthttp.raft.support.tasks import start_task
 
 _P = TypeVar("_P", bound=asyncio.Protocol)
@@ -78,9 +79,8 @@ class Connector:
             OSError: The name is unknown, or none of its addresses accepts the connection.
             UnicodeError: `host` is not a valid name.
         """
-        loop = asyncio.get_running_loop()
         if _is_address(host):
-            return await loop.create_connection(factory, host, port, **options)
+            return await _open_connection(factory, host, port, **options)
         last = None if _looks_up_anew.get() else self._reached.get(host)
         lookup = asyncio.wrap_future(self.look_up(host))
         earlier = [] if _looks_up_anew.get() else self._found.get(host, [])
@@ -96,7 +96,7 @@ class Connector:
                     random.shuffle(untried)
                 if untried:
                     tried.add(untried[0])
-                    attempt = loop.create_connection(factory, untried[0], port, **options)
+                    attempt = _open_connection(factory, untried[0], port, **options)
                     attempts[start_task(attempt)] = untried[0]
                 waiting: set[asyncio.Future[Any]] = {*attempts}
                 if not lookup.done():
@@ -172,6 +172,28 @@ class Connector:
                 self._found.popitem(last=False)
             del self._lookups[host]
             lookup.set_result(addresses)
+
+
+async def _open_connection(
+    factory: Callable[[], _P], address: str, port: int, **options: Any
+) -> tuple[asyncio.Transport, _P]:
+    """Connect to an IP address. A child that is forked meanwhile does not keep the socket."""
+    loop = asyncio.get_running_loop()
+    if not isinstance(loop, asyncio.SelectorEventLoop):
+        # Only with asyncio's own loop is it certain who closes a given socket after a failure.
+        return await loop.create_connection(factory, address, port, **options)
+    if options.get("ssl") and options.get("server_hostname") is None:
+        options["server_hostname"] = address
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    # asyncio turns off Nagle's algorithm only if the protocol is named.
+    sock = keep_from_children(socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP))
+    try:
+        sock.setblocking(False)
+        await loop.sock_connect(sock, (address, port))
+    except BaseException:
+        sock.close()
+        raise
+    return await loop.create_connection(factory, sock=sock, **options)
 
 
 @lru_cache(maxsize=NAMES_MAX)

@@ -49,18 +49,24 @@ plugins:
             show_bases: false
             show_source: false
 
-# The decisions (docs/adr), the scenarios and the upgrades from 0.1 and 0.2 are not listed. Other
-# pages link to them.
+# The decisions (docs/adr) are not listed. The design page links to them.
 nav:
   - Home: index.md
-  - Tutorial:
-      - tutorial/celery.md
-      - tutorial/cluster.md
+  - Start:
+      - install.md
       - tutorial/application.md
-      - tutorial/three-hosts.md
+      - tutorial/celery.md
       - tutorial/django.md
       - tutorial/flask.md
-  - Building:
+      - explanation/guarantees.md
+  - Replace Redis:
+      - how-to/building/coming-from-redis.md
+      - how-to/building/use-celery.md
+      - how-to/building/run-celery-beat.md
+      - how-to/building/use-the-cache.md
+      - how-to/building/use-django-tasks.md
+      - how-to/building/use-channels.md
+  - Build:
       - how-to/building/which-object.md
       - how-to/building/share-state.md
       - how-to/building/use-a-database.md
@@ -71,17 +77,11 @@ nav:
       - how-to/building/run-a-job.md
       - how-to/building/run-a-task.md
       - how-to/building/broadcast.md
-      - how-to/building/coming-from-redis.md
-      - how-to/building/use-the-cache.md
-      - how-to/building/use-celery.md
-      - how-to/building/run-celery-beat.md
-      - how-to/building/use-django-tasks.md
-      - how-to/building/use-channels.md
       - how-to/building/retry-safely.md
       - how-to/building/test-your-application.md
       - how-to/building/look-at-the-state.md
       - how-to/building/release-a-change.md
-  - Operating:
+  - Operate:
       - how-to/operating/production.md
       - Set up:
           - how-to/operating/run-the-member.md
@@ -89,37 +89,25 @@ nav:
           - how-to/operating/systemd.md
           - how-to/operating/compose.md
           - how-to/operating/kubernetes.md
-          - how-to/operating/kubernetes-manifests.md
           - how-to/operating/gunicorn.md
           - how-to/operating/tls.md
           - how-to/operating/zones-and-regions.md
       - Run:
+          - how-to/operating/back-up.md
           - how-to/operating/monitor.md
           - how-to/operating/sentry.md
           - how-to/operating/traces.md
           - how-to/operating/queues.md
           - how-to/operating/deploy-a-migration.md
           - how-to/operating/upgrade.md
-          - how-to/operating/back-up.md
           - how-to/operating/change-servers.md
-          - how-to/operating/autopilot.md
       - Repair:
           - how-to/operating/troubleshoot.md
           - how-to/operating/repair-a-copy.md
           - how-to/operating/recover.md
           - how-to/operating/kubernetes-repair.md
-      - The key-value service:
-          - how-to/key-value/run.md
-          - how-to/key-value/deploy.md
-  - Extending:
-      - how-to/extending/use-the-parts.md
-      - how-to/extending/write-a-state-machine.md
-      - how-to/extending/keep-the-state-on-disk.md
-      - how-to/extending/test-your-state-machine.md
-      - how-to/extending/write-a-log-store.md
-      - how-to/extending/go-members.md
-      - how-to/extending/join-another-cluster.md
   - Reference:
+      - reference/glossary.md
       - Python API:
           - Overview: reference/public-names.md
           - api/rafthttp.md
@@ -135,43 +123,61 @@ nav:
           - api/rafthttp.raft.md
           - api/rafthttp.http.md
           - api/rafthttp.testing.md
-      - reference/errors.md
-      - reference/timeouts.md
-      - reference/limits.md
-      - reference/adapters.md
-      - reference/environment.md
-      - Command line: reference/command-line.md
-      - reference/member-command.md
-      - reference/chart.md
-      - reference/deployment.md
-      - reference/repairs.md
-      - reference/dashboard.md
-      - HTTP API: reference/key-value-api.md
-      - reference/metrics-and-logs.md
-      - reference/traces.md
-      - reference/servers.md
-      - reference/your-process.md
-      - reference/state-machines.md
-      - reference/values.md
-      - reference/locks-and-jobs.md
-      - reference/cache.md
-      - reference/queues.md
-      - reference/celery.md
-      - reference/workers.md
-      - reference/formats.md
-      - reference/glossary.md
-      - reference/go-names.md
-  - Explanation:
-      - explanation/raft.md
-      - explanation/guarantees.md
-      - explanation/reads.md
-      - explanation/snapshots.md
-      - explanation/how-a-node-joins.md
-      - explanation/how-an-upgrade-becomes-a-stream.md
-      - explanation/threat-model.md
-      - performance.md
-      - reliability.md
-  - Internals:
+      - Applications:
+          - reference/errors.md
+          - reference/timeouts.md
+          - reference/limits.md
+          - reference/adapters.md
+          - reference/celery.md
+          - reference/cache.md
+          - reference/queues.md
+          - reference/locks-and-jobs.md
+          - reference/state-machines.md
+          - reference/values.md
+          - reference/workers.md
+          - reference/servers.md
+          - reference/your-process.md
+      - Operations:
+          - reference/environment.md
+          - Command line: reference/command-line.md
+          - reference/member-command.md
+          - reference/deployment.md
+          - reference/chart.md
+          - how-to/operating/kubernetes-manifests.md
+          - how-to/operating/autopilot.md
+          - reference/dashboard.md
+          - reference/metrics-and-logs.md
+          - reference/traces.md
+          - reference/repairs.md
+          - reference/formats.md
+          - how-to/operating/upgrade-early-releases.md
+      - Explanations:
+          - explanation/raft.md
+          - explanation/reads.md
+          - explanation/snapshots.md
+          - explanation/how-a-node-joins.md
+          - explanation/how-an-upgrade-becomes-a-stream.md
+          - explanation/threat-model.md
+          - performance.md
+          - reliability.md
+  - Embed Raft:
+      - how-to/extending/use-the-parts.md
+      - how-to/extending/write-a-state-machine.md
+      - how-to/extending/keep-the-state-on-disk.md
+      - how-to/extending/test-your-state-machine.md
+      - how-to/extending/write-a-log-store.md
+      - reference/state-on-disk.md
+      - With Go:
+          - how-to/extending/go-members.md
+          - how-to/extending/join-another-cluster.md
+          - reference/go-names.md
+      - The key-value service:
+          - tutorial/cluster.md
+          - how-to/key-value/run.md
+          - how-to/key-value/deploy.md
+          - HTTP API: reference/key-value-api.md
+  - Contribute:
+      - repository/CONTRIBUTING.md
       - design.md
       - internals/glossary.md
       - internals/recipes.md
@@ -182,3 +188,6 @@ nav:
       - internals/local-socket.md
       - internals/tasks.md
       - internals/simulations.md
+      - internals/defences.md
+      - scenarios.md
+      - repository/bench/results.md

@@ -45,8 +45,8 @@ def test_every_code_block_is_taken_by_a_test() -> None:
 def test_every_page_for_users_is_in_the_navigation() -> None:
     listed = re.findall(r"- .*?(\S+\.md)$", (ROOT / "mkdocs.yml").read_text("utf-8"), re.MULTILINE)
     pages = {page.removeprefix("docs/") for page in PAGES if not page.startswith("docs/adr/")}
-    pages -= {"scenarios.md", "how-to/operating/upgrade-early-releases.md"}
-    assert pages == {page for page in listed if not page.startswith(("index.md", "api/"))}
+    collected = ("index.md", "api/", "repository/")  # by tools/docs.py
+    assert pages == {page for page in listed if not page.startswith(collected)}
 
 
 def test_the_readme_begins_with_the_two_commands() -> None:

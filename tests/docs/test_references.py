@@ -24,6 +24,7 @@ PAGES = (
     ROOT / "README.md",
     ROOT / "CHANGELOG.md",
     ROOT / "CONTRIBUTING.md",
+    ROOT / "bench" / "results.md",
     ROOT / "harness" / "README.md",
     ROOT / "interop" / "README.md",
     *sorted((ROOT / "docs").rglob("*.md")),

@@ -18,7 +18,6 @@ pytestmark = [pytest.mark.slow, pytest.mark.process]
 
 CLUSTER = "docs/tutorial/cluster.md"
 APPLICATION = "docs/tutorial/application.md"
-HOSTS = "docs/tutorial/three-hosts.md"
 FLASK = "docs/tutorial/flask.md"
 
 
@@ -64,7 +63,7 @@ def test_a_cluster_in_five_minutes() -> None:
 @pytest.mark.timeout(600)  # it installs packages
 def test_your_own_application_from_a_new_environment_to_a_killed_process(tmp_path: Path) -> None:
     state, test, program = blocks(APPLICATION, "python")
-    install, alone, sell, first, second, third, book, go_on = blocks(APPLICATION, "console")
+    install, alone, sell, first, second, third, book, go_on = blocks(APPLICATION, "console")[:8]
     asyncio.run(run_python(state + test)).test_a_seat_is_sold_once()
     (tmp_path / "seats.py").write_text(program)
     with Terminal(tmp_path) as terminal:
@@ -124,7 +123,7 @@ def test_flask_from_an_empty_directory_to_a_killed_process(tmp_path: Path) -> No
 @pytest.mark.wide
 @pytest.mark.parametrize("framework", ["FastAPI", "Flask"])
 def test_three_hosts(tmp_path: Path, framework: str) -> None:
-    secret, start, check, wipe, read = blocks(HOSTS)
+    secret, start, check, wipe, read = blocks(APPLICATION, "console")[8:]
     program = block(APPLICATION, "FastAPI()")
     if framework == "Flask":
         program = block(FLASK, "Flask(__name__)")

@@ -1,0 +1,40 @@
+"""The page on installing: its extras, and its commands in a new environment."""
+
+import re
+import tomllib
+
+import pytest
+
+from harness.pages import ROOT, Terminal, block
+from rafthttp.version import VERSION
+
+PAGE = "docs/install.md"
+FOR_CONTRIBUTORS = {"bench", "check", "docs", "fuzz", "test", "test-quick"}
+
+
+def test_the_table_has_every_extra_for_users_with_its_requirements():
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]
+    rows = re.findall(r"(?m)^\| `(\w+)` \|.*\| `(.*)` \|$", (ROOT / PAGE).read_text("utf-8"))
+    assert {extra: cell.split("`, `") for extra, cell in rows} == {
+        extra: [requirement.partition(";")[0] for requirement in requirements]
+        for extra, requirements in project["optional-dependencies"].items()
+        if extra not in FOR_CONTRIBUTORS
+    }
+
+
+def test_the_pinned_wheel_has_this_version():
+    assert f"raft_http-{VERSION}-" in block(PAGE, "pip wheel")
+
+
+@pytest.mark.wide
+@pytest.mark.process
+@pytest.mark.timeout(600)  # it installs packages
+def test_the_package_installs_from_a_clone_and_from_the_pinned_wheel(tmp_path):
+    with Terminal(tmp_path) as terminal:
+        terminal.clone("~/raft-http")
+        assert VERSION in terminal.run(block(PAGE, "-m venv"))
+        terminal.run("$ .venv/bin/pip uninstall --yes raft-http")
+        terminal.run(block(PAGE, "pip wheel"))
+        installed = terminal.run("$ .venv/bin/pip freeze")
+    assert f"/vendor/raft_http-{VERSION}-" in installed
+    assert "starlette==" in installed

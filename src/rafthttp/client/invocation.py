@@ -24,7 +24,7 @@ from rafthttp.state.encoding.callers import (
 )
 from rafthttp.state.encoding.definition import KIND, OWNER, Definition
 from rafthttp.state.encoding.methods import PLAIN, Method
-from rafthttp.state.format1.methods import decode_old_result, encode_request
+from rafthttp.state.format1.on_demand import decode_old_result
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.sessions.envelope import SessionRequest
 from rafthttp.state.values.packing import pack
@@ -139,6 +139,8 @@ class Invocation:
                 f"{self._method.label} has marks with convert=, which the member does not know."
                 " Nothing was done. Upgrade the members before their clients"
             )
+        from rafthttp.state.format1.methods import encode_request
+
         encoded = encode_request(self._method, self._table, self._arguments, self._payload)
         return Call(self._method.signature.name, encoded, self.request_id)
 

@@ -63,7 +63,7 @@ class Shared:
         take_lock: see `TakeLock`.
         tasks: owns the runners and their calls.
         is_declared: set when the cluster has this member's schedules. Until then, it may have
-            members of an earlier release, and the runners use `Runs.begin` and `Runs.end`.
+            members of release 0.2, and only an `UpgradingRunner` may run.
         started: returns when this member's jobs were started, in seconds since 1970.
         locks: the lock that each job has taken last in this process, by the name of the job.
         log_limit: limits the warnings that jobs cannot begin, as all have the same reason.
@@ -99,9 +99,9 @@ class JobRunner:
         """Run the job as often as it is due, until cancelled."""
         job, refusals = self.job, 0
         while True:
-            now, was_declared = time.time(), self._shared.is_declared.is_set()
+            now = time.time()
             if job.schedule is not None and self._due(now) is None:
-                await self._sleep(job.schedule.following(now) - time.time(), was_declared)
+                await self._sleep(job.schedule.following(now) - time.time())
                 continue
             try:
                 async with AsyncExitStack() as stack:
@@ -119,17 +119,11 @@ class JobRunner:
                 await asyncio.sleep(PAUSE_SECONDS)
             elif answer == "done" and job.schedule is not None:
                 # This copy may not know yet that the run has ended.
-                await self._sleep(job.schedule.following(now) - time.time(), was_declared)
+                await self._sleep(job.schedule.following(now) - time.time())
 
-    async def _sleep(self, seconds: float, was_declared: bool) -> None:
-        """Sleep for at most these seconds, and less if the rules change or a run is requested."""
-        seconds = min(seconds, SLEEP_SECONDS_MAX)
-        if was_declared:
-            await self._wait_for_request(seconds)
-            return
-        with suppress(TimeoutError):
-            async with asyncio.timeout(seconds):
-                await self._shared.is_declared.wait()
+    async def _sleep(self, seconds: float) -> None:
+        """Sleep for at most these seconds, and less if a run is requested."""
+        await self._wait_for_request(min(seconds, SLEEP_SECONDS_MAX))
 
     async def _wait_for_request(self, seconds: float) -> None:
         """Sleep for these seconds, or until this copy shows that a run is requested."""
@@ -147,7 +141,7 @@ class JobRunner:
 
     def _requested(self, now: float) -> int | None:
         """Return the run that `rafthttp job run` has asked for, as far as this copy knows."""
-        if not (self.job.has_times and self._shared.is_declared.is_set()):
+        if not self.job.has_times:
             return None
         return self._cluster.state.requested_run(self.job.lock_name, now)
 
@@ -156,17 +150,19 @@ class JobRunner:
         job, state = self.job, self._cluster.state
         assert job.schedule is not None
         due = job.schedule.latest(now)
-        may_begin = state.may_attempt if self._shared.is_declared.is_set() else state.may_begin
         # An interval that is longer than the time since 1970 has had no run yet.
         first = max(min(self.since, self._shared.started() * 1000), 1)
         is_scheduled = not job.has_times or due >= first
-        if is_scheduled and may_begin(job.lock_name, due, now, again=job.retry):
+        if is_scheduled and self._may_begin(due, now):
             return due
         left = state.unfinished(job.lock_name, job.schedule_text)
         is_repeated = job.retry and job.has_times
         if left is not None and is_repeated and left <= (now + CLOCK_SECONDS_MAX) * 1000:
             return left
         return self._requested(now)
+
+    def _may_begin(self, due: int, now: float) -> bool:
+        return self._cluster.state.may_attempt(self.job.lock_name, due, now, again=self.job.retry)
 
     async def _use(self, lock: Lock) -> str:
         """Make an attempt if one is due. Return `Permit.answer`, or "failed"."""
@@ -178,10 +174,7 @@ class JobRunner:
             due = None if job.schedule is None else self._due(time.time())
             if job.schedule is not None and due is None:
                 return "done"
-            is_recorded = self._shared.is_declared.is_set()
-            permit = await (
-                self._begin(lock, due, has_paused) if is_recorded else self._ask(lock, due)
-            )
+            permit = await self._begin(lock, due, has_paused)
             if permit.answer == "pause":
                 await self._wait_for_request(permit.seconds)
                 has_paused = True
@@ -189,7 +182,7 @@ class JobRunner:
                 if permit.answer == "clock":
                     _report_clock(job)
                 return permit.answer
-            elif not await self._attempt(lock, due, permit, is_recorded):
+            elif not await self._attempt(lock, due, permit):
                 return "failed"
             elif job.schedule is not None:
                 return "done"
@@ -208,19 +201,7 @@ class JobRunner:
             has_paused=has_paused,
         )
 
-    async def _ask(self, lock: Lock, due: int | None) -> Permit:
-        """Do the same as `_begin`, with what members of an earlier release know."""
-        job = self.job
-        if due is None:
-            return Permit("begun", failures=self._failures)
-        answer = await self._cluster.call_within(
-            job.ttl, Runs.begin, job.lock_name, lock.fence, due, again=job.retry
-        )
-        return Permit(answer, zone=str(job.zone), failures=self._failures)
-
-    async def _attempt(
-        self, lock: Lock, due: int | None, permit: Permit, is_recorded: bool
-    ) -> bool:
+    async def _attempt(self, lock: Lock, due: int | None, permit: Permit) -> bool:
         """Call the function and record its end. Return whether it is done.
 
         A job that runs all the time is called again while there is nothing new to record.
@@ -233,7 +214,7 @@ class JobRunner:
                 try:
                     await call.run(self._shared.tasks)
                 except asyncio.CancelledError:  # the function may have ended just before
-                    await self._record(call, lock, due, self._count(call, lock), is_recorded)
+                    await self._record(call, lock, due, self._count(call, lock))
                     raise
                 if call.lacks_thread:
                     thread_tries += 1
@@ -246,10 +227,8 @@ class JobRunner:
                 pause = self._count(call, lock)
             is_news = job.schedule is not None or call.ending != "done" or permit.failures > 0
             if is_news:
-                await self._record(call, lock, due, pause, is_recorded)
+                await self._record(call, lock, due, pause)
             if call.ending != "done":
-                if not is_recorded:
-                    await asyncio.sleep(pause)  # with the lock, as the state has no pauses yet
                 return False
             if job.schedule is not None:
                 return True
@@ -309,16 +288,13 @@ class JobRunner:
             _log.error("the job %s failed. %s", job.name, effect, exc_info=error)
         return pause
 
-    async def _record(
-        self, call: JobCall, lock: Lock, due: int | None, pause: float, is_recorded: bool
-    ) -> None:
+    async def _record(self, call: JobCall, lock: Lock, due: int | None, pause: float) -> None:
         """Record how an attempt has ended, even if the member stops: it must not run again."""
-        is_last = due is not None and (call.ending == "done" or not self.job.retry)
-        if call.ending is None or not (is_recorded or is_last):
+        if call.ending is None:
             return
         task = self._shared.tasks.start(
             f"records the end of the job {self.job.name}",
-            self._send_end(call, lock, due, pause, is_recorded),
+            self._send_end(call, lock, due, pause),
         )
         current = asyncio.current_task()
         assert current is not None
@@ -328,30 +304,28 @@ class JobRunner:
             await asyncio.wait([task], timeout=_RECORD_SECONDS)
             raise
 
-    async def _send_end(
-        self, call: JobCall, lock: Lock, due: int | None, pause: float, is_recorded: bool
-    ) -> None:
-        job, cluster = self.job, self._cluster
-        assert call.ending is not None
+    async def _send_end(self, call: JobCall, lock: Lock, due: int | None, pause: float) -> None:
+        job = self.job
         try:
-            if is_recorded:
-                await cluster.call_within(
-                    job.ttl,
-                    Runs.end_attempt,
-                    job.lock_name,
-                    lock.fence,
-                    due,
-                    call.ending,
-                    error=call.summarize_error(),
-                    failures=self._failures,
-                    pause=pause,
-                )
-            else:
-                await cluster.call_within(job.ttl, Runs.end, job.lock_name, due or 0)
+            await self._end(call, lock, due, pause)
         except RaftError as error:
             effect = "The run may begin again" if job.retry else "It may be shown as interrupted"
             text = "the job %s has ended, but that may not be recorded: %s. %s"
             _log.warning(text, job.name, error, effect)
+
+    async def _end(self, call: JobCall, lock: Lock, due: int | None, pause: float) -> None:
+        assert call.ending is not None
+        await self._cluster.call_within(
+            self.job.ttl,
+            Runs.end_attempt,
+            self.job.lock_name,
+            lock.fence,
+            due,
+            call.ending,
+            error=call.summarize_error(),
+            failures=self._failures,
+            pause=pause,
+        )
 
     def _report_waiting(self, error: RaftError) -> None:
         if isinstance(error, LockLostError):  # `_count` has logged it, if the job was running

@@ -13,6 +13,7 @@ import time
 from functools import partial
 from typing import Any, BinaryIO, Final
 
+from rafthttp.member.copies.reports import OUTDATED, UNCHECKED, UNFIT
 from rafthttp.raft.errors import RaftError
 from rafthttp.raft.fsm import CaptureLostError
 from rafthttp.raft.raft import Raft
@@ -24,12 +25,6 @@ from rafthttp.state.replica.snapshots import TrialSnapshot
 
 _log = logging.getLogger("rafthttp.node")
 
-UNCHECKED: Final = b"?"
-"""This suffix follows the digest of a member that has not checked its state for format 2 yet."""
-UNFIT: Final = b"!"
-"""This suffix follows the digest of a member whose state format 2 cannot keep."""
-OUTDATED: Final = b"~"
-"""This suffix follows the digest of a member that must repeat its check before the change."""
 _PASSED: Final = b""
 """The digest of a member that has passed the check has no suffix."""
 

@@ -18,6 +18,13 @@ an encoded `ReportRequest`, `polling.CHECK` or `agreement.WHOLE`."""
 ANSWER_SECONDS: Final = 1.0
 """A member counts as silent if it has not answered within this time."""
 
+UNCHECKED: Final = b"?"
+"""This suffix follows the digest of a member that has not checked its state for format 2 yet."""
+UNFIT: Final = b"!"
+"""This suffix follows the digest of a member whose state format 2 cannot keep."""
+OUTDATED: Final = b"~"
+"""This suffix follows the digest of a member that must repeat its check before the change."""
+
 _QUESTION: Final = b"?"
 """This prefix marks the body of a request as an encoded `ReportRequest`."""
 

@@ -15,11 +15,13 @@ import math
 import time
 from typing import Any, Final
 
-from rafthttp.member.copies.format_change import OUTDATED, UNCHECKED, UNFIT
 from rafthttp.member.copies.guard import CopyGuard
 from rafthttp.member.copies.polling import CHECK, Poll, Poller
 from rafthttp.member.copies.reports import (
     ANSWER_SECONDS,
+    OUTDATED,
+    UNCHECKED,
+    UNFIT,
     CopyCondition,
     ReportRequest,
 )

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import logging
 from functools import cached_property
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from rafthttp.features.cluster_state import ClusterState
-from rafthttp.member.copies.format_change import FormatChange
 from rafthttp.member.releases.hold import ReleaseHold
 from rafthttp.raft.raft import Raft
 from rafthttp.state.replica.fsm import TypedFSM
+
+if TYPE_CHECKING:
+    from rafthttp.member.copies.format_change import FormatChange
 
 _log: Final = logging.getLogger("rafthttp.node")
 
@@ -46,6 +48,8 @@ class Offer:
     @cached_property
     def format_change(self) -> FormatChange:
         """The `FormatChange` of this member. Only a cluster in format 1 needs it."""
+        from rafthttp.member.copies.format_change import FormatChange
+
         return FormatChange(self._raft, self._fsm)
 
     async def follow_upgrades(self) -> None:

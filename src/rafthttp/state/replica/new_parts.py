@@ -13,7 +13,6 @@ from typing import Any, Final
 
 from rafthttp.state.encoding.schema import Schema
 from rafthttp.state.marks.fit import Fit
-from rafthttp.state.replica.format1_fields import old_fields
 from rafthttp.state.replica.rules import ExactRules, Rules
 from rafthttp.state.values.annotations.names import FIELDS
 from rafthttp.state.values.resets import NewAttributes, filled_attributes, resettable, with_defaults
@@ -115,6 +114,8 @@ def _active_and_new(rules: Rules, schema: Schema) -> tuple[list[str], NewAttribu
             kind: new.difference(removed.get(kind, ())) for kind, new in table.new_parts.items()
         }
     else:
+        from rafthttp.state.replica.format1_fields import old_fields
+
         active = list(schema.fields["object"])
         parts = old_fields(rules.machine._definition).new_parts(schema.fields)
     return active, resettable(table, parts)

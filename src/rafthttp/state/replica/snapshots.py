@@ -26,10 +26,10 @@ from typing import Any, BinaryIO, Final, NamedTuple
 from rafthttp.raft.errors import ReplicaFailedError
 from rafthttp.raft.support.watched_sink import report_progress
 from rafthttp.state.encoding.schema import Schemas
+from rafthttp.state.format1.on_demand import importing_format_1
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.replica.active_rules import ActiveRules
 from rafthttp.state.replica.capture import Captured, capture, field_error
-from rafthttp.state.replica.format1_fields import old_fields
 from rafthttp.state.replica.history import History
 from rafthttp.state.replica.refusals import CANNOT_GO_ON, library_refusal
 from rafthttp.state.replica.rules import ExactRules, Rules
@@ -201,6 +201,9 @@ def read_snapshot(
                 rules, own_pieces = _for_program(program, known[number], pieces)
                 _read_fields(rules, own_pieces, values[number], magic == _CHECKED_MAGIC)
             else:
+                with importing_format_1():
+                    from rafthttp.state.replica.format1_fields import old_fields
+
                 old_fields(machines[number]._definition).decode(pieces, values[number])
         except (LookupError, TypeError, AttributeError) as error:
             if is_library and magic == _CHECKED_MAGIC:

@@ -1,0 +1,63 @@
+"""Format 1 is loaded only where it is met, and a copy stops if it cannot be loaded then."""
+
+import sys
+
+import pytest
+
+from harness.processes.program import Program
+from harness.state.typed_members import Member, Members
+from rafthttp import ReplicaFailedError, StateMachine, command
+
+NEW_CLUSTER = """
+import asyncio, sys
+from rafthttp import Client, Node, StateMachine, command
+
+class Counter(StateMachine):
+    count: int = 0
+
+    @command
+    def add(self) -> int:
+        self.count += 1
+        return self.count
+
+async def main():
+    for expected in (1, 2):  # the second start reads the snapshot
+        async with Node(Counter, data_dir=sys.argv[1]) as node:
+            assert await node.call(Counter.add) == expected
+            await node.raft.snapshot()
+
+asyncio.run(main())
+print(*sorted(name for name in sys.modules if "format1" in name or "format_change" in name))
+"""
+
+
+class Counter(StateMachine):
+    count: int = 0
+
+    @command
+    def add(self, amount: int) -> None:
+        self.count += amount
+
+
+@pytest.mark.slow
+def test_a_new_cluster_loads_nothing_of_format_1(tmp_path):
+    line = [sys.executable, "-c", NEW_CLUSTER, str(tmp_path)]
+    done = Program.run(line, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+    assert done.stdout.split() == ["rafthttp.state.format1", "rafthttp.state.format1.on_demand"]
+
+
+@pytest.mark.parametrize("occasion", ["activation", "call", "snapshot"])
+def test_a_copy_stops_if_an_installation_has_taken_format_1_away(occasion, monkeypatch):
+    old = Members(Counter, format_number=1)
+    _, call = old.first.fsm.encode(Counter.add, (1,), {})
+    snapshot = old.first.snapshot()
+    meet_format_1 = {
+        "activation": old.replayed,
+        "call": lambda: Members(Counter).apply(call),
+        "snapshot": lambda: Member(Counter).fsm.restore(snapshot),
+    }[occasion]
+    for name in ("format1_rules", "format1_fields"):
+        monkeypatch.setitem(sys.modules, f"rafthttp.state.replica.{name}", None)
+    with pytest.raises(ReplicaFailedError, match="restart the process"):
+        meet_format_1()

@@ -91,7 +91,7 @@ def test_finding_the_member_reads_no_certificates(tmp_path, monkeypatch, authori
     monkeypatch.setenv("RAFTHTTP_TLS_CA", authority)
     monkeypatch.setattr("ssl.create_default_context", lambda *_, **__: pytest.fail("a context"))
     host = node_of(tmp_path, f"Node(Count, data_dir={str(tmp_path)!r})")._host
-    assert (host.place().data_dir, host.mark()) == (tmp_path, None)
+    assert (host.place().data_dir, host.reservation()) == (tmp_path, None)
     assert host.hello(has_copy=False).address == "127.0.0.1:1"
     assert Passer(host, 1, 1).needs_connections()
 

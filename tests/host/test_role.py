@@ -28,7 +28,7 @@ WORDS = {
     "no-workers": {"workers": False},
     "data": {"data_dir": "/data"},
     "members": {"has_members": True},
-    "marked": {"is_marked": True},
+    "reserved": {"is_reserved": True},
     "found": {"finds_member": True},
     "reached": {"has_reached_member": True},
     "in-member": {"is_member_process": True},
@@ -39,23 +39,23 @@ start     script                              member
 start     script      data                    member
 start     script      workers data            member
 start     script      workers data found      guest
-start     script      data marked             guest
-start     script      no-workers data marked  guest
+start     script      data reserved           guest
+start     script      no-workers data reserved  guest
 start     test        tests data              member
 start     test        tests workers           member
 start     test        tests workers found     member
 start     test        tests workers data found  would change its state
-start     test        tests data marked       would change its state
+start     test        tests data reserved     would change its state
 start     script      in-member               member
 lifespan  web_server                          member
 lifespan  web_server  workers                 worker
-lifespan  web_server  data marked             worker
+lifespan  web_server  data reserved           worker
 lifespan  web_server  blocks                  worker
 lifespan  web_server  blocks no-workers       member
 lifespan  web_server  in-member workers       when it is imported
 lifespan  unknown     workers data            member
-lifespan  unknown     data marked             worker
-lifespan  unknown     tests data marked       would change its state
+lifespan  unknown     data reserved           worker
+lifespan  unknown     tests data reserved     would change its state
 lifespan  test                                member
 lifespan  test        tests data              member
 lifespan  test        data                    a test client starts none
@@ -111,7 +111,7 @@ def role_for(facts):
 def test_no_facts_give_a_marked_directory_a_member_or_a_real_process_a_state_in_memory():
     for facts in all_facts():
         role = role_for(facts)
-        assert not (facts.is_marked and facts.data_dir and role is ProcessRole.MEMBER), facts
+        assert not (facts.is_reserved and facts.data_dir and role is ProcessRole.MEMBER), facts
         assert not (facts.has_reached_member and role is ProcessRole.TEST), facts
         is_script_with_client = facts.guesses[:2] == (ProgramKind.TEST, False)
         if is_script_with_client and facts.data_dir and facts.occasion is not Occasion.START:
@@ -137,7 +137,9 @@ def test_a_given_role_comes_before_every_guess(given, roles):
         for caller in ProgramKind:
             facts = Facts(occasion, ProcessRole(given), Guesses(caller, True), data_dir="/d")
             assert role_for(facts) == role
-            assert role_for(replace(facts, is_marked=True)) == (None if given == "member" else role)
+            assert role_for(replace(facts, is_reserved=True)) == (
+                None if given == "member" else role
+            )
 
 
 @pytest.mark.parametrize(("text", "role"), [(" Worker ", "worker"), ("'test'", "test"), ("", None)])

@@ -30,7 +30,7 @@ from rafthttp.host.guesses.runners import has_reached_member
 from rafthttp.host.launch import POLL_SECONDS, LaunchOrder, import_django_urls, launch
 from rafthttp.host.log_lines import follow_log, log_to_server
 from rafthttp.host.place.origin import Origin
-from rafthttp.host.place.place import DirectoryMark, MemberPlace
+from rafthttp.host.place.place import MemberPlace, Reservation
 from rafthttp.host.place.processes import Process, birth, master, supervisor, tell_supervisor
 from rafthttp.host.protocol.messages import NOTICE, Hello
 from rafthttp.host.role import (
@@ -123,9 +123,9 @@ class Host:
         self._has_started_up: bool | None = None
         self._refusal: str | None = None
         self._places_to_tidy: set[MemberPlace] = set()
-        self._seen_marks: dict[MemberPlace, DirectoryMark] = {}
-        """A worker remembers the marks that it has seen, because the file vanishes when an operator
-        moves the directory for a restore."""
+        self._seen_reservations: dict[MemberPlace, Reservation] = {}
+        """A worker remembers the reservations that it has seen, because the file vanishes when an
+        operator moves the directory for a restore."""
         self._followed_member: tuple[int, Process] | None = None
         """The generation of the worker, and the member process whose lines it logs."""
         self.fixed_role: Decision | None = None
@@ -177,7 +177,9 @@ class Host:
         has_copy = occasion in (Occasion.START, Occasion.LIFESPAN)
         if given is not None:
             starts_member = given is ProcessRole.MEMBER and has_copy
-            return Facts(occasion, given, is_marked=starts_member and self.mark() is not None)
+            return Facts(
+                occasion, given, is_reserved=starts_member and self.reservation() is not None
+            )
         guesses = Guesses() if Host.is_member_process else guess(occasion, caller)
         if guesses.blocks_loop and not self.may_choose_workers():
             guesses = guesses._replace(blocks_loop=False)
@@ -198,7 +200,7 @@ class Host:
                 facts,
                 data_dir="" if self._has_own_stores else os.fspath(settings.data_dir or ""),
                 has_members=bool(settings.members),
-                is_marked=has_copy and self.mark() is not None,
+                is_reserved=has_copy and self.reservation() is not None,
                 finds_member=bool(facts.workers) and not IS_WINDOWS and self.finds_member(),
             )
         return facts
@@ -273,8 +275,8 @@ class Host:
             self.origin.check()
         except ConfigError:
             # `rafthttp member` imports the node that its command line names, so the origin does not
-            # matter in a marked directory.
-            if Host.is_member_process or self.mark() is None:
+            # matter in a reserved directory.
+            if Host.is_member_process or self.reservation() is None:
                 raise
 
     # -- where the member is
@@ -342,27 +344,29 @@ class Host:
         """
         return self._settings.with_environment(loads_tls=False)
 
-    def mark(self) -> DirectoryMark | None:
-        """Return the mark of `rafthttp member` for this node, or None."""
+    def reservation(self) -> Reservation | None:
+        """Return the reservation of `rafthttp member` for this node, or None."""
         if not IS_WINDOWS and self._is_typed and not self._has_own_stores:
             with suppress(ConfigError):
                 place = self._own_place()
-                if (mark := place.mark()) is None:
+                if (reservation := place.reservation()) is None:
                     return (
-                        self._seen_marks.get(place) if self.role is not ProcessRole.CLIENT else None
+                        self._seen_reservations.get(place)
+                        if self.role is not ProcessRole.CLIENT
+                        else None
                     )
-                self._seen_marks[place] = mark
-                return mark
+                self._seen_reservations[place] = reservation
+                return reservation
         return None
 
     def manual_start_advice(self) -> str | None:
         """Return advice on starting the member if only `rafthttp member` may do so, or None."""
-        if (mark := self.mark()) is None:
+        if (reservation := self.reservation()) is None:
             return None
         return (
-            f"Start it with `rafthttp member {mark.target}`, which has marked its directory. To let"
-            f" a web server start it again, remove {self._own_place().mark_file}, and restart that"
-            " server"
+            f"Start it with `rafthttp member {reservation.target}`, which has reserved its"
+            " directory. To let a web server start it again, remove"
+            f" {self._own_place().reservation_file}, and restart that server"
         )
 
     def start_progress(self) -> ReplayProgress | None:
@@ -386,7 +390,7 @@ class Host:
 
     def announce(self, *, has_copy: bool) -> None:
         """Let the member of `rafthttp member` know of the application before its first request."""
-        if not (Host.is_member_process or is_task_worker()) and self.mark() is not None:
+        if not (Host.is_member_process or is_task_worker()) and self.reservation() is not None:
             with suppress(OSError, ConfigError), self.place().connect(LOOK_SECONDS) as sock:
                 hello = self.hello(has_copy=has_copy)
                 if hello.master is not None:  # else it may be a migration
@@ -467,7 +471,7 @@ class Host:
         with ExitStack() as open_connection:
             while not stop.is_set():
                 place = self._own_place()
-                if hello.is_guest or self.mark() is not None:
+                if hello.is_guest or self.reservation() is not None:
                     return self._attach_only(place, hello, stop)
                 place.prepare()
                 greeted_at = time.time()

@@ -23,7 +23,7 @@ import h11
 import msgspec
 
 from rafthttp.host.host import Host
-from rafthttp.host.place.place import DirectoryMark
+from rafthttp.host.place.place import Reservation
 from rafthttp.host.protocol.messages import PASSED
 from rafthttp.http.details import without_details
 from rafthttp.http.incoming.budgets import DRAIN_SECONDS
@@ -111,7 +111,7 @@ class Passer:
         """Return whether the member has a list of members, but no port of its own."""
         with suppress(ConfigError):
             has_members = bool(self.host.meeting_settings().members)
-            return has_members and (self.host.mark() or DirectoryMark()).listen is None
+            return has_members and (self.host.reservation() or Reservation()).listen is None
         return False
 
     def pass_on(

@@ -99,7 +99,7 @@ class Facts:
         workers: the argument `workers` or RAFTHTTP_WORKERS; None if neither is set.
         data_dir: is empty if the node has no data directory.
         has_members: whether the node has a list of members.
-        is_marked: whether `rafthttp member` has marked the node's directory.
+        is_reserved: whether `rafthttp member` has reserved the node's directory.
         finds_member: whether a member process of the node runs on this host.
         has_reached_member: whether this process has used a real member before any test began.
         is_member_process: whether this is the member process of some node.
@@ -111,7 +111,7 @@ class Facts:
     workers: bool | None = None
     data_dir: str = ""
     has_members: bool = False
-    is_marked: bool = False
+    is_reserved: bool = False
     finds_member: bool = False
     has_reached_member: bool = False
     is_member_process: bool = False
@@ -145,7 +145,7 @@ def decide(facts: Facts) -> Decision:
 def _decide_in_member_process(facts: Facts, *, has_copy: bool) -> Decision:
     if not has_copy:
         return Decision(ProcessRole.CLIENT, "it is a member process")
-    if facts.workers or facts.is_marked:
+    if facts.workers or facts.is_reserved:
         raise ConfigError("the application runs its web server or its node when it is imported")
     return Decision(ProcessRole.MEMBER, "the node has no workers")
 
@@ -153,10 +153,10 @@ def _decide_in_member_process(facts: Facts, *, has_copy: bool) -> Decision:
 def _decide_as_given(role: ProcessRole, facts: Facts, *, has_copy: bool) -> Decision:
     occasion = facts.occasion
     reason = f"it was given the role {role}"
-    if role is ProcessRole.MEMBER and facts.is_marked:
+    if role is ProcessRole.MEMBER and facts.is_reserved:
         raise ConfigError(
             f"{VARIABLE} is member, and only `rafthttp member` starts the member of a directory"
-            " that it has marked. Choose worker for a web server, and guest for a script"
+            " that it has reserved. Choose worker for a web server, and guest for a script"
         )
     if has_copy and role is ProcessRole.CLIENT:
         raise ConfigError(
@@ -175,13 +175,13 @@ def _decide_as_given(role: ProcessRole, facts: Facts, *, has_copy: bool) -> Deci
 
 def _decide_with_copy(facts: Facts) -> Decision:
     caller, is_test, blocks_loop = facts.guesses
-    if facts.is_marked and (
+    if facts.is_reserved and (
         caller is ProgramKind.WEB_SERVER or (caller is ProgramKind.UNKNOWN and not is_test)
     ):
         return Decision(
             ProcessRole.WORKER, "a web server runs it, and `rafthttp member` the member"
         )
-    if facts.is_marked and caller is ProgramKind.SCRIPT:
+    if facts.is_reserved and caller is ProgramKind.SCRIPT:
         return Decision(
             ProcessRole.GUEST, "it is no web server, and `rafthttp member` runs the member"
         )
@@ -191,7 +191,7 @@ def _decide_with_copy(facts: Facts) -> Decision:
         return SPARES_LOOP
     if caller is ProgramKind.SCRIPT and facts.workers and facts.finds_member:
         return Decision(ProcessRole.GUEST, "it is no web server, and a member process runs")
-    if facts.data_dir and (facts.is_marked or facts.finds_member):
+    if facts.data_dir and (facts.is_reserved or facts.finds_member):
         raise live_member_error(facts.data_dir)
     is_test_client = facts.occasion is Occasion.LIFESPAN and caller is ProgramKind.TEST
     if facts.data_dir and is_test_client and not is_test:
@@ -234,7 +234,7 @@ def _decide_without_copy(facts: Facts) -> Decision:
 def live_member_error(data_dir: object) -> DirectoryInUseError:
     """Return the refusal of a test whose node has the directory of a real member."""
     return DirectoryInUseError(
-        f"a member process uses {data_dir}, or `rafthttp member` has marked it, and a test would"
+        f"a member process uses {data_dir}, or `rafthttp member` has reserved it, and a test would"
         " change its state."
         f" Run the test with {VARIABLE}=test, or without data_dir= and RAFTHTTP_DATA_DIR"
     )

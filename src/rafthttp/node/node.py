@@ -293,7 +293,7 @@ class Node(Generic[M]):
         With `workers`, a process of a web server starts the member process if there is none, and
         waits for its copy of the state. A script gets a copy from a member process that runs, or
         else runs the member itself. A test always runs the member itself. Once `rafthttp member`
-        has marked the data directory, servers and scripts only get a copy, and tests are refused.
+        has reserved the data directory, servers and scripts only get a copy, and tests are refused.
 
         Raises:
             StorageError: the data directory cannot be used.

@@ -206,7 +206,7 @@ class NodeProcess:
 
     def refuse_workers(self, server: str) -> None:
         """Raise `ConfigError` if this node has workers, whose sockets a server cannot pass on."""
-        if self._host.uses_workers and self._host.mark() is None:
+        if self._host.uses_workers and self._host.reservation() is None:
             raise ConfigError(
                 f"a node in {server} cannot have workers. Run one process on each host, without"
                 " workers=True or RAFTHTTP_WORKERS, and use rafthttp.Client in all others. Or run"

@@ -200,7 +200,7 @@ class Runner:
         """Return whether a member process runs on this host, or `rafthttp member` runs one here."""
         with suppress(ConfigError):
             self._host.check()
-            return self._host.mark() is not None or self._host.finds_member()
+            return self._host.reservation() is not None or self._host.finds_member()
         return False
 
     def attach_without_copy(self) -> None:
@@ -348,7 +348,7 @@ class Runner:
         typed = self._typed
         node = self._node
         assert typed is not None, "`Host.check` refuses an FSM"
-        if self._host.mark() is None and self._host.run_role is not ProcessRole.TASK_WORKER:
+        if self._host.reservation() is None and self._host.run_role is not ProcessRole.TASK_WORKER:
             settings = self.member_setup.complete(
                 self.arguments.settings, keeps_data=False, is_typed=True
             )

@@ -16,7 +16,7 @@ from werkzeug.test import EnvironBuilder, run_wsgi_app
 from harness.servers.echoing_member import echoing_member
 from rafthttp import ConfigError, Node, StateMachine
 from rafthttp.host.passing import Passer
-from rafthttp.host.place.place import DirectoryMark
+from rafthttp.host.place.place import Reservation
 from rafthttp.node.web.wsgi import wsgi
 
 LARGEST = 200_000
@@ -141,5 +141,5 @@ def test_a_server_without_a_plain_socket_answers_501_and_serves_the_application(
         assert get("/rafting") == ("200 OK", b"hello")
         assert host.calls == {"WEB_SERVER"}
         assert (b"--listen" in text, caplog.text.count("--listen")) == (True, 1)
-        host.mark = lambda: DirectoryMark(listen="127.0.0.1:1")
+        host.reservation = lambda: Reservation(listen="127.0.0.1:1")
         assert get("/raft/healthz") == ("200 OK", b"ok\n")

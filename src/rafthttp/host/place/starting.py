@@ -100,7 +100,7 @@ def is_locked(path: Path) -> bool:
 
 
 class Starting:
-    """Holds the lock on the file `starting`, or on the mark of `rafthttp member`.
+    """Holds the lock on the file `starting`, or on the lock file of `rafthttp member`.
 
     The lock ends when all processes have closed the file.
     """

@@ -187,7 +187,7 @@ class ProcessReport(msgspec.Struct, frozen=True):
         is_stopping: whether it has begun to stop, and reports no more.
         is_replaced: whether it stops for a successor.
         stopped_by: the failure for which it has stopped itself.
-        jobs_in_workers: see `DirectoryMark`.
+        jobs_in_workers: see `Reservation`.
         modules: the modules with jobs that a successor must import, too.
         has_notice: whether a worker with a master has sent a `NOTICE`.
         has_new_workers: see `FirstUse`; None from a member of release 0.6.

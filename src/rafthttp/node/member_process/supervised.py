@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from rafthttp.host.greeting import SILENT_SECONDS, kill_silent
 from rafthttp.host.launch import LaunchOrder
 from rafthttp.host.place.origin import MAIN_NAMES
-from rafthttp.host.place.place import DirectoryMark
+from rafthttp.host.place.place import Reservation
 from rafthttp.host.place.starting import Starting, is_locked
 from rafthttp.host.protocol import messages
 from rafthttp.host.protocol.messages import REPORT_SECONDS, Hello, ProcessReport, Welcome
@@ -125,7 +125,7 @@ class SupervisedMember(HostMember):
     async def _is_beside_server(self) -> bool:
         """Return whether a web server that still runs has the member, or has started it."""
         place = self._place
-        if place.mark() is not None:
+        if place.reservation() is not None:
             return False
         with suppress(TimeoutError):
             async with asyncio.timeout(SILENT_SECONDS):
@@ -160,7 +160,7 @@ class SupervisedMember(HostMember):
     async def _open_services(self, stack: AsyncExitStack) -> dict[bytes, Serve]:
         runner = self._node._runner
         runner.caller_starts_jobs = True  # leaves the jobs to `_start_or_stop_jobs`
-        self._jobs_in_workers = (self._place.mark() or DirectoryMark()).jobs_in_workers
+        self._jobs_in_workers = (self._place.reservation() or Reservation()).jobs_in_workers
         if runner.has_wsgi != runner.has_mount or not runner.mount_has_copy:
             # A Django project may have a wsgi.py and an asgi.py. Only the first was imported then.
             self._jobs_in_workers = self._jobs_in_workers or not runner.has_wsgi

@@ -10,7 +10,7 @@ from typing import Any
 from msgspec import msgpack
 
 from harness.inbox.requests import Peek, Put, Take, UseInbox
-from harness.inbox.state import SINCE, TEXTS_MAX, InboxState
+from harness.inbox.state import INBOX_SINCE, TEXTS_MAX, InboxState
 from rafthttp import RaftError
 from rafthttp.features.feature import Counts, Family, Feature, Features
 from rafthttp.raft import Raft
@@ -50,8 +50,8 @@ class InboxFeature(Feature):
         """Read, write, or wait and write."""
         self._calls[type(operation).__name__] += 1
         call = self._cluster.calls.call
-        if not self._cluster.has_version(SINCE):
-            await self._cluster.wait_for_version(SINCE, UseInbox.subject, seconds)
+        if not self._cluster.has_version(INBOX_SINCE):
+            await self._cluster.wait_for_version(INBOX_SINCE, UseInbox.subject, seconds)
         if isinstance(operation, Peek):
             await self._cluster.read_index(timeout=seconds)
             return self.answer_stale(operation)

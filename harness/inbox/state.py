@@ -4,7 +4,7 @@ from rafthttp import command
 from rafthttp.state.builtin.feature_state import FeatureState
 
 TEXTS_MAX = 2
-SINCE = 8
+INBOX_SINCE = 8
 """The first version of `ClusterState` with the inbox."""
 
 

@@ -8,7 +8,7 @@ from harness.cache.copies import Copies, contents
 from harness.cache.model import CacheModel, outcome_of
 from rafthttp.features.cache import operations
 from rafthttp.features.cache.policies import AGE, FIFO, SIZE, policy_of
-from rafthttp.features.cache.records import BY_AGE, BY_SIZE
+from rafthttp.features.cache.records import BY_AGE_SINCE, BY_SIZE_SINCE
 from rafthttp.features.cache.state import CacheState
 from rafthttp.features.cluster_state import ClusterState
 
@@ -105,7 +105,7 @@ def test_a_reported_read_changes_only_the_order_of_eviction(size):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("version", [BY_SIZE - 1, BY_AGE - 1])
+@pytest.mark.parametrize("version", [BY_SIZE_SINCE - 1, BY_AGE_SINCE - 1])
 def test_the_upgrade_keeps_all_keys_in_their_order_and_they_age_out(monkeypatch, version):
     names = ("pages", "django:1/pages", "celery/results", "django:1/tasks")
     dead = {key: bytes(600 << int(key) % 4) for key in numbered(40)}

@@ -5,7 +5,7 @@ import pytest
 from harness.cache.copies import Copies, contents
 from rafthttp.features.cache import operations
 from rafthttp.features.cache.policies import SESSIONS, SIZE
-from rafthttp.features.cache.records import BY_AGE, BY_SIZE, FAIR_SESSIONS
+from rafthttp.features.cache.records import BY_AGE_SINCE, BY_SIZE_SINCE, FAIR_SESSIONS_SINCE
 from rafthttp.features.cache.state import CacheState
 from rafthttp.features.cluster_state import ClusterState
 
@@ -95,7 +95,7 @@ def test_a_rate_limit_makes_a_namespace_one_of_counters():
 
 @pytest.mark.parametrize(("of_users", "of_crawler"), PLACES)
 def test_entries_before_the_activation_keep_their_rule(monkeypatch, of_users, of_crawler):
-    monkeypatch.setattr(ClusterState, "version", FAIR_SESSIONS - 1)
+    monkeypatch.setattr(ClusterState, "version", FAIR_SESSIONS_SINCE - 1)
     copies = Copies()
     users = write(copies, of_users, "user", 9, LARGE)
     write(copies, of_crawler, "visit", 120, SMALL)
@@ -104,7 +104,9 @@ def test_entries_before_the_activation_keep_their_rule(monkeypatch, of_users, of
 
 @pytest.mark.slow
 @pytest.mark.varying
-@pytest.mark.parametrize("version", [BY_SIZE - 1, BY_AGE - 1, BY_AGE, FAIR_SESSIONS - 1])
+@pytest.mark.parametrize(
+    "version", [BY_SIZE_SINCE - 1, BY_AGE_SINCE - 1, BY_AGE_SINCE, FAIR_SESSIONS_SINCE - 1]
+)
 @pytest.mark.parametrize("name", ["django/sessions", "django:1/sessions"])
 def test_the_activation_evicts_nothing_and_covers_existing_namespaces(monkeypatch, name, version):
     with monkeypatch.context() as earlier:

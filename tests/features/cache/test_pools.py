@@ -8,7 +8,7 @@ from harness.cache.copies import Copies, contents
 from harness.suite.sizes import some_quick
 from rafthttp import EntryTooLargeError, OverloadedError
 from rafthttp.features.cache import state
-from rafthttp.features.cache.records import BY_SIZE
+from rafthttp.features.cache.records import BY_SIZE_SINCE
 from rafthttp.features.cache.sizes import SizeClass
 from rafthttp.features.cluster_state import ClusterState
 
@@ -141,7 +141,7 @@ def test_releases_do_not_use_up_the_namespaces(monkeypatch):
 @pytest.mark.slow
 def test_earlier_entries_keep_their_rules_and_the_upgrade_evicts_nothing(monkeypatch):
     with monkeypatch.context() as earlier:
-        earlier.setattr(ClusterState, "version", BY_SIZE - 1)
+        earlier.setattr(ClusterState, "version", BY_SIZE_SINCE - 1)
         earlier.setattr(state, "NAMESPACES_MAX", 3)
         copies = Copies()
         for number in range(3):

@@ -194,7 +194,7 @@ def test_a_skipped_enum_may_have_its_values_in_a_dataclass_of_pydantic():
 
 
 def test_an_activation_of_an_earlier_library_migrates_the_present_default(monkeypatch):
-    monkeypatch.setattr(active_rules, "LATE_VALUES", active_rules.LATE_VALUES + 1000)
+    monkeypatch.setattr(active_rules, "LATE_VALUES_SINCE", active_rules.LATE_VALUES_SINCE + 1000)
 
     members = take(release(1), release(2, FEE, Decimal(5), [(2, to_euros)]))
 

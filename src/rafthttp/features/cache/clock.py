@@ -1,7 +1,7 @@
 """`CacheClock`: lets the time in the log leap only if the clocks of two hosts agree.
 
-Under `BY_SIZE`, the cache ignores the time of an entry that is more than `LEAP_NS` ahead of what
-monotonic clocks have counted. Either the leader's clock is wrong, or nobody has counted: all
+Under `BY_SIZE_SINCE`, the cache ignores the time of an entry that is more than `LEAP_NS` ahead of
+what monotonic clocks have counted. Either the leader's clock is wrong, or nobody has counted: all
 members were down, or the sender has just started. To tell these apart:
 
 1. A process whose own clock is also ahead of the log opens a poll (`CacheState.poll_clocks`).
@@ -18,7 +18,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from rafthttp.features.cache.records import BY_SIZE, CLOCKS_MIN, LEAP_NS
+from rafthttp.features.cache.records import BY_SIZE_SINCE, CLOCKS_MIN, LEAP_NS
 from rafthttp.features.cache.state import CacheState
 from rafthttp.raft.errors import CommandError, Outcome, RaftError
 from rafthttp.raft.raft import Raft
@@ -45,7 +45,7 @@ class CacheClock(LogClock):
         """Return whether a write must `poll` first, or a leap could end its key at once."""
         ahead_ns = time.time_ns() - least_ns
         error_ns = ahead_ns - self._ahead_ns if self._has_polled else abs(ahead_ns)
-        return error_ns > LEAP_NS // 2 and self._cluster.has_version(BY_SIZE)
+        return error_ns > LEAP_NS // 2 and self._cluster.has_version(BY_SIZE_SINCE)
 
     async def for_change(self, seconds: float) -> tuple[int, float]:
         """Return `least_ns` for a command, after a `poll` if needed, and the seconds left."""
@@ -82,7 +82,7 @@ class CacheClock(LogClock):
     async def _confirm(self, began_ns: int, seconds: float) -> None:
         cluster = self._cluster
         leap_ns = min(began_ns, cluster.fsm.history.time_ns) - cluster.state.clock_ns
-        if leap_ns > LEAP_NS // 2 and cluster.has_version(BY_SIZE):
+        if leap_ns > LEAP_NS // 2 and cluster.has_version(BY_SIZE_SINCE):
             await self.poll(seconds)
 
     async def answer_polls(self, raft: Raft) -> None:

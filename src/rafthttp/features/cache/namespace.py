@@ -50,7 +50,7 @@ class Namespace:
     Beyond its limit it drops expired keys of the earliest slot, and then the keys that were written
     longest ago. For that order, a read that `mark_read` gets counts as a write.
 
-    Under `BY_SIZE`, it first chooses a size class (`sizes.py`), unless its policy is `FIFO`.
+    Under `BY_SIZE_SINCE`, it first chooses a size class (`sizes.py`), unless its policy is `FIFO`.
 
     Attributes:
         size_bytes_max: the limit.
@@ -61,15 +61,15 @@ class Namespace:
         deadlines: of the keys that have one.
         oldest: the next keys to evict, in reverse order. To find the first key of `records`, Python
             skips all keys that were deleted before it. So many are looked up at once.
-            Under `BY_SIZE`, it has only those of class 0.
+            Under `BY_SIZE_SINCE`, it has only those of class 0.
         is_by_size: whether it has size classes. Otherwise all keys count as class 0.
         classes: those above 0 that have keys.
         written_ns: the time of the last change.
         pool: see `pools.py`; empty for none.
-        policy: one of `policies.py`. Before `BY_AGE`, it and the fields below are unused.
+        policy: one of `policies.py`. Before `BY_AGE_SINCE`, it and the fields below are unused.
         written_bytes: the stamp of a key that is used now (`sizes.py`).
         young: the recently used keys among those with the smallest values; None with `FIFO`.
-        stored_ns: with `FIFO`, when each key was written, unless that was before `BY_AGE`.
+        stored_ns: with `FIFO`, when each key was written, unless that was before `BY_AGE_SINCE`.
         evicted_age_ns: how long the last evicted key was stored; None if `stored_ns` lacked it.
     """
 
@@ -91,14 +91,14 @@ class Namespace:
     evicted_age_ns: int | None = None
 
     def sort_by_size(self) -> None:
-        """Go on with the rules of `BY_SIZE`. This looks at each key once, and removes none."""
+        """Go on with the rules of `BY_SIZE_SINCE`. This looks at each key once and removes none."""
         self.is_by_size, self.oldest = True, {}
         for key, record in self.records.items():
             if len(record) > TINY_RECORD_MAX:
                 self._add_to_class(key, cost_of(key, len(record) - VALUE_AT), record, None)
 
     def adopt_policy(self, policy: str) -> None:
-        """Go on with the rules of `BY_AGE`. This looks at no key, and removes none."""
+        """Go on with the rules of `BY_AGE_SINCE`. This looks at no key, and removes none."""
         self.policy = policy
         if policy != FIFO:
             self.young = YoungKeys()

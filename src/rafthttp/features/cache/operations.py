@@ -21,7 +21,9 @@ from msgspec import Meta, Struct, msgpack
 
 from rafthttp.features.cache.namespace import Namespace
 from rafthttp.features.cache.records import (
-    BY_SIZE,
+    BY_SIZE_SINCE,
+    CACHE_SINCE,
+    EXCHANGE_SINCE,
     INTEGER,
     INTEGER_MAX,
     INTEGER_MIN,
@@ -30,6 +32,7 @@ from rafthttp.features.cache.records import (
     NAME_LENGTH_MAX,
     NEVER,
     OPERATION_SIZE_BYTES_MAX,
+    RESULTS_SINCE,
     TEXT,
     VALUE_AT,
     VALUE_SIZE_BYTES_MAX,
@@ -61,7 +64,7 @@ class _Operation(Struct, array_like=True, tag=str.lower, forbid_unknown_fields=T
     namespace: NamespaceName
 
     is_query: ClassVar[bool] = False
-    since: ClassVar[int] = 5
+    since: ClassVar[int] = CACHE_SINCE
     """No member writes it before this version of `ClusterState` is active."""
 
 
@@ -91,7 +94,7 @@ class Scan(_Operation):
     position: _Count
 
     is_query: ClassVar[bool] = True
-    since: ClassVar[int] = BY_SIZE
+    since: ClassVar[int] = BY_SIZE_SINCE
 
 
 class _WriteOperation(_Operation):
@@ -199,7 +202,7 @@ class Hit(_WriteOperation):
 class Announce(Store):
     """Store values, and broadcast each to `topic_of` its key, for those who wait for it."""
 
-    since: ClassVar[int] = 8
+    since: ClassVar[int] = RESULTS_SINCE
 
     def broadcasts(self) -> list[tuple[str, bytes]]:
         """Return the topics and bodies. That of a large value is empty: listeners read the key."""
@@ -215,7 +218,7 @@ class Exchange(Announce):
     digest: Annotated[bytes, Meta(max_length=32)]
     """The `digest_of` that value."""
 
-    since: ClassVar[int] = 11
+    since: ClassVar[int] = EXCHANGE_SINCE
 
     def apply(self, space: Namespace, now_ns: int) -> bytes:
         """Change a namespace, and return the result."""
@@ -239,7 +242,7 @@ class Append(_WriteOperation):
     ttl_ns: _Ttl
     room_bytes: _Count
 
-    since: ClassVar[int] = 8
+    since: ClassVar[int] = RESULTS_SINCE
 
     def apply(self, space: Namespace, now_ns: int) -> int:
         """Change a namespace, and return the result."""

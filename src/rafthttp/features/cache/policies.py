@@ -1,4 +1,4 @@
-"""Which keys a full namespace evicts under `BY_AGE`. All of this is part of the stored format.
+"""Which keys a full namespace evicts under `BY_AGE_SINCE`. This is part of the stored format.
 
 The name of a namespace decides, because clients of earlier releases must be covered, too.
 """
@@ -14,7 +14,7 @@ SIZE: Final = "size"
 """The fullest size class loses a key, so that a flood displaces no idle session of another size."""
 SESSIONS: Final = "sessions"
 """As `SIZE`, but small keys take their room from small ones, if those take the most.
-Under `FAIR_SESSIONS`, it replaces `SIZE` where a namespace `has_only_sessions`."""
+Under `FAIR_SESSIONS_SINCE`, it replaces `SIZE` where a namespace `has_only_sessions`."""
 FIFO: Final = "fifo"
 """The key that was written longest ago goes, whatever its size and its reads."""
 

@@ -3,7 +3,7 @@
 A project may have another prefix in each release, so they share their limit. The name decides,
 because clients of earlier releases must be covered, too. A write never evicts the keys of a
 namespace with a higher limit, nor counts them.
-A namespace from before `BY_SIZE` keeps a limit of its own, so that an upgrade evicts nothing.
+A namespace from before `BY_SIZE_SINCE` keeps a limit of its own, so that an upgrade evicts nothing.
 """
 
 from __future__ import annotations

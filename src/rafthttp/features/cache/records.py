@@ -35,14 +35,20 @@ SIZE_BYTES_DEFAULT: Final = 64 << 20
 KEY_COST_BYTES: Final = 200
 """About what Python needs for a key, beside its text and its content."""
 
-BY_SIZE: Final = 7
+CACHE_SINCE: Final = 5
+"""The version of `ClusterState` that has the cache."""
+BY_SIZE_SINCE: Final = 7
 """From this version of `ClusterState` on, the cache evicts by size, has pools and scans, names
 the log index in the answer to a change, and trusts no single clock."""
-LOCAL_READS: Final = 9
+RESULTS_SINCE: Final = 8
+"""From this version on, the cache has the operations for the results of tasks."""
+LOCAL_READS_SINCE: Final = 9
 """From this version on, namespaces can be shared, and leaders honour host leases."""
-BY_AGE: Final = 13
+EXCHANGE_SINCE: Final = 11
+"""From this version on, the cache has the operation `Exchange`."""
+BY_AGE_SINCE: Final = 13
 """From this version on, each namespace has an eviction policy, and reads count."""
-FAIR_SESSIONS: Final = 15
+FAIR_SESSIONS_SINCE: Final = 15
 """From this version on, namespaces of sessions have the policy `SESSIONS`."""
 LEAP_NS: Final = 2 * 10**9
 """How far the clock of one leader can move the time in the log ahead (`clock.py`)."""

@@ -1,14 +1,14 @@
-"""Size classes, by which a full cache chooses what to evict under `BY_SIZE`.
+"""Size classes, by which a full cache chooses what to evict under `BY_SIZE_SINCE`.
 
 Each class has values of up to twice the size of the one before. The fullest class loses its oldest
 key, so a flood of values displaces its own kind. Small keys, such as counters, lockouts and
 one-time codes, yield only while they take more than three quarters of the limit. With the policy
 `SESSIONS`, they also yield to other small keys while they take more than any large class.
 
-Under `BY_AGE`, a key above class 0 has a *stamp*: how many bytes had been written to its namespace
-or pool at its last write or reported read. Its *age* is the bytes that were written since. With the
-policy `AGE`, a large class is passed over unless its oldest key is at least half as old as the
-oldest large key. So keys that nobody uses cannot keep the share of their class.
+Under `BY_AGE_SINCE`, a key above class 0 has a *stamp*: how many bytes had been written to its
+namespace or pool at its last write or reported read. Its *age* is the bytes that were written
+since. With the policy `AGE`, a large class is passed over unless its oldest key is at least half as
+old as the oldest large key. So keys that nobody uses cannot keep the share of their class.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class SizeClass:
     """The keys of one namespace in a class above 0.
 
     Attributes:
-        keys: with their stamps, the oldest first. A key from before `BY_AGE` has None.
+        keys: with their stamps, the oldest first. A key from before `BY_AGE_SINCE` has None.
         size_bytes: what they count.
         oldest: the same as `Namespace.oldest`, for them.
         oldest_stamp: the stamp of the oldest key.

@@ -10,10 +10,10 @@ from rafthttp.features.cache import operations, pools
 from rafthttp.features.cache.namespace import ON_EVICTION, Namespace
 from rafthttp.features.cache.policies import AGE, FIFO, SESSIONS, SIZE, has_only_sessions, policy_of
 from rafthttp.features.cache.records import (
-    BY_AGE,
-    BY_SIZE,
+    BY_AGE_SINCE,
+    BY_SIZE_SINCE,
     CLOCKS_MIN,
-    FAIR_SESSIONS,
+    FAIR_SESSIONS_SINCE,
     LEAP_NS,
     NAMESPACES_MAX,
 )
@@ -38,7 +38,7 @@ class Watcher(Protocol):
 
 
 def _recognize_sessions(name: str, space: Namespace) -> None:
-    """Go on with the rule of `FAIR_SESSIONS`. This looks at no key, and removes none."""
+    """Go on with the rule of `FAIR_SESSIONS_SINCE`. This looks at no key, and removes none."""
     if space.policy == SIZE and has_only_sessions(name):
         space.policy = SESSIONS
 
@@ -53,7 +53,7 @@ class CacheState(Expiring, FeatureState):
     pool_bytes: dict[str, int]
     """For each pool, the sum of `size_bytes` of its namespaces."""
     cache_index: int
-    """Of the last entry that may have changed a key or the clock; 0 before `BY_SIZE`."""
+    """Of the last entry that may have changed a key or the clock; 0 before `BY_SIZE_SINCE`."""
     clock_poll: int
     """The log index of the open poll (`clock.py`), or 0."""
     clocks: dict[str, int]
@@ -63,15 +63,16 @@ class CacheState(Expiring, FeatureState):
     lease_members: list[str]
     """The ids of the members that have shown a leader that they know leases."""
     pool_written_bytes: dict[str, int]
-    """For each pool with keys, the `written_bytes` that its namespaces share under `BY_AGE`."""
+    """For each pool with keys, the `written_bytes` that its namespaces share under
+    `BY_AGE_SINCE`."""
 
     def upgrade(self, earlier_version: int) -> None:
         """Give each namespace its policy (`FeatureState.upgrade`)."""
         super().upgrade(earlier_version)
-        if earlier_version < BY_AGE <= self._active_version:
+        if earlier_version < BY_AGE_SINCE <= self._active_version:
             for name, space in self.namespaces.items():
                 self._adopt_policy(name, space)
-        if earlier_version < FAIR_SESSIONS <= self._active_version:
+        if earlier_version < FAIR_SESSIONS_SINCE <= self._active_version:
             for name, space in self.namespaces.items():
                 _recognize_sessions(name, space)
 
@@ -124,7 +125,7 @@ class CacheState(Expiring, FeatureState):
         if self.shared_namespaces:
             ON_EVICTION.set(partial(self._on_eviction, {}))
         entry, now_ns = self.entry, max(self.clock_ns, least_ns)
-        if is_by_size := entry.version >= BY_SIZE:
+        if is_by_size := entry.version >= BY_SIZE_SINCE:
             self.cache_index = entry.index
         if entry._time_ns <= now_ns + LEAP_NS or not is_by_size or not self.clock_ns:
             now_ns = max(now_ns, entry._time_ns)
@@ -157,11 +158,11 @@ class CacheState(Expiring, FeatureState):
         now_ns = self.advance_clock(least_ns)
         known = self.namespaces.get(change.namespace)
         space, entry = known or Namespace(), self.entry
-        is_by_size = entry.version >= BY_SIZE
+        is_by_size = entry.version >= BY_SIZE_SINCE
         if is_by_size and not space.is_by_size and space.policy != FIFO:
             space.sort_by_size()
             space.pool = "" if known else pools.pool_of(change.namespace)
-        if entry.version >= BY_AGE:
+        if entry.version >= BY_AGE_SINCE:
             self._prepare(space, change)
         size_bytes = space.size_bytes
         fair_bytes = pools.fair_bytes(space)
@@ -197,7 +198,7 @@ class CacheState(Expiring, FeatureState):
         """Bring the policy and `written_bytes` of a namespace up to date, before a change."""
         if not space.policy:
             self._adopt_policy(change.namespace, space)
-            if self.entry.version >= FAIR_SESSIONS:
+            if self.entry.version >= FAIR_SESSIONS_SINCE:
                 _recognize_sessions(change.namespace, space)
         if type(change) is operations.Hit and space.policy in (AGE, SESSIONS) and not space.pool:
             space.policy = SIZE  # rate limits may have a namespace of any name
@@ -303,7 +304,7 @@ class CacheState(Expiring, FeatureState):
     def _add(self, name: str, space: Namespace) -> None:
         if len(self.namespaces) >= NAMESPACES_MAX:
             empty = next((one for one, other in self.namespaces.items() if not other.records), None)
-            if empty is None and self.entry.version >= BY_SIZE:
+            if empty is None and self.entry.version >= BY_SIZE_SINCE:
                 empty = self._clear_earliest_prefix(space)
             if empty is None:
                 raise OverloadedError(

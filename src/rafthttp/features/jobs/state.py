@@ -15,6 +15,9 @@ of the leader comes from a wrong clock. Servers with NTP are within milliseconds
 STEADY_SECONDS: Final = 60.0
 """A job that runs all the time has overcome its earlier failures when it has run for so long."""
 
+ATTEMPTS_SINCE: Final = 3
+"""The version of `ClusterState` that has `Runs.begin_attempt` and `Runs.end_attempt`."""
+
 REQUESTS_SINCE: Final = 15
 """The version of `ClusterState` that has `Runs.request_run`."""
 
@@ -169,7 +172,7 @@ class Runs(Locks):
     @query
     def has_attempts(self) -> bool:
         """Return whether all members know the commands of version 3."""
-        return self._active_version >= 3
+        return self._active_version >= ATTEMPTS_SINCE
 
     @command
     def declare(self, schedules: dict[str, str], unchanged: list[str]) -> list[int]:

@@ -14,6 +14,9 @@ from rafthttp.features.locks.turns import Turns
 from rafthttp.state.builtin.feature_state import FeatureState
 from rafthttp.state.machine import command
 
+CLAIM_TIMES_SINCE: Final = 3
+"""The version of `ClusterState` that has `Claim.since`."""
+
 HELD_TIMES_SINCE: Final = 15
 """The version of `ClusterState` that has `Claim.held_since`."""
 
@@ -89,7 +92,8 @@ class Locks(FeatureState):
             self.claims[fence].renewed = self.entry.index
             return fence, fence == queue[0]
         fence = fences[name, request] = self.entry.index
-        since = round(self.entry.time.timestamp() * 1000) if self.entry.version >= 3 else 0
+        has_time = self.entry.version >= CLAIM_TIMES_SINCE
+        since = round(self.entry.time.timestamp() * 1000) if has_time else 0
         self.claims[fence] = Claim(name, owner, request, ttl, fence, since)
         queue.append(fence)
         if fence == queue[0]:

@@ -289,7 +289,7 @@ def normalize_key(key: object) -> str:
 
 
 def stored_key(key: str) -> str:
-    """Return the key of a `Put` as the state has it from `CHECKED_TASKS` on.
+    """Return the key of a `Put` as the state has it from `CHECKED_TASKS_SINCE` on.
 
     Which characters beyond ASCII are printable depends on the version of Python. So one process
     may have hashed a key that another has kept.

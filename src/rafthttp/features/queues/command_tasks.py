@@ -17,7 +17,7 @@ from rafthttp.features.queues.calls import stored_key
 from rafthttp.features.queues.operations import Cancel, Put
 from rafthttp.raft.errors import VersionError
 from rafthttp.raft.types import Log
-from rafthttp.state.builtin.feature_state import CHECKED_TASKS
+from rafthttp.state.builtin.feature_state import CHECKED_TASKS_SINCE
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.values.measures import Measure
 from rafthttp.state.values.table import ClassTable
@@ -79,13 +79,13 @@ class CommandTasks:
     ) -> int:
         """Add a task, and return the number of its message."""
         queues = self._queues
-        if queues._active_version < records.SINCE:
+        if queues._active_version < records.QUEUES_SINCE:
             raise VersionError(
                 "self.enqueue is new, and not all members know it yet. Raise the `version` of the"
                 " state machine, and enqueue only where self.entry.version is at least that"
             )
         class_table = self._table()
-        is_checked = queues._active_version >= CHECKED_TASKS
+        is_checked = queues._active_version >= CHECKED_TASKS_SINCE
         is_tolerant = is_checked and class_table.is_tolerant
         put = build_command_put(class_table, task, args, kwargs, *options, is_tolerant=is_tolerant)
         measure = None

@@ -102,8 +102,10 @@ class QueueFeature(Feature):
     ) -> bytes:
         """Read, wait, or apply a change once (`Feature.answer`)."""
         cluster = self._cluster
-        if not cluster.has_version(records.SINCE):
-            await cluster.wait_for_version(records.SINCE, operations.UseQueues.subject, seconds)
+        if not cluster.has_version(records.QUEUES_SINCE):
+            await cluster.wait_for_version(
+                records.QUEUES_SINCE, operations.UseQueues.subject, seconds
+            )
         await self._check_producer(operation, seconds)
         match operation:
             case Receive():

@@ -11,7 +11,7 @@ from msgspec import Struct
 from rafthttp.state.values.checksums import PartlyCompared
 from rafthttp.state.values.measures import Measure
 
-SINCE: Final = 8
+QUEUES_SINCE: Final = 8
 """The version of `ClusterState` that has queues and broadcasts."""
 ENDINGS_SINCE: Final = 11
 """The version that has `operations.Update`, side lanes, reports of dead letters and `UNLIMITED`."""
@@ -92,7 +92,7 @@ class Message(PartlyCompared):
         times: The message was delivered this many times.
         attempts: This many deliveries have ended with "retry" or "dead".
         losses: This many deliveries have ended with the loss of its consumer.
-        measure: This counts in place of a body that a command wrote, from `CHECKED_TASKS` on.
+        measure: This counts in place of a body that a command wrote, from `CHECKED_TASKS_SINCE` on.
             It is a `Measure` as a plain tuple. With a new class here, release 0.6 would report
             a damaged snapshot, and not that it needs an upgrade.
         label: This is `REPORT_LABEL`, the label of the message's refusal (`refusals`), or empty.

@@ -42,7 +42,7 @@ from rafthttp.features.queues.revocations import Revocations
 from rafthttp.features.queues.ring import Ring
 from rafthttp.features.queues.waiting_tasks import find_unfit_tasks
 from rafthttp.raft.errors import QueueFullError
-from rafthttp.state.builtin.feature_state import CHECKED_TASKS
+from rafthttp.state.builtin.feature_state import CHECKED_TASKS_SINCE
 from rafthttp.state.machine import StateMachine, command
 from rafthttp.state.marks.fit import Fit
 from rafthttp.state.values.measures import Measure
@@ -156,7 +156,7 @@ class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
     def upgrade(self, earlier_version: int) -> None:
         """Give earlier messages the form of the active version (`FeatureState.upgrade`)."""
         super().upgrade(earlier_version)
-        if earlier_version < CHECKED_TASKS <= self._active_version:
+        if earlier_version < CHECKED_TASKS_SINCE <= self._active_version:
             self._upgrade_measures()
         if earlier_version < records.ENDINGS_SINCE <= self._active_version:
             self._upgrade_lanes()
@@ -193,11 +193,11 @@ class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
             self._add_queued_bytes(queue, len(message.key) - len(earlier_key))
 
     def uncompared_fields(self) -> frozenset[str]:
-        """Name what depends on bodies, until `CHECKED_TASKS` (`FeatureState.uncompared_fields`)."""
+        """Name what depends on bodies, until `CHECKED_TASKS_SINCE` (see `FeatureState`)."""
         inherited = super().uncompared_fields()
         return (
             inherited
-            if self._active_version >= CHECKED_TASKS
+            if self._active_version >= CHECKED_TASKS_SINCE
             else inherited | _BODY_DEPENDENT_FIELDS
         )
 
@@ -253,7 +253,7 @@ class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
         """
         match change:
             case Put():
-                if self._active_version >= CHECKED_TASKS:
+                if self._active_version >= CHECKED_TASKS_SINCE:
                     change.key = stored_key(change.key)
                 is_unlimited = change.is_sequel and change.length_max == records.UNLIMITED
                 may_refuse = not (is_unlimited and self._active_version >= records.ENDINGS_SINCE)

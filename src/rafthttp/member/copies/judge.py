@@ -13,7 +13,8 @@ finds it. In each round, three rules apply in this order:
    been a majority when the difference was found (`disputes.py`).
 3. Other differences are only reported. Different results start a comparison of the whole state.
 
-Until `CHECKED_REPLAYS` is active, harmless results change the checksums, so only rule 3 applies.
+Until `CHECKED_REPLAYS_SINCE` is active, harmless results change the checksums, so only rule 3
+applies.
 
 Example:
     Three voters had the same checksum at index 10. The leader n1 now asks for the checksum at index

@@ -66,7 +66,7 @@ class Verdict(msgspec.Struct, array_like=True):
 
 
 class ReportRequest(msgspec.Struct, array_like=True):
-    """A request for a `StateReport`, once `CHECKED_REPLAYS` is active.
+    """A request for a `StateReport`, once `CHECKED_REPLAYS_SINCE` is active.
 
     Attributes:
         index: The member reports its checksum at the command with this index.

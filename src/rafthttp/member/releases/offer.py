@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.member.releases.hold import ReleaseHold
 from rafthttp.raft.raft import Raft
+from rafthttp.state.builtin.versions import FORMAT_1_SINCE
 from rafthttp.state.replica.fsm import TypedFSM
 
 if TYPE_CHECKING:
@@ -74,5 +75,5 @@ class Offer:
                 "%s: the cluster has changed to %s. No member can go back to an earlier release of"
                 " raft-http that lacks this version. You need not do anything",
                 self._raft.id,
-                f"format 2 and {version}" if upgraded_from == 1 else version,
+                f"format 2 and {version}" if upgraded_from == FORMAT_1_SINCE else version,
             )

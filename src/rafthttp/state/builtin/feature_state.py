@@ -9,7 +9,7 @@ from rafthttp.state.machine import StateMachine
 from rafthttp.state.marks.fit import Fit
 from rafthttp.state.values.table import ClassTable
 
-CHECKED_TASKS: Final = 10
+CHECKED_TASKS_SINCE: Final = 10
 """From this version of `ClusterState` on, checksums cover what a command enqueues, its message has
 a `Measure`, and `ClassTable.is_canonical` holds."""
 

@@ -41,8 +41,8 @@ class EarlierParts:
     Args:
         before: the rules until then.
         after: the rules from then on.
-        follows_skips: whether it has `LATE_VALUES`. Earlier ones give a skipped part its present
-            default.
+        follows_skips: whether it has `LATE_VALUES_SINCE`. Earlier ones give a skipped part its
+            present default.
     """
 
     def __init__(self, before: Rules, after: Rules, *, follows_skips: bool) -> None:

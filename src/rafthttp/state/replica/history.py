@@ -7,7 +7,8 @@ lets them cover the whole state (`comparison`).
 
 Results may differ although the states do not, so they have a second checksum. It is a sum: two
 copies can compare what was added between two entries, whatever differed earlier. Until
-`CHECKED_REPLAYS` is active, the first checksum covers results and the classes of exceptions, too.
+`CHECKED_REPLAYS_SINCE` is active, the first checksum covers results and the classes of exceptions,
+too.
 """
 
 from __future__ import annotations
@@ -87,7 +88,7 @@ class History:
         self.checksum = self.next_sample_ns = 0
 
     def add_checked(self, index: int, data: bytes, result: bytes | None) -> None:
-        """Add a command while `CHECKED_REPLAYS` is active.
+        """Add a command while `CHECKED_REPLAYS_SINCE` is active.
 
         Args:
             index: Of its log entry.

@@ -211,7 +211,7 @@ class Rules:
         """Prepare the state for the rules that an activation has put in the place of these."""
 
     def newest_items(self) -> bytes:
-        """Encode the last items of each field: the sample until `SMALL_SAMPLES` is active."""
+        """Encode the last items of each field: the sample until `SMALL_SAMPLES_SINCE` is active."""
         return b""
 
     def check_not_too_old(self) -> None:

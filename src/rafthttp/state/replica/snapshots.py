@@ -3,9 +3,10 @@
 It is a magic number, the head of `History`, and pieces of fields. The library's state comes first,
 as its schemas say how to read the application's.
 
-It has only what is active, so a release that is withdrawn leaves no trace. Under `CHECKED_REPLAYS`,
-the next activation resets all else. Before that, the log may go on with an activation that keeps
-it. So there is no snapshot while a new field or attribute has another value than its default.
+It has only what is active, so a release that is withdrawn leaves no trace. Under
+`CHECKED_REPLAYS_SINCE`, the next activation resets all else. Before that, the log may go on with an
+activation that keeps it. So there is no snapshot while a new field or attribute has another value
+than its default.
 
 During a hold, commands may fill and read new fields for days, and a replay needs those values. So
 a snapshot then has the application's fields twice: first whole, under names that begin with the

@@ -48,7 +48,10 @@ class WholeState:
 
 
 def _checksum(fsm: TypedFSM[StateMachine]) -> int:
-    """Return the checksum of what a snapshot has: under `CHECKED_REPLAYS`, only what is active."""
+    """Return the checksum of what a snapshot has.
+
+    From `CHECKED_REPLAYS_SINCE` on, that is only what is active.
+    """
     checksum = 0
     for rules in fsm.rules.of.values():
         values = vars(rules.machine)

@@ -60,6 +60,8 @@ class Model:
         self.stopped = []
         self.needed_and_stopped = []
         self.budget_allows = True
+        self.headline = "Headline"
+        self.detail = "Detail."
 
     def count_healthy(self, without=None, *, with_stopping=True):
         return sum(
@@ -122,8 +124,8 @@ class Model:
     def ask_members(self, _):
         overview = {
             "asked": min(self.voters),
-            "headline": "Headline",
-            "detail": "Detail.",
+            "headline": self.headline,
+            "detail": self.detail,
             "leader": min(self.voters) if self.is_quorum(self.count_healthy()) else None,
             "servers": [
                 {"id": name, "may_stop": self.is_quorum(self.count_healthy(without=name))}
@@ -236,7 +238,9 @@ def test_an_upgrade_repairs_an_installation_that_never_started(hooks, count):
 def test_without_a_leader_no_member_that_runs_is_stopped(hooks):
     model = Model(hooks, 3)
     model.voters |= {"r-3", "r-4", "r-5"}
-    assert model.upgrade("new") == "Headline. Detail."
+    model.headline = "No leader"
+    model.detail = "Only 3 of 6 voters answer."
+    assert model.upgrade("new") == "No leader. Only 3 of 6 voters answer."
     assert model.stopped == []
 
 

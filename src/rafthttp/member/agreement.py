@@ -301,18 +301,30 @@ class Agreement:
         The leader calls this before the change. `leaving` is the member that loses its vote or is
         removed, if any. `Disputes.check_change` raises to refuse the change, unless it is forced.
         """
+        await self._pass_on_hold(leaving)
+        if not force:
+            await self._sweep_recent_changes()
+        await self._disputes.check_change(leaving, force)
+        if leaving is not None:
+            await self._note_whether_rejoining(leaving, force)
+
+    async def _pass_on_hold(self, leaving: Server | None) -> None:
+        """Give a hold to all members that stay, so that it does not end with one that leaves."""
         if self.hold.is_held:
             async with self.deciding:
                 if self.hold.is_held:  # an operator may have ended it meanwhile
                     members = self._raft.get_configuration().configuration
                     staying = [member for member in members if member != leaving]
                     await self.hold.ask(staying, Step.BEGIN, ANSWER_SECONDS)
+
+    async def _sweep_recent_changes(self) -> None:
+        """Compare what has changed since the last sweep, so that a dispute shows in time."""
         has_unswept_changes = self._fsm.changed_index > self._sweeper.last_sweep.before
-        if not force and self._fsm.rules.is_checked and has_unswept_changes:
+        if self._fsm.rules.is_checked and has_unswept_changes:
             await self._sweeper.sweep_briefly()
-        await self._disputes.check_change(leaving, force)
-        if leaving is None:
-            return
+
+    async def _note_whether_rejoining(self, leaving: Server, force: bool) -> None:
+        """Let an activation wait for a leaving member only if it will join again."""
         self._poller.forget_rejoin(leaving)
         if force or not self._fsm.rules.differ or leaving.id == self._raft.id:
             return

@@ -13,17 +13,12 @@ from __future__ import annotations
 
 import abc
 import inspect
-import sys
-from contextlib import suppress
-from contextvars import ContextVar
-from typing import Any, BinaryIO, Final, Protocol, cast, runtime_checkable
+from typing import Any, BinaryIO, Protocol, cast, runtime_checkable
 
 from rafthttp.public_names import accepts_first_release
 from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.support.blocking_default import FalseByDefault
 from rafthttp.raft.types import Configuration, Index, Log
-
-_ASKED_FSM: Final = ContextVar[object]("rafthttp_asked_fsm", default=None)
-"""The `__getattr__` of this state machine is looking for `blocking`."""
 
 
 class CaptureLostError(Exception):
@@ -72,54 +67,12 @@ def check_fsm(fsm: object) -> None:
 
 def is_blocking(fsm: FSM) -> bool:
     """Return whether `fsm` asks for a thread. A method or a list named `blocking` does not."""
-    if isinstance(inspect.getattr_static(fsm, "blocking", None), _FalseByDefault):
+    if isinstance(inspect.getattr_static(fsm, "blocking", None), FalseByDefault):
         return False
     try:
         return fsm.blocking is True
     except Exception:  # noqa: BLE001 - a registered class lacks it; a property may raise anything
         return False
-
-
-class _FalseByDefault:
-    """The value of `FSM.blocking`, which gives way if the application has its own use for the name.
-
-    A plain False would become the default of a dataclass's field, and would hide the attribute of a
-    later base class or of `__getattr__`. The annotation stays: pydantic makes a field of it, which
-    the snapshots of release 0.8 may hold.
-    """
-
-    def __get__(self, fsm: Any, owner: Any) -> Any:
-        later_bases: Any = super(FSM, owner if fsm is None else fsm)
-        with suppress(AttributeError):
-            return later_bases.blocking
-        if fsm is not None:
-            return _ask_getattr(fsm)
-        if any(_declares_blocking(cls) for cls in owner.__mro__ if cls is not FSM):
-            raise AttributeError(f"the field {owner.__name__}.blocking has no default")
-        return False
-
-
-def _ask_getattr(fsm: Any) -> Any:
-    """Return the `blocking` that the state machine's `__getattr__` finds, or else False."""
-    if _ASKED_FSM.get() is fsm:  # that of pydantic repeats the normal look-up
-        return False
-    token = _ASKED_FSM.set(fsm)
-    try:
-        return fsm.__getattr__("blocking")
-    except (AttributeError, KeyError):
-        return False
-    finally:
-        _ASKED_FSM.reset(token)
-
-
-def _declares_blocking(cls: type) -> bool:
-    if sys.version_info >= (3, 14):  # an annotation may name a class that is defined later
-        from annotationlib import Format
-
-        annotations = inspect.get_annotations(cls, format=Format.FORWARDREF)
-    else:
-        annotations = inspect.get_annotations(cls)
-    return "blocking" in annotations
 
 
 class BytesSnapshot:
@@ -140,7 +93,7 @@ class BytesSnapshot:
 class FSM(abc.ABC):
     """A replicated state machine. Subclass it with the logic of your application."""
 
-    blocking: bool = cast("bool", _FalseByDefault())
+    blocking: bool = cast("bool", FalseByDefault())
     """Set this to True in your class if `apply` may take long, as with a database.
 
     The calls of each batch (`apply`, `store_configuration`, `store_position`, `end_batch`) then run

@@ -173,7 +173,9 @@ def test_a_task_for_several_queues_overtakes_no_other(app, member, requests):
     members = tasks(app, range(6), routing_key="plain")
     members[3].set(queue="audit", routing_key="audit")
     group(members).apply_async()
-    assert requests.lengths == [1, 2, 1, 1, 2]
+    # The first task goes alone. Task 3 ends a batch, and needs a request for each of its queues.
+    tasks_by_request = [[0], [1, 2], [3], [3], [4, 5]]
+    assert requests.lengths == [len(numbers) for numbers in tasks_by_request]
     assert (stored(member), stored(member, "audit")) == (list(range(6)), [3])
 
 
@@ -391,10 +393,10 @@ def test_a_retry_of_celery_does_not_repeat_such_a_batch_either(member, requests)
     sender = batches.Batches(cluster_for(None), 3)
     put = calls.put("celery/celery", b"task")
     for _ in range(2):
-        sender.offer([put], is_urgent=False)
+        sender.add(put, is_urgent=False)
     for _ in range(2):
         with pytest.raises(TimedOutError):
-            sender.offer([put], is_urgent=False)
+            sender.add(put, is_urgent=False)
     assert count_stored(member) == 3
 
 

@@ -142,9 +142,9 @@ class Servers:
         await self.start(name)
         await getattr(await self.leader(), method)(name, f"{name}:1")
 
-    async def texts(self):
-        """Apply "+", and return the text of each running server."""
-        index = (await (await self.leader()).apply_log(b"+")).index
+    async def append(self, text):
+        """Append to the text, and return what each running server then has."""
+        index = (await (await self.leader()).apply_log(text.encode())).index
         await until(lambda: all(raft.applied_index >= index for raft in self.rafts.values()))
         return {name: self.fsms[name].text for name in self.rafts}
 
@@ -156,13 +156,13 @@ class Servers:
 async def test_a_new_member_gets_the_rows_of_the_founder(wrap, method, restarts, caplog):
     async with Servers(wrap, n1="old") as servers:
         await servers.start("n1")
-        await servers.texts()
+        await servers.append("+")
         if restarts:
             await servers.crash("n1")
         servers.new_disk("n2", "?")
         await servers.add("n2", method)
         await servers.add("n3", method)
-        assert set((await servers.texts()).values()) == {"old++"}
+        assert set((await servers.append("+")).values()) == {"old++"}
         assert len(servers.disks["n1"][2].list()) == 1
         assert servers.fsms["n1"].snapshots == (1 if restarts else 2)  # with the first state's copy
     assert [record for record in caplog.records if record.levelno >= logging.WARNING] == []
@@ -173,11 +173,11 @@ async def test_a_member_that_has_joined_passes_the_rows_on():
     async with Servers(n1="old") as servers:
         await servers.start("n1")
         await servers.add("n2")
-        await servers.texts()
+        await servers.append("+")
         await servers.rafts["n1"].remove_server("n1")
         await servers.stop("n1")
         await servers.add("n3")
-        assert await servers.texts() == {"n2": "old++", "n3": "old++"}
+        assert await servers.append("+") == {"n2": "old++", "n3": "old++"}
 
 
 @in_virtual_time
@@ -190,7 +190,7 @@ async def test_a_founder_that_joins_again_gets_the_rows_from_a_leader_without_a_
         await leader.leadership_transfer()
         servers.new_disk("n3")
         await servers.start("n3")
-        assert set((await servers.texts()).values()) == {"old+"}
+        assert set((await servers.append("+")).values()) == {"old+"}
 
 
 @pytest.mark.parametrize("seed", range(24))
@@ -208,7 +208,7 @@ async def test_a_crash_at_any_point_of_a_join_loses_no_row(seed):
             await servers.crash(rng.choice(["n1", "n1", "n2"]))
         await asyncio.gather(adding, return_exceptions=True)
         await (await servers.leader()).add_voter("n2", "n2:1")
-        assert await servers.texts() == {"n1": "old+", "n2": "old+"}
+        assert await servers.append("+") == {"n1": "old+", "n2": "old+"}
 
 
 @in_virtual_time
@@ -225,7 +225,7 @@ async def test_a_leader_that_crashed_in_its_snapshot_takes_one_without_the_new_v
             await adding
         await servers.crash("n1")
         await servers.start("n2")
-        assert await servers.texts() == {"n1": "old+", "n2": "old+"}
+        assert await servers.append("+") == {"n1": "old+", "n2": "old+"}
 
 
 @pytest.mark.slow
@@ -250,7 +250,7 @@ async def test_a_new_member_waits_for_the_snapshot(trouble):
         servers.fsms["n1"].snapshot = snapshot
         await servers.add("n2", "add_nonvoter")
         await asyncio.sleep(10 if trouble == "fails twice" else 210)
-        assert await servers.texts() == {"n1": "old+", "n2": "old+"}
+        assert await servers.append("+") == {"n1": "old+", "n2": "old+"}
     assert len(taken) == (3 if trouble == "fails twice" else 1)
 
 
@@ -266,7 +266,7 @@ async def test_a_member_that_can_get_no_snapshot_joins_with_a_warning(lacking, c
             servers.disks["n2"][2] = None
         await servers.start("n1")
         await servers.add("n2")
-        assert await servers.texts() == {"n1": "+", "n2": "+"}
+        assert await servers.append("+") == {"n1": "+", "n2": "+"}
     assert "n2 gets the whole log" in caplog.text
     assert (WARNING in caplog.text) == (lacking == "method")  # else both are known to begin empty
 
@@ -313,13 +313,13 @@ async def test_a_second_voter_joins_from_the_log_if_snapshots_do_not_work(kind, 
     async with Servers(wrap, kind, n1="") as servers:
         servers.settings = {"trailing_logs": 1}
         await servers.start("n1")
-        await servers.texts()
+        await servers.append("+")
         await servers.start("n2")
         leader = await servers.leader()
         await leader.add_voter("n2", "n2:1", timeout=3)
-        assert await servers.texts() == {"n1": "++", "n2": "++"}
+        assert await servers.append("+") == {"n1": "++", "n2": "++"}
         await servers.crash("n2")
-        assert await servers.texts() == {"n1": "+++", "n2": "+++"}
+        assert await servers.append("+") == {"n1": "+++", "n2": "+++"}
         await (await servers.leader()).remove_server("n2", timeout=1)
     assert caplog.text.count("n2 gets the whole log") == 1
     assert (f"The state of n2 {WARNING}" in caplog.text) == (kind is FullDisk)
@@ -336,10 +336,10 @@ async def test_a_state_on_disk_without_a_position_joins_from_the_log_too(kind, c
     async with Servers(kind=WithoutPosition, n1="") as servers:
         servers.settings = {"no_snapshot_restore_on_start": True}
         await servers.start("n1")
-        await servers.texts()
+        await servers.append("+")
         await servers.start("n2")
         await servers.rafts["n1"].add_voter("n2", "n2:1", timeout=3)
-        assert await servers.texts() == {"n1": "++", "n2": "++"}
+        assert await servers.append("+") == {"n1": "++", "n2": "++"}
     assert "n2 gets the whole log" in caplog.text
 
 
@@ -347,10 +347,10 @@ async def test_a_state_on_disk_without_a_position_joins_from_the_log_too(kind, c
 async def test_a_founder_that_has_never_answered_gets_a_fresh_snapshot():
     async with Servers(n1="old", n2="old", n3="") as servers:
         await servers.start("n1", "n2")
-        await servers.texts()
+        await servers.append("+")
         (await servers.leader())._driver.sender.new_members.is_fresh = lambda: True
         await servers.start("n3")
-        assert set((await servers.texts()).values()) == {"old++"}
+        assert set((await servers.append("+")).values()) == {"old++"}
 
 
 @pytest.mark.slow
@@ -377,7 +377,7 @@ async def test_one_failure_costs_a_second_voter_no_rows(name, method):
 
         setattr(servers.fsms[name], method, fail_once)
         await (await servers.leader()).add_voter("n2", "n2:1")
-        assert await servers.texts() == {"n1": "old+", "n2": "old+"}
+        assert await servers.append("+") == {"n1": "old+", "n2": "old+"}
 
 
 @in_virtual_time
@@ -398,7 +398,7 @@ async def test_a_restore_that_reads_nothing_gets_the_snapshot_if_the_log_is_cut(
     async with Servers(kind=SilentStub, n1="") as servers:
         servers.settings = {"trailing_logs": 0}
         await servers.start("n1")
-        await servers.texts()
+        await servers.append("+")
         await servers.rafts["n1"].snapshot()
         await servers.add("n2")
         assert servers.rafts["n2"].last_index == servers.rafts["n1"].last_index
@@ -415,7 +415,7 @@ async def test_a_sole_voter_commits_while_it_writes_the_snapshot_for_a_second():
         assert raised.value.outcome is Outcome.DEFINITE
         await leader.apply(b"+", timeout=0.1)
         await leader.add_voter("n2", "n2:1", timeout=3)
-        assert await servers.texts() == {"n1": "old++", "n2": "old++"}
+        assert await servers.append("+") == {"n1": "old++", "n2": "old++"}
 
 
 @pytest.mark.parametrize("limit", ["_SILENT_SECONDS", "_URGENT_WAIT_SECONDS"])
@@ -429,7 +429,7 @@ async def test_a_voter_gets_the_log_if_persist_hangs(limit, monkeypatch, caplog)
         if limit == "_URGENT_WAIT_SECONDS":  # as if another leader had added the voter
             monkeypatch.setattr(new_members.NewMembers, "needs_first_snapshot", False)
         await leader.add_voter("n2", "n2:1", timeout=3)
-        assert await servers.texts() == {"n1": "+", "n2": "+"}
+        assert await servers.append("+") == {"n1": "+", "n2": "+"}
     assert "n2 gets the whole log" in caplog.text
 
 
@@ -441,7 +441,7 @@ async def test_the_rows_of_a_new_member_are_kept_in_a_file(wrap, tmp_path, caplo
         servers.disks["n2"][2] = FileSnapshotStore(tmp_path)
         await servers.start("n1")
         await servers.add("n2")
-        assert await servers.texts() == {"n1": "+", "n2": "+"}
+        assert await servers.append("+") == {"n1": "+", "n2": "+"}
     (kept,) = tmp_path.glob("before-join-*")
     assert kept.read_text() == '"the only copy"'
     (warning,) = [record for record in caplog.records if record.levelno >= logging.WARNING]
@@ -457,13 +457,13 @@ async def test_a_late_founder_keeps_its_rows_and_warns_if_they_differ(
 ):
     async with Servers(n1="old", n2="old", n3=third) as servers:
         await servers.start("n1", "n2")
-        await servers.texts()
+        await servers.append("+")
         if third_is_bootstrapped:
             await servers.add("n4", "add_nonvoter")
         else:
             servers.new_disk("n3", third)
         await servers.start("n3")
-        texts = await servers.texts()
+        texts = await servers.append("+")
         assert texts.pop("n3") == f"{third}++"
         assert set(texts.values()) == {"old++"}
     warned = [record.args[0] for record in caplog.records if WARNING in record.getMessage()]
@@ -516,12 +516,12 @@ async def test_a_founder_gets_its_rows_back_if_its_file_is_gone(wrap, size, comm
         await servers.start(*names)
         await until(lambda: servers.rafts["n1"].applied_index >= 2)
         for _ in range(commands):
-            await servers.texts()
+            await servers.append("+")
         await replace_file(servers, "n1", replacement)
         assert servers.disks["n1"][2].list() == []
         await servers.crash("n1")
         await servers.add("n4")
-        assert set((await servers.texts()).values()) == {"old+" + commands * "+"}
+        assert set((await servers.append("+")).values()) == {"old+" + commands * "+"}
 
 
 @pytest.mark.parametrize("seed", range(8))
@@ -533,14 +533,14 @@ async def test_a_founder_loses_no_row_with_its_file_after_an_early_crash(seed):
         await asyncio.sleep(random.Random(seed).uniform(0, 0.001 * 2**seed))
         servers.disks["n1"][0] = {"text": ""}
         await servers.crash("n1")
-        assert await servers.texts() == {"n1": "old+", "n2": "old+"}
+        assert await servers.append("+") == {"n1": "old+", "n2": "old+"}
 
 
 @in_virtual_time
 async def test_a_recovery_without_the_file_has_the_first_rows():
     async with Servers(n1="old") as servers:
         await servers.start("n1")
-        await servers.texts()
+        await servers.append("+")
     _, log, snapshots = servers.disks["n1"]
     fsm = OnDisk({"text": ""})
     alone = Configuration((Server("n1", "n1:1"),))
@@ -555,9 +555,9 @@ async def test_a_state_that_began_empty_needs_no_restore_if_its_file_is_gone(kin
     async with Servers(kind=kind, n1="id 1") as servers:
         servers.disks["n1"][2] = None
         await servers.start("n1")
-        await servers.texts()
+        await servers.append("+")
         await replace_file(servers, "n1", empty_again)
-        assert await servers.texts() == {"n1": f"{empty_again}++"}
+        assert await servers.append("+") == {"n1": f"{empty_again}++"}
 
 
 @pytest.mark.parametrize("kind", [RaisingStub, SilentStub, FailingRestore])
@@ -565,11 +565,11 @@ async def test_a_state_that_began_empty_needs_no_restore_if_its_file_is_gone(kin
 async def test_a_founder_warns_of_rows_that_it_cannot_restore(kind, caplog):
     async with Servers(kind=kind, n1="old") as servers:
         await servers.start("n1")
-        await servers.texts()
+        await servers.append("+")
         await replace_file(servers, "n1")
         assert "put a copy of that database" in caplog.text
         await replace_file(servers, "n1", "old")
-        assert await servers.texts() == {"n1": "old++"}
+        assert await servers.append("+") == {"n1": "old++"}
 
 
 @in_virtual_time
@@ -581,7 +581,7 @@ async def test_a_founder_does_not_start_on_half_a_restore():
 
     async with Servers(kind=Halfway, n1="old") as servers:
         await servers.start("n1")
-        await servers.texts()
+        await servers.append("+")
         with pytest.raises(DataDirectoryError, match=r"before-rebuild-\w+\.bin has what"):
             await replace_file(servers, "n1")
 
@@ -590,10 +590,10 @@ async def test_a_founder_does_not_start_on_half_a_restore():
 async def test_the_first_state_replaces_nothing_of_which_there_is_no_copy(caplog):
     async with Servers(n1="old") as servers:
         await servers.start("n1")
-        await servers.texts()
+        await servers.append("+")
         servers.kind = FullDisk
         await replace_file(servers, "n1", "other")
-        assert await servers.texts() == {"n1": "other++"}
+        assert await servers.append("+") == {"n1": "other++"}
     assert "put a copy of that database" in caplog.text
 
 
@@ -614,11 +614,11 @@ async def test_a_large_first_state_is_kept_in_a_snapshot(
     async with Servers(kind=OnDisk if trouble == "large" else Slow, n1="old") as servers:
         await servers.start("n1")
         await until(servers.disks["n1"][2].list)
-        await servers.texts()
+        await servers.append("+")
         if not has_snapshot:
             servers.disks["n1"][2] = MemorySnapshotStore()
         await replace_file(servers, "n1")
-        assert await servers.texts() == {"n1": "old++" if has_snapshot else "++"}
+        assert await servers.append("+") == {"n1": "old++" if has_snapshot else "++"}
     assert ("put a copy of that database" in caplog.text) != has_snapshot
 
 
@@ -654,12 +654,12 @@ async def test_a_file_that_is_replaced_before_the_first_command_is_the_first_sta
         assert earlier == "old"
         assert path in caplog.text
         assert len(servers.disks["n1"][2].list()) <= 1
-        assert await servers.texts() == {"n1": f"{text}+"}
+        assert await servers.append("+") == {"n1": f"{text}+"}
         if then == "joins":
             await servers.add("n2")
         else:
             await replace_file(servers, "n1")
-        assert set((await servers.texts()).values()) == {f"{text}++"}
+        assert set((await servers.append("+")).values()) == {f"{text}++"}
 
 
 @in_virtual_time
@@ -670,7 +670,7 @@ async def test_a_file_that_is_edited_before_the_first_command_reaches_a_new_memb
         servers.disks["n1"][0]["text"] = "new"
         await servers.start("n1")
         await servers.add("n2")
-        assert await servers.texts() == {"n1": "new+", "n2": "new+"}
+        assert await servers.append("+") == {"n1": "new+", "n2": "new+"}
 
 
 @in_virtual_time
@@ -692,9 +692,9 @@ async def test_a_restart_before_the_first_command_changes_nothing(begin, kept, c
 async def test_a_file_that_is_replaced_too_late_is_kept(begin, store, text, reason, kept, caplog):
     async with Servers(n1="old") as servers:
         await begin(servers, store)
-        await (servers.texts() if reason == "command" else servers.add("n2", "add_nonvoter"))
+        await (servers.append("+") if reason == "command" else servers.add("n2", "add_nonvoter"))
         await replace_file(servers, "n1", text)
-        assert (await servers.texts())["n1"] == ("old++" if reason == "command" else "old+")
+        assert (await servers.append("+"))["n1"] == ("old++" if reason == "command" else "old+")
     ((path, replaced),) = kept("rebuild").items()
     assert replaced == text
     (warning,) = [line for line in caplog.messages if path in line]
@@ -706,11 +706,11 @@ async def test_a_file_that_is_replaced_too_late_is_kept(begin, store, text, reas
 async def test_a_founder_of_an_earlier_release_warns_if_its_file_is_gone(caplog):
     async with Servers(n1="old") as servers:
         await servers.start("n1")
-        await servers.texts()
+        await servers.append("+")
         servers.disks["n1"][1].set({first_copy.FIRST_STATE: None})
         await replace_file(servers, "n1", "old")
         assert "existing database" in caplog.text
-        assert await servers.texts() == {"n1": "old++"}
+        assert await servers.append("+") == {"n1": "old++"}
 
 
 @pytest.mark.parametrize("trouble", ["no store", "snapshot", "restore"])
@@ -726,7 +726,7 @@ async def test_a_state_in_memory_with_other_bytes_soon_joins_from_the_log(troubl
             setattr(servers.fsms["n1" if trouble == "snapshot" else "n2"], trouble, lambda: 1 / 0)
         await servers.leader()
         await servers.rafts["n1"].add_voter("n2", "n2:1", timeout=3)
-        assert await servers.texts() == {"n1": "+", "n2": "+"}
+        assert await servers.append("+") == {"n1": "+", "n2": "+"}
     (warning,) = [line for line in caplog.messages if WARNING in line]
     assert warning.index("harmless") < warning.index(WARNING)
 

@@ -23,6 +23,11 @@ _SIZE_BYTES_MAX: Final = 256 << 10
 """A batch is no larger, so that it holds up other commands no longer than one large message."""
 
 
+def fits_batch(requests: Sequence[QueueCall[int]]) -> bool:
+    """Return whether a message with these requests is for one queue, and is no broadcast."""
+    return len(requests) == 1 and isinstance(requests[0].operation, Put)
+
+
 class Batches:
     """The messages of one group that kombu has published, and that the cluster lacks.
 
@@ -44,23 +49,26 @@ class Batches:
         self._failure: BaseException | None = None
         """This error has ended the last attempt to store."""
 
-    def offer(self, requests: Sequence[QueueCall[int]], *, is_urgent: bool) -> bool:
-        """Take the requests of a message, or return False once all earlier messages are stored.
+    def make_way(self) -> None:
+        """Store all earlier messages, before one that the caller sends itself.
 
-        The caller sends a broadcast itself, and a message for several queues.
+        Raises:
+            RaftError: some are not stored. They stay for the next call.
+        """
+        self._expected_count -= 1
+        self._store()
+
+    def add(self, request: QueueCall[int], *, is_urgent: bool) -> None:
+        """Take a message that `fits_batch`, and store the batch if it is due.
 
         Args:
-            requests: one for each queue of the message.
+            request: adds the message to its queue.
             is_urgent: whether the message must be stored when this returns.
 
         Raises:
             RaftError: the message was not taken. Earlier ones stay for the next call.
         """
         self._expected_count -= 1
-        if len(requests) != 1 or not isinstance(requests[0].operation, Put):
-            self._store()
-            return False
-        (request,) = requests
         if self._unsent_bytes + len(request.data) > _SIZE_BYTES_MAX:
             self._store()
         self._unsent.append(request)
@@ -72,7 +80,6 @@ class Batches:
                 self._unsent.pop()  # if kombu retries, it publishes this message again
                 self._unsent_bytes -= len(request.data)
                 raise
-        return True
 
     def finish(self) -> None:
         """Store the messages that are left, or raise kombu's `OperationalError`."""

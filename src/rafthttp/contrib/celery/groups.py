@@ -20,7 +20,7 @@ from celery import Signature, group, signals
 from celery.app.routes import MapRoute
 from celery.exceptions import SoftTimeLimitExceeded
 
-from rafthttp.contrib.celery.batches import Batches
+from rafthttp.contrib.celery.batches import Batches, fits_batch
 from rafthttp.contrib.celery.main_process import find_main_process
 from rafthttp.contrib.clients import AdapterCluster
 from rafthttp.features.queues.calls import QueueCall
@@ -95,8 +95,14 @@ def offer_to_group(
     if call is None or not message["headers"].get("group"):
         return False
     batches = call.find_batches(cluster)
+    if batches is None:
+        return False
+    if not fits_batch(requests):
+        batches.make_way()
+        return False
     # Another thread may have connected a handler since the group began.
-    return batches is not None and batches.offer(requests, is_urgent=_has_signal_handlers())
+    batches.add(requests[0], is_urgent=_has_signal_handlers())
+    return True
 
 
 def _has_signal_handlers() -> bool:

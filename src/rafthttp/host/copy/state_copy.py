@@ -13,6 +13,7 @@ import os
 import time
 from collections import deque
 from collections.abc import Callable
+from enum import Enum, auto
 from typing import Any, Final
 
 from rafthttp.host.copy.snapshot_load import SnapshotLoad
@@ -35,6 +36,18 @@ _RELOAD_PAUSES: Final = (2.0, 300.0)
 to the second. Each load costs the member a snapshot, and makes this worker's reads wait."""
 
 
+class _Stage(Enum):
+    """How far a copy is with the present member. Only `StateCopy.begin` leads back."""
+
+    CATCHING_UP = auto()
+    FOLLOWING = auto()
+    """The copy has caught up once. It stays in this stage while it loads the state again."""
+    BROKEN = auto()
+    """After a failure, the copy skips all that the present member sends. It tries again with
+    the next member, whose program may fit this worker's. After any other cause, such as a lack
+    of memory, it also tries again with the same member."""
+
+
 class StateCopy:
     """Keeps one worker's copy of the state, across all members to which the worker attaches.
 
@@ -49,8 +62,8 @@ class StateCopy:
         epoch: is 0 until the present member has named one. `link_format.py` defines epochs.
         index: the log index of the last applied entry.
         waiting_bytes: the size of the messages that are not yet applied.
-        is_ready: whether the copy has caught up with the present member once, or has failed.
-        failure: why the state must not be used, and what to do; None if it may.
+        failure: why the state must not be used, and what to do; None if it may. It is set from
+            the stage `BROKEN` until the copy is `FOLLOWING` again.
     """
 
     def __init__(
@@ -70,24 +83,29 @@ class StateCopy:
         self.epoch = 0
         self.index: Index = 0
         self.waiting_bytes = 0
-        self.is_ready = False
         self.failure: str | None = None
-        self._is_broken = False
-        """After a failure, the copy skips all that the present member sends. It tries again with
-        the next member, whose program may fit this worker's. After any other cause, such as a lack
-        of memory, it also tries again with the same member."""
+        self._stage = _Stage.CATCHING_UP
         self._last_entry: Log | None = None
         """The entry at `index`, unless the copy has it from a snapshot."""
         self._messages: deque[tuple[ToWorker, int]] = deque()
         self._unapplied_entries: list[Log] = []
         """The last slice of time has left these entries of the first queued message."""
         self._load: SnapshotLoad | None = None
+        """It is set from the first piece of a snapshot until its epoch starts."""
         self._next_slice: asyncio.Handle | None = None
         self._skipped_epoch = 0
         """In this epoch, the log has a command that this program lacks. The copy ends before it."""
         self._differing_epoch = 0
+        """In this epoch, the copy has differed and asked for the state. Both epochs are of the
+        present member, and 0 stands for none."""
         self._reload_count = 0
+        """This and `_next_reload_at` space the loads out, across all members."""
         self._next_reload_at = -math.inf
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether the copy has caught up with the present member once, or has failed."""
+        return self._stage is not _Stage.CATCHING_UP
 
     @property
     def is_busy(self) -> bool:
@@ -97,19 +115,18 @@ class StateCopy:
     def begin(self) -> Begin:
         """Prepare for a new member, and return the first message to it."""
         self.stop()
-        if self._is_broken:
+        if self._stage is _Stage.BROKEN:  # an entry may be half applied, so ask for a snapshot
             self.index = 0
             self._last_entry = None
         self._skipped_epoch = 0
         self._differing_epoch = 0
-        self.is_ready = False
-        self._is_broken = False
+        self._stage = _Stage.CATCHING_UP
         mark = "" if self._last_entry is None else mark_of(self._last_entry)
         return Begin(self._typed.digest, self.index, mark, self._typed.source)
 
     def take(self, message: ToWorker, size_bytes: int) -> None:
         """Queue the parts of a message that concern the copy. Call `resume` afterwards."""
-        if not self._is_broken:
+        if self._stage is not _Stage.BROKEN:
             self._messages.append((message, size_bytes))
             self.waiting_bytes += size_bytes
 
@@ -165,7 +182,7 @@ class StateCopy:
         if message.checksum is not None:
             self._compare_checksums(message.checksum, message.results)
         if message.is_ready:
-            self.is_ready = True
+            self._stage = _Stage.FOLLOWING
             self.failure = None
         return True
 
@@ -250,8 +267,7 @@ class StateCopy:
 
     def _mark_broken(self, error: BaseException) -> None:
         self.stop()
-        self.is_ready = True
-        self._is_broken = True
+        self._stage = _Stage.BROKEN
         cause = _find_passing_cause(error)
         explanation = _explain_misfit(error) if cause is None else _explain_cause(cause)
         self.failure = f"worker {os.getpid()} cannot keep its copy of the state {explanation}"

@@ -45,33 +45,40 @@ _UNWILLING_MAX: Final = 9
 
 
 class Search:
-    """Finds the next place to probe (see the module's docstring). Only one step ever goes up."""
+    """Finds the next place to probe (see the module's docstring). Only one step ever goes up.
 
-    __slots__ = ("_anchor", "_distance", "_lowest", "_spare")
+    A search is *new* until its first refusal, and *anchored* from then on.
+    """
+
+    __slots__ = ("_anchor", "_distance", "_lowest", "_may_probe_anchor")
 
     def __init__(self) -> None:
         self._anchor: Index | None = None
+        """None while the search is new. It never changes afterwards."""
         self._distance = 0
+        """Once anchored: how far below the anchor the refused probes have reached."""
         self._lowest: Index | None = None
-        self._spare: Index | None = None
+        """Once anchored: the lowest refused probe."""
+        self._may_probe_anchor = False
+        """Whether step 3 may still probe the anchor. That is so only between the first two
+        refusals, and only if the anchor is not the first probe itself."""
 
     def refused(self, prev: Index, last_log: Index, base: Index) -> Index | None:
         """Return the next `prev` to probe after a refusal; None if only a snapshot helps."""
-        lowest = self._lowest = prev if self._lowest is None else min(self._lowest, prev)
+        lowest = prev if self._lowest is None else min(self._lowest, prev)
+        self._lowest = lowest
+        has_hint = last_log < prev
         if self._anchor is None:
             self._anchor = min(prev, last_log)
-            if last_log < prev:
-                self._spare = last_log
-        elif last_log < prev:
-            self._spare = None
-        elif self._spare is not None:
-            spare, self._spare = self._spare, None
-            if spare >= base:
+            self._may_probe_anchor = has_hint
+        elif self._may_probe_anchor:
+            self._may_probe_anchor = False
+            if not has_hint and self._anchor >= base:
                 self._distance = self._anchor - prev
-                return spare
+                return self._anchor
         self._distance = max(self._distance, self._anchor - prev)
         target = self._anchor - max(2 * self._distance, 1)
-        if last_log < prev:
+        if has_hint:
             target = min(target, last_log - 1)
         target = max(target, base)
         return target if target < lowest else None

@@ -46,6 +46,13 @@ _REFUSING_SECONDS_MAX: Final = 30.0
 class FirstState:
     """The state that one server has before its first command.
 
+    It goes through up to three stages:
+
+    1. Reading: `set_to` or `read` takes the checksum, and `keep` stores a state on disk.
+    2. Refusing: while its log is empty, a server in memory that differs asks for a snapshot
+       (`needs_snapshot`).
+    3. Comparing: a server that has got the first entry, and no snapshot, may warn (`compare`).
+
     Attributes:
         is_on_disk: whether the state machine keeps its state from one start to the next.
         mark: the extensions of the entry at `MARKED_INDEX`; empty while the state is unknown.
@@ -58,11 +65,16 @@ class FirstState:
         self.workers = Workers()
         self._server_id = server_id
         self._fsm = position_fsm_of(fsm) or fsm
+        self._has_begun_reading = False
+        """Only for a state on disk. It stays true if the reading fails."""
         self._to_store: bytes | None = None
-        self._is_read = False
-        self._has_warned = False
+        """From `read` to the end of `keep`: the encoded state, `TOO_LARGE` or `TOO_SLOW`."""
         self._refusals = 0
+        """It is above 0 once the refusing has begun, and is never reset."""
         self._refuses_since = math.inf
+        """The loop's time at the first refusal. It is valid only if there was one."""
+        self._has_warned = False
+        """Whether the comparing has ended with a warning."""
 
     @property
     def expects_snapshot(self) -> bool:
@@ -78,9 +90,9 @@ class FirstState:
 
         If the state machine fails or takes long, the state stays unknown.
         """
-        if self._is_read or not self.is_on_disk:
+        if self._has_begun_reading or not self.is_on_disk:
             return
-        self._is_read = True
+        self._has_begun_reading = True
         worker = self.workers.start("rafthttp-persist")
         progress = TransferProgress(0)
         state = StateBytes()

@@ -253,6 +253,13 @@ class _AttributeSearch(_ReplacementSearch):
         return []
 
     def _loses_value(self, kind: Any, record: Record | None, name: str, holder: Any) -> bool:
+        """Return whether a reset of the attribute `name` would take a value from `holder`.
+
+        `holder` is an instance of the application's class `kind`, such as a dataclass or a model
+        of pydantic. `record` is None for a named tuple. If `note: str = ""` is new in `Order`, then
+        `Order(note="urgent")` loses a value, and `Order(note="")` does not. Nor does a model with
+        `extra="allow"` that has `note` in its `model_fields_set`, whose slot is `record.given`.
+        """
         given = record.given if record is not None and record.allows_extra else None
         if given is not None and name in given.__get__(holder):  # it stays, as an extra field did
             return False

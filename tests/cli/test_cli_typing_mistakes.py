@@ -29,6 +29,7 @@ def test_a_forgotten_url_is_named(command, default_url, capsys):
     assert run(arguments) == code != 0
     error = capsys.readouterr().err
     assert "give its URL with --url or RAFTHTTP_URL" in error
+    assert "--url http://127.0.0.1:8100" in error
     assert "Start it" not in error
 
 

@@ -128,7 +128,7 @@ def _with_url_advice(error: RaftHttpError) -> CommandFailedError:
         reason = str(no_member.__cause__)
     return CommandFailedError(
         f"{reason}. If your member is not at the default address, give its URL with --url or"
-        " RAFTHTTP_URL",
+        " RAFTHTTP_URL. The other usual port is 8100: --url http://127.0.0.1:8100",
         code,
     )
 

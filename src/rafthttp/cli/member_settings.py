@@ -22,11 +22,11 @@ def add_member_settings(parser: Parser, *, needs_id: bool) -> None:
     text = "let --listen 0.0.0.0:PORT or [::]:PORT accept both IPv4 and IPv6"
     parser.switch("--dual-stack", text, variable="RAFTHTTP_DUAL_STACK")
     default = "" if needs_id else ", by default its first address"
-    text = f"the name of this node{default}. Never give it to another one"
+    text = f"the name of this member{default}. Never give it to another one"
     option("--id", "ID", text, word, variable="RAFTHTTP_ID", required=needs_id)
-    text = "the address that other nodes connect to; by default that of --listen"
+    text = "the address that other members connect to; by default that of --listen"
     option("--advertise", "HOST:PORT", text, variable="RAFTHTTP_ADDRESS")
-    text = "the addresses of all nodes, this one included. The same on all, at every start"
+    text = "the addresses of all members, this one included. The same on all, at every start"
     option("--members", "HOST:PORT,...", text, variable="RAFTHTTP_MEMBERS")
     option("--data-dir", "DIR", "where to keep the data", file_path, variable="RAFTHTTP_DATA_DIR")
     add_secret_file(parser, "the secret that only members have (`rafthttp secret` prints one)")

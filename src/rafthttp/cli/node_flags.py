@@ -65,7 +65,7 @@ def _add_proxy_flags(parser: Parser) -> None:
     parser.option("--root-path", "PREFIX", "what a proxy in front removes from each path", word, "")
     text = "serve without TLS behind a proxy that ends it"
     parser.switch("--tls-at-proxy", text, variable="RAFTHTTP_TLS_AT_PROXY")
-    text = "how to dial other nodes; auto tries raw first"
+    text = "how to dial other members; auto tries raw first"
     parser.option("--carrier", "auto|raw|websocket", text, default=_DEFAULT.carrier)
     add_timeout(parser, _DEFAULT.timeout, "for a handshake, join or leave")
 
@@ -78,11 +78,11 @@ def _add_log_flags(parser: Parser) -> None:
 
 
 def _add_autopilot_flags(parser: Parser) -> None:
-    text = "how long a new node must be healthy before it gets its vote"
+    text = "how long a new member must be healthy before it gets its vote"
     default = _DEFAULT.server_stabilization_time
     parser.option("--server-stabilization-time", "DURATION", text, seconds, default)
-    parser.switch("--cleanup-dead-servers", "remove dead nodes from the cluster")
-    text = "a node that is silent for this long is dead"
+    parser.switch("--cleanup-dead-servers", "remove dead members from the cluster")
+    text = "a member that is silent for this long is dead"
     default = _DEFAULT.dead_server_last_contact_threshold
     parser.option("--dead-server-last-contact-threshold", "DURATION", text, seconds, default)
     text = "keep at least this many voters"
@@ -97,7 +97,7 @@ def _add_disk_flags(parser: Parser) -> None:
     parser.option("--snapshot-threshold-bytes", "SIZE", text, size_bytes, default)
     text = "the time between checks whether a snapshot is due"
     parser.option("--snapshot-interval", "DURATION", text, seconds, _DEFAULT.snapshot_interval)
-    text = "log entries kept after a snapshot, for nodes that lag"
+    text = "log entries kept after a snapshot, for members that lag"
     parser.option("--trailing-logs", "COUNT", text, number, _DEFAULT.trailing_logs)
     text = "how long a leader goes on while its disk hangs"
     parser.option("--disk-timeout", "DURATION", text, seconds, _DEFAULT.disk_timeout)

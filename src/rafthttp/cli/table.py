@@ -31,25 +31,12 @@ COMMANDS: Final = {
     "secret": CommandRow(
         "commands.secret", "Make a new random secret for the members of a cluster."
     ),
-    "status": CommandRow("commands.status", "Show leader, servers, jobs, locks, cache and queues."),
-    "transfer": CommandRow("commands.members", "Let another voter lead."),
-    "leave": CommandRow("commands.members", "Make a running member leave its cluster."),
-    "remove": CommandRow("commands.members", "Remove a server that is lost for good."),
-    "snapshot": CommandRow(
-        "commands.members", "Make a member take a snapshot, and shorten its log."
-    ),
-    "repair": CommandRow("commands.members", "Give a member the state of another, with a backup."),
-    "backup": CommandRow("commands.backup", "Write one consistent state of a cluster to a file."),
-    "restore": CommandRow("commands.restore", "Begin a new cluster from a backup, on one server."),
-    "recover": CommandRow("commands.recover", "Change a stopped node's members, if most are lost."),
-    "inspect": CommandRow("commands.inspect", "Check a backup, or the data of a stopped server."),
-    "dump": CommandRow("commands.dump", "Write the state of a backup or a cluster as JSON."),
     "release hold": CommandRow(
         "commands.release", "Keep the active release, so that you can go back."
     ),
     "release activate": CommandRow("commands.release", "Make the new release final; end the hold."),
     "release wait": CommandRow("commands.release", "Wait until a deployed release is active."),
-    "job run": CommandRow("commands.job", "Run a scheduled job now."),
+    "status": CommandRow("commands.status", "Show leader, members, jobs, locks, cache and queues."),
     "queue list": CommandRow("commands.queue", "Show the figures of each queue."),
     "queue show": CommandRow("commands.queue", "Show the messages or the dead letters of a queue."),
     "queue revive": CommandRow("commands.queue", "Put dead letters back into their queue."),
@@ -57,14 +44,39 @@ COMMANDS: Final = {
         "commands.queue", "Remove the messages or the dead letters of a queue."
     ),
     "queue limit": CommandRow("commands.queue", "Set the limit in bytes of one queue, or of all."),
-    "serve": CommandRow("service.serve", "Run one node of the key-value service."),
-    "cluster": CommandRow("service.cluster", "Start several nodes on this machine, until Ctrl-C."),
-    "migrate": CommandRow("service.migrate", "Write a backup of data of release 0.1."),
+    "job run": CommandRow("commands.job", "Run a scheduled job now."),
+    "transfer": CommandRow("commands.members", "Let another voter lead."),
+    "leave": CommandRow("commands.members", "Make a running member leave its cluster."),
+    "remove": CommandRow("commands.members", "Remove a member that is lost for good."),
+    "repair": CommandRow("commands.members", "Give a member the state of another, with a backup."),
+    "recover": CommandRow("commands.recover", "Give a stopped member new peers, if most are lost."),
+    "backup": CommandRow("commands.backup", "Write one consistent state of a cluster to a file."),
+    "restore": CommandRow("commands.restore", "Begin a new cluster from a backup, on one member."),
+    "inspect": CommandRow("commands.inspect", "Check a backup, or the data of a stopped member."),
+    "dump": CommandRow("commands.dump", "Write the state of a backup or a cluster as JSON."),
+    "snapshot": CommandRow(
+        "commands.members", "Make a member take a snapshot, and shorten its log."
+    ),
+    "serve": CommandRow("service.serve", "Run one member of the key-value service."),
+    "cluster": CommandRow(
+        "service.cluster", "Start several members on this machine, until Ctrl-C."
+    ),
     "kv get": CommandRow("service.kv", "Write a value to stdout."),
     "kv put": CommandRow("service.kv", "Store a value."),
     "kv delete": CommandRow("service.kv", "Delete a key. A missing key is not an error."),
     "kv watch": CommandRow("service.kv", "Print each change as a line of JSON, until Ctrl-C."),
+    "migrate": CommandRow("service.migrate", "Convert data of release 0.1 to a backup."),
 }
+
+_HEADINGS: Final = {
+    "member": "Running",
+    "status": "Inspecting and managing work",
+    "transfer": "Changing members",
+    "backup": "Backups",
+    "serve": "The key-value service",
+    "migrate": "Data of release 0.1",
+}
+"""The parts of `rafthttp --help`, each by its first command in `COMMANDS`."""
 
 _GROUPS: Final = {
     "": "Raft over the HTTP port your application already serves.",
@@ -118,6 +130,8 @@ def _group_parser(group: str) -> Parser:
         parser.switch("--version", "print the version and exit")
     lines = ["commands:"]
     for word, (first, *_) in words_below(group).items():
+        if not group and first in _HEADINGS:
+            lines += ["", f" {_HEADINGS[first]}"]
         module, summary = COMMANDS[first]
         mark = " *" if module.startswith("service.") else ""
         lines.append(f"  {word:<10}{_GROUPS.get(word, summary)}{mark}")

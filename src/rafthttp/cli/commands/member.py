@@ -124,13 +124,13 @@ def worker_options(parser: Parser) -> None:
     parser.option("--import", "MODULE", text, _modules, (), repeated=True)
     text = "an ASGI application whose lifespan opens what the tasks need"
     parser.option("--lifespan", "MODULE:APP", text, _application)
-    text = f"how long a stop lets running tasks go on ({STOP_SECONDS:g})"
+    text = f"how long a stop lets running tasks go on ({STOP_SECONDS:g}s)"
     parser.option("--stop-timeout", "DURATION", text, parse_stop_timeout, variable=STOP_TIMEOUT)
     text = "the directory of the application. A link in it is followed again at each reload"
     parser.option("--chdir", "DIR", text, file_path)
     text = "how long a task may block the event loop before its process is replaced"
     parser.option("--watchdog", "DURATION", text, seconds, 30.0)
-    text = "how long the process may be dead or blocked before others get its tasks (10)"
+    text = "how long the process may be dead or blocked before others get its tasks (10s)"
     parser.option("--ttl", "DURATION", text, _lease_seconds)
 
 

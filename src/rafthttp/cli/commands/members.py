@@ -61,7 +61,7 @@ def leave(options: Namespace) -> None:
 
 def remove_options(parser: Parser) -> None:
     """Add the options."""
-    parser.argument("id", "ID", "the server to remove. For one that runs, use `rafthttp leave`")
+    parser.argument("id", "ID", "the member to remove. For one that runs, use `rafthttp leave`")
     parser.switch("--force", _FORCE_HELP)
     add_member_options(parser)
 

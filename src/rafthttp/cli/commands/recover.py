@@ -39,7 +39,7 @@ from rafthttp.raft.offline.recover import has_own_storage
 
 def recover_options(parser: Parser) -> None:
     """Add the options."""
-    parser.option("--data-dir", "DIR", "the data of the stopped node", file_path, required=True)
+    parser.option("--data-dir", "DIR", "the data of the stopped member", file_path, required=True)
     text = "the members from now on, as in hashicorp/raft's peers.json"
     parser.option("--servers", "FILE", text, file_path, required=True)
     parser.switch("--dry-run", "only print what would change")

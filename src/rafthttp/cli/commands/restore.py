@@ -37,21 +37,21 @@ def restore_options(parser: Parser) -> None:
     parser.option(
         "--data-dir",
         "DIR",
-        "the server's data directory, new or empty",
+        "the member's data directory, new or empty",
         file_path,
         variable="RAFTHTTP_DATA_DIR",
         required=True,
     )
     parser.option(
-        "--id", "ID", "the server's id; by default its address", word, variable="RAFTHTTP_ID"
+        "--id", "ID", "the member's id; by default its address", word, variable="RAFTHTTP_ID"
     )
     parser.option(
-        "--address", "HOST:PORT", "the server's address", one_address, variable="RAFTHTTP_ADDRESS"
+        "--address", "HOST:PORT", "the member's address", one_address, variable="RAFTHTTP_ADDRESS"
     )
     parser.option(
         "--members",
         "HOST:PORT,...",
-        "the addresses of all members; none for a server alone",
+        "the addresses of all members; none for a member alone",
         variable="RAFTHTTP_MEMBERS",
     )
     parser.switch(

@@ -82,9 +82,13 @@ class _NodeChild:
 
 def cluster_options(parser: Parser) -> None:
     """Add the options."""
-    parser.option("--nodes", "COUNT", "how many nodes", number_between(1, _NODES_MAX), 3)
+    parser.option("--nodes", "COUNT", "how many members", number_between(1, _NODES_MAX), 3)
     parser.option(
-        "--port", "PORT", "the first node's port; the others follow", number_between(1, 65535), 8101
+        "--port",
+        "PORT",
+        "the first member's port; the others follow",
+        number_between(1, 65535),
+        8101,
     )
     parser.option(
         "--data-dir", "DIR", "keep the data there; by default they are gone at the end", file_path

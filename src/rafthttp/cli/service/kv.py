@@ -46,7 +46,7 @@ _IF_MATCH: Final = ("--if-match", "ETAG", "only if the present value has this SH
 def get_options(parser: Parser) -> None:
     """Add the options."""
     parser.argument(*_KEY)
-    text = "`stale` reads this node's own state, which may be outdated"
+    text = "`stale` reads this member's own state, which may be outdated"
     parser.option(
         "--consistency", "|".join(Consistency), text, one_of(*Consistency), Consistency.LINEARIZABLE
     )
@@ -138,7 +138,7 @@ def watch(options: Namespace) -> None:
 
 def add_client_options(parser: Parser, timeout: float = 10.0) -> None:
     """Add the options that `with_client` needs."""
-    text = f"a node ({DEFAULT_URL})"
+    text = f"a member ({DEFAULT_URL})"
     parser.option("--url", "URL", text, _urls, variable="RAFTHTTP_URL", repeated=True)
     add_token_file(parser)
     add_timeout(parser, timeout, "for one request with all its attempts")

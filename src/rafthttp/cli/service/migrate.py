@@ -11,7 +11,7 @@ from rafthttp.cli.parser import Parser
 
 def migrate_options(parser: Parser) -> None:
     """Add the options."""
-    parser.argument("data_dir", "DATA_DIR", "the data of a stopped node; only read", file_path)
+    parser.argument("data_dir", "DATA_DIR", "the data of a stopped member; only read", file_path)
     parser.argument("file", "FILE", "the new backup, for `rafthttp restore`", file_path)
 
 

@@ -45,8 +45,8 @@ _SERVICE_PATHS: Final = frozenset(
 def serve_options(parser: Parser) -> None:
     """Add the options."""
     parser.description = (
-        f"{parser.description} Start every node with the same --members and --secret-file, at every"
-        " start: the nodes form one cluster, once. Without --members, the node runs alone."
+        f"{parser.description} Start every member with the same --members and --secret-file, at"
+        " every start: they form one cluster, once. Without --members, the member runs alone."
     )
     parser.option("--listen", "HOST:PORT", "the address to serve on", required=True)
     add_member_settings(parser, needs_id=True)
@@ -55,9 +55,9 @@ def serve_options(parser: Parser) -> None:
     text = "a network that may connect"
     parser.option("--allow", "CIDR", text, split_list, (), variable="RAFTHTTP_ALLOW", repeated=True)
     parser.switch("--insecure", "accept everybody who can connect", variable="RAFTHTTP_INSECURE")
-    text = "how long a leader tries to let another node lead before it stops"
+    text = "how long a leader tries to let another member lead before it stops"
     parser.option("--hand-over", "DURATION", text, seconds, 0.4)
-    parser.switch("--lease-reads", "read without a network round trip. Set it on all nodes")
+    parser.switch("--lease-reads", "read without a network round trip. Set it on all members")
     add_node_flags(parser)
     parser.switch("--stop-with-stdin", "")
 

@@ -119,11 +119,10 @@ def test_the_page_follows_a_cluster_through_failures(
     expect(row(page, first).locator(".role")).to_have_text("leader")
     expect(row(page, other)).to_contain_text("safe to restart")
 
-    with writing(servers, 0.001 if PICTURES else 0.05):
+    with writing(servers, 0.05):
         expect(page.locator("#rate b")).to_have_text(re.compile("^[1-9]"))
         expect(page.locator("#commit")).to_contain_text("99 % within")
         expect(page.locator("#flush b")).to_contain_text("ms")
-        page.wait_for_timeout(20_000 if PICTURES else 0)  # fills the charts
 
         first.kill()
         expect(headline).to_have_text(f"{first.id} is not healthy")
@@ -137,8 +136,7 @@ def test_the_page_follows_a_cluster_through_failures(
 
         servers.start(first)
         expect(headline).to_have_text(HEALTHY)
-        page.wait_for_timeout(20_000 if PICTURES else 0)
-        take_pictures(page, Path(PICTURES or tmp_path))
+        take_pictures(page, tmp_path)
     behind, faults = (
         row(page, first).locator('[data-label="Behind"]'),
         tmp_path / f"{first.id}.faults",
@@ -179,6 +177,54 @@ def test_the_page_follows_a_cluster_through_failures(
     expect(headline).to_have_text(f"{other.id} is not healthy")
     # Both servers were restarted since the first election.
     expect(changes.last).to_contain_text("Elected because no leader was known")
+
+
+CELERY_SITE = """
+import itertools, time
+from celery import Celery
+from django.conf import settings
+from django.core.cache import cache
+
+URL = "rafthttp://127.0.0.1:8100/,127.0.0.1:8101/,127.0.0.1:8102"
+backend = {"BACKEND": "rafthttp.contrib.django.Cache", "LOCATION": URL}
+settings.configure(SECRET_KEY="of the shop", CACHES={"default": backend})
+app = Celery("shop", broker=URL, backend=URL)
+app.conf.broker_transport = "rafthttp.contrib.celery:Transport"
+
+@app.task
+def process(order):
+    return order
+
+if __name__ == "__main__":
+    for order in itertools.count():
+        process.delay(order)
+        if order % 10 == 0:
+            process.apply_async([order], queue="reminders", countdown=3600)
+        for product in range(order, order + 20):
+            cache.get_or_set(f"product/{product}", bytes(4000))
+        time.sleep(0.1)
+"""
+
+
+def test_the_page_shows_the_queues_and_the_cache_of_a_celery_site(page, tmp_path):
+    addresses = ["127.0.0.1:8100", "127.0.0.1:8101", "127.0.0.1:8102"]
+    with Terminal(tmp_path) as terminal:
+        (tmp_path / "shop.py").write_text(terminal.local(CELERY_SITE))
+        members = ",".join(addresses)
+        for number, address in enumerate(addresses, 1):
+            terminal.start(f"rafthttp member --id n{number} --listen {address} --members {members}")
+        terminal.ready(*addresses)
+        worker = terminal.start("celery -A shop worker --pool solo --queues celery,reminders")
+        site = terminal.start("python shop.py")
+        page.goto(terminal.local("http://127.0.0.1:8100"))
+        expect(page.locator("#queues")).to_contain_text("celery/reminders")
+        expect(page.locator("#cache")).to_contain_text("django")
+        expect(page.locator("#cache")).to_contain_text("celery/results")
+        page.wait_for_timeout(60_000 if PICTURES else 0)  # fills the charts
+        expect(page.locator("h1")).to_have_text(HEALTHY)
+        take_pictures(page, Path(PICTURES or tmp_path))
+        site.stop()
+        worker.stop()
 
 
 APPLICATION = """

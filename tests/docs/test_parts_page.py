@@ -1,4 +1,4 @@
-"""The page on the parts of `Node`, and its example, as three processes."""
+"""The page on the parts of `Node`, with its short program and its example."""
 
 import re
 import signal
@@ -12,12 +12,29 @@ from harness.pages.terminal import Terminal
 from harness.waiting import wait_until
 
 ROOT = Path(__file__).parents[2]
+PAGE = "docs/how-to/extending/use-the-parts.md"
+# `features` has the cache and the queues, and `state` the typed state.
+UNUSED_PACKAGES = {"cache", "client", "contrib", "features", "kv", "member", "node", "state"}
+
+
+@pytest.mark.slow
+@pytest.mark.process
+def test_the_short_program_replicates_without_the_cache_the_queues_or_the_typed_state(tmp_path):
+    print_modules = "import sys\nprint(*sys.modules)\n"
+    (tmp_path / "embedded.py").write_text(block(PAGE, "class Inbox") + print_modules)
+    with Terminal(tmp_path) as terminal:
+        output = terminal.run(block(PAGE, "$ python embedded.py"))
+    loaded = set(re.findall(r"\brafthttp\.(\w+)", output))
+    assert loaded >= {"raft", "http"}
+    assert loaded & UNUSED_PACKAGES == set()
+    assert {path.stem for path in (ROOT / "src/rafthttp").iterdir()} >= UNUSED_PACKAGES
+    assert "Traceback" not in output
 
 
 @pytest.mark.wide
 def test_members_join_replicate_leave_and_stop(tmp_path):
     (tmp_path / "examples").symlink_to(ROOT / "examples")
-    code = block("docs/how-to/extending/use-the-parts.md", "own_server.py")
+    code = block(PAGE, "own_server.py")
     commands = re.findall(r"(?m)^\$ (.*)", code)
 
     def applied(server):

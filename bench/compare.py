@@ -75,7 +75,6 @@ MAIN_FIGURES = (
     "container_reads",
     "local_reads",
     "hot_pages",
-    "cold_calls",
     "idle",
     "idle_day",
     "failover",
@@ -85,13 +84,11 @@ MAIN_FIGURES = (
     "queues",
     "groups",
     "large_state",
-    "model_restart",
     "workers",
     "expiry",
     "overload",
     "aged_hits",
     "aged_costs",
-    "aged_rates",
 )
 NOT_QUICK = ("growth", "locks_and_jobs", "previous_release")
 _PAIRS = 3
@@ -330,7 +327,9 @@ def main(arguments: argparse.Namespace) -> None:
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=(__doc__ or "").partition("\n")[0])
     parser.add_argument(
-        "--main", action="store_true", help="measure only what docs/performance.md shows"
+        "--main",
+        action="store_true",
+        help="measure only what docs/performance.md and bench/results.md show",
     )
     parser.add_argument(
         "--quick", action="store_true", help="run each comparison once, and briefly"

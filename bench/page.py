@@ -1,4 +1,4 @@
-"""Write the tables and the picture that `docs/performance.md` and the README show.
+"""Write the tables and the picture that `docs/performance.md` and `bench/results.md` show.
 
 They have plain Python beside the compiled package, and no goals. `report.py` writes the details.
 """
@@ -24,7 +24,11 @@ Table: TypeAlias = Sequence[Sequence[str]]
 
 _BUILDS: Final = {"interpreted": "plain Python", "compiled": "compiled"}
 _CALL_HEADS: Final = ("one call at a time, ms", "on the leader", "on a follower", "Redis")
-_BEFORE_RATES: Final = ("one_member", "idle", "idle_day", "failover", "member_kill", "lease_faults")
+_HEADLINE_FIGURES: Final = (
+    *("one_member", "container_reads", "queues", "hot_pages", "idle", "idle_day", "failover"),
+    *("member_kill", "lease_faults", "large_state", "expiry", "aged_costs"),
+)
+"""`docs/performance.md` has the tables of these figures, in this order."""
 _COLORS: Final = ("#4477aa", "#ee9944")
 
 
@@ -36,7 +40,7 @@ def machine() -> str:
 
 
 def markdown(sections: Mapping[str, Mapping[str, Any]]) -> str:
-    """Return the machine, the tables in the page's order, and what is missing.
+    """Return the machine, the tables of each of the two pages, and what is missing.
 
     Args:
         sections: the data of each section of the report, by its title.
@@ -46,25 +50,34 @@ def markdown(sections: Mapping[str, Mapping[str, Any]]) -> str:
         return [item for data in sections.values() for item in data.get(field, ())]
 
     figures = {title: data["table"] for title, data in sections.items() if data.get("table")}
-    tables = [
+    headlines = [
         [_CALL_HEADS, *collect("calls")],
-        *(figures[name] for name in _BEFORE_RATES if name in figures),
-        *_rate_tables(collect("rows")),
-        [("median", "raft-http, plain Python", "others"), *collect("summary")],
-        *(table for name, table in figures.items() if name not in _BEFORE_RATES),
+        *(figures[name] for name in _HEADLINE_FIGURES if name in figures),
     ]
-    rows_by_heads: dict[tuple[str, ...], list[Sequence[str]]] = {}
-    for heads, *rows in tables:
-        rows_by_heads.setdefault(tuple(heads), []).extend(rows)
+    details = [
+        *_rate_tables(collect("rows")),
+        *(table for name, table in figures.items() if name not in _HEADLINE_FIGURES),
+    ]
+    medians = [("median", "raft-http, plain Python", "others"), *collect("summary")]
     date, python = time.strftime("%B %Y"), platform.python_version()
     method = f"Measured in {date} on {machine()}, with CPython {python} and uvloop."
     parts = [f"{method} {sha.describe_processor()}\n"]
-    parts += (_table(heads, rows) for heads, rows in rows_by_heads.items() if rows)
+    parts += ["## For docs/performance.md\n", *_join_tables(headlines)]
+    parts += ["## For bench/results.md\n", *_join_tables(details)]
+    parts += ["## Single rows for both pages\n", *_join_tables([medians])]
     for title, data in sections.items():
         if "why" in data:
             parts.append(f"Not measured: {title}. {data['why']}.\n")
         parts += (f"Not measured in {title}: {what}.\n" for what in data.get("missing", ()))
     return "\n".join(parts)
+
+
+def _join_tables(tables: Iterable[Table]) -> list[str]:
+    """Return the tables that have rows as text. Those with the same heads become one."""
+    rows_by_heads: dict[tuple[str, ...], list[Sequence[str]]] = {}
+    for heads, *rows in tables:
+        rows_by_heads.setdefault(tuple(heads), []).extend(rows)
+    return [_table(heads, rows) for heads, rows in rows_by_heads.items() if rows]
 
 
 def _rate_tables(rows: Sequence[Row]) -> Iterator[Table]:

@@ -9,7 +9,6 @@ a second, so they include their report. A quick run has two pairs, and only one 
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
@@ -53,13 +52,11 @@ def _measure_pairs(count: int, rounds: int, directory: Path | None) -> list[Pair
 def measure(quick: bool, directory: Path | None) -> Figure:
     """Measure both versions in turn, on one member and then on three."""
     lines: list[Line] = []
-    table: list[Sequence[str]] = [("in a full namespace", "members", "rate, against release 0.7")]
     for count in [1] if quick else SITES:
         pairs = _measure_pairs(count, 2 if quick else 8, directory)
         for key, call in _CALLS.items():
             lines.append(line(f"{SITES[count]}: {call}", pairs, key, "≥ 0.9"))
-            table.append((call, str(count), lines[-1].measured))
-    return Figure("A full namespace, against release 0.7", lines, table=table)
+    return Figure("A full namespace, against release 0.7", lines)
 
 
 if __name__ == "__main__":

@@ -94,9 +94,7 @@ def measure(quick: bool, directory: Path | None) -> Figure:
         _line("the first use in a process", first_uses, 0.75),
         _line("a read after a quiet spell", reads, 0.6),
     ]
-    heads = ("Django's cache", "the caller's processor time, against release 0.8")
-    table = [heads, *((line.what, line.measured) for line in lines)]
-    return Figure("Cold calls of Django's cache, against release 0.8", lines, table=table)
+    return Figure("Cold calls of Django's cache, against release 0.8", lines)
 
 
 if __name__ == "__main__":

@@ -59,8 +59,7 @@ def measure(quick: bool, directory: Path | None) -> Figure:
     measured = replace(
         line(what, pairs, "cpu_ms"), goal=f"≤ {_RATIO_GOAL}", met=ratio <= _RATIO_GOAL
     )
-    table = [("", "against release 0.8", "goal"), (what, measured.measured, measured.goal)]
-    return Figure("A restart with models, against release 0.8", [measured], table=table)
+    return Figure("A restart with models, against release 0.8", [measured])
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""The tables that the benchmark writes for `docs/performance.md`."""
+"""The tables that the benchmark writes for `docs/performance.md` and `bench/results.md`."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from bench.figures.figure import Figure, summary
 from bench.pairs import Comparison, Run
 from bench.peers.base import Load, Sample
 
-PAGE = Path(__file__).parents[2] / "docs" / "performance.md"
+PAGE = Path(__file__).parents[2] / "bench" / "results.md"
 
 
 def row(title: str, build: str, clients: int, ratio: float, on_follower=False) -> page.Row:
@@ -75,7 +75,7 @@ def test_a_figure_can_have_a_table_of_its_own(tmp_path) -> None:
     assert "| a | b |\n|---|---|\n| 1 | 2 |\n" in (tmp_path / "performance.md").read_text()
 
 
-def test_the_page_begins_with_calls_and_idle_costs_and_has_one_table_of_failovers() -> None:
+def test_the_page_begins_with_calls_and_queues_and_has_one_table_of_failovers() -> None:
     sections = {
         "queues": {"table": [["queue"], ["drain"]], "calls": [["enqueue"]], "missing": ["a peer"]},
         "lease_faults": {"table": [["fault"], ["holder"]]},
@@ -84,8 +84,15 @@ def test_the_page_begins_with_calls_and_idle_costs_and_has_one_table_of_failover
     }
     lines = page.markdown(sections).splitlines()
     rows = [line.strip("| ") for line in lines if line.startswith("| ")]
-    assert rows[1:] == ["enqueue", "idle", "member", "fault", "leader", "holder", "queue", "drain"]
+    assert rows[1:] == ["enqueue", "queue", "drain", "idle", "member", "fault", "leader", "holder"]
     assert lines[-1] == "Not measured in queues: a peer."
+
+
+def test_sizes_are_for_the_manual_and_overload_is_for_the_detailed_results() -> None:
+    sections = {name: {"table": [[name], ["1"]]} for name in ("overload", "large_state")}
+    manual, details = page.markdown(sections).split("## For bench/results.md")
+    assert "| large_state |" in manual
+    assert "| overload |" in details
 
 
 def test_a_usual_call_has_the_milliseconds_of_plain_python() -> None:

@@ -41,6 +41,12 @@ def test_the_changelog_has_a_section_for_each_release_and_for_this_version():
     assert sections == [VERSION, *reversed(NUMBERS.values())]
 
 
+def test_each_version_but_the_first_begins_with_what_to_do_before_an_upgrade():
+    text = (ROOT / "CHANGELOG.md").read_text("utf-8")
+    *beginnings, _ = re.findall(r"(?m)^## .*\n\n(.*)", text)
+    assert beginnings == ["### Before you upgrade"] * len(NUMBERS)
+
+
 def test_the_upgrade_page_and_the_security_policy_name_the_same_releases():
     numbers = list(reversed(NUMBERS.values()))
     text = "".join((ROOT / page).read_text("utf-8") for page in (UPGRADE, EARLY_UPGRADE))

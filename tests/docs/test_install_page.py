@@ -38,3 +38,15 @@ def test_the_package_installs_from_a_clone_and_from_the_pinned_wheel(tmp_path):
         installed = terminal.run("$ .venv/bin/pip freeze")
     assert f"/vendor/raft_http-{VERSION}-" in installed
     assert "starlette==" in installed
+
+
+@pytest.mark.wide
+@pytest.mark.process
+@pytest.mark.timeout(600)  # it installs packages
+def test_the_readme_installs_all_that_its_example_imports(tmp_path):
+    (tmp_path / "seats.py").write_text(block("README.md", "class Seats"))
+    with Terminal(tmp_path) as terminal:
+        terminal.clone(".")
+        terminal.run("$ python3 -m venv .venv\n$ source .venv/bin/activate")
+        terminal.run(block("README.md", "$ pip install").splitlines()[0])
+        assert "/seats" in terminal.run("$ python -c 'import seats; print(seats.app.routes)'")

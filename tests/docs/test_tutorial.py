@@ -35,7 +35,9 @@ def make_run(terminal: Terminal, code: str) -> None:
 @pytest.mark.wide
 def test_the_key_of_the_readme_survives_the_leader() -> None:
     with Terminal(ROOT, {"make test": "make --dry-run test"}) as terminal:
-        make_run(terminal, block("README.md", "make run"))
+        # test_install_page.py runs the first line, in an environment of its own.
+        _, commands = block("README.md", "make run").split("\n", 1)
+        make_run(terminal, commands)
         assert "<html" in terminal.run("$ curl --fail http://127.0.0.1:8101")
         terminal.run(block("README.md", "kill -9"))
 

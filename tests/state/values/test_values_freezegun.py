@@ -18,6 +18,7 @@ from harness.processes.program import Program
 from harness.state.typed_members import Members
 from harness.waiting import TIMEOUT_SECONDS
 from rafthttp import Client, Node, StateMachine, command
+from rafthttp.raft.runtime.clock import LeaseClock
 from rafthttp.state.values.checksums import Checksums
 from rafthttp.state.values.writer import dump
 
@@ -170,6 +171,14 @@ def test_a_tick_ends_the_timers_of_a_member_on_a_thread():
                 pass
         with client.lock("desk", timeout=TIMEOUT_SECONDS):
             assert client.cache.incr("visits") == 1
+
+
+@pytest.mark.slow
+def test_the_clock_of_leases_does_not_go_back_when_a_frozen_time_ends():
+    clock = LeaseClock(loop_ns=lambda: 0)
+    with freeze_time(NOON):
+        granted_ns = clock.fresh_ns()
+    assert clock.fresh_ns() >= granted_ns
 
 
 FIRST_USE = """

@@ -14,6 +14,8 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
+from rafthttp.raft.support.frozen_time import real_monotonic_ns
+
 # The process may be interrupted between reading two clocks. Such a gap is shorter than this, and
 # every suspension is longer.
 _SUSPENDED_NS: Final = 1_000_000
@@ -47,7 +49,7 @@ def boot_ns() -> int:
     """Return a clock that goes on during a suspension; the monotonic clock if there is none."""
     if hasattr(time, "CLOCK_BOOTTIME"):
         return time.clock_gettime_ns(time.CLOCK_BOOTTIME)
-    return time.monotonic_ns()
+    return real_monotonic_ns()
 
 
 class LeaseClock:
@@ -62,7 +64,7 @@ class LeaseClock:
     def __init__(
         self,
         loop_ns: Callable[[], int],
-        awake_ns: Callable[[], int] = lambda: time.monotonic_ns(),  # noqa: PLW0108 - looked up at each call: a simulation has its own
+        awake_ns: Callable[[], int] = real_monotonic_ns,
         elapsed_ns: Callable[[], int] = boot_ns,
     ) -> None:
         self._loop_ns = loop_ns

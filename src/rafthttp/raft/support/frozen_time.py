@@ -29,6 +29,14 @@ def real_monotonic() -> float:
     return time.clock_gettime(getattr(time, "CLOCK_UPTIME_RAW", time.CLOCK_MONOTONIC))
 
 
+def real_monotonic_ns() -> int:
+    """Return `time.monotonic_ns()` as it is without freezegun."""
+    monotonic_ns = time.monotonic_ns  # looked up at each call: a simulation has its own
+    if getattr(monotonic_ns, "__module__", None) != _FREEZEGUN:
+        return monotonic_ns()
+    return int(real_monotonic() * 1e9)
+
+
 def is_frozen_class(kind: Any) -> bool:
     """Return whether this is freezegun's subclass of `date` or `datetime`."""
     return isinstance(kind, type) and issubclass(kind, date) and kind.__module__ == _FREEZEGUN

@@ -13,6 +13,7 @@ from rafthttp.client.errand import Errand
 from rafthttp.client.known_cluster import LastCluster
 from rafthttp.client.sender import Sender
 from rafthttp.client.settings import ClientSettings
+from rafthttp.node.web.failed_requests import error_events
 from rafthttp.raft.errors import ShutdownError
 from rafthttp.raft.support import green_threads
 from rafthttp.raft.support.tasks import post
@@ -136,6 +137,7 @@ class Background:
             raise ShutdownError("the client was closed")
         if self._loop is None:
             self._loop = new_thread_loop()
+            error_events.watch_sentry()  # a site may import Sentry after it has created the client
         if self._join is None:
             if green_threads.uses_gevent():
                 atexit.register(self._end_before_exit)

@@ -96,6 +96,13 @@ def view(request=None):
 """
 
 ADAPTERS = {
+    "Client": """
+from rafthttp import Client
+client = Client(url)
+
+def use_adapter():
+    client.cache.get("key")
+""",
     "cache": """
 def use_adapter():
     from rafthttp.contrib.django import Cache
@@ -111,7 +118,9 @@ def use_adapter():
 
 
 @pytest.mark.wide
-@pytest.mark.parametrize(("site", "adapter"), [("Django", "cache"), ("Flask", "Celery")])
+@pytest.mark.parametrize(
+    ("site", "adapter"), [("Django", "cache"), ("Flask", "Celery"), ("Flask", "Client")]
+)
 def test_the_limit_holds_for_a_site_that_only_uses_an_adapter(site, adapter, tmp_path):
     program = VIEW + WITHOUT_NODE + ADAPTERS[adapter] + SITES[site] + VISITS
     statuses, errors = run_beside_sentry(program, tmp_path, "logged")

@@ -2,7 +2,7 @@
 
 Sentry sees no error that a handler has answered, as in FastAPI, and its SDK 3 makes no event of a
 log line. Under Django it sees the error of every request, so an outage could use up a quota.
-The limit also holds for a site that only uses the adapters, whose visitors get 500.
+The limit also holds for a site that only uses a client or the adapters, whose visitors get 500.
 """
 
 from __future__ import annotations

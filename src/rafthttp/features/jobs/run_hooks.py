@@ -8,10 +8,10 @@ after a failure has been logged, so the report of an error has what the run has 
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, ExitStack, contextmanager
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import Final, Protocol, TypeAlias
+from typing import Protocol
 
 from rafthttp.features import tracing
 from rafthttp.features.jobs.call import FunctionCall
@@ -48,11 +48,8 @@ class FunctionRun:
     delivery: TaskMessage | None = None
 
 
-RunHook: TypeAlias = Callable[[FunctionRun], AbstractContextManager[object]]
-
-
 @contextmanager
-def _own_sentry_scope(_run: FunctionRun) -> Iterator[None]:
+def _own_sentry_scope() -> Iterator[None]:
     """Give a run its own user, tags and breadcrumbs, if the application has imported Sentry.
 
     A copy of the context is not enough, because Sentry changes the scope that all copies share.
@@ -87,14 +84,8 @@ def _own_span(run: FunctionRun) -> Iterator[None]:
                 span.note_failure(type(run.call.error))
 
 
-run_hooks: Final[list[RunHook]] = [_own_sentry_scope, _own_span]
-"""The first is the outermost. A hook must neither raise an exception nor suppress one."""
-
-
 @contextmanager
 def around_run(run: FunctionRun) -> Iterator[None]:
-    """Enter all hooks for a run."""
-    with ExitStack() as stack:
-        for hook in tuple(run_hooks):
-            stack.enter_context(hook(run))
+    """Enter all hooks for a run. A hook must neither raise an exception nor suppress one."""
+    with _own_sentry_scope(), _own_span(run):
         yield

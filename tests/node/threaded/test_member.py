@@ -27,6 +27,7 @@ from rafthttp import (
     form_cluster,
 )
 from rafthttp.http import TLSFiles
+from rafthttp.raft.errors import DirectoryInUseError
 
 
 class Counter(StateMachine):
@@ -162,6 +163,17 @@ def test_a_start_that_fails_leaves_the_port_free_and_the_node_usable(address):
         with pytest.raises(RuntimeError, match="one block"), member:
             pass
         assert member.run(node.call(Counter.add)) == 1
+
+
+@pytest.mark.slow
+def test_a_second_daemon_is_told_of_the_first(tmp_path, address):
+    second = Node(Counter, data_dir=tmp_path)
+    with Node(Counter, data_dir=tmp_path).in_thread(listen=address):
+        with pytest.raises(ConfigError, match="runs already"), second.in_thread(listen=address):
+            pass
+        advice = r"in use by process \d+\. Stop that program"
+        with pytest.raises(DirectoryInUseError, match=advice), second.in_thread():
+            pass
 
 
 def test_a_stop_ends_the_calls_of_other_threads_and_says_whether_they_began():

@@ -178,6 +178,8 @@ def test_a_joiner_without_the_secret_is_refused_and_the_cluster_unchanged(
     stranger = cluster.add()
     (tmp_path / "other").write_text(run_cli("secret").stdout)
     cluster.start(stranger, "--secret-file", str(tmp_path / "other"))
-    wait_until(lambda: "have the same secret?" in stranger.output(), "the reason is logged")
+    wait_until(
+        lambda: "both servers have the same secret" in stranger.output(), "the reason is logged"
+    )
     assert members(cluster, cluster.leader()) == {"n1", "n2", "n3"}
     stranger.terminate()

@@ -20,7 +20,7 @@ from rafthttp.raft.support.log_limit import REMINDER_SECONDS, LogLimit
 
 _log = logging.getLogger("rafthttp.http")
 
-ANOTHER_SECRET: Final = "do both servers have the same secret?"  # noqa: S105 - a question
+ANOTHER_SECRET: Final = "check that both servers have the same secret"  # noqa: S105 - advice
 MAYBE_TLS: Final = "if this port expects TLS, this side needs the TLS settings, too"
 
 _PASSING_SECONDS: Final = 10.0  # an ordinary restart takes less

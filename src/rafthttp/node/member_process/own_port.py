@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import logging
 import os
 import pkgutil
@@ -70,10 +71,13 @@ class OwnPort:
             )
         except OSError as error:
             reason = os.strerror(error.errno) if error.errno and error.errno > 0 else str(error)
-            raise ConfigError(
-                f"cannot listen on {self._address}: {reason.lower()}. The member needs a port of"
-                " its own, not that of the web server"
-            ) from None
+            text = f"cannot listen on {self._address}: {reason.lower()}"
+            if error.errno == errno.EADDRINUSE:
+                text += (
+                    ". Check whether this member runs already. It needs a port of its own, which no"
+                    " web server or other program uses"
+                )
+            raise ConfigError(text) from None
         scheme = "http" if self._get_tls_context() is None else "https"
         _log.info("the member listens at %s://%s", scheme, self._address)
 

@@ -20,7 +20,7 @@ from rafthttp.node.member_process.own_port import OwnPort
 from rafthttp.node.member_process.passed import PassedSockets
 from rafthttp.node.served import ServedNode
 from rafthttp.node.threaded.http_server import OWN_PORT_ADVICE, SharedPort
-from rafthttp.raft.errors import ConfigError, ShutdownError
+from rafthttp.raft.errors import ConfigError, DirectoryInUseError, ShutdownError
 from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.support.thread_loop import new_thread_loop
 
@@ -122,7 +122,14 @@ class ThreadedMember:
         stack.push_async_callback(self._passed.close)
         if given_role() is not ProcessRole.TEST:
             await self._open_port(stack)
-        await node.start()
+        try:
+            await node.start()
+        except DirectoryInUseError as error:
+            # The node adds advice for web servers to the error of its store.
+            cause = error.__cause__ if isinstance(error.__cause__, DirectoryInUseError) else error
+            raise DirectoryInUseError(
+                f"{cause}. Stop that program first, or give this node a data directory of its own"
+            ) from None
         stack.push_async_callback(node.stop)
         if node._host.run_role not in WITH_MEMBER:
             raise ConfigError(

@@ -375,7 +375,7 @@ def test_only_a_good_backup_of_the_same_cluster_displaces_another(
     (tmp_path / "rafthttp").chmod(0o700)
     (tmp_path / "a").mkdir()
     for year in ("2001", "2002", "2003"):
-        (tmp_path / f"a/{year}.tar.gz").write_text(year)
+        (tmp_path / f"a/{year}-01-01T03-00-00Z.tar.gz").write_text(year)
     variables = {
         "PATH": f"{tmp_path}:{os.environ['PATH']}",
         "BACKUPS": str(tmp_path),

@@ -322,7 +322,8 @@ def test_all_units_run_as_the_static_user_that_the_page_creates(tmp_path):
     assert units
     for unit in units:
         lines = set(unit.read_text().splitlines())
-        assert {"User=rafthttp", "StateDirectory=rafthttp", "ProtectSystem=strict"} <= lines, unit
+        state = "rafthttp-backups" if unit.stem == "rafthttp-backup" else "rafthttp"
+        assert {"User=rafthttp", f"StateDirectory={state}", "ProtectSystem=strict"} <= lines, unit
         assert not any(line.startswith("DynamicUser") for line in lines), unit
 
 

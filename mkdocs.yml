@@ -188,6 +188,7 @@ nav:
       - internals/local-socket.md
       - internals/tasks.md
       - internals/simulations.md
+      - internals/deployment-tests.md
       - internals/defences.md
       - scenarios.md
       - repository/bench/results.md

@@ -17,6 +17,7 @@ from harness.guest.system import list_missing_requirements
 from harness.pages import block
 
 SYSTEMD = "docs/how-to/operating/systemd.md"
+BACKUP = "docs/how-to/operating/back-up.md"
 GUNICORN = "docs/how-to/operating/gunicorn.md"
 COMPOSE = "docs/how-to/operating/compose.md"
 KUBERNETES = "docs/how-to/operating/kubernetes.md"
@@ -91,7 +92,7 @@ def host(guest):
     guest.run(f"""
         systemctl stop 'rafthttp*' 'celery-*' nginx
         rm -rf /etc/systemd/system/{{,*.wants/}}{{rafthttp,celery-}}*
-        rm -rf /{{etc,var/lib,var/cache}}/rafthttp /etc/nginx/tls {APP}
+        rm -rf /{{etc,var/lib,var/cache}}/rafthttp /var/lib/rafthttp-backups /etc/nginx/tls {APP}
         systemctl daemon-reload
     """)
     guest.follow(block(SYSTEMD, "systemd-sysusers"), block(SYSTEMD, "rafthttp secret"))
@@ -146,6 +147,12 @@ def assert_tasks_wait(host, url=URL, secret=SECRET):
     """Check that all tasks of `SEND_TASKS` are in their queue."""
     queues = host.run(f"rafthttp queue list --url {url} --secret-file {secret}")
     assert ["celery/later", "30"] in [line.split()[:2] for line in queues.splitlines()]
+
+
+def assert_backup_works(host, drop_in):
+    host.run(f"install -D -m 644 -t /etc/systemd/system/rafthttp-backup.service.d {drop_in}")
+    host.follow(block(BACKUP, "rafthttp-backup.timer"), block(BACKUP, "ls -t"))
+    assert "checksums  correct" in host.follow(block(BACKUP, "rafthttp inspect"))
 
 
 def status_of(host, url):
@@ -245,6 +252,32 @@ class TestCelery:
         assert_tasks_wait(host)
 
 
+class TestBackup:
+    def test_the_unit_deletes_only_after_a_success_and_its_file_restores_the_tasks(self, host):
+        add_variables(host, block(SYSTEMD, "RAFTHTTP_ID=") + block(SYSTEMD, "CELERY_BROKER_URL"))
+        add_variables(host, "BACKUP_KEEP=1")
+        host.follow(block(SYSTEMD, "celery/rafthttp.service"))
+        start_member(host)
+        host.append(f"{APP}/tasks.py", CELERY_TASKS)
+        host.run(f"set -a; . {ENVIRONMENT}; cd {APP}; RAFTHTTP_SECRET_FILE={SECRET} {SEND_TASKS}")
+        host.follow(block(BACKUP, "rafthttp-backup.timer"))
+        host.run("systemctl is-active rafthttp-backup.timer")
+        list_files = "find /var/lib/rafthttp-backups -type f"
+        (first,) = host.run(list_files).split()
+        host.run("systemctl start rafthttp-backup")
+        (second,) = host.run(list_files).split()
+        assert second > first
+
+        host.follow(block(BACKUP, "systemctl stop"))
+        host.run("! systemctl start rafthttp-backup")
+        host.run("systemctl is-failed rafthttp-backup")
+        assert host.run(list_files) == second
+
+        host.follow(block(BACKUP, "ls -t"), block(BACKUP, "set -a"))
+        start_member(host)
+        assert_tasks_wait(host)
+
+
 class TestExistingMember:
     def test_it_moves_into_the_unit_with_its_tasks_and_needs_no_tokens(self, host):
         address = "127.0.0.1:8100"
@@ -281,6 +314,7 @@ class TestTLS:
         assert_tasks_run(host, "celery")
         files = "--cacert ca.crt --cert tls.crt --key tls.key"
         host.run(f"cd /etc/rafthttp\n{CURL} {files} https://10.0.0.1:8101/raft/readyz")
+        assert_backup_works(host, "deploy/systemd/tls.conf")
 
 
 @pytest.fixture(scope="class")
@@ -346,6 +380,9 @@ class TestGunicorn:
         replace_secret(host, "rafthttp", "rafthttp-worker")
         self.assert_works(host)
 
+    def test_the_backup_reaches_the_member_through_nginx(self, host):
+        assert_backup_works(host, "deploy/gunicorn/authority.conf")
+
     def test_celery_reaches_the_member_through_nginx(self, host):
         hide_local_socket(host)
         host.follow(block(GUNICORN, "authority.conf"))
@@ -403,6 +440,21 @@ class TestCompose:
         run_in_project(host, commands_of(block(COMPOSE, "compose down")))
         assert_tasks_run_in_container(host)
         assert_tasks_wait(host, "http://127.0.0.1:8101", "~/rafthttp-secrets/secret")
+
+    def test_the_backup_service_writes_a_file_that_restores_the_tasks(self, host):
+        run_in_project(host, f"docker compose exec -T worker {SEND_TASKS.replace('later', 'kept')}")
+        member = "--url 127.0.0.1:8101 --secret-file ~/rafthttp-secrets/secret"
+        script = f"""
+            {commands_of(block(BACKUP, "BACKUP_DIR"))}
+            cp $BACKUP_DIR/*/*.tar.gz ~/monday.tar.gz
+            rafthttp queue purge celery/kept {member}
+            {commands_of(block(COMPOSE, "rafthttp restore"))}
+            docker compose rm --stop --force backup
+        """
+        run_in_project(host, script)
+        assert_tasks_run_in_container(host)
+        queues = host.run(f"rafthttp queue list {member}")
+        assert ["celery/kept", "30"] in [line.split()[:2] for line in queues.splitlines()]
 
     def test_a_named_project_has_its_own_volume_and_others_keep_theirs(self, host):
         volumes = set(host.run("docker volume ls --quiet").split())

@@ -32,9 +32,9 @@ REFERENCE = "docs/reference/metrics-and-logs.md"
 TOKEN = "a-token-for-prometheus"
 
 
-def rows(page: str, without: str = "") -> list[list[str]]:
-    """Return the cells of the rows of a page's tables that begin with code, except in sections."""
-    text = re.sub(rf"(?ms)^## (?:{without})\n.*?(?=^## )", "", (ROOT / page).read_text())
+def rows(page: str) -> list[list[str]]:
+    """Return the cells of the rows of a page's tables that begin with code."""
+    text = (ROOT / page).read_text()
     lines = [line for line in text.splitlines() if line.startswith("| `")]
     return [[cell.strip(" `") for cell in line.split("|")[1:-1]] for line in lines]
 
@@ -285,8 +285,7 @@ def test_a_bad_night_logs_every_documented_line(servers_to_ruin: ServeCluster) -
         found = [line for line in lines if (line["event"], line["level"]) == (event, level)]
         assert_shows(example, "\n".join(line["message"] for line in found))
         assert ", ".join(name for name in list(found[0])[5:] if name != "traceback") == names
-    sections = "A lock or a job has a problem"
-    for example, _ in rows("docs/how-to/operating/troubleshoot.md", without=sections):
-        assert_shows(example, logs)  # only applications cause the lines that are left out
+    for example, _ in rows("docs/how-to/operating/troubleshoot.md"):
+        assert_shows(example, logs)
     assert_shows(block(REFERENCE, "INFO    n1 serves"), logs)
     assert_shows(block(REFERENCE, '"event"'), logs)

@@ -18,6 +18,7 @@ DEPLOYMENT = "docs/reference/deployment.md"
 MEMBER = "docs/how-to/operating/run-the-member.md"
 MONITOR = "docs/how-to/operating/monitor.md"
 RECOVER = "docs/how-to/operating/recover.md"
+REPAIRS = "docs/reference/repairs.md"
 RESTART = "docs/how-to/operating/upgrade.md"
 SERVERS = "docs/how-to/operating/change-servers.md"
 TLS = "docs/how-to/operating/tls.md"
@@ -125,7 +126,7 @@ def test_a_worker_goes_on_through_a_crash_a_new_server_a_new_disk_and_restarts(h
     first.run(shown, exit_code=3)
     first.run(block(MONITOR, "--history"), exit_code=3)
     first.run(block(MONITOR, "rafthttp snapshot"))
-    first.run(block(MONITOR, "rafthttp backup"))
+    first.run(block(BACKUP, "rafthttp backup") + block(BACKUP, "rafthttp inspect"))
     first.run("$ rafthttp remove 10.0.0.2:8100\n… First start or remove …\n", exit_code=3)
 
     first.run(block(SERVERS, "rafthttp remove 10."))
@@ -137,7 +138,7 @@ def test_a_worker_goes_on_through_a_crash_a_new_server_a_new_disk_and_restarts(h
     first.start(block(SERVERS, "$ mv"))
     first.member.wait_for(first.terminal.local("`rafthttp remove 127.0.0.1:8100`"))
     first.send_task(4)
-    first.run(block(SERVERS, "rafthttp remove 127."))
+    first.run(block(REPAIRS, "rafthttp remove 127."))
     first.wait_for_three_voters()
 
     first.member.stop()
@@ -179,7 +180,8 @@ def test_waiting_tasks_outlive_tls_a_lost_quorum_a_restore_and_the_way_back_to_o
         shutil.rmtree(host.home / ".local")
     first.member.stop()
     first.run(block(RECOVER, "rafthttp inspect"))
-    (first.home / "peers.json").write_text(first.terminal.local(block(RECOVER, '"address"')))
+    peers = block(RECOVER, '"address"').replace("10.0.0.1", "127.0.0.1", 1)  # its first address
+    (first.home / "peers.json").write_text(first.terminal.local(peers))
     first.run(block(RECOVER, "--dry-run"))
     first.start(block(RECOVER, "cp -a"))
     for host in others:
@@ -196,8 +198,8 @@ def test_waiting_tasks_outlive_tls_a_lost_quorum_a_restore_and_the_way_back_to_o
         assert re.search(r"celery/celery +3 ", terminal.servers[0].output())
     for host in members:
         host.member.stop()
-        host.run(block(BACKUP, "$ mv"))
-    first.run(block(BACKUP, "--members"))
+        host.run(block(REPAIRS, "$ mv"))
+    first.run(block(REPAIRS, "--members"))
     for host in members:
         host.start()
     first.wait_for_three_voters()

@@ -1,0 +1,54 @@
+"""The guides for operators state the defaults of the code and of deploy/."""
+
+import re
+
+import pytest
+
+from harness.pages import ROOT
+from rafthttp.client.client import _TIMEOUT_SECONDS
+from rafthttp.features.cache import records as cache
+from rafthttp.features.jobs.task_settings import STOP_SECONDS
+from rafthttp.features.queues import records as queues
+from rafthttp.node.supervision.task_supervisor import _END_SECONDS
+
+
+def read_guide(name):
+    return (ROOT / f"docs/how-to/operating/{name}.md").read_text("utf-8")
+
+
+@pytest.mark.parametrize(
+    ("guide", "text"),
+    [
+        ("production", f"The default is only {STOP_SECONDS:g} seconds"),
+        ("production", f"Allow {_END_SECONDS:g} seconds more"),
+        ("production", f"new tasks once {queues.SIZE_BYTES_DEFAULT >> 20} MiB"),
+        ("production", f"each has {cache.SIZE_BYTES_DEFAULT >> 20} MiB"),
+        ("production", f"timeouts of {_TIMEOUT_SECONDS:g} seconds"),
+        ("deploy-a-migration", f"is {_TIMEOUT_SECONDS:g} seconds by default"),
+        ("queues", f"{queues.SIZE_BYTES_DEFAULT >> 20} MiB by default"),
+        ("troubleshoot", f"only {STOP_SECONDS:g} seconds by default"),
+    ],
+)
+def test_a_guide_has_the_default_of_the_code(guide, text):
+    assert text in read_guide(guide)
+
+
+@pytest.mark.parametrize(
+    ("guide", "text", "file", "setting"),
+    [
+        ("production", "Celery {} seconds", "celery/celery-worker.service", "TimeoutStopSec="),
+        ("back-up", "the newest {}.", "backup/rafthttp-backup.service", "BACKUP_KEEP="),
+        ("back-up", "the newest {}.", "celery/compose.backup.yaml", "BACKUP_KEEP:-"),
+        ("back-up", "{}:00 UTC", "backup/rafthttp-backup.timer", "OnCalendar="),
+    ],
+)
+def test_a_guide_has_the_setting_of_the_deployed_file(guide, text, file, setting):
+    (number,) = re.findall(rf"{setting}(\d+)", (ROOT / "deploy" / file).read_text())
+    assert text.format(number) in read_guide(guide)
+
+
+def test_the_checklist_has_the_first_two_sizes_of_the_reference():
+    limits = (ROOT / "docs/reference/limits.md").read_text("utf-8")
+    sizes = r"\| \d+ GiB \| \d+ GiB \|"
+    celery, with_cache, _ = re.findall(sizes, limits)
+    assert re.findall(sizes, read_guide("production")) == [celery, with_cache]

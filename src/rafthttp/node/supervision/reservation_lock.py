@@ -1,4 +1,4 @@
-"""`DirectoryLock`: reserves a member's directory for one `rafthttp member`."""
+"""`ReservationLock`: reserves a member's directory for one `rafthttp member`."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _RESERVED_WARNING: Final = (
 )
 
 
-class DirectoryLock:
+class ReservationLock:
     """One supervisor's use of the lock file in a member's directory.
 
     The supervisor that has locked the file runs the member. The file holds a `Reservation`, which

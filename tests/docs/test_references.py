@@ -34,6 +34,8 @@ RECORDS = (ROOT / "CHANGELOG.md", *(ROOT / "docs" / "adr").glob("*.md"))
 # A path is written from the root of the repository, of the package, or of the Django project.
 PATH_ROOTS = (ROOT, ROOT / "src" / "rafthttp", ROOT / "examples" / "django_project")
 PATH_SUFFIXES = (".py", ".md", ".txt", ".toml", ".lua", ".sh", ".cfg", ".conf")
+# These look like modules.
+SPAN_ATTRIBUTES = ("rafthttp.job.name",)
 
 
 @cache
@@ -102,7 +104,7 @@ def missing_modules(page: Path) -> Iterator[str]:
     text = text_of(page)
     packages = "|".join(PACKAGES)
     for name in re.findall(rf"(?:python -m |from |import |`)((?:{packages})(?:\.\w+)+)", text):
-        if not module_exists(name):
+        if name not in SPAN_ATTRIBUTES and not module_exists(name):
             yield name
     for module, names in re.findall(r"^from (rafthttp[\w.]*) import ([\w, ]+)", text, re.MULTILINE):
         for name in names.replace(" ", "").split(","):

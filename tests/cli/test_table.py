@@ -28,6 +28,7 @@ def test_a_member_is_called_neither_node_nor_server(name):
         ("DURATION", 24 * 3600.0, "24h"),
         ("DURATION", 90.0, "90s"),
         ("DURATION", 0.4, "0.4s"),
+        ("DURATION", 0.0, "0s"),
         ("SIZE", 64 * 1024 * 1024, "64MiB"),
         ("SIZE", 1_000_001, "1000001B"),
         ("COUNT", 3600, "3600"),

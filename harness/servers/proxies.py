@@ -233,6 +233,7 @@ class ProxiedCluster(ServeCluster):
         status = wait_until(lambda: self.status(node), f"{node.id} answers")
         return int(status["term"])
 
-    def streams_accepted(self) -> int:
-        """Return how many streams all nodes together have accepted."""
-        return sum(node.output().count("accepted a stream from") for node in self.nodes)
+    def streams_accepted(self, without_id: str = "") -> int:
+        """Return how many streams all nodes together have accepted, or all but one."""
+        nodes = [node for node in self.nodes if node.id != without_id]
+        return sum(node.output().count("accepted a stream from") for node in nodes)

@@ -91,7 +91,7 @@ def test_idle_timeouts_and_reloads_of_a_proxy_change_no_leader(
     leader = cluster.wait_until_whole()
     (term,) = cluster.terms()
 
-    cut_idle_streams(cluster)
+    cut_idle_streams(cluster, leader.id)
     assert_same_leader(cluster, leader.id, term)
 
     # Every reload closes all connections of all members at once.
@@ -114,12 +114,14 @@ def test_idle_timeouts_and_reloads_of_a_proxy_change_no_leader(
     asyncio.run(writer.check())
 
 
-def cut_idle_streams(cluster: ProxiedCluster) -> None:
+def cut_idle_streams(cluster: ProxiedCluster, leader_id: str) -> None:
     """Wait until the proxy has closed idle connections, and the members have connected again."""
-    before, begin = cluster.streams_accepted(), time.monotonic()
+    # The leader accepts the streams for pings, which may open only now.
+    before = cluster.streams_accepted(without_id=leader_id)
+    begin = time.monotonic()
 
     def cuts() -> int:
-        return cluster.streams_accepted() - before
+        return cluster.streams_accepted(without_id=leader_id) - before
 
     wait_until(lambda: cuts() >= CUTS, "idle connections were closed and opened again")
     # Only one connection to each follower is idle. The one for heartbeats must stay open.

@@ -43,7 +43,7 @@ def host_at(directory: Path) -> Any:
         role=ProcessRole.CLIENT,
         serve=lambda _, caller: calls.add(caller.name),
         meeting_settings=lambda: SimpleNamespace(members=["127.0.0.1:1"]),
-        mark=lambda: None,
+        reservation=lambda: None,
     )
 
 

@@ -101,7 +101,7 @@ class Members:
         member_seconds, (kind, *fields) = msgpack.decode(body)
         is_stale = False
         if kind.startswith("use"):
-            _, number, is_stale, _after, _call_seconds = fields
+            _, number, is_stale, *_ = fields
             if number is not None:
                 self.numbers.add(tuple(number[:2]))
         if error := await self.greet(seconds):

@@ -394,13 +394,13 @@ def _warn_of_shared_keys() -> None:
 @cache
 def _warn_of_cut_url(location: str) -> None:
     """Name a variable with several members, of which `LOCATION` has only the first."""
-    for name in os.environ:
-        if os.environ.get(name, "").startswith(f"rafthttp://{location}/,"):
+    for variable in os.environ:
+        if os.environ.get(variable, "").startswith(f"rafthttp://{location}/,"):
             _log.warning(
                 "CACHES: LOCATION has only the first address of %s, and no APP, as env.cache() of"
                 ' django-environ leaves it. Write "LOCATION": env("%s")',
-                name,
-                name,
+                variable,
+                variable,
             )
 
 

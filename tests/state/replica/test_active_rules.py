@@ -4,6 +4,7 @@ import asyncio
 import io
 import itertools
 from contextlib import suppress
+from unittest import mock
 
 import pytest
 
@@ -21,6 +22,7 @@ from rafthttp import (
     cli,
     command,
 )
+from rafthttp.member.forwarding import retries
 from rafthttp.member.operations.backups import describe
 from rafthttp.raft.offline.backup_file import write_backup
 
@@ -139,8 +141,13 @@ async def test_a_leader_without_the_old_rules_refuses_the_commands_of_old_member
         await until(
             lambda: all(one.leader and one.leader.id == new.id for one in nodes.running.values())
         )
+        # Attempts begin for one second, and even the last has the time to get its answer.
+        pace = retries._PACE._replace(attempt_min=9)
         for node in nodes.running.values():
-            with pytest.raises(RaftError, match=LACKS) as refusal:
-                await node._typed.calls.call(Old.add, ["refused"], {}, timeout=1)
+            with (
+                mock.patch.object(retries, "_PACE", pace),
+                pytest.raises(RaftError, match=LACKS) as refusal,
+            ):
+                await node._typed.calls.call(Old.add, ["refused"], {}, timeout=10)
             assert refusal.value.outcome is Outcome.DEFINITE
         assert (await new.read()).applied == {"old": 1}

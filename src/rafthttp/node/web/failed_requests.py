@@ -12,9 +12,9 @@ import sys
 from typing import Final, NamedTuple
 
 from rafthttp.http.details import ERROR_ID_HEADER, logged_id
-from rafthttp.node.web.error_events import ErrorEvents
 from rafthttp.raft.errors import Outcome, RaftError, RequestReusedError, describe_error
 from rafthttp.support.effects import Effects, current_effects
+from rafthttp.support.error_events import error_events
 
 _BODY_HEADERS: Final = ("content-type", "content-length", "content-encoding", "etag")
 _TEXTS: Final = {
@@ -131,7 +131,7 @@ def _find_request_errors() -> list[BaseException | None] | None:
     return visit.errors if isinstance(visit, Visit) and visit.is_served else None
 
 
-error_events: Final = ErrorEvents(_find_request_errors)
+error_events.find_request_errors = _find_request_errors
 
 
 def wants_page(accept: str) -> bool:

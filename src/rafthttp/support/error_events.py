@@ -26,15 +26,13 @@ _WEB_MECHANISMS: Final = frozenset(
 class ErrorEvents:
     """Sends the events, and holds those of Sentry's own integrations to the same limit.
 
-    Args:
+    Attributes:
         find_request_errors: Returns what the framework has caught in the current request, or None
             outside a request to a mounted node.
     """
 
-    def __init__(
-        self, find_request_errors: Callable[[], list[BaseException | None] | None]
-    ) -> None:
-        self._find_request_errors = find_request_errors
+    def __init__(self) -> None:
+        self.find_request_errors: Callable[[], list[BaseException | None] | None] = lambda: None
         self._limit = LogLimit()
         self._uncaught: WeakSet[RaftError] = WeakSet()
         self._is_watching = False
@@ -61,7 +59,7 @@ class ErrorEvents:
         cause = error if isinstance(error, RaftError) else getattr(error, "__cause__", None)
         if not isinstance(cause, RaftError):
             return event
-        request_errors = self._find_request_errors()
+        request_errors = self.find_request_errors()
         mechanism = event["exception"]["values"][-1].get("mechanism") or {}
         if mechanism.get("type") == "logging":  # Flask also logs the error that it has signalled
             is_uncaught = cause in self._uncaught or error in (request_errors or ())
@@ -72,3 +70,6 @@ class ErrorEvents:
             return event
         self._uncaught.add(cause)
         return event if self._limit.allow(type(cause).__name__) else None
+
+
+error_events: Final = ErrorEvents()

@@ -215,17 +215,21 @@ async def _start(settings: dict[str, str], data_dir: Path) -> _NodeChild:
 
 async def _stop(children: list[_NodeChild]) -> None:
     running = [child.process for child in children if child.process.returncode is None]
-    for process in running:
-        with suppress(ProcessLookupError):
-            process.terminate()
+    _send_signal(running, signal.SIGTERM)
     try:
         async with asyncio.timeout(_STOP_SECONDS):
             await asyncio.gather(*(process.wait() for process in running))
     except TimeoutError:
-        for process in running:
-            with suppress(ProcessLookupError):
-                process.kill()
+        _send_signal(running, signal.SIGKILL)
         await asyncio.gather(*(process.wait() for process in running))
+
+
+def _send_signal(processes: list[asyncio.subprocess.Process], number: signal.Signals) -> None:
+    # `Process.send_signal` collects a child that has just ended. asyncio then logs a warning.
+    for process in processes:
+        if process.returncode is None:
+            with suppress(ProcessLookupError):
+                os.kill(process.pid, number)
 
 
 async def _watch(children: list[_NodeChild]) -> None:

@@ -6,14 +6,12 @@ an argument or a value. The hooks stand in the public calls, so background work 
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Final, Protocol, Self, TypeVar
+from typing import Final, Protocol, Self
 
 from rafthttp.state.encoding.context import inside
-
-_T = TypeVar("_T")
 
 
 class Span:
@@ -63,6 +61,9 @@ _is_untraced: Final = ContextVar("rafthttp_is_untraced", default=False)
 @contextmanager
 def untraced() -> Iterator[None]:
     """Make no spans for the public calls that this package makes for its own upkeep."""
+    if tracer is None:
+        yield
+        return
     token = _is_untraced.set(True)
     try:
         yield
@@ -82,26 +83,6 @@ def send_span(operation: str, queue: str = "") -> Span:
     if (active := tracer) is None or _is_silent():
         return NO_SPAN
     return active.trace_send(operation, queue)
-
-
-def traced(call: Awaitable[_T], operation: str, function: object = None) -> Awaitable[_T]:
-    """Return a call to await within a `call_span`. While tracing is off, this costs less."""
-    return call if tracer is None else _await_in_span(call, operation, function)
-
-
-async def _await_in_span(call: Awaitable[_T], operation: str, function: object) -> _T:
-    with call_span(operation, function):
-        return await call
-
-
-def without_spans(call: Awaitable[_T]) -> Awaitable[_T]:
-    """Return a call to await within `untraced`. While tracing is off, this costs less."""
-    return call if tracer is None else _await_untraced(call)
-
-
-async def _await_untraced(call: Awaitable[_T]) -> _T:
-    with untraced():
-        return await call
 
 
 def _is_silent() -> bool:

@@ -483,7 +483,8 @@ class Node(Generic[M]):
             call = self._typed_calls().call(function, args, kwargs)
         else:
             call = self._call_patiently(function, args, kwargs, None, patience)
-        result: R = await tracing.traced(counted(call, _is_query(function)), "call", function)
+        with tracing.call_span("call", function):
+            result: R = await counted(call, _is_query(function))
         return result
 
     async def call_once(
@@ -515,7 +516,8 @@ class Node(Generic[M]):
             call = self._typed_calls().call(function, args, kwargs, key=key)
         else:
             call = self._call_patiently(function, args, kwargs, key, patience)
-        result: R = await tracing.traced(counted(call, _is_query(function)), "call_once", function)
+        with tracing.call_span("call_once", function):
+            result: R = await counted(call, _is_query(function))
         return result
 
     @refusable
@@ -781,8 +783,8 @@ class Node(Generic[M]):
                     await self._typed_calls().wait_active(timeout or self._call_timeout)
                 self._typed.fsm.check_readable(data)
             check_command(data)
-            call = counted(requests.apply(data, timeout, request_id, request_payload))
-            return await tracing.traced(call, "apply")
+            with tracing.call_span("apply"):
+                return await counted(requests.apply(data, timeout, request_id, request_payload))
         except RaftError:
             await asyncio.sleep(0)  # as `refusable`, which would cost every command a coroutine
             raise
@@ -807,9 +809,10 @@ class Node(Generic[M]):
         with tracing.call_span("read_index"):
             return await self._for_call().requests.read_index(_seconds(timeout))
 
-    def _read_index(self, *, timeout: Duration | None = None) -> Awaitable[Index]:
+    async def _read_index(self, *, timeout: Duration | None = None) -> Index:
         """Call `read_index`, which a subclass may override, as a part of another call."""
-        return tracing.without_spans(self.read_index(timeout=timeout))
+        with tracing.untraced():
+            return await self.read_index(timeout=timeout)
 
     async def linearizable(self, *, timeout: Duration | None = None) -> None:
         """Wait until reads of this copy are linearizable. Read the state machine afterwards.

@@ -106,7 +106,8 @@ class JobRunner:
             try:
                 async with AsyncExitStack() as stack:
                     block = self._shared.take_lock(job.lock_name, ttl=job.ttl)
-                    lock = await tracing.without_spans(stack.enter_async_context(block))
+                    with tracing.untraced():
+                        lock = await stack.enter_async_context(block)
                     self._shared.locks[job.name] = lock
                     answer = await self._use(lock)
             except RaftError as error:

@@ -223,6 +223,7 @@ def test_the_page_shows_the_queues_and_the_cache_of_a_celery_site(page, tmp_path
         page.wait_for_timeout(60_000 if PICTURES else 0)  # fills the charts
         expect(page.locator("h1")).to_have_text(HEALTHY)
         take_pictures(page, Path(PICTURES or tmp_path))
+        page.close()  # a stopping member answers its polls with 503
         site.stop()
         worker.stop()
 

@@ -6,6 +6,7 @@ tests watch that file.
 """
 
 import json
+import re
 import shutil
 
 import pytest
@@ -67,6 +68,28 @@ def tick() -> None:
 @node.job(every=2)
 async def send_tick(lock, due) -> None:
     await node.enqueue(tick, expires=3)
+"""
+CACHE_READER = """
+import os
+import time
+
+from rafthttp import Client
+
+pages = Client(os.environ["CELERY_BROKER_URL"]).cache.namespace("pages", local_reads=True)
+
+
+def read_pages():
+    for content in (b"old", b"new"):
+        pages.set("home", content)
+        for _ in range(20):
+            assert pages.get("home") == content
+            time.sleep(0.1)
+
+
+def application(environ, start_response):
+    read_pages()
+    start_response("204 No Content", [])
+    return []
 """
 SEND_TASKS = (
     """python -c 'from tasks import tick; [tick.apply_async(queue="later") for _ in range(30)]'"""
@@ -153,6 +176,11 @@ def assert_backup_works(host, drop_in):
     host.run(f"install -D -m 644 -t /etc/systemd/system/rafthttp-backup.service.d {drop_in}")
     host.follow(block(BACKUP, "rafthttp-backup.timer"), block(BACKUP, "ls -t"))
     assert "checksums  correct" in host.follow(block(BACKUP, "rafthttp inspect"))
+
+
+def count_local_reads(metrics):
+    (count,) = re.findall(r"^raft_cache_table_hits_total (.+)$", metrics, re.MULTILINE)
+    return float(count)
 
 
 def status_of(host, url):
@@ -278,6 +306,23 @@ class TestBackup:
         assert_tasks_wait(host)
 
 
+class TestOwnUser:
+    def test_the_web_server_reads_locally_also_after_a_restart_of_the_member(self, host):
+        add_variables(host, block(SYSTEMD, "RAFTHTTP_ID=") + block(SYSTEMD, "CELERY_BROKER_URL"))
+        host.follow(block(SYSTEMD, "celery/rafthttp.service"), block(DEPLOYMENT, "reads.conf"))
+        host.append(f"{APP}/shop/wsgi.py", CACHE_READER)
+        host.append("/etc/systemd/system/rafthttp-web.service", block(DEPLOYMENT, "User=shop"))
+        host.run("id shop || useradd --create-home shop\nsystemctl start rafthttp-web")
+        self.assert_reads_locally(host)
+        host.run("systemctl restart rafthttp")  # systemd deletes the directory of the socket
+        self.assert_reads_locally(host)
+
+    def assert_reads_locally(self, host):
+        wait_until_ready(host)
+        host.run(f"wait_until {CURL} http://127.0.0.1:8000\n{CURL} http://127.0.0.1:8000")
+        assert count_local_reads(host.follow(block(SYSTEMD, "/metrics"))) > 0
+
+
 class TestExistingMember:
     def test_it_moves_into_the_unit_with_its_tasks_and_needs_no_tokens(self, host):
         address = "127.0.0.1:8100"
@@ -285,7 +330,7 @@ class TestExistingMember:
         host.append(f"{APP}/tasks.py", CELERY_TASKS)
         host.run(f"""
             rm /etc/rafthttp/tokens
-            useradd --create-home shop
+            id shop || useradd --create-home shop
             export RAFTHTTP_SECRET_FILE=/home/shop/secret CELERY_BROKER_URL=rafthttp://{address}
             runuser -u shop rafthttp secret $RAFTHTTP_SECRET_FILE
             systemd-run --unit rafthttp-by-hand --uid shop --setenv RAFTHTTP_SECRET_FILE \\
@@ -416,6 +461,7 @@ def assert_tasks_run_in_container(host):
 @pytest.fixture(scope="class")
 def compose_project(host):
     host.append("/image/packages/app/tasks.py", CELERY_TASKS)
+    host.append("/image/packages/app/reader.py", CACHE_READER)
     host.append("/image/Dockerfile", "FROM python:3.13-slim\nCOPY packages /\nWORKDIR /app\n")
     host.run("""
         systemctl start docker
@@ -434,6 +480,11 @@ class TestCompose:
     def test_a_token_opens_the_metrics(self, host):
         assert "raft_is_leader 1" in run_in_project(host, commands_of(block(COMPOSE, "/metrics")))
         assert status_of(host, "http://127.0.0.1:8101/metrics") == 401
+
+    def test_a_service_reads_the_cache_locally(self, host):
+        read = "docker compose exec -T worker python -c 'import reader; reader.read_pages()'"
+        metrics = run_in_project(host, f"{read}\n{commands_of(block(COMPOSE, '/metrics'))}")
+        assert count_local_reads(metrics) > 0
 
     def test_new_containers_with_a_new_secret_keep_the_waiting_tasks(self, host):
         run_in_project(host, f"docker compose exec -T worker {SEND_TASKS}")

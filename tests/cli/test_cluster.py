@@ -14,7 +14,8 @@ def test_processes_that_end_during_the_stop_keep_their_exit_codes_and_log_nothin
     """With their ports in use, the other members end just when the first one's end stops them."""
 
     async def start_and_stop():
-        processes = [await asyncio.create_subprocess_exec("false") for _ in range(3)]
+        start = asyncio.create_subprocess_exec  # noqa: TID251 - as the command does; they end at once
+        processes = [await start("false") for _ in range(3)]
         await _stop([SimpleNamespace(process=process) for process in processes])
         return [process.returncode for process in processes]
 

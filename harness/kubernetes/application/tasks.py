@@ -9,6 +9,7 @@ from celery import Celery
 app = Celery("tasks")
 app.conf.broker_transport = "rafthttp.contrib.celery:Transport"
 app.conf.task_acks_late = True
+app.conf.task_reject_on_worker_lost = True
 
 
 def report(event: str, name: str, error: str = "") -> None:

@@ -24,6 +24,12 @@ def fee(self):
     self.ran.append("fee")
 
 
+def digits(self):
+    import re  # Python 3.15 has a further field for this statement
+
+    self.ran.append(re.sub("-", "", "di-gits"))
+
+
 def renamed(function, name):
     return FunctionType(function.__code__, globals(), name)
 
@@ -129,6 +135,32 @@ def test_an_edit_after_the_run_gets_a_warning_and_needs_no_activation():
     (warning,) = list_warnings(members.first.fsm.rules)
     assert "Shop.tax() was edited after it ran" in warning
     assert not members.first.fsm.rules.differ
+
+
+@pytest.fixture
+def migrated_by_0_10(monkeypatch):
+    """A cluster that has run `digits` with raft-http 0.10 on Python 3.15."""
+    with monkeypatch.context() as patch:
+        patch.setattr(
+            "rafthttp.state.encoding.migrations.checksum_of", lambda _: "7a85368b09d7f727"
+        )
+        return cluster_after({}, {2: digits})
+
+
+@pytest.mark.parametrize("name", ["digits", "keep_digits"])
+def test_the_checksum_that_0_10_has_stored_on_python_3_15_stays_known(migrated_by_0_10, name):
+    migrated_by_0_10.deploy(release({2: renamed(digits, name), 3: fee}))
+    migrated_by_0_10.activate()
+    assert migrated_by_0_10.first.state.ran == ["digits", "fee"]
+    assert list_warnings(migrated_by_0_10.first.fsm.rules) == []
+
+
+def test_with_that_checksum_a_repeated_or_edited_migration_is_still_noticed(migrated_by_0_10):
+    moved = {2: fee, 3: renamed(digits, "keep_digits")}
+    assert "keep_digits() would run again" in refusal(migrated_by_0_10, moved)
+    migrated_by_0_10.deploy(release({2: renamed(fee, "digits")}))
+    (warning,) = list_warnings(migrated_by_0_10.first.fsm.rules)
+    assert "was edited after it ran" in warning
 
 
 def test_a_new_cluster_has_run_no_migration_and_warns_of_no_edit():

@@ -1,10 +1,13 @@
 """A checksum of source depends on what the code does, and not on its layout or on Python."""
 
 import ast
+import copy
+import sys
 
 import pytest
 
-from rafthttp.state.source.syntax import checksum_of
+from rafthttp.state.source.grammar import FIELDS
+from rafthttp.state.source.syntax import checksum_of, former_checksum_of
 
 SAMPLE = r"""
 class Box(Base, flag=True):
@@ -18,6 +21,7 @@ class Box(Base, flag=True):
         except (KeyError, ValueError):
             return lambda: 0
 """
+IMPORTS = "import re, os.path as p\nfrom . import a\nfrom b.c import *"
 
 
 def checksum(text):
@@ -26,6 +30,32 @@ def checksum(text):
 
 def test_every_python_and_release_computes_the_checksum_that_clusters_have_stored():
     assert checksum(SAMPLE) == "88095110306c5d25"
+    assert checksum(IMPORTS) == "d6183d69791561a9"
+
+
+def test_every_python_computes_the_checksum_that_0_10_has_stored_on_python_3_15():
+    assert former_checksum_of(ast.parse(SAMPLE)) == "88095110306c5d25"
+    assert former_checksum_of(ast.parse(IMPORTS)) == "20cd24f36c8008ab"
+
+
+@pytest.mark.parametrize("value", [0, False, 1, -1, "", "text", (), ast.Load(), [ast.Pass()]])
+def test_a_field_that_a_later_python_adds_to_any_node_does_not_count(value):
+    tree = ast.parse(SAMPLE + IMPORTS + "\npass")
+    expected = checksum_of(tree)
+    # The parser shares one object for each operator, so the test changes copies.
+    tree = copy.deepcopy(tree)
+    for node in list(ast.walk(tree)):
+        node._fields = (*node._fields, "later")
+        node.later = value
+    assert checksum_of(tree) == expected
+
+
+def test_the_table_has_each_field_of_this_python_that_can_change_what_code_does():
+    groups = (ast.stmt, ast.expr, ast.pattern, ast.operator, ast.cmpop, ast.unaryop, ast.boolop)
+    kinds = {kind for group in groups for kind in group.__subclasses__()} - {ast.Constant}
+    kinds |= {kind for kind in vars(ast).values() if getattr(kind, "__name__", "") in FIELDS}
+    for kind in kinds:
+        assert set(kind._fields) - {"type_comment"} <= set(FIELDS[kind.__name__]), kind
 
 
 def test_line_ends_comments_docstrings_and_quotes_do_not_count():
@@ -50,6 +80,8 @@ def test_a_number_with_more_digits_than_python_prints_counts_to_its_last():
         ("f'{a}'", "f'{a!r}'"),
         ("f'{a:.1f}'", "f'{a:.2f}'"),
         ("if a:\n b()\n c()", "if a:\n b()\nc()"),
+        ("from a import b", "from .a import b"),
+        *([("import a", "lazy import a")] if sys.version_info >= (3, 15) else []),
     ],
 )
 def test_a_small_correction_counts(first, second):

@@ -110,3 +110,21 @@ def test_files_that_are_replaced_after_the_import_do_not_count(load, tmp_path):
 @pytest.mark.parametrize("compiled", [FILES, ["money"]], ids=["all", "a helper"])
 def test_a_process_that_lacks_source_has_no_checksum(load, compiled):
     assert load(compiled=compiled)._define().source == ""
+
+
+@pytest.mark.parametrize("is_loaded", [False, True])
+def test_a_lazy_import_gives_the_usual_checksum_or_none(load, is_loaded):
+    usual = load()._define().source
+    # Python 3.15 leaves `texts` to its first use. Earlier Pythons ignore this variable.
+    shop = load("from . import texts", "__lazy_modules__ = [__package__]\nfrom . import texts")
+    if is_loaded:
+        importlib.import_module(shop.__module__.replace(".shop", ".texts"))
+    has_source = is_loaded or sys.version_info < (3, 15)
+    assert shop._define().source == (usual if has_source else "")
+
+
+def test_a_lazy_import_of_a_library_keeps_the_checksum(load):
+    helper = "import tabnanny\ndef last_word(text): return tabnanny.text"
+    usual = "def last_word(text): return text.split()[1]"
+    lazy = load(usual, f"__lazy_modules__ = ['tabnanny']\n{helper}")._define().source
+    assert lazy == load(usual, helper)._define().source != ""

@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
 from rafthttp.state.source.scopes import NoSourceError
+from rafthttp.state.source.syntax import checksum_of, former_checksum_of
 from rafthttp.state.source.used_code import UsedCode
 
 MIGRATION: Final = "_raft_migration"
@@ -20,12 +21,14 @@ class Migration(NamedTuple):
 
     Attributes:
         source: the checksum of its body, or no text if this process lacks the source.
+        former_source: the checksum that raft-http 0.10 has stored for that body on Python 3.15.
     """
 
     function: Callable[[Any], object]
     version: int
     timeout_seconds: float
     source: str = ""
+    former_source: str = ""
 
     @property
     def name(self) -> str:
@@ -86,9 +89,13 @@ def find_migrations(machine: Any) -> Migrations:
                 f"{where}, which is not above {max(deleted_version, 1)}. Raise the version of the"
                 " class and of the migration, or delete a migration that `migrated` covers"
             )
-        try:
-            source = UsedCode(machine).checksum_of_body(declared.function)
-        except NoSourceError:
-            source = ""
-        found[declared.version] = declared._replace(function=function, source=source)
+        found[declared.version] = _with_checksums(declared, machine)._replace(function=function)
     return Migrations(dict(sorted(found.items())), deleted_version)
+
+
+def _with_checksums(migration: Migration, machine: type) -> Migration:
+    try:
+        body = UsedCode(machine).find_body(migration.function)
+    except NoSourceError:
+        return migration
+    return migration._replace(source=checksum_of(body), former_source=former_checksum_of(body))

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
+import msgspec
+
 from rafthttp.state.encoding.definition import Definition
 from rafthttp.state.encoding.schema import (
     Description,
@@ -47,7 +49,12 @@ class VersionFit:
     def _recognize(self) -> dict[int, RecordedMigration]:
         """Return what the record has of this program's migrations, by their versions here."""
         deleted_version = self._migrations.deleted_version
-        left = [past for past in self._record.migrations if past.version > deleted_version]
+        sources = {one.former_source: one.source for one in self._migrations.by_version.values()}
+        left = [
+            msgspec.structs.replace(past, source=sources.get(past.source, past.source))
+            for past in self._record.migrations
+            if past.version > deleted_version
+        ]
         recognized: dict[int, RecordedMigration] = {}
         for attributes in _LIKENESSES:
             for version, migration in self._migrations.by_version.items():

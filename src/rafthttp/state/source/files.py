@@ -9,7 +9,7 @@ import re
 import sys
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from importlib.util import resolve_name
+from importlib.util import find_spec, resolve_name
 from pathlib import Path
 from types import ModuleType
 from typing import Any, Final, NamedTuple, TypeAlias
@@ -48,6 +48,21 @@ def is_of_application(module: Namespace, machine: type) -> bool:
     if any(base.__module__.partition(".")[0] == package for base in machine.__mro__):
         return True
     return not any(folder in str(module.get("__file__")) for folder in _INSTALLED)
+
+
+def is_left_to_lazy_import(name: str, machine: type) -> bool:
+    """Return whether a lazy import of Python 3.15 has not loaded this module of the application."""
+    if name not in getattr(sys, "lazy_modules", ()) or find_module(name):
+        return False
+    parent, _, last_name = name.rpartition(".")
+    held = find_module(parent)
+    if held and ("__path__" not in held or last_name in held):
+        return False  # `sys.lazy_modules` also has the names that are imported from a module
+    package = name.partition(".")[0]
+    module = find_module(package)
+    if not module and (spec := find_spec(package)):
+        module = {"__name__": package, "__file__": spec.origin}
+    return is_of_application(module, machine)
 
 
 def read_source(module: Namespace) -> bytes | None:

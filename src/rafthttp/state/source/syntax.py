@@ -8,20 +8,31 @@ from __future__ import annotations
 
 import ast
 import hashlib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from decimal import Decimal
 from itertools import groupby
 from typing import Any, Final
+
+from rafthttp.state.source.grammar import FIELDS
 
 _SIZE_BYTES: Final = 8
 
 
 def checksum_of(syntax: ast.AST | list[Any]) -> str:
     """Return a checksum of nodes and texts that ignores layout, comments and docstrings."""
-    return hashlib.sha256(" ".join(_spell(syntax)).encode()).digest()[:_SIZE_BYTES].hex()
+    return _hash(_spell(syntax, _fields_of))
 
 
-def _spell(syntax: object) -> Iterator[str]:
+def former_checksum_of(syntax: ast.AST | list[Any]) -> str:
+    """Return, with any Python, the checksum that raft-http 0.10 stores on Python 3.15."""
+    return _hash(_spell(syntax, _former_fields_of))
+
+
+def _hash(words: Iterator[str]) -> str:
+    return hashlib.sha256(" ".join(words).encode()).digest()[:_SIZE_BYTES].hex()
+
+
+def _spell(syntax: object, fields_of: Callable[[ast.AST], dict[str, Any]]) -> Iterator[str]:
     waiting = [syntax]
     for item in waiting:
         if isinstance(item, ast.Constant) and type(item.value) is int:
@@ -29,7 +40,7 @@ def _spell(syntax: object) -> Iterator[str]:
         elif isinstance(item, ast.Constant):
             yield ascii(item.value)  # `repr` depends on the version of Unicode
         elif isinstance(item, ast.AST):
-            fields = _fields_of(item)
+            fields = fields_of(item)
             yield f"{type(item).__name__}({','.join(fields)})"
             waiting += fields.values()
         elif isinstance(item, list):
@@ -41,13 +52,24 @@ def _spell(syntax: object) -> Iterator[str]:
 
 
 def _fields_of(node: ast.AST) -> dict[str, Any]:
-    """Return the fields that are in use. Those that a later Python adds are empty in older code."""
-    fields = dict(sorted(ast.iter_fields(node)))
-    if isinstance(node, ast.JoinedStr):
+    """Return the fields that count and are in use."""
+    # Only new syntax has a node that the table lacks, so no earlier Python can disagree about it.
+    names = FIELDS.get(type(node).__name__, sorted(dict(ast.iter_fields(node))))
+    fields = {name: getattr(node, name, None) for name in names}
+    if isinstance(node, ast.Import | ast.ImportFrom):
+        fields["is_lazy"] = fields["is_lazy"] or None  # 0 from Python 3.15 on
+    elif isinstance(node, ast.JoinedStr):
         fields["values"] = _pieces_of(node)
     elif isinstance(node, ast.FormattedValue) and node.format_spec is not None:
         fields["format_spec"] = _pieces_of(node.format_spec)
     return {name: value for name, value in fields.items() if value not in (None, [])}
+
+
+def _former_fields_of(node: ast.AST) -> dict[str, Any]:
+    fields = _fields_of(node)
+    if isinstance(node, ast.Import | ast.ImportFrom):
+        return {"is_lazy": 0} | fields
+    return fields
 
 
 def _pieces_of(text: ast.expr) -> list[Any]:

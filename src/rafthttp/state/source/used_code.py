@@ -13,7 +13,12 @@ from importlib.machinery import EXTENSION_SUFFIXES
 from importlib.util import resolve_name
 from typing import Any, Final
 
-from rafthttp.state.source.files import Namespace, find_module, is_of_application
+from rafthttp.state.source.files import (
+    Namespace,
+    find_module,
+    is_left_to_lazy_import,
+    is_of_application,
+)
 from rafthttp.state.source.scopes import NoSourceError, Scope, imported_name
 from rafthttp.state.source.syntax import checksum_of
 
@@ -75,10 +80,10 @@ class UsedCode:
                     self._follow(scope, name)
         return checksum_of(sorted(set(map(checksum_of, self._nodes))))
 
-    def checksum_of_body(self, function: Callable[..., Any]) -> str:
-        """Return the checksum of one function, without its name, decorators and helpers."""
+    def find_body(self, function: Callable[..., Any]) -> list[ast.stmt]:
+        """Return the statements of one function, without its name, decorators and helpers."""
         _, node = self._find_function(function)
-        return checksum_of(node.body)
+        return node.body
 
     def _scope_of(self, module: Namespace) -> Scope:
         if id(module) not in self._modules:
@@ -86,6 +91,8 @@ class UsedCode:
         return self._modules[id(module)]
 
     def _find_module(self, name: str) -> Scope | None:
+        if is_left_to_lazy_import(name, self._machine):
+            raise NoSourceError  # other processes may have loaded it
         module = find_module(name)
         is_compiled = str(module.get("__file__")).endswith(tuple(EXTENSION_SUFFIXES))
         if is_compiled or not is_of_application(module, self._machine):

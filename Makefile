@@ -124,7 +124,7 @@ wide-oldest:
 	$(MAKE) --no-print-directory test-oldest ALSO=varying TESTS="$(SAME_EVERYWHERE) $(SAME_WITH_ALL_LIBRARIES) $(TESTS)"
 
 wide-pythons: $(ENVIRONMENT)
-	@status=0; for version in 3.11 3.14; do \
+	@status=0; for version in 3.11 3.15; do \
 		python="$$($(BIN)/python -m tools.pythons $$version)" || exit; \
 		[ "$$python" -ef $(BIN)/python ] \
 			|| $(MAKE) --no-print-directory test PYTHON="$$python" ALSO=varying TESTS="$(SAME_EVERYWHERE) $(TESTS)" \

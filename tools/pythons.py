@@ -1,6 +1,6 @@
 """Find a CPython of a version that the package supports.
 
-`python -m tools.pythons 3.14` prints the path of that version. If it is not installed, micromamba
+`python -m tools.pythons 3.15` prints the path of that version. If it is not installed, micromamba
 installs it from conda-forge into `build`.
 
 `python -m tools.pythons optimized` prints the path of an optimized build of this version.

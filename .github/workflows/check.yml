@@ -24,5 +24,5 @@ jobs:
           fetch-depth: 0
       # In the container, the checkout belongs to another user, and git would refuse to read it.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - uses: mamba-org/setup-micromamba@v2  # the script installs CPython 3.14 and Helm with it
+      - uses: mamba-org/setup-micromamba@v2  # the script installs CPython 3.15 and Helm with it
       - run: bash .ci/run ${{ inputs.arguments }}

@@ -52,6 +52,9 @@ FIRST_WITH_REVOCATIONS: Final = "f7943d2c0e0440e5279ee30e5cedb6b7efecb329"
 FIRST_WITH_MARKS: Final = "eb77ebae1e77bdb8f6b70400444f9769c7bcbe85"
 """Release 0.9, with version 15 of `ClusterState`. It also has migrations and the Helm chart."""
 
+FIRST_WITH_CONVERTERS: Final = "6b010e68d9992339300d190ce311d2f96dfbcad0"
+"""Release 0.10, with version 16 of `ClusterState`. It also has traces and `node.in_thread`."""
+
 NUMBERS: Final = {
     FIRST: "0.1",
     LAST_WITH_FORMAT_1: "0.2",
@@ -60,13 +63,14 @@ NUMBERS: Final = {
     FIRST_WITH_BEAT: "0.7",
     FIRST_WITH_REVOCATIONS: "0.8",
     FIRST_WITH_MARKS: "0.9",
+    FIRST_WITH_CONVERTERS: "0.10",
 }
 """The number of each release, by its commit, oldest first. As text, 0.10 would sort before 0.9."""
 
-FORMATS: Final = {"0.2": 1, "0.3": 2, "0.6": 3, "0.7": 3, "0.8": 3, "0.9": 3}
+FORMATS: Final = {"0.2": 1, "0.3": 2, "0.6": 3, "0.7": 3, "0.8": 3, "0.9": 3, "0.10": 3}
 """The format that a cluster writes while it has a member of a release, by the release's number."""
 
-STATE_VERSIONS: Final = {"0.3": 5, "0.6": 9, "0.7": 12, "0.8": 13, "0.9": 15}
+STATE_VERSIONS: Final = {"0.3": 5, "0.6": 9, "0.7": 12, "0.8": 13, "0.9": 15, "0.10": 16}
 """The newest version of `ClusterState` that a release has, from 0.3 on."""
 
 RELEASES: Final = tuple(commit for commit in NUMBERS if commit != FIRST)

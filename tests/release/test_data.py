@@ -7,6 +7,7 @@ import pytest
 from harness.releases.billing import BillingCluster
 from harness.releases.clusters import KeyValueCluster, TypedCluster
 from harness.releases.library import (
+    FIRST_WITH_CONVERTERS,
     FIRST_WITH_MARKS,
     LAST_WITH_FORMAT_1,
     build,
@@ -123,3 +124,35 @@ def test_a_migrated_state_opens_whole_and_its_waiting_tasks_run(commit, today, k
         cluster.wait_for_upgrade()
         cluster.check_invoices()
         assert cluster.check_copies() == state | {"sent": state["invoices"]}
+
+
+@pytest.mark.parametrize("kept_as", KEPT_AS)
+@pytest.mark.parametrize("commit", releases_since(FIRST_WITH_CONVERTERS), ids=name_of)
+def test_a_converted_state_opens_whole_and_remembers_its_calls(commit, today, kept_as, tmp_path):
+    release = build(commit)
+    with TypedCluster(tmp_path, 1, "hotel_server") as hotel:
+        (member,) = hotel.members
+        hotel.start(release)
+        assert hotel.ask(member, "book_once", key="in cents")
+        hotel.edit({"HAS_CONVERTERS = False": "HAS_CONVERTERS = True"})
+        hotel.start(release)
+        hotel.command_line(release, member, "release", "wait")
+        if kept_as == "snapshot and log":
+            hotel.snapshot(member)
+        assert hotel.ask(member, "book_once", key="in euros")
+        if kept_as == "snapshot":
+            hotel.snapshot(member)
+        if kept_as == "log":  # without the snapshots, today's code replays the conversion
+            hotel.kill(member)
+            shutil.rmtree(hotel.data_dir(member) / "snapshots")
+
+        open_with(today, release, hotel, kept_as)
+        hotel.wait_for_upgrade()
+        # A booking that ran again would be paid again. 1250 cents are 12.5 euros.
+        assert hotel.ask(member, "book_once", key="in euros")
+        assert hotel.ask(member, "book_once", key="today")
+        assert hotel.ask(member, "summary") == {
+            "keys": ["in cents", "in euros", "today"],
+            "kinds": ["Lee, Ann: 12.5"],
+            "paid": 3 * 12.5,
+        }

@@ -17,7 +17,7 @@ GATE = {
     "types": "make test-types",
     "cheap": "make test-cheap",
     "journeys": "make test-journeys",
-    "state": "make test PYTHON=python3.14",
+    "state": "make test PYTHON=python3.15",
 }
 CALLS = GATE | {
     "site": "make test-site",
@@ -47,7 +47,7 @@ def ci_run(tmp_path):
     shutil.copytree(ROOT / ".ci", tmp_path / ".ci")
     programs = tmp_path / "bin"
     programs.mkdir()
-    for name in ("make", "go", "apt-get", "sudo", "python3", "python3.11", "python3.14"):
+    for name in ("make", "go", "apt-get", "sudo", "python3", "python3.11", "python3.15"):
         (programs / name).write_text(_RECORDER)
         (programs / name).chmod(0o755)
     for name in ("bash", "dirname", "env", "grep", "id", "mkdir", "rm", "sort", "tee"):

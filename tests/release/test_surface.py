@@ -11,6 +11,7 @@ import pytest
 from harness.releases.clusters import KeyValueCluster
 from harness.releases.library import (
     FIRST_WITH_BEAT,
+    FIRST_WITH_CONVERTERS,
     FIRST_WITH_MARKS,
     FIRST_WITH_QUEUES,
     FIRST_WITH_REVOCATIONS,
@@ -167,6 +168,15 @@ def test_the_surface_has_marks_and_migrations(surface):
         "rafthttp.migration",
         "rafthttp.testing.open_backup",
         "rafthttp dump --raw",
+    }
+
+
+def test_the_surface_has_the_daemon_and_the_wait_for_a_release(surface):
+    release = build(FIRST_WITH_CONVERTERS)
+    assert surface(release, release).keys() >= {
+        "rafthttp.Node.in_thread",
+        "rafthttp.Node.error_response",
+        "rafthttp release wait --timeout",
     }
 
 

@@ -1,4 +1,4 @@
-"""A member of `hotel`, whose view makes one plain call in both versions."""
+"""A member of `hotel`, whose views make the same calls in both versions."""
 
 from hotel import ANN, Hotel
 from serving import serve
@@ -12,10 +12,14 @@ async def book(key):
     return await node.call(Hotel.book, key, ANN, ANN.price) == ANN
 
 
+async def book_once(key):
+    return await node.call_once(key, Hotel.book, key, ANN, ANN.price) == ANN
+
+
 async def summary():
     state = await node.read()
     kinds = {f"{one.last}, {one.first}: {one.price}" for one in state.bookings.values()}
     return {"keys": sorted(state.bookings), "kinds": sorted(kinds), "paid": float(state.paid)}
 
 
-serve(node, book, summary)
+serve(node, book, book_once, summary)

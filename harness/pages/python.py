@@ -20,6 +20,7 @@ async def run_python(code: str, /, **given: object) -> Any:
         **given: the names that the page takes for granted, such as `node`.
     """
     module = ModuleType(f"page_{next(_numbers)}")
+    del module.__spec__  # Python 3.15 warns in a traceback through a module whose spec is None
     vars(module).update(given)
     sys.modules[module.__name__] = module  # dataclasses and type hints look names up there
     compiled = compile(

@@ -21,11 +21,22 @@ ROOT: Final = Path(__file__).parents[1]
 DOCS: Final = ROOT / "docs"
 PAGES: Final = ROOT / "build" / "pages"
 MERMAID_VERSION: Final = "12.4.1"
-# The page of `rafthttp` begins with what an application uses, and so does the section of `Node`.
-_FIRST_NAMES: Final = (
-    *("Node", "StateMachine", "command", "query", "Client", "AsyncClient", "Lock"),
-    *("migration", "Renamed", "Removed", "Was"),
-)
+# A page begins with what an application uses, and so does the section of `Node`.
+_FIRST_NAMES: Final = {
+    "rafthttp": (
+        *("Node", "StateMachine", "command", "query", "Client", "AsyncClient", "Lock"),
+        *("migration", "Renamed", "Removed", "Was"),
+    ),
+    "rafthttp.http": ("Handler", "Layer", "handle_change_requests", "dial_tcp", "dial_tls"),
+}
+_INTRODUCTIONS: Final = {
+    "rafthttp.http": (
+        "A [`Handler`][rafthttp.http.Handler] answers the other members at one path of your HTTP"
+        " server. A [`Layer`][rafthttp.http.Layer] turns those requests into streams, and"
+        " [`Raft`][rafthttp.raft.Raft] runs consensus on them."
+        " [The guide](../how-to/extending/use-the-parts.md) puts them together.\n\n"
+    ),
+}
 _FIRST_OF_NODE: Final = (
     *("mount", "wsgi", "call", "call_once", "read", "state", "changes", "lock", "job", "task"),
     *("enqueue", "publish", "subscribe", "cache", "start", "stop"),
@@ -86,22 +97,26 @@ def add_api_reference() -> None:
     """Write a page for each package that the navigation names, with all its public names."""
     (PAGES / "api").mkdir()
     for package in api_packages():
-        # An application begins with `Node`, and meets the errors last.
-        names: list[str] = import_module(package).__all__
-        if package == "rafthttp.contrib.django":  # `__all__` omits what needs `django.tasks`
-            names = [*names, "Tasks"]
-        names = sorted(names, key=lambda name: name.endswith("Error"))
-        if package == "rafthttp":
-            names = list(dict.fromkeys([*_FIRST_NAMES, *names]))
-        text = "".join(f"::: {package}.{name}\n\n" for name in names)
-        if package == "rafthttp":
-            options = f"{{group_by_category: false, members: [{', '.join(_members_of_node())}]}}"
-            text = text.replace(".Node\n", f".Node\n    options: {options}\n")
-            # Programs get an `Entry` from `self.entry`, and never import the class.
-            text = text.replace(".query\n", ".query\n\n::: rafthttp.state.machine.Entry\n")
-        # Only `Raft.start` calls the constructor.
-        text = text.replace(".Raft\n", ".Raft\n    options: {merge_init_into_class: false}\n")
-        (PAGES / "api" / f"{package}.md").write_text(f"# {package}\n\n{text}", "utf-8")
+        (PAGES / "api" / f"{package}.md").write_text(api_page(package), "utf-8")
+
+
+def api_page(package: str) -> str:
+    """Return the source of a package's page in the API reference."""
+    # An application begins with `Node`, and meets the errors last.
+    names: list[str] = import_module(package).__all__
+    if package == "rafthttp.contrib.django":  # `__all__` omits what needs `django.tasks`
+        names = [*names, "Tasks"]
+    names = sorted(names, key=lambda name: name.endswith("Error"))
+    names = list(dict.fromkeys([*_FIRST_NAMES.get(package, ()), *names]))
+    text = "".join(f"::: {package}.{name}\n\n" for name in names)
+    if package == "rafthttp":
+        options = f"{{group_by_category: false, members: [{', '.join(_members_of_node())}]}}"
+        text = text.replace(".Node\n", f".Node\n    options: {options}\n")
+        # Programs get an `Entry` from `self.entry`, and never import the class.
+        text = text.replace(".query\n", ".query\n\n::: rafthttp.state.machine.Entry\n")
+    # Only `Raft.start` calls the constructor.
+    text = text.replace(".Raft\n", ".Raft\n    options: {merge_init_into_class: false}\n")
+    return f"# {package}\n\n{_INTRODUCTIONS.get(package, '')}{text}"
 
 
 def _members_of_node() -> list[str]:

@@ -10,6 +10,7 @@ import pytest
 from harness.pages import block
 from harness.pages.terminal import Terminal
 from harness.waiting import wait_until
+from tools.docs import api_page
 
 ROOT = Path(__file__).parents[2]
 PAGE = "docs/how-to/extending/use-the-parts.md"
@@ -64,3 +65,9 @@ def test_members_join_replicate_leave_and_stop(tmp_path):
         for server in (n1, n2, n3, again):
             assert server.returncode == 0, server.log.read_text()
             assert "Traceback" not in server.log.read_text()
+
+
+def test_the_api_page_begins_with_the_parts_and_leads_to_raft():
+    introduction, *sections = api_page("rafthttp.http").split("::: rafthttp.http.")
+    assert "[rafthttp.raft.Raft]" in introduction
+    assert [section.strip() for section in sections[:2]] == ["Handler", "Layer"]

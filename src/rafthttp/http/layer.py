@@ -6,6 +6,7 @@ it closes the handler, which ends `Handler.requests()` and with it `handle_chang
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Sequence
 from typing import Final
 
@@ -15,6 +16,7 @@ from rafthttp.http.messages import ForwardResponse
 from rafthttp.http.outgoing.changes import Changed, request_change
 from rafthttp.http.outgoing.dial import Dial
 from rafthttp.http.outgoing.foreign_answer import ForeignAnswerLog
+from rafthttp.http.outgoing.own_endpoint import OwnEndpoint
 from rafthttp.http.outgoing.requests import MemberClient
 from rafthttp.http.outgoing.spares import Spares, StreamTarget
 from rafthttp.http.passwords import quoted, without_login
@@ -46,6 +48,9 @@ FORWARD_RESPONSE_SIZE_BYTES_MAX: Final = 64 << 20
 
 class Layer:
     """Dials and accepts streams over the endpoint; implements `StreamLayer`.
+
+    `join`, `leave` and `readmit` need no open port to ask this server itself. They pass the request
+    to the handler, so they also work in the start-up and the shutdown of a web application.
 
     Args:
         path: The endpoint's path, the same on all servers.
@@ -98,6 +103,7 @@ class Layer:
             parse_path(path), dial, headers, lambda: self.cluster_id, handler.identity
         )
         self._client.foreign_answers = ForeignAnswerLog(self._client.path)
+        self._own_endpoint = OwnEndpoint(self._address, handler, self._client)
         self._timeouts = Timeouts()
         self._closed = False
         self.spares = Spares(self._dial)
@@ -325,6 +331,7 @@ class Layer:
         *,
         force: bool = False,
     ) -> Changed:
+        await asyncio.sleep(0)  # the caller may just have made the task that reads the requests
         changed = await request_change(
             self._client,
             kind,
@@ -334,6 +341,7 @@ class Layer:
             timeout,
             scheme=self._scheme,
             force=force,
+            own_endpoint=self._own_endpoint,
         )
         if self.cluster_id is None and kind is not ChangeKind.LEAVE:
             self.cluster_id = changed.cluster_id

@@ -14,7 +14,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from enum import StrEnum
 from typing import Final, Protocol, TypeAlias
 
-from rafthttp.http.messages import Request
+from rafthttp.http.headers import HeaderFields
+from rafthttp.http.messages import MEMBERS_HEADER, RETRY_AFTER, Request
 from rafthttp.http.removal import check_quorum_without, check_state_lost
 from rafthttp.public_names import accepts_first_release
 from rafthttp.raft.errors import (
@@ -76,6 +77,8 @@ class ChangeRequest:
             only the timeout of `handle_change_requests` limits the change.
         run_id: The run id of the process that signed the request; None if it is not signed.
         force: Whether to remove the server although copies of the state differ.
+        is_self: Whether this server's own layer has sent the request.
+        other_members: Whom that layer may ask instead, if this server does not lead.
     """
 
     def __init__(
@@ -94,6 +97,8 @@ class ChangeRequest:
         self.id = server_id
         self.address = address
         self.deadline = deadline
+        self.is_self = False
+        self.other_members: tuple[ServerAddress, ...] = ()
         self._result: asyncio.Future[LogPosition | None] = (
             asyncio.get_running_loop().create_future()
         )
@@ -154,7 +159,10 @@ def refusal_of(
     if isinstance(error, ConfigurationChangeError):
         return RequestRefusedError(403, text)
     if isinstance(error, (RaftError, TransportError)):
-        return RequestRefusedError(503, text, headers=(("Retry-After", "1"),))
+        headers: HeaderFields = RETRY_AFTER
+        if change.other_members:
+            headers += ((MEMBERS_HEADER, ",".join(change.other_members)),)
+        return RequestRefusedError(503, text, headers=headers)
     return RequestRefusedError(500, text)
 
 
@@ -378,6 +386,9 @@ async def _make_change(
             log.info("redirecting the request to %s: %s", request, error)
         elif not isinstance(error, NotLeaderError) or log_limit.allow(str(request)):
             log.info("could not %s: %s", request, error)
+        if isinstance(error, NotLeaderError) and request.is_self:
+            servers = raft.get_configuration().configuration
+            request.other_members = tuple(s.address for s in servers if s.id != raft.id)
         request.fail(error)
     except Exception:
         log.exception("could not %s", request)

@@ -30,6 +30,13 @@ READMITTED_HEADER: Final = "Raft-Readmitted"
 the leader's own term. The readmitted server may vote once its log reaches this position. Go's
 `raft-http` does not send it."""
 
+MEMBERS_HEADER: Final = "Raft-Members"
+"""The addresses of the other members, with commas, in the 503 that a member without a leader gives
+to itself. It never crosses a network."""
+
+NOT_AUTHORIZED_HEADER: Final = "Raft-Not-Authorized"
+"""Marks a refusal by `authorize` that a member gives to itself. It never crosses a network."""
+
 OUTCOME_HEADER: Final = "Raft-Outcome"
 """`definite` in a 503: the member did nothing, and the request may be sent again. Without this
 header a 503 may be a proxy's, which may have lost a connection after it had passed the request
@@ -69,6 +76,7 @@ class Request:
         port: The local port of the connection, if the web server provides it.
         signature: The member's signature, once `Handler` has checked it.
         may_see_details: Whether a token or a list of networks has admitted the sender.
+        is_self: Whether this member's own layer sent it, in this process (`own_endpoint.py`).
     """
 
     method: str
@@ -86,6 +94,7 @@ class Request:
     port: int | None = None
     signature: Signature | None = None
     may_see_details: bool = False
+    is_self: bool = False
 
     @property
     def target(self) -> str:

@@ -58,7 +58,8 @@ async def check_quorum_without(
 async def check_state_lost(raft: _RemovingLeader, server: Server, timeout: float) -> None:
     """Ask the server itself, at its address: only the server knows that its state is lost."""
     try:
-        await raft.identify(server, timeout=timeout)
+        if server.id != raft.id:  # a leader has its state
+            await raft.identify(server, timeout=timeout)
     except RemoteError as error:
         if error.code == NO_STATE:
             return

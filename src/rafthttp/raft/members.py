@@ -211,6 +211,9 @@ class Members:
         try:
             found = await self.identify(server, timeout)
         except TransportError as error:
+            voters = [voter.id for voter in self._driver.core.configuration.voters]
+            if voters == [server.id] and server.address == self._transport.local_address:
+                return  # the only voter has moved, and its port need not be open yet
             raise ConfigurationChangeError(
                 f"{shown_address(server.address)} cannot be reached from server {self._id}: {error}"
             ) from error

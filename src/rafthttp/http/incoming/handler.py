@@ -36,6 +36,7 @@ from rafthttp.http.incoming.queue import ClosableQueue, QueueClosedError
 from rafthttp.http.membership import ChangeKind, ChangeRequest, refusal_of
 from rafthttp.http.messages import (
     CLUSTER_ID_HEADER,
+    NOT_AUTHORIZED_HEADER,
     NOTHING_DONE,
     READMITTED_HEADER,
     RETRY_AFTER,
@@ -67,6 +68,7 @@ from rafthttp.http.streams.call_frames import (
 from rafthttp.http.streams.carriers import AcceptUpgrade, check_stream_request
 from rafthttp.http.streams.handshake import printable
 from rafthttp.http.streams.websocket_frames import PING_SECONDS
+from rafthttp.http.uvicorn_support.server import drop_upgrade_warnings
 from rafthttp.raft.errors import (
     ConfigError,
     PeerUnreachableError,
@@ -169,6 +171,7 @@ class Handler:
             raise ConfigError(f"timeout is {timeout}; it must be more than 0")
         if not ping_seconds > 0:
             raise ConfigError(f"ping_seconds is {ping_seconds}; it must be more than 0")
+        drop_upgrade_warnings()  # uvicorn warns of a stream before the handler accepts it
         self._ping_seconds = ping_seconds
         self.timeout = timeout
         self.forward = forward
@@ -190,6 +193,7 @@ class Handler:
         self.introduction_for_clients = introduction
         self._upgrades: ClosableQueue[_Upgrade] = ClosableQueue(upgrades_max)
         self._requests: ClosableQueue[ChangeRequest] = ClosableQueue(requests_max)
+        self._has_reader = False
         self._unanswered: set[ChangeRequest] = set()
         self._timeouts = Timeouts()
         self._error_log_limit = LogLimit(lines_max=BURST_LINES)
@@ -226,8 +230,14 @@ class Handler:
         """Whether `close` was called."""
         return self._upgrades.closed
 
+    @property
+    def makes_changes(self) -> bool:
+        """Whether `requests` has been read, so that the layer can ask this handler directly."""
+        return self._has_reader
+
     async def requests(self) -> AsyncIterator[ChangeRequest]:
         """Yield the change requests until the handler is closed. Each one goes to one reader."""
+        self._has_reader = True
         while True:
             try:
                 request = await self._requests.get()
@@ -303,7 +313,7 @@ class Handler:
         return response
 
     async def _respond(self, request: Request) -> Response | None:
-        if self.first_request_at is None:
+        if self.first_request_at is None and not request.is_self:
             self.first_request_at = asyncio.get_running_loop().time()
         self.port = request.port or self.port
         try:
@@ -381,7 +391,13 @@ class Handler:
             check_signature(self.identity, request)
         if self._authorize is allow_everybody:  # the default with signatures; needs no timeout
             return anybody(request.client)
-        return await self._ask_authorize(_peer_info(purpose, request), deadline)
+        try:
+            return await self._ask_authorize(_peer_info(purpose, request), deadline)
+        except RequestRefusedError as error:
+            if not request.is_self:
+                raise
+            headers = (*error.headers, (NOT_AUTHORIZED_HEADER, "true"))
+            raise RequestRefusedError(error.status, str(error), headers=headers) from error
 
     async def _ask_authorize(self, peer: PeerInfo, deadline: float) -> Principal:
         try:
@@ -489,6 +505,7 @@ class Handler:
         change = ChangeRequest(
             kind, server_id, address, deadline=deadline, run_id=run_id, force=force in ("true", "1")
         )
+        change.is_self = request.is_self
         if not self._requests.put(change):
             raise self._busy("too many membership changes are waiting")
         self._unanswered.add(change)
@@ -551,4 +568,6 @@ class Handler:
 
 
 def _peer_info(purpose: Purpose, request: Request) -> PeerInfo:
-    return PeerInfo(purpose, request.headers, request.client, request.certificate, request.path)
+    return PeerInfo(
+        purpose, request.headers, request.client, request.certificate, request.path, request.is_self
+    )

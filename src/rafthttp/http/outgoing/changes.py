@@ -15,14 +15,21 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Sequence
+from contextlib import suppress
 from http import HTTPStatus
 from typing import Final, NamedTuple
 from urllib.parse import quote, urlsplit
 
 from rafthttp.http.membership import ChangeKind
-from rafthttp.http.messages import CLUSTER_ID_HEADER, READMITTED_HEADER
+from rafthttp.http.messages import (
+    CLUSTER_ID_HEADER,
+    MEMBERS_HEADER,
+    NOT_AUTHORIZED_HEADER,
+    READMITTED_HEADER,
+)
 from rafthttp.http.outgoing.connection import ClientResponse
 from rafthttp.http.outgoing.dial import Dial
+from rafthttp.http.outgoing.own_endpoint import OwnEndpoint
 from rafthttp.http.outgoing.requests import MemberClient
 from rafthttp.http.security.access import HeadersFactory
 from rafthttp.http.streams.handshake import printable
@@ -151,8 +158,12 @@ async def request_change(
     *,
     scheme: str = "http",
     force: bool = False,
+    own_endpoint: OwnEndpoint | None = None,
 ) -> Changed:
-    """Do the same as `change_membership` with a given client; return the whole result."""
+    """Do the same as `change_membership` with a given client; return the whole result.
+
+    A member passes its `own_endpoint`, which gets the requests for the member's own address.
+    """
     timeout = seconds_of(timeout, "timeout")
     if not timeout > 0:
         raise ConfigError(f"timeout is {timeout}; it must be more than 0")
@@ -168,22 +179,32 @@ async def request_change(
         members = [parse_address(member) for member in targets]
     except ValueError as error:
         raise ConfigError(str(error)) from None
-    return await _RequestedChange(client, kind, ServerID(server_id), query, scheme).run(
-        members, timeout
-    )
+    change = _RequestedChange(client, kind, ServerID(server_id), query, scheme, own_endpoint)
+    return await change.run(members, timeout)
 
 
 class _RequestedChange:
     """One change, requested until the leader has made it."""
 
     def __init__(
-        self, client: MemberClient, kind: ChangeKind, server_id: ServerID, query: str, scheme: str
+        self,
+        client: MemberClient,
+        kind: ChangeKind,
+        server_id: ServerID,
+        query: str,
+        scheme: str,
+        own_endpoint: OwnEndpoint | None,
     ) -> None:
         self._client = client
         self._kind = kind
         self._id = server_id
         self._query = query
         self._scheme = scheme
+        self._own_endpoint = own_endpoint
+        self._own_addresses: set[ServerAddress] = set()
+        """The addresses for which the own endpoint has answered."""
+        self._other_members: list[ServerAddress] = []
+        """The members that the own endpoint has named, because it knows no leader."""
 
     async def run(self, members: Sequence[ServerAddress], timeout: float) -> Changed:
         loop = asyncio.get_running_loop()
@@ -204,6 +225,9 @@ class _RequestedChange:
                 members = others
                 continue
             except _RetryError as failed:
+                if self._own_addresses.issuperset(members):
+                    # Behind a closed port, this member may never hear of a leader again.
+                    members = [*members, *self._other_members]
                 # If the deadline cut this attempt short, the one before gives the better reason.
                 is_over = loop.time() >= deadline - TIMER_ERROR_SECONDS
                 was_cut = remaining < ATTEMPT_SECONDS_MAX and is_over
@@ -241,19 +265,58 @@ class _RequestedChange:
                 raise _RetryError(f"redirected in a loop: {route}", member, response.status)
 
     async def _call(self, member: ServerAddress, deadline: float) -> ClientResponse:
-        timeout = max(deadline - asyncio.get_running_loop().time(), 0.001)
+        own = self._own_endpoint
         try:
-            return await self._client.call(
-                member,
-                _METHODS[self._kind],
-                self._query,
-                b"",
-                timeout,
-                response_size_bytes_max=RESPONSE_SIZE_BYTES_MAX,
-                keep_alive=False,  # membership changes are rare
-            )
+            if own is not None and own.is_at(member):
+                return await self._call_self_first(own, member, deadline)
+            return await self._call_port_first(own, member, deadline)
         except PeerUnreachableError as error:
             raise _RetryError(str(error), member) from error
+
+    async def _call_self_first(
+        self, own: OwnEndpoint, member: ServerAddress, deadline: float
+    ) -> ClientResponse:
+        """Ask the own endpoint. Use the port only if `authorize` may need a real connection."""
+        response = await self._call_self(own, member, deadline)
+        if NOT_AUTHORIZED_HEADER in response.headers:
+            with suppress(PeerUnreachableError):
+                return await self._call_port(member, deadline)
+        return response
+
+    async def _call_port_first(
+        self, own: OwnEndpoint | None, member: ServerAddress, deadline: float
+    ) -> ClientResponse:
+        """Ask at an address. If that is another name of this member's closed port, ask directly."""
+        try:
+            return await self._call_port(member, deadline)
+        except PeerUnreachableError:
+            if own is None or not await own.is_behind(member, _seconds_until(deadline)):
+                raise
+        return await self._call_self(own, member, deadline)
+
+    async def _call_self(
+        self, own: OwnEndpoint, member: ServerAddress, deadline: float
+    ) -> ClientResponse:
+        method = _METHODS[self._kind]
+        response = await own.call(member, method, self._query, _seconds_until(deadline))
+        self._own_addresses.add(member)
+        named = response.headers.get(MEMBERS_HEADER)
+        self._other_members = []
+        for address in named.split(",") if named else ():
+            with suppress(ValueError):  # a configuration may have any text as an address
+                self._other_members.append(parse_address(address))
+        return response
+
+    async def _call_port(self, member: ServerAddress, deadline: float) -> ClientResponse:
+        return await self._client.call(
+            member,
+            _METHODS[self._kind],
+            self._query,
+            b"",
+            _seconds_until(deadline),
+            response_size_bytes_max=RESPONSE_SIZE_BYTES_MAX,
+            keep_alive=False,  # membership changes are rare
+        )
 
     def _redirected(self, response: ClientResponse, member: ServerAddress) -> ServerAddress:
         location = response.headers.get("Location") or ""
@@ -310,6 +373,10 @@ class _RequestedChange:
             server_id=self._id,
             address=address,
         )
+
+
+def _seconds_until(deadline: float) -> float:
+    return max(deadline - asyncio.get_running_loop().time(), 0.001)
 
 
 def _retry_after(response: ClientResponse) -> float:

@@ -276,7 +276,7 @@ class GreetingClient(MemberClient):
         return await self._connect_and_greet(address, timeout)
 
     async def _connect_and_greet(self, address: ServerAddress, timeout: float) -> ClientConnection:
-        headers = await self._request_headers(address)
+        headers = await self.request_headers(address)
         connection = ClientConnection(await self._dial(address, timeout), may_release=True)
         try:
             response, _ = await self._send(address, connection, NOBODY, WHO_ARE_YOU, headers)

@@ -1,7 +1,7 @@
 """Send requests to other members: upgrades, joins, leaves and forwarded calls.
 
 Every request that this server makes to another member's endpoint passes `MemberClient`:
-`_request_headers` adds what all of them carry, and `_check` checks what comes back. The
+`request_headers` adds what all of them carry, and `_check` checks what comes back. The
 other side of each request is `Handler.handle`.
 """
 
@@ -218,7 +218,7 @@ class MemberClient:
         timeout: float,
         stream: TransportStream | None = None,
     ) -> TransportStream:
-        headers = await self._request_headers(address)
+        headers = await self.request_headers(address)
         if stream is None:
             stream = await self._dial(address, timeout)
         try:
@@ -321,7 +321,7 @@ class MemberClient:
             with timed_block:
                 # Streams need introductions, too, so these do not wait behind calls that hang.
                 has_slot = receiver_id != NOBODY and await member.slots.acquire()
-                headers = await self._request_headers(address)
+                headers = await self.request_headers(address)
                 if not keep_alive:
                     headers = (*headers, ("Connection", "close"))
                 if self._closed:
@@ -400,7 +400,7 @@ class MemberClient:
         if is_broken and receiver_id and begun and SIGNATURE_HEADER not in begun.headers:
             return self._unsigned_error(address, begun)  # a large or endless page
         if isinstance(error, TimeoutError):
-            text = _too_slow(address, timeout)
+            text = too_slow(address, timeout)
         elif connection is None or status is not None:
             text = str(error)
         else:
@@ -447,7 +447,7 @@ class MemberClient:
         for connection in list(self._busy):
             connection.abort()
 
-    async def _request_headers(self, address: ServerAddress) -> HeaderFields:
+    async def request_headers(self, address: ServerAddress) -> HeaderFields:
         """Return the headers that every request carries.
 
         Raises:
@@ -488,7 +488,7 @@ class MemberClient:
                     run_id, _ = await self._introduce(address, timeout)
                 return run_id
         except TimeoutError as error:
-            raise no_response(_too_slow(address, timeout), None) from error
+            raise no_response(too_slow(address, timeout), None) from error
 
     def _is_member_in_go(self, connection: ClientConnection, response: ClientResponse) -> bool:
         """Return whether a trusted host answered a GET without `Upgrade` as Go does.
@@ -596,7 +596,8 @@ def _hide_value(field: tuple[str, object]) -> tuple[str, str]:
     return name, Secret(value if isinstance(value, str) else "")
 
 
-def _too_slow(address: ServerAddress, timeout: float) -> str:
+def too_slow(address: ServerAddress, timeout: float) -> str:
+    """Return the text of an error for a member that did not respond in time."""
     return f"{address} did not answer within {timeout:.3g} s"
 
 

@@ -38,6 +38,9 @@ class PeerInfo:
         client: The socket peer, which may be a proxy. None if the socket has no address.
         certificate: `getpeercert()` of the client's verified TLS certificate, or None.
         path: The request's path, percent-encoded.
+        is_self: Whether this member asks itself for a change of members. Such a request has the
+            layer's headers, but no connection: `certificate` is None, and `client` has the IP
+            address of the layer, or 127.0.0.1 if that has a name.
     """
 
     purpose: Purpose
@@ -45,6 +48,7 @@ class PeerInfo:
     client: SocketAddress | None
     certificate: PeerCertificate | None
     path: str
+    is_self: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,7 +107,7 @@ def socket_address(peer: PeerInfo) -> IPAddress | None:
 async def allow_loopback(peer: PeerInfo) -> Principal | Refusal:
     """Allow requests from this machine, but not through a proxy on it. This is the default."""
     address = socket_address(peer)
-    if address is not None and address.is_loopback:
+    if peer.is_self or (address is not None and address.is_loopback):
         return Principal(str(address))
     return Refusal("not authorised: by default only loopback peers are; set authorize=")
 
@@ -139,7 +143,8 @@ def allow_cidrs(networks: Iterable[str]) -> Authorize:
 
     async def authorize(peer: PeerInfo) -> Principal | Refusal:
         address = socket_address(peer)
-        if address is not None and any(address in network for network in parsed):
+        is_listed = address is not None and any(address in network for network in parsed)
+        if is_listed or peer.is_self:
             return Principal(str(address))
         return Refusal("not authorised: the address is not in an allowed network")
 
@@ -172,6 +177,8 @@ async def client_certificate(peer: PeerInfo) -> Principal | Refusal:
     Use it with `verify_mode` CERT_REQUIRED and a certificate authority that only signs for members.
     Behind a proxy that ends TLS, all requests are refused.
     """
+    if peer.is_self:
+        return Principal("this member")
     if peer.certificate is None:
         return Refusal("not authorised: there is no verified TLS client certificate", 403)
     subject: tuple[tuple[tuple[str, str], ...], ...] = peer.certificate.get("subject", ())

@@ -555,7 +555,10 @@ class Membership:
             leader = raft.leader_with_id()
             servers = list(raft.get_configuration().configuration)
             servers.sort(key=lambda server: leader is None or server.id != leader.id)
-            members = [self._transport.address_of(server) for server in servers]
+            members = [
+                layer.address if server.id == self._id else self._transport.address_of(server)
+                for server in servers
+            ]
             await layer.leave(self._id, members or [layer.address], timeout, force=force)
         await self.notes.leave(raft.get_configuration())
         self._removal.report()

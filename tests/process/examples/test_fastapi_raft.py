@@ -1,0 +1,95 @@
+"""`Handler`, `Layer` and `Raft` in FastAPI: three processes, started as the guide prints it."""
+
+import re
+import signal
+import sys
+from pathlib import Path
+
+import httpx
+import pytest
+
+from harness.pages import ROOT, block
+from harness.pages.terminal import Terminal
+from harness.waiting import wait_until
+
+pytestmark = pytest.mark.process
+
+PAGE = "docs/how-to/extending/use-the-parts.md"
+
+
+@pytest.fixture
+def terminal(tmp_path):
+    """A shell in a clone, with an empty home and no variable but the path."""
+    (tmp_path / "examples").symlink_to(ROOT / "examples")
+    (tmp_path / "home").mkdir()
+    with Terminal(tmp_path) as terminal:
+        path = f"{Path(sys.executable).parent}:/usr/bin:/bin"
+        terminal.environment = {"HOME": str(tmp_path / "home"), "PATH": path}
+        yield terminal
+
+
+def start_commands():
+    return re.findall(r"(?m)^\$ (.*)", block(PAGE, "uvicorn examples.fastapi_raft"))
+
+
+def ask(terminal, method, url, token="ours"):
+    return httpx.request(
+        method,
+        terminal.local(f"http://127.0.0.1:{url}"),
+        headers={"X-Token": token},
+        follow_redirects=True,
+        trust_env=False,
+        timeout=30,
+    )
+
+
+def wait_for_leader(terminal, port, voters):
+    def has_leader():
+        try:
+            members = ask(terminal, "GET", f"{port}/members").json()
+        except httpx.TransportError:
+            return False
+        return members["voters"] == voters and members["leader"] in voters
+
+    wait_until(has_leader, f"a leader among {voters}")
+
+
+def unexpected_lines(server):
+    return [line for line in server.output().splitlines() if not line.startswith("INFO:")]
+
+
+def test_three_members_replicate_and_the_leader_leaves(terminal):
+    commands = start_commands()
+    n1, n2, n3 = map(terminal.start, commands)
+    n2.wait_for("n2 has joined")
+    n3.wait_for("n3 has joined")
+    assert [unexpected_lines(server) for server in (n1, n2, n3)] == [[], [], []]
+
+    assert ask(terminal, "DELETE", "8001/raft?id=n3", token="theirs").status_code == 401
+    assert ask(terminal, "POST", "8001/leave", token="theirs").status_code == 401
+
+    terminal.run(block(PAGE, "/leave"))
+    assert n1.wait(60) == 0
+    assert "n1 has left the cluster" in n1.output()
+    assert "Application shutdown complete" in n1.output()
+    for port in (8002, 8003):
+        wait_for_leader(terminal, port, ["n2", "n3"])
+    terminal.run(block(PAGE, '{"colour":"red"}'))
+    assert [unexpected_lines(server) for server in (n1, n2, n3)] == [[], [], []]
+
+    assert ask(terminal, "POST", "8002/snapshot").status_code == 204
+    assert list((terminal.directory / "n2/snapshots").iterdir())
+    assert ask(terminal, "PUT", "8002/values/size?value=large").status_code == 204
+    ask(terminal, "POST", "8003/leave").raise_for_status()
+    assert n3.wait(60) == 0
+    assert "n3 has left the cluster" in n3.output()
+    wait_for_leader(terminal, 8002, ["n2"])
+    assert n2.stop(signal.SIGINT) == 0
+
+    again = terminal.start(commands[1])  # from its snapshot and the log behind it
+    wait_for_leader(terminal, 8002, ["n2"])
+    assert ask(terminal, "GET", "8002/values").json() == {"colour": "red", "size": "large"}
+    assert again.stop(signal.SIGINT) == 0
+    assert unexpected_lines(again) == []
+    for server in (n2, n3):
+        assert not re.search("Traceback|ERROR|WARNING", server.output())

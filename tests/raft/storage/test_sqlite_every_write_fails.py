@@ -202,7 +202,7 @@ def faulty(disk: Disk) -> Generator[None]:
     system = FaultySystem(disk)
     try:
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(sqlite3, "connect", StandardConnection)
+            patch.setattr("rafthttp.raft.storage.connection._SqliteConnection", StandardConnection)
             patch.setattr(sqlite_store, "MarkFile", FaultyMark)
             patch.setattr(sqlite_store, "sync_directory", faulty_sync)
             patch.setattr(reserve, "_allocate", faulty_allocate)

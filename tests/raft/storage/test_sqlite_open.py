@@ -103,12 +103,40 @@ def test_a_setting_that_does_not_take_effect_is_refused(
             del parameters
             return super().execute(sql.replace("synchronous = 2", "synchronous = 1"))
 
-    def connect(path: Path, **settings: object) -> sqlite3.Connection:
-        del settings
-        return Stubborn(path, isolation_level=None)
-
-    monkeypatch.setattr(sqlite3, "connect", connect)
+    monkeypatch.setattr("rafthttp.raft.storage.connection._SqliteConnection", Stubborn)
     assert "synchronous=1" in refusal(made)
+
+
+BESIDE_A_TRACER = """
+import sqlite3, sys
+from pathlib import Path
+
+def patch():
+    def connect(*args, original=sqlite3.connect, **kwargs):
+        connection = original(*args, **kwargs)
+        connection.set_trace_callback(print)
+        return connection
+
+    sqlite3.connect = sqlite3.dbapi2.connect = connect
+
+if sys.argv[1] == "before":
+    patch()
+from rafthttp.raft.storage.sqlite import SqliteStore
+if sys.argv[1] == "after":
+    patch()
+
+SqliteStore.open(Path(sys.argv[2]), "n1").close()
+sqlite3.connect(":memory:").execute("SELECT 'of the application'")
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("when", ["before", "after"])
+def test_a_tracer_that_wraps_connect_sees_only_the_application(made: Path, when: str) -> None:
+    """Datadog, New Relic and OpenTelemetry wrap these two names, before or after our import."""
+    command = [sys.executable, "-c", BESIDE_A_TRACER, when, str(made)]
+    ended = Program.run(command, capture_output=True, text=True, timeout=60, check=True)
+    assert ended.stdout == "SELECT 'of the application'\n"
 
 
 def test_opening_a_store_commits_before_it_reports_an_entry(made: Path) -> None:

@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import logging
 import random
-import sqlite3
 import tempfile
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
@@ -235,7 +234,7 @@ def record(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[[int], R
             found.events.append(SyncDirectory())
 
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(sqlite3, "connect", RecordedConnection)
+            patch.setattr("rafthttp.raft.storage.connection._SqliteConnection", RecordedConnection)
             patch.setattr(sqlite_store, "MarkFile", RecordedMark)
             patch.setattr(sqlite_store, "sync_directory", on_directory_synced)
             half = operations // 2

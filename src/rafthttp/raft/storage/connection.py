@@ -24,7 +24,11 @@ from rafthttp.raft.storage.wal import WAL_KEPT_BYTES
 
 
 class _SqliteConnection(sqlite3.Connection):
-    """A connection that `_open` can refer to weakly."""
+    """A connection that `_open` can refer to weakly.
+
+    The store calls this class, because tracers wrap `sqlite3.connect`. They would make a trace of
+    each statement on each member, and return a proxy in place of the connection.
+    """
 
 
 _open: Final[weakref.WeakSet[_SqliteConnection]] = weakref.WeakSet()
@@ -58,9 +62,7 @@ def connect(path: Path) -> sqlite3.Connection:
     os.close(open_file(path, os.O_RDWR | os.O_CREAT))
     # The store begins and ends transactions itself (isolation_level=None). No other process may use
     # the database, so waiting for its lock would be useless (timeout=0).
-    connection = sqlite3.connect(
-        path, timeout=0, isolation_level=None, check_same_thread=False, factory=_SqliteConnection
-    )
+    connection = _SqliteConnection(path, timeout=0, isolation_level=None, check_same_thread=False)
     _open.add(connection)
     try:
         connection.text_factory = bytes

@@ -160,6 +160,25 @@ async def test_local_reads_see_writes_and_survive_a_restart_of_either_side(liste
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("role", Role)
+async def test_each_key_that_reads_over_tcp_has_the_table_until_it_is_withdrawn(
+    listener, tmp_path, role
+):
+    write_secret(tmp_path / "key", role_key(SECRET, role))
+    async with (
+        run_member(listener) as node,
+        AsyncClient([node.address], key_file=tmp_path / "key") as client,
+    ):
+        await read_locally(client, "first")
+        table = table_of(client)
+        node.handler.identity.secrets = [NEW_SECRET]
+        await pages(node).set("key", "after the withdrawal")
+        await read_locally(node, "after the withdrawal")
+        assert not has_lease(table)
+        assert table.find(b"after the withdrawal") == -1
+
+
+@pytest.mark.slow
 async def test_a_withdrawn_key_keeps_only_a_table_that_gets_no_more_values(listener, tmp_path):
     write_secret(tmp_path / "key", role_key(NEW_SECRET, Role.CLIENT))
     async with (

@@ -167,7 +167,9 @@ class ReadsServer:
 
     @hides_variables
     def _list_keys(self) -> list[str]:
-        return [Secret(role_key(secret, Role.CLIENT)) for secret in self._identity.secrets]
+        """Return the keys of all roles, because each may read the cache over TCP."""
+        secrets = self._identity.secrets
+        return [Secret(role_key(secret, role)) for role in Role for secret in secrets]
 
     def _withdraw_keys(self) -> None:
         if not self._used_keys.issubset(self._list_keys()):

@@ -1,6 +1,6 @@
 """The directory in which a member offers its table to other users and containers.
 
-All users may connect to its socket, so both sides prove the client's key first:
+All users may connect to its socket, so both sides prove the reader's key first:
 
     member:  `Challenge`
     reader:  `Claim`
@@ -55,7 +55,7 @@ class Verdict(Struct):
 
 @hides_variables
 def make_proof(key: str, signer: Role, challenge: Challenge, claim: Claim) -> bytes:
-    """Sign a claim with the key of clients. `signer` keeps a side from echoing the other."""
+    """Sign a claim with the reader's key. `signer` keeps a side from echoing the other."""
     fields = signer, challenge.nonce, claim.nonce, claim.cluster_id, claim.clock_offset
     return hmac.digest(key.encode(), b"rafthttp reads " + msgpack.encode(fields), "sha256")
 

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import math
+import time
 from collections.abc import Awaitable, Callable, Coroutine
 from concurrent.futures import Future
 from contextlib import AsyncExitStack
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 from rafthttp.raft.errors import Outcome, ShutdownError
 from rafthttp.raft.support.green_threads import GreenFuture, call_locked, thread_lock, uses_gevent
@@ -14,6 +16,10 @@ from rafthttp.raft.support.threads import run_on_thread
 from rafthttp.support.generations import generation
 
 _R = TypeVar("_R")
+
+_SHIELDED_SECONDS: Final = 5.0
+"""For this long, Ctrl-C does not cut a stop short. With the default timeouts, the tasks have ended
+and a leader has handed over by then. A stop that hangs can still be interrupted afterwards."""
 
 
 class LoopThread:
@@ -33,6 +39,9 @@ class LoopThread:
         self._make_loop = make_loop
         self._generation = generation()
         self._started: Future[None] = _new_future()
+        self._ended: Future[None] = _new_future()
+        """Before Python 3.13, a thread counts as ended once Ctrl-C has interrupted its `join`."""
+        self._shielded_until = math.inf
         self._stop_request = asyncio.Event()
         self._join: Callable[[], object] = lambda: None
         self._mutex = thread_lock()
@@ -54,11 +63,32 @@ class LoopThread:
             raise
 
     def stop(self) -> None:
-        """Close the parts, and wait for the thread. Idempotent. A forked child does nothing."""
-        if not self.is_inherited:
-            if self._started.exception() is None:
-                call_locked(self._mutex, self._request_stop)
-            self._join()
+        """Close the parts, and wait for the thread. Idempotent. A forked child does nothing.
+
+        The exception of an early Ctrl-C, or of a signal handler's `sys.exit`, is raised at the end.
+        """
+        if self.is_inherited:
+            return
+        self._shielded_until = min(self._shielded_until, time.monotonic() + _SHIELDED_SECONDS)
+        interruption: BaseException | None = None
+        while True:
+            try:
+                self._stop_and_wait()
+                break
+            except (KeyboardInterrupt, SystemExit) as error:
+                if time.monotonic() >= self._shielded_until:
+                    raise
+                interruption = error
+        if interruption is not None:
+            raise interruption
+
+    def _stop_and_wait(self) -> None:
+        loop = self._loop
+        if self._started.exception() is None:
+            call_locked(self._mutex, self._request_stop)
+        if loop is None or not _is_running_here(loop):  # `join` refuses a wait for itself
+            self._ended.result()
+        self._join()
 
     def run(self, coroutine: Coroutine[Any, Any, _R]) -> _R:
         """Run a coroutine on the loop, and return or raise what it does.
@@ -112,6 +142,8 @@ class LoopThread:
             if self._started.done():
                 raise
             self._started.set_exception(error)
+        finally:
+            self._ended.set_result(None)
 
     async def _keep_parts_open(self) -> None:
         async with AsyncExitStack() as stack:

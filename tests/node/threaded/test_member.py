@@ -249,6 +249,54 @@ def test_the_member_goes_on_after_the_main_thread_has_ended(address, tmp_path):
     assert run_program(OUTLIVES_MAIN, address, tmp_path) == "b'kept'\n"
 
 
+INTERRUPTED_STOP = """
+import signal
+from rafthttp.node import loop_thread
+
+was_interrupted = threading.Event()
+may_stop = threading.Event()
+
+def interrupt(*_):
+    if not was_interrupted.is_set():
+        was_interrupted.set()
+        raise ERROR
+
+async def stop_after_a_signal(stop=node.stop):
+    while not (was_interrupted.is_set() and may_stop.is_set()):
+        await asyncio.sleep(0.01)
+        signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+    await stop()
+    print("stopped")
+
+signal.signal(signal.SIGINT, interrupt)
+node.stop = stop_after_a_signal
+loop_thread._SHIELDED_SECONDS = SECONDS
+if SECONDS:
+    may_stop.set()
+try:
+    with node.in_thread(listen=address):
+        pass
+except ERROR:
+    print("raised")
+may_stop.set()
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.varying
+@pytest.mark.parametrize("error", ["KeyboardInterrupt", "SystemExit"])
+def test_a_signal_early_in_the_stop_is_raised_once_the_node_has_stopped(address, tmp_path, error):
+    program = f"ERROR = {error}; SECONDS = 600" + INTERRUPTED_STOP
+    assert run_program(program, address, tmp_path) == "stopped\nraised\n"
+
+
+@pytest.mark.slow
+@pytest.mark.varying
+def test_a_late_signal_ends_the_block_and_the_exit_still_waits_for_the_stop(address, tmp_path):
+    program = "ERROR = KeyboardInterrupt; SECONDS = 0" + INTERRUPTED_STOP
+    assert run_program(program, address, tmp_path) == "raised\nstopped\n"
+
+
 FORKS = """
 with node.in_thread(listen=address) as member:
     client.cache.set("key", b"of the parent")

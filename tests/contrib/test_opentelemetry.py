@@ -2,6 +2,7 @@
 
 import asyncio
 import inspect
+import os
 import sys
 from functools import partial
 from itertools import pairwise
@@ -22,6 +23,7 @@ from opentelemetry.trace import SpanKind, StatusCode
 import rafthttp.contrib.limits  # noqa: F401 - registers the scheme
 from harness.pages import block, run_python
 from harness.processes.program import Program
+from harness.servers.ports import free_ports
 from harness.servers.typed_nodes import TypedNodes
 from harness.waiting import until
 from rafthttp import (
@@ -154,6 +156,7 @@ async def test_each_call_makes_one_span_in_the_trace_of_its_caller(spans, kind):
     }
     assert calls["get default"].attributes["db.namespace"] == "default"
     assert calls["get default"].kind is SpanKind.CLIENT
+    assert calls["publish"].kind is SpanKind.CLIENT  # its context reaches no subscriber
     send = calls["send task/receipt"]
     assert (send.kind, process.kind) == (SpanKind.PRODUCER, SpanKind.CONSUMER)
     assert is_child(process, send)
@@ -402,6 +405,51 @@ with Node() as node, Client(node) as client:
     launcher = str(Path(sys.executable).with_name("opentelemetry-instrument"))
     arguments = [sys.executable, launcher, sys.executable, "-c", code]
     assert Program.check_output(arguments, text=True) == "get default"
+
+
+LAUNCHED_SHOP = """
+import os
+from fastapi import FastAPI
+from opentelemetry import trace
+from opentelemetry.sdk.trace import TracerProvider
+from opentelemetry.sdk.trace.export import ConsoleSpanExporter, SimpleSpanProcessor
+from rafthttp import AsyncClient, Node
+
+node = Node()
+app = node.mount(FastAPI(), copy=False)
+
+def show(span):
+    return f"{'member' if node.in_member_process else 'server'}: {span.name}\\n"
+
+provider = TracerProvider()
+provider.add_span_processor(SimpleSpanProcessor(ConsoleSpanExporter(formatter=show)))
+trace.set_tracer_provider(provider)
+
+@node.task
+async def receipt():
+    pass
+
+@app.get("/order")
+async def order():
+    async with AsyncClient(node, timeout=60) as client:
+        await client.enqueue(receipt)
+"""
+
+
+@pytest.mark.wide
+def test_the_guides_launchers_trace_the_member_and_its_server(tmp_path):
+    (tmp_path / "shop.py").write_text(LAUNCHED_SHOP)
+    (port,) = free_ports(1)
+    command = block(GUIDE, "rafthttp member").removeprefix("$ ").split()
+    path = os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]])
+    environment = {"PATH": path, "HOME": str(tmp_path), "RAFTHTTP_ADDRESS": f"127.0.0.1:{port}"}
+    log = tmp_path / "log"
+    with Program([*command, f"--port={port}"], cwd=tmp_path, env=environment, log=log) as host:
+        host.wait_for("Uvicorn running")
+        httpx.get(f"http://127.0.0.1:{port}/order", timeout=60).raise_for_status()
+        host.wait_for("server: send task/receipt")
+        host.wait_for("member: process task/receipt")
+        host.stop()
 
 
 async def test_queries_and_jobs_call_the_methods_of_a_subclass_without_further_spans(spans):

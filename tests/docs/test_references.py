@@ -35,7 +35,7 @@ RECORDS = (ROOT / "CHANGELOG.md", *(ROOT / "docs" / "adr").glob("*.md"))
 PATH_ROOTS = (ROOT, ROOT / "src" / "rafthttp", ROOT / "examples" / "django_project")
 PATH_SUFFIXES = (".py", ".md", ".txt", ".toml", ".lua", ".sh", ".cfg", ".conf")
 # These look like modules.
-SPAN_ATTRIBUTES = ("rafthttp.job.name",)
+SPAN_ATTRIBUTES = ("rafthttp.job.name", "rafthttp.task.name")
 
 
 @cache

@@ -84,7 +84,9 @@ class _Tracer:
             return tracing.NO_SPAN
         attributes = _describe_messaging(operation, "send", queue)
         name = _name_span(operation, queue)
-        return _CallSpan(self._tracer.start_span(name, None, SpanKind.PRODUCER, attributes))
+        # A span is a producer only if its context travels with the message. No broadcast has one.
+        kind = SpanKind.PRODUCER if queue else SpanKind.CLIENT
+        return _CallSpan(self._tracer.start_span(name, None, kind, attributes))
 
     def trace_task(self, queue: str, message: int, trace: str) -> tracing.Span:
         attributes = _describe_messaging("process", "process", queue)
@@ -126,6 +128,9 @@ class _CallSpan(tracing.Span):
 
     def note_message(self, number: int) -> None:
         self._span.set_attribute("messaging.message.id", str(number))
+
+    def note_task(self, name: str) -> None:
+        self._span.set_attribute("rafthttp.task.name", name)
 
     def note_failure(self, kind: type[BaseException]) -> None:
         self._span.set_attribute("error.type", _name_class(kind))

@@ -30,6 +30,9 @@ class Span:
     def note_message(self, number: int) -> None:
         """Record the number of the message that was sent."""
 
+    def note_task(self, name: str) -> None:
+        """Record the name of a task that shares its queue with others."""
+
     def note_failure(self, kind: type[BaseException]) -> None:
         """Record the class of an error that does not leave the block."""
 

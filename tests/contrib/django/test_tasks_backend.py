@@ -7,6 +7,7 @@ import sys
 import threading
 import uuid
 from contextlib import ExitStack, contextmanager
+from contextvars import ContextVar
 from datetime import timedelta
 
 import pytest
@@ -33,6 +34,7 @@ from rafthttp.state.sessions.patience import OUTLAST_OUTAGE
 THIS = sys.modules[__name__]
 runs = []
 gate = threading.Event()
+tenant = ContextVar("tenant", default=None)
 
 
 def echo(*args, **kwargs):
@@ -66,6 +68,15 @@ def held():
     assert gate.wait(TIMEOUT_SECONDS)
 
 
+def serves(name):
+    runs.append(tenant.get())
+    tenant.set(name)
+
+
+async def serves_on_loop(name):
+    serves.func(name)
+
+
 def plain():
     runs.append("plain")
 
@@ -79,7 +90,7 @@ def backend(monkeypatch):
     default["OPTIONS"] = {"NAMESPACE": uuid.uuid4().hex}
     aliases = {"default": default, "open": default | {"QUEUES": []}}
     monkeypatch.setitem(vars(task_backends), "settings", aliases)
-    for function in (echo, doubled, fails_once, misbehaves, held, sends):
+    for function in (echo, doubled, fails_once, misbehaves, held, sends, serves, serves_on_loop):
         task = base.task(takes_context=function is fails_once)(function)
         monkeypatch.setattr(THIS, function.__name__, task)
     runs.clear()
@@ -157,6 +168,15 @@ def test_a_coroutine_enqueues_a_coroutine(backend):
 
     with working(backend):
         assert reaches(asyncio.run(enqueue()), "SUCCESSFUL").return_value == 42
+
+
+@pytest.mark.slow
+@pytest.mark.varying
+def test_a_context_variable_ends_with_the_task_that_has_set_it(backend):
+    results = [task.enqueue("ada") for task in (serves, serves_on_loop, serves_on_loop, serves)]
+    with working(backend):
+        reaches(results[-1], "SUCCESSFUL")
+    assert runs == [None] * 4
 
 
 @pytest.mark.slow

@@ -111,8 +111,11 @@ class ClientConsumer(QueueConsumer):
         ttl: Duration = 10.0,
         *,
         takes_reports: bool = False,
+        takes_traces: bool = False,
     ) -> None:
-        super().__init__(on_delivery, on_lost, ttl, takes_reports=takes_reports)
+        super().__init__(
+            on_delivery, on_lost, ttl, takes_reports=takes_reports, takes_traces=takes_traces
+        )
         self._client = client
         self._background = client.internals.get_background()
         self._ended = asyncio.Event()

@@ -33,9 +33,10 @@ from rafthttp.contrib.django.tasks_api import (
 from rafthttp.contrib.django.tasks_results import Record, ResultStore
 from rafthttp.contrib.options import qualify_name, read_settings, warn_of_ignored_options
 from rafthttp.contrib.start_checks import check_addresses
+from rafthttp.features import tracing
 from rafthttp.features.queues import calls
+from rafthttp.features.queues.enqueuing import send_task
 from rafthttp.features.queues.running import claim_room
-from rafthttp.features.queues.timely import ask_in_time
 from rafthttp.raft.errors import ConfigError, EntryTooLargeError, RaftError
 from rafthttp.raft.support.durations import seconds_of
 from rafthttp.state.expiring import TTL_SECONDS_MAX
@@ -184,9 +185,10 @@ class Tasks(BaseTaskBackend):
         delay = max(0.0, run_after.timestamp() - time.time()) if run_after else 0.0
         queue = self.internals.queue_prefix + task.queue_name
         put = calls.put(queue, body, priority=record["priority"], delay=delay, **claim_room(queue))
-        ask_in_time(self.internals.cluster.ask, put)
+        send_task(self.internals.cluster.ask, put)
         try:
-            self.internals.results.add_first_record(result.id, body, delay)
+            with tracing.untraced():
+                self.internals.results.add_first_record(result.id, body, delay)
         except RaftError as error:  # if this raised, the caller would enqueue the task again
             _log.warning(
                 "task %s is enqueued, but has no result until it runs: %s", result.id, error

@@ -11,11 +11,14 @@ import time
 import traceback
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from functools import partial
 from queue import Empty, SimpleQueue
 from threading import Event, Thread
 from typing import Final
 
 from asgiref.sync import async_to_sync, iscoroutinefunction, sync_to_async
+from django.conf import settings
+from django.core.cache import caches
 from django.db import close_old_connections, connections
 from django.utils import timezone
 
@@ -23,6 +26,8 @@ from rafthttp.client.features.queues import ClientConsumer
 from rafthttp.contrib.django.tasks_api import base, normalize_json, signals
 from rafthttp.contrib.django.tasks_backend import Tasks, body_prefix, build_result, import_task
 from rafthttp.contrib.django.tasks_results import FINAL_STATUSES, Record
+from rafthttp.features import tracing
+from rafthttp.features.jobs.run_hooks import run_blocking
 from rafthttp.features.jobs.thread_shortage import THREAD_PAUSE_SECONDS, report_no_thread
 from rafthttp.features.queues.consumer import Delivery
 from rafthttp.features.queues.running import running_task
@@ -87,7 +92,11 @@ class DjangoWorker:
         self._is_stopping = False
         self._thread_error: BaseException | None = None
         self._consumer = ClientConsumer(
-            backend.internals.cluster.client, self._deliveries.put, ttl=ttl, takes_reports=True
+            backend.internals.cluster.client,
+            self._deliveries.put,
+            ttl=ttl,
+            takes_reports=True,
+            takes_traces=tracing.tracer is not None,
         )
 
     def stop(self) -> None:
@@ -134,6 +143,7 @@ class DjangoWorker:
 
         An error that ends the thread ends the worker, too, and counts as a loss of its message.
         """
+        _create_caches()
         while (delivery := self._deliveries.get()) is not None:
             try:
                 self._handle_delivery(delivery)
@@ -183,10 +193,15 @@ class DjangoWorker:
 
         The stored record alone is not enough, because it may be evicted or lack the arguments.
         """
-        stored_record = self._results.load_record(message["id"])
+        with tracing.untraced():
+            stored_record = self._results.load_record(message["id"])
         if stored_record is None:
             return dict(message)
         return message | stored_record
+
+    def _save_record(self, record: Record) -> None:
+        with tracing.untraced():
+            self._results.save_record(record)
 
     def _handle_dead_letter_report(self, report: Delivery) -> None:
         """Mark a task as failed whose message has become a dead letter, unless the task has ended.
@@ -197,7 +212,9 @@ class DjangoWorker:
         try:
             record = self._load_current_record(message)
             if record["status"] not in FINAL_STATUSES:
-                self._fail_dead_letter(record | {"delivery": report.number}, report.error)
+                record["delivery"] = report.number
+                fail = partial(self._fail_dead_letter, record, report.error)
+                run_blocking(record["task"], report, fail)
         except EntryTooLargeError:  # a retry would fail in the same way
             raise
         except RaftError as error:
@@ -206,7 +223,7 @@ class DjangoWorker:
         else:
             self._consumer.ack(report.number)
 
-    def _fail_dead_letter(self, record: Record, cause: str) -> None:
+    def _fail_dead_letter(self, record: Record, cause: str, span: tracing.Span) -> None:
         """Finish a task with a `RuntimeError` that says why its message is a dead letter.
 
         Receivers of `task_finished` may use the database, so stale connections are closed.
@@ -215,6 +232,7 @@ class DjangoWorker:
         try:
             raise RuntimeError(f"the task is a dead letter: {cause}")
         except RuntimeError as error:  # Django logs the exception that is being handled
+            span.note_failure(type(error))
             self._finish_task(_make_failed_record(record, error))
         finally:
             close_old_connections()
@@ -258,12 +276,13 @@ class DjangoWorker:
         if delivery.is_lost or self._is_stopping:
             self._consumer.requeue(delivery.number)
             return
-        if iscoroutinefunction(import_task(message["task"]).func):
-            self._run_attempt_with_loop(delivery, record)
-        else:
-            self._run_attempt(delivery, record)
+        is_async = iscoroutinefunction(import_task(message["task"]).func)
+        attempt = self._run_attempt_with_loop if is_async else self._run_attempt
+        run_blocking(message["task"], delivery, partial(attempt, delivery, record))
 
-    def _run_attempt_with_loop(self, delivery: Delivery, record: Record) -> None:
+    def _run_attempt_with_loop(
+        self, delivery: Delivery, record: Record, span: tracing.Span
+    ) -> None:
         """Start the thread for an `async def` before its attempt counts, or else requeue the task.
 
         The attempt still runs on this thread. Django's own `async_to_sync` then finds the loop.
@@ -272,7 +291,7 @@ class DjangoWorker:
 
         def run() -> None:
             began.set()
-            self._run_attempt(delivery, record)
+            self._run_attempt(delivery, record, span)
 
         try:
             async_to_sync(sync_to_async(run))()
@@ -283,7 +302,7 @@ class DjangoWorker:
             time.sleep(THREAD_PAUSE_SECONDS)
             self._consumer.requeue(delivery.number)
 
-    def _run_attempt(self, delivery: Delivery, record: Record) -> None:
+    def _run_attempt(self, delivery: Delivery, record: Record, span: tracing.Span) -> None:
         """Note an attempt in the task's result, call the task, and settle its delivery."""
         self._mark_running(record, delivery.number)
         if delivery.is_lost:  # the write may have waited out an outage
@@ -291,7 +310,7 @@ class DjangoWorker:
             return
         close_old_connections()
         try:
-            failure = self._call_task(record)
+            failure = self._call_task(record, span)
             if failure:  # the result shows the failure, so no worker must store it later
                 self._consumer.settle(delivery.number, "reported", error=failure)
             else:
@@ -311,9 +330,9 @@ class DjangoWorker:
         record.setdefault("started_at", now)
         record["last_attempted_at"] = now
         record["worker_ids"].append(self.id)
-        self._results.save_record(record)
+        self._save_record(record)
 
-    def _call_task(self, record: Record) -> str:
+    def _call_task(self, record: Record, span: tracing.Span) -> str:
         """Call a task and store its result. Return a summary of its error, or "" for a success."""
         result = build_result(record, self._backend.alias)
         signals.task_started.send_robust(type(self._backend), task_result=result)
@@ -324,6 +343,7 @@ class DjangoWorker:
         except _StoppedInOutageError:
             raise
         except BaseException as error:  # noqa: BLE001 - even `sys.exit` ends only its own task
+            span.note_failure(type(error))
             # Django logs the exception that is being handled, so the task must finish in here.
             self._finish_task(_make_failed_record(record, error))
             return _summarize_error(error)
@@ -332,7 +352,7 @@ class DjangoWorker:
     def _finish_task(self, record: Record) -> None:
         """Store the final record of a task, and send Django's signal `task_finished`."""
         record["finished_at"] = timezone.now().isoformat()
-        self._results.save_record(record)
+        self._save_record(record)
         try:
             result = build_result(record, self._backend.alias)
         except Exception as error:  # noqa: BLE001 - the module of a dead letter's task may be broken
@@ -340,6 +360,17 @@ class DjangoWorker:
             _log_limit.warn(_log, text, record["task"], _summarize_error(error))
         else:
             signals.task_finished.send_robust(type(self._backend), task_result=result)
+
+
+def _create_caches() -> None:
+    """Create the caches that all runs of this thread inherit.
+
+    Django keeps them in a context variable. A cache that a run creates ends with that run, so each
+    task would connect to Redis or Memcached anew.
+    """
+    for alias in settings.CACHES:
+        with suppress(Exception):  # a task that uses this cache gets the error again
+            caches[alias]
 
 
 def _make_failed_record(record: Record, error: BaseException) -> Record:

@@ -1,15 +1,16 @@
 """What this process does around each run of a task or job, for the tools that observe it.
 
-A hook is entered on the event loop, before the function gets its own asyncio task or thread. The
-function inherits the hook's context variables, and those that it sets end with it. The hook is left
-after a failure has been logged, so the report of an error has what the run has told Sentry.
+Each run gets its own scope of Sentry, its own span, and its own context variables: it inherits
+those of the hooks, and those that it sets end with it. The hooks are left after a failure has been
+logged, so the report of an error has what the run has told Sentry.
 """
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from contextvars import copy_context
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -65,16 +66,25 @@ def _own_sentry_scope() -> Iterator[None]:
 
 
 @contextmanager
-def _own_span(run: FunctionRun) -> Iterator[None]:
-    """Give a run its span, if tracing is on."""
+def _hooks(name: str, delivery: TaskMessage | None) -> Iterator[tracing.Span]:
+    """Enter all hooks, and give the run's span. A hook neither raises nor suppresses an error."""
+    with _own_sentry_scope(), _start_span(name, delivery) as span:
+        yield span
+
+
+def _start_span(name: str, delivery: TaskMessage | None) -> tracing.Span:
     tracer = tracing.tracer
     if tracer is None:
-        span = tracing.NO_SPAN
-    elif run.delivery is None:
-        span = tracer.trace_job(run.name)
-    else:
-        span = tracer.trace_task(run.delivery.queue, run.delivery.message, run.delivery.trace)
-    with span:
+        return tracing.NO_SPAN
+    if delivery is None:
+        return tracer.trace_job(name)
+    return tracer.trace_task(delivery.queue, delivery.message, delivery.trace)
+
+
+@contextmanager
+def around_run(run: FunctionRun) -> Iterator[None]:
+    """Enter the hooks on the event loop. The call's asyncio task then copies their context."""
+    with _hooks(run.name, run.delivery) as span:
         try:
             yield
         finally:
@@ -84,8 +94,15 @@ def _own_span(run: FunctionRun) -> Iterator[None]:
                 span.note_failure(type(run.call.error))
 
 
-@contextmanager
-def around_run(run: FunctionRun) -> Iterator[None]:
-    """Enter all hooks for a run. A hook must neither raise an exception nor suppress one."""
-    with _own_sentry_scope(), _own_span(run):
-        yield
+def run_blocking(name: str, delivery: TaskMessage, run: Callable[[tracing.Span], None]) -> None:
+    """Call `run` within the hooks, on a thread that runs one task after the other.
+
+    `run` gets the span, in which it notes a failure that it does not raise.
+    """
+
+    def run_in_hooks() -> None:
+        with _hooks(name, delivery) as span:
+            span.note_task(name)
+            run(span)
+
+    copy_context().run(run_in_hooks)

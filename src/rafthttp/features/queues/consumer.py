@@ -60,7 +60,7 @@ _REFUSED_SECONDS_MAX: Final = 3600.0
 """A refused message waits this long for another release, and then becomes a dead letter."""
 
 _UPGRADE_CHECK_SECONDS: Final = 10.0
-"""While some members only know `Work`, a consumer tries an `Update` at this interval."""
+"""While some members know only an older operation, a consumer tries the newer one so often."""
 
 _NAME_RANDOM_BYTES: Final = 12
 """A consumer's name has this many random bytes, so that no two consumers share a name."""
@@ -159,8 +159,8 @@ class QueueConsumer:
         ttl: The cluster removes a consumer that has not renewed its lease for this time.
         takes_reports: If true, `on_delivery` also gets a report of each new dead letter of the
             queues. `ack` ends a report, and `dead_letter` gives it up.
-        takes_traces: If true, deliveries have their `trace`. Members before 0.10 refuse that, so it
-            is for a consumer that reads the copy of its own process.
+        takes_traces: If true, deliveries have their `trace`, unless they come from a member
+            before 0.10.
         is_catching_up: This gets a lease and the `turn` of its last confirmed update. It returns
             whether the copy that serves the deliveries lacks that update, but makes progress.
     """
@@ -189,8 +189,8 @@ class QueueConsumer:
         self._receive_class = ReceiveTraced if takes_traces else Receive
         self._is_stopping = False
         """A stopping consumer takes no more messages, but keeps those that it holds."""
-        self._retry_update_at = -math.inf
-        """Until this time, the older `Work` is sent, because some member did not know `Update`."""
+        self._retry_at: dict[type, float] = {}
+        """Until its time, an operation is sent in its older form, as a member did not know it."""
         self._fetches: deque[str] = deque()
         """The next update requests one message from each of these queues."""
         self._is_leaving = False
@@ -398,15 +398,20 @@ class QueueConsumer:
                 self._on_lost()
 
     async def _ask_any_release(self, ask: calls.Ask, call: calls.QueueCall[Any]) -> Any:
-        """Make a call. While some member does not know `Update`, send `Work` in its place."""
-        if not isinstance(call.operation, Update):
+        """Make a call. While some member does not know its operation, send the older one."""
+        operation = call.operation
+        if not isinstance(operation, Update | ReceiveTraced):
             return await ask(call)
-        if read_clock() >= self._retry_update_at:
+        if read_clock() >= self._retry_at.get(type(operation), -math.inf):
             try:
                 return await ask(call)
             except VersionError:
-                self._retry_update_at = read_clock() + _UPGRADE_CHECK_SECONDS
-        return await ask(calls.QueueCall[int | None](call.operation.as_work(), int))
+                self._retry_at[type(operation)] = read_clock() + _UPGRADE_CHECK_SECONDS
+        if isinstance(operation, Update):
+            return await ask(call.with_operation(operation.as_work()))
+        older_call = call.with_operation(Receive(*astuple(operation)))
+        older_call.on_receiving = call.on_receiving
+        return await ask(older_call)
 
     async def _acquire_lease(self, retrier: Retrier, name: str, owner: str) -> int:
         """Join the cluster as a consumer, and return the fencing token of the new lease."""

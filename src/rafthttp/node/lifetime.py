@@ -42,6 +42,11 @@ class Lifetime:
         self._stop_request: asyncio.Future[float]
 
     @property
+    def task(self) -> asyncio.Task[None] | None:
+        """The task of the present run, from the beginning of its start to the end of its stop."""
+        return self._task
+
+    @property
     def is_ending(self) -> bool:
         """Whether the service is being stopped or has ended, also if `asyncio.run` cancels it."""
         return self._task is None or self._stop_request.done() or self._task.cancelling() > 0

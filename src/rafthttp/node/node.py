@@ -75,6 +75,7 @@ from rafthttp.member.monitoring.overview import Overview
 from rafthttp.member.parts import HAND_OVER_SECONDS
 from rafthttp.member.settings import NodeSettings
 from rafthttp.member.stores import own_stores
+from rafthttp.node.between_tests import BetweenTests
 from rafthttp.node.member_process.in_thread import MemberThread
 from rafthttp.node.process import NodeProcess
 from rafthttp.node.runner import Runner
@@ -275,6 +276,7 @@ class Node(Generic[M]):
             self._typed,
             partial(vars(self).pop, "state", None),
             self._thread,
+            BetweenTests(self._runner, self._first_request, self._thread, given),
         )
         """This process as the node sees it: `node.process.role` is its role."""
         self._for_call = self.process.for_cluster_call

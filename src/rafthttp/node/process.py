@@ -16,6 +16,7 @@ from rafthttp.member.parts import NodeParts
 from rafthttp.member.serving import Serving
 from rafthttp.member.settings import NodeSettings
 from rafthttp.member.standalone import refuse_bare_member
+from rafthttp.node.between_tests import BetweenTests
 from rafthttp.node.member_process.in_thread import MemberThread
 from rafthttp.node.runner import Runner
 from rafthttp.node.web.start_up import StartUp
@@ -27,7 +28,8 @@ class NodeProcess:
     """This process, as one node sees it. Only `role` is meant for applications.
 
     `typed` is None unless the node has a `StateMachine`. `forget_state` makes `Node.state` check
-    again whether this process has a copy. `thread` runs the member for tests.
+    again whether this process has a copy. `thread` runs the member for tests, and `between_tests`
+    cleans up after each.
     """
 
     def __init__(
@@ -37,12 +39,14 @@ class NodeProcess:
         typed: TypedState | None,
         forget_state: Callable[[], object],
         thread: MemberThread,
+        between_tests: BetweenTests,
     ) -> None:
         self._runner = runner
         self._host = host
         self.typed: Final = typed
         self._forget_state = forget_state
         self._thread = thread
+        self.between_tests: Final = between_tests
         self._start_up: StartUp | None = None
 
     @property

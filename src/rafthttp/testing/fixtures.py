@@ -16,9 +16,12 @@ def raft_in_memory() -> Iterator[None]:
     """Give a test an empty state in memory, with a clock of its own, whatever the settings are.
 
     This holds for every node that the test uses through a test client, `Client(node)` or
-    `async with node:`, and for the adapters of Django and `limits`.
+    `async with node:`, and for the adapters of Django and `limits`. A node that the test leaves
+    running is stopped.
     """
     end_unasked_members()
+    for node in all_nodes():
+        node.process.between_tests.begin()
     if any(
         node.process.serves_test_client and node.process.role is not ProcessRole.TEST
         for node in all_nodes()
@@ -34,3 +37,5 @@ def raft_in_memory() -> Iterator[None]:
             yield
         finally:
             end_unasked_members()
+            for node in all_nodes():
+                node.process.between_tests.end()

@@ -60,6 +60,11 @@ class MemberThread:
         self._is_in_block = False
 
     @property
+    def is_running(self) -> bool:
+        """Whether the member runs on its thread."""
+        return self._cleanup is not None
+
+    @property
     def was_started_implicitly(self) -> bool:
         """Whether `keep_running` has started the member."""
         return self._cleanup is not None and not self._is_in_block

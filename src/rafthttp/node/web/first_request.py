@@ -47,6 +47,20 @@ class FirstRequest:
         self._has_warned = False
         self._quiet_access_log = ExitStack()
 
+    @property
+    def is_in_charge(self) -> bool:
+        """Whether only requests have started the node, if anything has."""
+        return self._is_in_charge
+
+    def reset(self) -> None:
+        """Forget all earlier starts and stops, so that a request of the next test starts it."""
+        self._is_in_charge = True
+        self._ended_loop = None
+        self._task = None
+        self._retry_at = 0.0
+        self._has_started = False
+        self._has_warned = False
+
     def check_due(self) -> bool:
         """Return whether a request must await `start`. On a new event loop, take charge again."""
         if self._runner.serving is not None:

@@ -1,0 +1,99 @@
+"""`raft_in_memory` ends what a test has left of a node, and leaves the runs of fixtures alone."""
+
+import asyncio
+from contextlib import contextmanager
+
+import httpx
+import pytest
+from starlette.applications import Starlette
+from starlette.responses import JSONResponse
+from starlette.routing import Route
+
+from rafthttp import Node, StateMachine, command
+from rafthttp.host.role import ProcessRole, use_role
+from rafthttp.testing.fixtures import raft_in_memory
+
+one_test = contextmanager(raft_in_memory.__wrapped__)
+
+
+class Seats(StateMachine):
+    taken: list[str]
+
+    @command
+    def book(self, seat: str) -> int:
+        self.taken.append(seat)
+        return len(self.taken)
+
+
+class Shop:
+    """An application. Each of its ways to book returns the number of booked seats."""
+
+    def __init__(self):
+        self.node = Node(Seats)
+        self.app = self.node.mount(Starlette(routes=[Route("/", self._view)]))
+
+    async def _view(self, _request):
+        return JSONResponse(await self.node.call(Seats.book, "A1"))
+
+    async def by_request(self):
+        async with httpx.AsyncClient(transport=httpx.ASGITransport(self.app)) as client:
+            return (await client.get("http://shop/")).json()
+
+    async def in_block(self):
+        async with self.node:
+            return await self.node.call(Seats.book, "A1")
+
+    async def without_stop(self):
+        await self.node.start()
+        return await self.node.call(Seats.book, "A1")
+
+
+WAYS = [Shop.by_request, Shop.in_block, Shop.without_stop]
+
+
+@pytest.fixture
+def shop():
+    return Shop()
+
+
+@pytest.fixture
+def shared_loop():
+    with asyncio.Runner() as runner:
+        yield runner
+
+
+@pytest.mark.parametrize("first", WAYS)
+@pytest.mark.parametrize("second", WAYS)
+def test_a_test_is_empty_after_another_on_the_same_loop(shop, shared_loop, first, second):
+    for way in (first, second):
+        with one_test():
+            assert shop.node.state.taken == []
+            assert shared_loop.run(way(shop)) == 1
+        assert not shop.node.process.is_active
+
+
+@pytest.mark.parametrize("first", [Shop.by_request, Shop.in_block])
+def test_a_test_is_empty_after_one_without_the_fixture(shop, shared_loop, first):
+    assert shared_loop.run(first(shop)) == 1
+    with one_test():
+        assert asyncio.run(shop.by_request()) == 1
+
+
+def test_a_node_is_stopped_although_another_loop_runs_on_the_thread(shop, shared_loop):
+    async def end(test):
+        test.__exit__(None, None, None)
+
+    test = one_test()
+    test.__enter__()
+    shared_loop.run(shop.by_request())
+    asyncio.run(end(test))
+    assert not shop.node.process.is_active
+
+
+def test_the_node_of_a_wider_fixture_keeps_running_with_its_state(shop, shared_loop):
+    with use_role(ProcessRole.TEST):
+        shared_loop.run(shop.node.start())
+    for count in (1, 2):
+        with one_test():
+            assert shared_loop.run(shop.by_request()) == count
+    shared_loop.run(shop.node.stop())

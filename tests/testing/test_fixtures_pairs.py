@@ -20,6 +20,7 @@ BLOCKING = [
     "with_node_left_open",
     "blocking_client",
     "flask_client",
+    "loop_closed_early",
 ]
 ASYNCHRONOUS = ["transport", "async_with_node", "left_running"]
 SCOPES = ["function", "class", "module", "package", "session"]

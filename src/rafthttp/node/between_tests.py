@@ -8,13 +8,18 @@ from __future__ import annotations
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from io import BytesIO
+from typing import Any, Final
 
 from rafthttp.member.given_state import GivenState
 from rafthttp.node.member_process.in_thread import MemberThread
 from rafthttp.node.runner import Runner
 from rafthttp.node.web.first_request import FirstRequest
 from rafthttp.raft.support.tasks import running_loop
+
+_CANCELLATIONS_MAX: Final = 100
+"""Each ends one `await` of a cleanup, and a node's has fewer. A task may ignore them for ever."""
 
 
 class BetweenTests:
@@ -36,7 +41,9 @@ class BetweenTests:
 
     def begin(self) -> None:
         """Prepare for a test. The test before it may have had no fixture."""
-        if self._runner.serves_test_client and self._first_request.is_in_charge:
+        run = self._runner.lifetime.task
+        has_no_owner = self._runner.serves_test_client and self._first_request.is_in_charge
+        if has_no_owner or (run is not None and run.get_loop().is_closed()):
             self._stop()
         self._earlier_run = self._runner.lifetime.task
         if self._earlier_run is None:
@@ -58,7 +65,10 @@ class BetweenTests:
             self._stop_on(run.get_loop())
 
     def _stop_on(self, loop: asyncio.AbstractEventLoop) -> None:
-        if loop.is_closed() or loop is running_loop():
+        if loop.is_closed():
+            self._abandon(loop)
+            return
+        if loop is running_loop():  # nothing can wait for the stop
             return
         self._first_request.give_up()
         stop = self._runner.lifetime.stop(0)
@@ -69,6 +79,12 @@ class BetweenTests:
         else:  # Playwright's blocking API keeps a loop of its own running on this thread
             with ThreadPoolExecutor(1) as executor:
                 executor.submit(loop.run_until_complete, stop).result()
+
+    def _abandon(self, closed_loop: asyncio.AbstractEventLoop) -> None:
+        """End a run whose loop was closed without cancelling its tasks."""
+        for task in asyncio.all_tasks(closed_loop):
+            _cancel_without_loop(task)
+        self._runner.forget_run()
 
     def _forget_runs(self) -> None:
         self._first_request.reset()
@@ -81,3 +97,14 @@ class BetweenTests:
         typed = self._state.typed
         if saved is not None and typed is not None and typed.changed_index:
             self._state.fsm.restore(BytesIO(saved))
+
+
+def _cancel_without_loop(task: asyncio.Task[Any]) -> None:
+    """Run the cleanup of a task whose loop is closed. Each step of it that would wait fails."""
+    coroutine = task.get_coro()
+    assert coroutine is not None, "only a task that is done has none"
+    with suppress(RuntimeError):  # the loop is closed, but the task notes the request
+        task.cancel()
+    with suppress(Exception, asyncio.CancelledError):  # nobody waits for its result
+        for _ in range(_CANCELLATIONS_MAX):
+            coroutine.throw(asyncio.CancelledError())

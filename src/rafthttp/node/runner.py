@@ -157,6 +157,11 @@ class Runner:
         self.worker = None
         self.lifetime = Lifetime(self._name, self._start, self._prepare_stop)
 
+    def forget_run(self) -> None:
+        """Forget a run whose event loop a test has closed, so that its tasks never end."""
+        self._jobs.forget_run()
+        self.lifetime = Lifetime(self._name, self._start, self._prepare_stop)
+
     def start_progress(self) -> ReplayProgress | None:
         """Return how far the start of a member in this process is, or None if none starts."""
         return self._assembly.progress()

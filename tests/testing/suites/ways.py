@@ -189,6 +189,14 @@ async def left_running(midway):
     midway()
 
 
+def loop_closed_early(midway):
+    loop = asyncio.new_event_loop()
+    try:
+        loop.run_until_complete(transport(midway))
+    finally:
+        loop.close()
+
+
 def go_on():
     pass
 

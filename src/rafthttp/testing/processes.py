@@ -107,7 +107,7 @@ class TestCluster:
             stack.push_async_callback(self._close)
             ports = stack.enter_context(_free_ports(2 * self._size))
             relayed = ports[self._size :]
-            settings = form_cluster(directory, [f"127.0.0.1:{port}" for port in relayed])
+            settings = self._form(directory, [f"127.0.0.1:{port}" for port in relayed])
             for own, port, environment in zip(
                 self._ports or ports[: self._size], relayed, settings, strict=True
             ):
@@ -140,6 +140,9 @@ class TestCluster:
         finally:
             await self.stop_all()
 
+    def _form(self, directory: Path, addresses: list[str]) -> list[dict[str, str]]:
+        return form_cluster(directory, addresses)
+
     async def stop_all(self) -> None:
         """Stop all members as a service manager does, and delete their data."""
         await self._stack.aclose()
@@ -168,6 +171,7 @@ class TestCluster:
             {
                 **os.environ,
                 "PYTHONPATH": os.pathsep.join(sys.path),  # so that it finds the same modules
+                "PYTHONUNBUFFERED": "1",  # or a `print` into our pipe appears only much later
                 "RAFTHTTP_RUN_TASKS": "1",  # these hosts have no `rafthttp worker`
                 "RAFTHTTP_READS_DIR": "",  # the directory belongs to the real member
                 **member.environment,

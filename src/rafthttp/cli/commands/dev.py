@@ -10,6 +10,7 @@ import signal
 import sys
 from collections.abc import Awaitable, Generator
 from contextlib import contextmanager, suppress
+from pathlib import Path
 from typing import Final
 
 from rafthttp.cli.options import (
@@ -21,6 +22,7 @@ from rafthttp.cli.output import (
     out,
 )
 from rafthttp.cli.parser import Parser
+from rafthttp.http.security.secret_files import copy_shared_secret
 from rafthttp.testing.processes import TestCluster
 
 _COLOURS: Final = ("36", "33", "35", "32", "34", "31", "96", "93", "95")
@@ -31,6 +33,14 @@ _KEYS: Final = """\
 _KEYS_OF_WORKERS: Final = """\
   w and 1   kill one worker of n1
   m and 1   kill only the member process of n1"""
+
+
+class _UsersCluster(TestCluster):
+    """Has the secret that this user's commands and clients find, as `rafthttp cluster` has."""
+
+    def _form(self, directory: Path, addresses: list[str]) -> list[dict[str, str]]:
+        copy_shared_secret(directory / "secret")  # where `form_cluster` looks for it
+        return super()._form(directory, addresses)
 
 
 def dev_options(parser: Parser) -> None:
@@ -65,7 +75,7 @@ async def _run(app: str, nodes: int, port: int, workers: int) -> None:
         except BrokenPipeError:
             stop.set()
 
-    cluster = TestCluster(
+    cluster = _UsersCluster(
         app, nodes, workers=workers, ports=range(port, port + nodes), on_output=show
     )
     starting = asyncio.create_task(cluster.__aenter__())

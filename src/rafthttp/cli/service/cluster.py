@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from rafthttp import ConfigError, form_cluster
+from rafthttp import form_cluster
 from rafthttp.cli.options import (
     file_path,
     number_between,
@@ -30,7 +30,7 @@ from rafthttp.cli.output import (
     out,
 )
 from rafthttp.cli.parser import Parser
-from rafthttp.http import read_secrets, write_secret
+from rafthttp.http.security.secret_files import copy_shared_secret
 
 if TYPE_CHECKING:
     import httpx
@@ -147,8 +147,7 @@ async def _run(nodes: int, port: int, data_dir: Path | None) -> None:
                 )
             )
             # Nobody knows this directory, so use the secret that the other commands find.
-            with suppress(ConfigError, OSError):
-                write_secret(data_dir / "secret", read_secrets(None)[0])
+            copy_shared_secret(data_dir / "secret")
         children = await stack.enter_async_context(_started(nodes, port, data_dir))
         stopped = asyncio.create_task(stop.wait())
         ready = asyncio.create_task(_ready(children))

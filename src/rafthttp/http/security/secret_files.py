@@ -241,6 +241,12 @@ def shared_secret_file() -> Path:
     return path
 
 
+def copy_shared_secret(path: Path) -> None:
+    """Write the secret of `shared_secret_file` into a new file, unless either cannot be used."""
+    with suppress(ConfigError, OSError):
+        write_secret(path, read_secrets(None)[0])
+
+
 def read_secrets(path: str | Path | None) -> tuple[str, ...]:
     """Return the members' secrets from a file, by default from `shared_secret_file`.
 

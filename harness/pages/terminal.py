@@ -22,7 +22,7 @@ from typing import Final, Self
 
 import pytest
 
-from harness.pages.markdown import ROOT, assert_shows
+from harness.pages.markdown import ROOT, assert_shows, split_commands
 from harness.processes.program import Program
 from harness.servers.ports import free_ports
 from harness.waiting import TIMEOUT_SECONDS, wait_until
@@ -35,16 +35,18 @@ _PORTS: Final = (*range(8000, 8010), *range(8100, 8110))
 # These run until they are stopped. A reader opens another terminal for the next command.
 _SERVER: Final = re.compile(
     r"(\w+=\S+\s+)*"
-    r"(uvicorn|gunicorn|daphne|celery -A \w+ worker|python manage.py (runserver|rafthttp_worker)"
-    r"|make run|rafthttp (serve|dev|cluster|member))\b"
+    r"(uvicorn|gunicorn|daphne|celery -A \w+ (worker|beat)|python daemon.py|make run"
+    r"|python manage.py (runserver|rafthttp_worker)|rafthttp (serve|dev|cluster|member|worker))\b"
 )
 # These change the shell itself, so they are repeated before every later command.
 _SETTING: Final = re.compile(r"(export|unset|cd|source) ")
-_COMMAND: Final = re.compile(r"^\$ ((?:.*\\\n)*.*)\n?((?:(?!\$ ).*\n)*)", re.MULTILINE)
 
 
 class Terminal:
     """A shell in a directory. Its `with` block ends all servers that were started in it.
+
+    It has the tests' packages and variables, a secret, and the default URL, as an operator's shell
+    has. The README, the tutorials and the guides for building need a `Reader`, which has none.
 
     Attributes:
         environment: the variables of all commands.
@@ -61,10 +63,13 @@ class Terminal:
         self._ports = dict(zip(map(str, _PORTS), map(str, free_ports(len(_PORTS))), strict=True))
         self._settings: list[str] = []
         self._logs = tempfile.TemporaryDirectory()
+        self.environment = self._first_environment()
+
+    def _first_environment(self) -> dict[str, str]:
         # Members note their relative data directories there, by addresses that tests use again.
         (state := Path(self._logs.name, "raft-http")).mkdir(0o700)
         shutil.copy(shared_secret_file(), state)
-        self.environment = {
+        return {
             **os.environ,
             "XDG_STATE_HOME": self._logs.name,
             "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
@@ -75,11 +80,8 @@ class Terminal:
             "UVICORN_PORT": self._ports["8000"],
             "PORT": self._ports["8101"],
             "RAFTHTTP_URL": self.local("http://127.0.0.1:8101"),
-            "PIP_COMPILE": "no",  # most installed modules are never imported
+            **pip_variables(),
         }
-        if pins_are_used():
-            self.environment["PIP_CONSTRAINT"] = CONSTRAINTS.as_uri()
-            self.environment["PIP_BUILD_CONSTRAINT"] = CONSTRAINTS.as_uri()
 
     def __enter__(self) -> Self:
         return self
@@ -103,9 +105,15 @@ class Terminal:
 
     def local(self, text: str) -> str:
         """Return a text of the page with the addresses that the test uses."""
+        text = self._with_replacements(text).replace("~/", f"{self.directory}/")
+        return self._with_local_addresses(text)
+
+    def _with_replacements(self, text: str) -> str:
         for old, new in self.replace.items():
             text = text.replace(old, new)
-        text = text.replace("~/", f"{self.directory}/")
+        return text
+
+    def _with_local_addresses(self, text: str) -> str:
         if "10.0.0." in text:
             _need_several_loopback_addresses()
         text = text.replace("10.0.0.", "127.0.0.")
@@ -121,25 +129,24 @@ class Terminal:
             started: waits for the servers of the block, before its next command and at its end.
             exit_code: that of the last command. All others must succeed.
         """
-        commands: list[tuple[str, str]] = _COMMAND.findall(self.local(code))
+        commands = split_commands(self.local(code))
         assert commands, f"no line begins with `$ `:\n{code}"
         outputs: list[str] = []
-        starting: list[tuple[Program, str]] = []
+        starting: list[tuple[Program, str, str]] = []
 
         def wait_for_servers() -> None:
             if starting:
                 started()
             while starting:
-                server, sample = starting.pop()
-                assert_shows(sample, server.output())
+                self._wait_for_server(*starting.pop())
 
         for number, (command, sample) in enumerate(commands, 1):
             if _SERVER.match(command):
-                starting.append((self.start(command), sample))
+                starting.append((self.start(command), command, sample))
                 continue
             wait_for_servers()
-            outputs.append(self._complete(command, exit_code if number == len(commands) else 0))
-            assert_shows(sample, outputs[-1])
+            is_last = number == len(commands)
+            outputs.append(self._complete(command, sample, exit_code if is_last else 0))
             if _SETTING.match(command):
                 self._settings.append(command)
         wait_for_servers()
@@ -151,7 +158,7 @@ class Terminal:
         process = Program(
             self._shell(f"exec env {self.local(command)}"),
             cwd=self.directory,
-            env=self.environment,
+            env=self._environment_of(command),
             stdin=self.stdin,
             log=log,
         )
@@ -171,7 +178,7 @@ class Terminal:
 
     def clone(self, path: str) -> None:
         """Copy what `pip install` needs of the repository to a path of the page."""
-        target = self.directory / self.local(path)
+        target = self.directory / path.removeprefix("~/")
         for name in ("src", "tools"):
             shutil.copytree(ROOT / name, target / name)
         for name in ("pyproject.toml", "README.md", "LICENSE"):
@@ -193,11 +200,20 @@ class Terminal:
     def _shell(self, command: str) -> list[str]:
         return ["bash", "-e", "-o", "pipefail", "-c", "\n".join([*self._settings, command])]
 
-    def _complete(self, command: str, exit_code: int) -> str:
+    def _environment_of(self, command: str) -> dict[str, str]:
+        return self.environment
+
+    def _wait_for_server(self, server: Program, command: str, sample: str) -> None:
+        assert_shows(sample, server.output())
+
+    def _compare(self, command: str, sample: str, output: str, errors: str) -> None:
+        assert_shows(sample, output + errors)
+
+    def _complete(self, command: str, sample: str, exit_code: int) -> str:
         done = Program.run(
             self._shell(command),
             cwd=self.directory,
-            env=self.environment,
+            env=self._environment_of(command),
             capture_output=True,
             text=True,
             timeout=3 * TIMEOUT_SECONDS,  # some commands install packages
@@ -205,7 +221,17 @@ class Terminal:
         )
         output = done.stdout + done.stderr
         assert done.returncode == exit_code, f"$ {command}\nended with {done.returncode}:\n{output}"
+        self._compare(command, sample, done.stdout, done.stderr)
         return output
+
+
+def pip_variables() -> dict[str, str]:
+    """Return the variables that make pip quick, and let it install the pinned versions."""
+    variables = {"PIP_COMPILE": "no"}  # most installed modules are never imported
+    if pins_are_used():
+        variables["PIP_CONSTRAINT"] = CONSTRAINTS.as_uri()
+        variables["PIP_BUILD_CONSTRAINT"] = CONSTRAINTS.as_uri()
+    return variables
 
 
 def _answers(address: str, path: str) -> bool:

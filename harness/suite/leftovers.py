@@ -26,7 +26,7 @@ import pytest
 from harness.processes.forks import fork_servers
 from harness.waiting import TIMEOUT_SECONDS
 
-_OWNER_VARIABLE: Final = "HARNESS_OWNER"
+OWNER_VARIABLE: Final = "HARNESS_OWNER"
 """Programs inherit it, so it identifies those whose parent has ended."""
 
 _MULTIPROCESSING_SERVICES: Final = (
@@ -123,7 +123,7 @@ class _StartedProcesses:
 
     def __init__(self) -> None:
         self._owner = uuid.uuid4().hex
-        os.environ[_OWNER_VARIABLE] = self._owner
+        os.environ[OWNER_VARIABLE] = self._owner
         self._found: set[psutil.Process] = set()
         self._usage_of_ended = resource.getrusage(resource.RUSAGE_CHILDREN)
         self._fork_count = fork_servers.fork_count
@@ -152,7 +152,7 @@ class _StartedProcesses:
         return found
 
     def _has_inherited_owner(self, process: psutil.Process) -> bool:
-        return bool(process.environ().get(_OWNER_VARIABLE) == self._owner)
+        return bool(process.environ().get(OWNER_VARIABLE) == self._owner)
 
 
 def _may_have_children() -> bool:

@@ -1,21 +1,21 @@
 """The guides for Celery, Django's tasks and Channels, followed from an empty directory."""
 
 import re
-import signal
 
 import django
 import pytest
 
-from harness.pages import ROOT, Terminal, block
+from harness.pages import assert_shows, block, follow, inline
+from harness.pages.steps import start_on_hosts
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 
+BEAT = "docs/how-to/building/run-celery-beat.md"
 CELERY = "docs/how-to/building/use-celery.md"
 CHANNELS = "docs/how-to/building/use-channels.md"
 MOVE = "docs/how-to/building/coming-from-redis.md"
 TASKS = "docs/how-to/building/use-django-tasks.md"
 TUTORIAL = "docs/tutorial/celery.md"
-HOSTS = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
 
 # Nothing listens on this port, so a setting that the guide fails to replace causes an error.
 REDIS_SETTINGS = """
@@ -44,142 +44,121 @@ async_to_sync(get_channel_layer().send)("thumbnails", {"type": "draw"})
 """
 
 
-@pytest.fixture
-def terminal(tmp_path):
-    with Terminal(tmp_path) as terminal:
-        for name in list(terminal.environment):
-            if name.startswith(("CELERY_", "DJANGO_", "PYTEST_")):  # a reader has none of these
-                del terminal.environment[name]
-        yield terminal
+def start_celery_project(reader, settings):
+    reader.enter(inline(CELERY, "django-admin startproject"))
+    reader.append("shop/settings.py", settings)
+    reader.save("shop/celery.py", block(CELERY, "autodiscover_tasks"))
+    reader.save("shop/__init__.py", inline(CELERY, "from shop.celery import app"))
 
 
-def save(terminal, name, code, mode="w"):
-    with (terminal.directory / name).open(mode) as file:
-        file.write(terminal.local(code))
-
-
-def find_inline_code(page, beginning):
-    return re.search(f"`({re.escape(beginning)}.*?)`", (ROOT / page).read_text("utf-8"))[1]
-
-
-def start_member(terminal, command):
-    terminal.run(command)
-    terminal.servers[-1].wait_for(terminal.local("rafthttp://127.0.0.1:8100"))
-    terminal.ready("127.0.0.1:8100")
-
-
-def start_project(terminal, page, settings):
-    command = find_inline_code(page, "django-admin startproject")
-    terminal.run(f"$ {command}")
-    project = command.split()[2]
-    save(terminal, f"{project}/settings.py", settings, "a")
-
-
-def start_celery_project(terminal, settings):
-    start_project(terminal, CELERY, settings)
-    save(terminal, "shop/celery.py", block(CELERY, "autodiscover_tasks"))
-    save(terminal, "shop/__init__.py", find_inline_code(CELERY, "from shop.celery import app"))
-
-
-def run_in_django_shell(terminal, code):
-    save(terminal, "typed.py", code)
-    return terminal.run("$ python manage.py shell -c 'import typed'")
+def begin_the_tutorial(reader):
+    reader.enter(inline(TUTORIAL, "pip install"))
+    reader.run(block(TUTORIAL, "Data directory"))
+    reader.save("tasks.py", block(TUTORIAL, "def add"))
 
 
 @pytest.mark.wide
-def test_the_task_of_the_celery_tutorial_outlives_a_restart_of_the_member(terminal):
-    command = block(TUTORIAL, "Data directory")
-    assert command.startswith(block("README.md", "$ rafthttp member"))
-    terminal.run(command, started=lambda: terminal.servers[0].wait_for("URL for your settings"))
-    save(terminal, "tasks.py", block(TUTORIAL, "def add"))
-    assert "sum: 5" in terminal.run(block(TUTORIAL, "sum: 5"))
-    member, worker = terminal.servers
-    worker.stop(signal.SIGINT)
-    assert re.search(r"celery +1 ", terminal.run(block(TUTORIAL, "queue list")))
-    member.stop(signal.SIGINT)
-    output = terminal.run(
-        block(TUTORIAL, "sum: 42"), started=lambda: terminal.ready("127.0.0.1:8100")
-    )
-    assert "sum: 42" in output
-    terminal.servers[-1].stop()  # before its member
+def test_the_task_of_the_celery_tutorial_outlives_a_restart_of_the_member():
+    with follow(TUTORIAL) as reader:
+        begin_the_tutorial(reader)
+        reader.run(block(TUTORIAL, "sum: 5"))
+        member, worker = reader.servers
+        reader.interrupt(worker)
+        reader.run(block(TUTORIAL, "queue list"))
+        reader.interrupt(member)
+        reader.run(block(TUTORIAL, "sum: 42"))
 
 
 @pytest.mark.wide
-def test_the_test_of_a_celery_task_needs_no_member(terminal):
-    save(terminal, "tasks.py", block(TUTORIAL, "def add"))
-    save(terminal, "test_tasks.py", block(CELERY, "start_worker"))
-    assert "1 passed" in terminal.run(block(CELERY, "$ pytest"))
+def test_celery_runs_in_django_in_a_test_and_on_three_hosts_of_which_one_is_lost():
+    with follow(CELERY) as reader:
+        begin_the_tutorial(reader)
+        reader.enter(inline(CELERY, "pip install django"))
+        start_celery_project(reader, block(CELERY, "CELERY_BROKER_URL"))
+        reader.run(block(CELERY, "$ celery -A shop"))
+        reader.interrupt(*reversed(reader.servers))
+
+        reader.enter(inline(CELERY, "pip install pytest"))
+        reader.save("test_tasks.py", block(CELERY, "start_worker"))
+        reader.run(block(CELERY, "$ pytest"))
+
+        reader.run(block("docs/tutorial/application.md", "$ rafthttp secret"))
+        secret = {"secret.txt": reader.enter("cat secret.txt")}
+        first, *_ = start_on_hosts(reader, block(CELERY, "--members"), secret)
+        reader.healthy(3, "secret.txt", "10.0.0.1:8100")
+        reader.interrupt(first)
+        reader.replace["rafthttp://127.0.0.1:8100"] = inline(CELERY, "rafthttp://10.")
+        start_celery_project(reader, block(CELERY, "CELERY_BROKER_URL"))
+        reader.run(block(CELERY, "$ celery -A shop"))
 
 
 @pytest.mark.wide
-def test_celery_in_django_runs_on_three_hosts_of_which_one_is_lost(terminal):
-    deploy = block(CELERY, "--members")
-    terminal.run("$ rafthttp secret secret.txt")
-    for host in HOSTS:
-        terminal.run(deploy.replace(HOSTS[0], host, 1).replace("raft-data", host))
-    terminal.replace["rafthttp://127.0.0.1:8100"] = find_inline_code(CELERY, "rafthttp://10.")
-    start_celery_project(terminal, block(CELERY, "CELERY_BROKER_URL"))
-    terminal.healthy(3, "secret.txt", "10.0.0.1:8100")
-    terminal.servers[0].stop(signal.SIGINT)
-    assert "Hello, Ada" in terminal.run(block(CELERY, "$ celery -A shop"))
-    terminal.servers[-1].stop()  # before its members
+def test_one_of_two_beats_is_the_sender():
+    application = block(TUTORIAL, "def add").replace('"tasks"', '"shop"')
+    with follow(BEAT) as reader:
+        begin_the_tutorial(reader)
+        reader.save("shop.py", application)
+        reader.append("shop.py", 'app.config_from_object("schedule")')
+        reader.save("schedule.py", block(BEAT, "crontab("))
+        for line in ("this beat now sends", "this beat stands by"):
+            reader.enter(inline(BEAT, "celery -A shop beat"))
+            reader.servers[-1].wait_for(inline(BEAT, line))
+        reader.replace["URL"] = "rafthttp://127.0.0.1:8100"
+        status = reader.enter(inline(BEAT, "rafthttp status"))
+        assert_shows(block(BEAT, "sender").replace("web1", "…"), status)
 
 
 @pytest.mark.wide
-def test_a_django_task_passes_its_test_and_runs_in_a_worker(terminal):
-    start_project(terminal, TASKS, block(TASKS, "TASKS"))
-    if django.VERSION < (6,):
-        terminal.replace["django.tasks"] = "django_tasks"
-        save(terminal, "shop/settings.py", 'INSTALLED_APPS += ["django_tasks"]', "a")
-    save(terminal, "shop/tasks.py", block(TASKS, "@task"))
-    save(terminal, "shop/tests.py", block(TASKS, "SimpleTestCase"))
-    assert "Ran 1 test" in terminal.run(block(TASKS, "manage.py test"))
+def test_a_django_task_runs_in_a_worker_and_passes_its_test():
+    with follow(TASKS) as reader:
+        reader.enter(inline(TASKS, "pip install"))
+        reader.run(block(TASKS, "--listen 127.0.0.1"))
+        reader.enter(inline(TASKS, "django-admin startproject"))
+        reader.append("shop/settings.py", block(TASKS, "TASKS"))
+        if django.VERSION < (6,):
+            reader.enter(f"pip install '{inline(TASKS, 'django-tasks')}'")
+            reader.append("shop/settings.py", 'INSTALLED_APPS += ["django_tasks"]')
+            reader.replace["django.tasks"] = "django_tasks"
+        reader.save("shop/tasks.py", block(TASKS, "@task"))
+        reader.run(block(TASKS, "rafthttp_worker"))
+        shell = inline(TASKS, "python manage.py shell")
+        assert "SUCCESSFUL 42" in reader.enter(shell, then=block(TASKS, "SUCCESSFUL 42"))
+        member, worker = reader.servers
+        assert worker.stop() == 0
+        reader.interrupt(member)
 
-    start_member(terminal, block(TASKS, "--listen 127.0.0.1"))
-    terminal.run(
-        block(TASKS, "rafthttp_worker"), started=lambda: terminal.servers[-1].wait_for("Worker ")
-    )
-    assert "SUCCESSFUL 42" in run_in_django_shell(terminal, block(TASKS, "SUCCESSFUL 42"))
-    worker = terminal.servers[-1]
-    worker.stop()
-    assert worker.returncode == 0
-
-
-@pytest.mark.wide
-def test_a_chat_passes_its_test_and_connects_two_servers(terminal):
-    def wait_for_web_servers():
-        for server in terminal.servers[1:]:
-            server.wait_for("Listening on TCP")
-
-    start_project(terminal, CHANNELS, block(CHANNELS, "CHANNEL_LAYERS"))
-    save(terminal, "chat/consumers.py", block(CHANNELS, "class Room("))
-    save(terminal, "chat/asgi.py", block(CHANNELS, "ProtocolTypeRouter"))
-    save(terminal, "chat/tests.py", block(CHANNELS, "SimpleTestCase"))
-    save(terminal, "talk.py", block(CHANNELS, "websockets.sync"))
-    assert "Ran 1 test" in terminal.run(block(CHANNELS, "manage.py test"))
-
-    start_member(terminal, block(CHANNELS, "--listen 127.0.0.1"))
-    output = terminal.run(block(CHANNELS, "$ daphne"), started=wait_for_web_servers)
-    assert "Bob reads: hello" in output
+        reader.save("shop/tests.py", block(TASKS, "SimpleTestCase"))
+        reader.run(block(TASKS, "manage.py test"))
 
 
 @pytest.mark.wide
-def test_an_application_for_redis_moves_by_a_module_of_settings(terminal):
-    start_member(terminal, block(MOVE, "$ rafthttp member"))
-    start_celery_project(terminal, REDIS_SETTINGS)
-    save(terminal, "raft_settings.py", block(MOVE, "import *"))
-    terminal.run(block(MOVE, "manage.py check"))
-    assert "Ada PENDING" in run_in_django_shell(terminal, USE_CACHE_AND_BROKER + USE_LAYER)
-    queues = terminal.run("$ rafthttp queue list --url rafthttp://127.0.0.1:8100")
-    assert re.search(r"shop\S*celery +1 ", queues)
-    assert re.search(r"shop\S*thumbnails ", queues)
+def test_a_chat_connects_two_servers_and_passes_its_test():
+    with follow(CHANNELS) as reader:
+        reader.enter(inline(CHANNELS, "pip install"))
+        reader.run(block(CHANNELS, "--listen 127.0.0.1"))
+        reader.enter(inline(CHANNELS, "django-admin startproject"))
+        reader.append("chat/settings.py", block(CHANNELS, "CHANNEL_LAYERS"))
+        reader.save("chat/consumers.py", block(CHANNELS, "class Room("))
+        reader.save("chat/asgi.py", block(CHANNELS, "ProtocolTypeRouter"))
+        reader.save("talk.py", block(CHANNELS, "websockets.sync"))
+        reader.run(block(CHANNELS, "$ daphne"))
+        reader.interrupt(*reversed(reader.servers))
+
+        reader.save("chat/tests.py", block(CHANNELS, "SimpleTestCase"))
+        reader.run(block(CHANNELS, "manage.py test"))
 
 
 @pytest.mark.wide
-def test_the_settings_of_the_readme_reach_its_member(terminal):
-    start_member(terminal, block("README.md", "$ rafthttp member"))
-    start_celery_project(terminal, block("README.md", "CELERY_BROKER_URL"))
-    assert "Ada PENDING" in run_in_django_shell(terminal, USE_CACHE_AND_BROKER)
-    assert re.search(
-        r"celery +1 ", terminal.run("$ rafthttp queue list --url rafthttp://127.0.0.1:8100")
-    )
+def test_an_application_for_redis_moves_by_a_module_of_settings():
+    with follow(MOVE) as reader:
+        reader.enter("pip install django celery channels")  # what the application already has
+        start_celery_project(reader, REDIS_SETTINGS)
+        reader.enter(inline(MOVE, "pip install"))
+        reader.run(block(MOVE, "$ rafthttp member"))
+        reader.save("raft_settings.py", block(MOVE, "import *"))
+        reader.run(block(MOVE, "manage.py check"))
+        output = reader.enter("python manage.py shell", then=USE_CACHE_AND_BROKER + USE_LAYER)
+        assert "Ada PENDING" in output
+        queues = reader.enter("rafthttp queue list --url rafthttp://127.0.0.1:8100")
+        assert re.search(r"shop\S*celery +1 ", queues)
+        assert re.search(r"shop\S*thumbnails ", queues)

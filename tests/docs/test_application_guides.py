@@ -1,18 +1,17 @@
-"""The guides about modules, a database, and tests that do not wait."""
+"""The guides about modules and a database."""
 
 from contextlib import asynccontextmanager
 
 import pytest
 from fastapi import FastAPI
 
-from harness.pages import Terminal, block, blocks, run_python
+from harness.pages import block, run_python
 from harness.servers.endpoints import uvicorn_server
 from harness.waiting import until
 from rafthttp import Node, StateMachine, command
 
 DATABASE = "docs/how-to/building/use-a-database.md"
 MODULES = "docs/how-to/building/share-state.md"
-WAITING = "docs/how-to/building/test-your-application.md"
 
 
 async def open_theatre(tmp_path, monkeypatch):
@@ -60,21 +59,6 @@ async def test_a_row_of_the_outbox_frees_its_seat_once(tmp_path, monkeypatch):
         assert (await node.read()).taken == {"A1": "bob"}
 
 
-@pytest.mark.wide
-@pytest.mark.process
-def test_the_modules_make_one_application(tmp_path):
-    (tmp_path / "shop").mkdir()
-    modules = [code for code in blocks(MODULES, "python") if code.startswith("# shop/")]
-    for code in modules:
-        (tmp_path / code.splitlines()[0].removeprefix("# ")).write_text(code)
-    with Terminal(tmp_path) as terminal:
-        terminal.run(
-            block(MODULES, "$ uvicorn"),
-            started=lambda: terminal.ready("127.0.0.1:8000", path="/raft/healthz"),
-        )
-        terminal.servers[0].wait_for("receipt for tea")
-
-
 @pytest.mark.slow
 @pytest.mark.varying
 async def test_a_field_and_its_command_can_move_to_a_base_class(tmp_path):
@@ -93,21 +77,6 @@ async def test_a_field_and_its_command_can_move_to_a_base_class(tmp_path):
     async with Node(moved, data_dir=tmp_path) as node:
         await node.call(moved.restock, "tea", 2)
         assert (await node.read()).counts == {"tea": 3}
-
-
-@pytest.mark.wide
-@pytest.mark.process
-def test_the_tests_that_do_not_wait_pass(tmp_path):
-    application = block(WAITING, "class Holds")
-    tests = [
-        block(WAITING, "with_entry"),
-        block(WAITING, "gets_a_reminder"),
-        block(WAITING, "await clean_up"),
-    ]
-    (tmp_path / "holds.py").write_text(application)
-    (tmp_path / "test_holds.py").write_text("\n\n".join(tests))
-    with Terminal(tmp_path) as terminal:
-        assert "3 passed" in terminal.run(block(WAITING, "$ pytest -q test_holds.py"))
 
 
 async def test_the_startup_code_of_a_single_member_takes_a_lock():

@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-from harness.pages import ROOT, Terminal, assert_shows, block, run_python
+from harness.pages import ROOT, block, blocks, follow, inline, run_python
 from harness.waiting import wait_until
 from rafthttp import Node, StateMachine, command
 
@@ -20,20 +20,6 @@ TASK = "docs/how-to/building/run-a-task.md"
 TESTS = "docs/how-to/building/test-your-application.md"
 WORKERS = "docs/how-to/building/which-object.md"
 CACHE = "docs/how-to/building/use-the-cache.md"
-
-
-def follow(directory, program, console):
-    """Save a program under the name that the commands use, and expect exactly the shown output."""
-    name = re.search(r"(\w+)(?:\.py|:app)", console.replace("service:app", ""))[1]
-    (directory / f"{name}.py").write_text(program)
-    # curl's progress and a lone node's log go to standard error, and JSON has no line end.
-    shown = re.sub(r"(?m)^\$ .*\n", "", console)
-    quiet = {"$ curl": "$ curl -s -w '\\n'", ".py\n": ".py 2>/dev/null\n"}
-    with Terminal(directory, quiet) as terminal:
-        output = terminal.run(
-            console, started=lambda: terminal.ready("127.0.0.1:8000", path="/raft/healthz")
-        )
-    assert output == shown
 
 
 @pytest.mark.parametrize("page", [BROADCAST, CLIENT, JOB, LOCK, RELEASE, RETRY, STATE, TASK, TESTS])
@@ -72,63 +58,101 @@ async def test_a_model_is_validated_when_it_is_created_and_not_again():
 @pytest.mark.slow
 @pytest.mark.process
 class TestPrograms:
-    def test_a_seat_is_booked_once(self, tmp_path):
-        follow(tmp_path, block(STATE, "class Seats"), block(STATE, "$ python"))
+    @pytest.mark.wide
+    def test_a_seat_is_booked_once_and_the_modules_make_one_application(self):
+        with follow(STATE) as reader:
+            reader.save("booking.py", block(STATE, "class Seats"))
+            reader.run(block(STATE, "$ python"))
+            for code in blocks(STATE, "python"):
+                if code.startswith("# shop/"):
+                    reader.save(code.splitlines()[0].removeprefix("# "), code)
+            reader.enter(inline(STATE, "pip install"))
+            reader.run(block(STATE, "$ uvicorn"))
+            reader.servers[0].wait_for("receipt for tea")
 
-    def test_one_task_at_a_time_sends_the_invoice(self, tmp_path):
-        follow(tmp_path, block(LOCK, "send_invoice"), block(LOCK, "$ python"))
+    def test_one_task_at_a_time_sends_the_invoice(self):
+        with follow(LOCK) as reader:
+            reader.save("invoice.py", block(LOCK, "send_invoice"))
+            reader.run(block(LOCK, "$ python"))
 
     @pytest.mark.wide
-    def test_an_order_gets_its_receipt(self, tmp_path):
-        (tmp_path / "orders.py").write_text(block(TASK, "class Shop"))
-        with Terminal(tmp_path) as terminal:
-            terminal.run(
-                block(TASK, "$ uvicorn"),
-                started=lambda: terminal.ready("127.0.0.1:8000", path="/raft/healthz"),
-            )
-            terminal.servers[0].wait_for("receipt for tea")
+    def test_an_order_gets_its_receipt_in_the_server_and_then_in_a_worker(self):
+        with follow(TASK) as reader:
+            reader.enter(inline(TASK, "pip install"))
+            reader.save("orders.py", block(TASK, "class Shop"))
+            reader.run(block(TASK, "$ uvicorn"))
+            reader.servers[0].wait_for("receipt for tea")
+            reader.run(block(TASK, "queue revive"))
+            reader.interrupt(reader.servers[0])
 
-    def test_a_subscriber_gets_a_broadcast(self, tmp_path):
-        follow(tmp_path, block(BROADCAST, "asyncio.run"), block(BROADCAST, "$ python"))
+            reader.run(block(TASK, "$ rafthttp worker"))
+            reader.run(block(TASK, "$ curl").partition("\n")[2])
+            reader.servers[-1].wait_for("receipt for tea")
 
-    @pytest.mark.wide
-    def test_the_workers_share_a_count(self, tmp_path):
-        follow(tmp_path, block(WORKERS, "workers=True"), block(WORKERS, "$ uvicorn"))
-
-    @pytest.mark.wide
-    def test_a_repeated_payment_is_made_once(self, tmp_path):
-        follow(tmp_path, block(RETRY, "call_once"), block(RETRY, "$ uvicorn"))
+    def test_a_subscriber_gets_a_broadcast(self):
+        with follow(BROADCAST) as reader:
+            reader.save("news.py", block(BROADCAST, "asyncio.run"))
+            reader.run(block(BROADCAST, "$ python"))
 
     @pytest.mark.wide
-    def test_a_script_writes_an_invoice(self, tmp_path):
-        shutil.copytree(ROOT / "examples" / "invoices", tmp_path, dirs_exist_ok=True)
-        follow(tmp_path, block(CLIENT, "import Client"), block(CLIENT, "$ uvicorn"))
+    def test_the_workers_share_a_count(self):
+        with follow(WORKERS) as reader:
+            reader.replace["HOST:PORT"] = "127.0.0.1:8100"
+            reader.enter(inline(WORKERS, "rafthttp member --listen"))
+            reader.enter(inline(WORKERS, "pip install"))
+            reader.save("seats.py", block("README.md", "class Seats"))
+            reader.enter(inline(WORKERS, "uvicorn seats:app"))
+            reader.interrupt(*reader.servers)
+
+            reader.save("visits.py", block(WORKERS, "workers=True"))
+            reader.run(block(WORKERS, "$ uvicorn"))
 
     @pytest.mark.wide
-    def test_the_new_rule_applies_only_to_new_commands(self, tmp_path):
+    def test_a_repeated_payment_is_made_once(self):
+        with follow(RETRY) as reader:
+            reader.enter(inline(RETRY, "pip install"))
+            reader.save("payments.py", block(RETRY, "call_once"))
+            reader.run(block(RETRY, "$ uvicorn"))
+
+    @pytest.mark.wide
+    def test_a_script_writes_an_invoice_on_the_members_host_and_with_a_key_on_another(self):
+        _, bill, _ = block(CLIENT, "$ uvicorn").splitlines()
+        create_key, use_key = block(CLIENT, "rafthttp secret --client").splitlines()
+
+        def save_programs():
+            shutil.copytree(ROOT / "examples/invoices", reader.directory, dirs_exist_ok=True)
+            reader.save("bill.py", block(CLIENT, "import Client"))
+
+        with follow(CLIENT) as reader:
+            reader.enter(inline(CLIENT, "pip install"))
+            save_programs()
+            reader.run(block(CLIENT, "$ uvicorn"))
+            reader.run(create_key)
+            key = reader.directory / "client.key"
+            reader.go_to_host("other")
+            save_programs()
+            shutil.copy(key, reader.directory)
+            reader.run(f"{use_key}\n{bill}\ninvoices: 2\n")
+
+    @pytest.mark.wide
+    def test_the_new_rule_applies_only_to_new_commands(self):
         new = block(RELEASE, "# new")
         old = re.sub(r".*# new\n", "", new)
-        steps = re.findall(r"(\$ .*\n)(.*\n)", block(RELEASE, "$ python"))
-        with Terminal(tmp_path) as terminal:
-            for program, (line, shown) in zip((old, new), steps, strict=True):
-                (tmp_path / "release.py").write_text(terminal.local(program))
-                assert shown in terminal.run(line)
+        steps = re.findall(r"\$ .*\n.*\n", block(RELEASE, "$ python"))
+        with follow(RELEASE) as reader:
+            for program, step in zip((old, new), steps, strict=True):
+                reader.save("release.py", program)
+                reader.run(step)
 
     @pytest.mark.wide
-    def test_the_first_test_passes(self, tmp_path):
-        shutil.copy(ROOT / "examples" / "seats.py", tmp_path)
-        (tmp_path / "test_seats.py").write_text(block(TESTS, "test_a_booking"))
-        with Terminal(tmp_path) as terminal:
-            terminal.run(block(TESTS, "$ pytest"))
-
-    @pytest.mark.wide
-    def test_three_processes_print_each_report_once(self, tmp_path):
-        (tmp_path / "reports.py").write_text(block(JOB, "report for"))
-        line, _, shown = block(JOB, "$ rafthttp dev").partition("\n")
-        with Terminal(tmp_path) as terminal:
-            server = terminal.start(f"{line.removeprefix('$ ')} --port 8000")
-            wait_until(lambda: server.output().count("report for") > 2, "three reports")
-            output = server.output()
-        assert_shows(shown, output)
-        times = re.findall(r"report for (.*)\n", output)
-        assert len(times) == len(set(times))
+    def test_three_processes_print_each_report_once_and_one_on_request(self):
+        with follow(JOB) as reader:
+            reader.enter(inline(JOB, "pip install"))
+            reader.save("reports.py", block(JOB, "report for"))
+            reader.run(block(JOB, "$ rafthttp dev"))
+            (dev,) = reader.servers
+            wait_until(lambda: dev.output().count("report for") > 2, "three reports")
+            times = re.findall(r"report for (.*)\n", dev.output())
+            assert len(times) == len(set(times))
+            assert "report" in reader.enter(inline(JOB, "rafthttp status"))
+            reader.run(block(JOB, "job run"), numbers_vary=True)

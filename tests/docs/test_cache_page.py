@@ -7,7 +7,7 @@ import httpx
 import pytest
 from fastapi import FastAPI, Request
 
-from harness.pages import Terminal, block, run_python
+from harness.pages import Reader, block, follow, inline, run_python
 from rafthttp import Node, Outcome, TimedOutError
 from rafthttp.contrib.outages import Outage
 
@@ -45,60 +45,43 @@ async def test_the_calls_return_what_their_comments_say():
     assert results == [None, "hello", 1, True, {"/": b"<html>"}]
 
 
-@pytest.fixture
-def terminal(tmp_path):
-    with Terminal(tmp_path) as terminal:
-        yield terminal
+def start_member(reader):
+    reader.enter(inline(PAGE, "pip install ~"))
+    reader.run(block(PAGE, "$ rafthttp member"))
 
 
-def start_member(terminal):
-    terminal.run(
-        block(PAGE, "$ rafthttp member"),
-        started=lambda: terminal.servers[0].wait_for("URL for your settings"),
-    )
+def count_visits_in_django(reader, additions):
+    reader.enter(inline(PAGE, 'pip install "$HOME/raft-http[django]"'))
+    reader.enter("django-admin startproject theatre .")
+    for name, text in {"urls": DJANGO_VIEW, **additions}.items():
+        reader.append(f"theatre/{name}.py", text)
+    reader.enter("pip install gunicorn")
+    reader.enter("gunicorn theatre.wsgi --workers 2 --bind 127.0.0.1:8001")
+    for visits in (1, 2, 3):
+        reader.run(f"$ curl -b jar -c jar http://127.0.0.1:8001/\n{visits}\n")
 
 
 @pytest.mark.wide
 @pytest.mark.process
-def test_the_fastapi_application_admits_three_requests(terminal, tmp_path):
-    start_member(terminal)
-    (tmp_path / "shop.py").write_text(terminal.local(FASTAPI_APP + block(ADAPTERS, "limiter.hit")))
-    terminal.run("$ uvicorn shop:app")
-    terminal.ready("127.0.0.1:8000", path="/docs")
-    output = terminal.run("$ curl -s 'http://127.0.0.1:8000/?[1-4]'")
+def test_the_fastapi_application_admits_three_requests():
+    with Reader() as reader:
+        start_member(reader)
+        reader.enter("pip install raft-http[limits] fastapi uvicorn")
+        reader.save("shop.py", FASTAPI_APP + block(ADAPTERS, "limiter.hit"))
+        reader.enter("uvicorn shop:app")
+        output = reader.enter("curl -s 'http://127.0.0.1:8000/?[1-4]'")
     assert 'nullnullnull{"detail":"Too Many Requests"}' in output
 
 
 @pytest.mark.wide
 @pytest.mark.process
-@pytest.mark.parametrize("has_node", [False, True], ids=["separate member", "own node"])
-def test_a_new_django_project_keeps_its_sessions_in_the_cache(terminal, tmp_path, has_node):
-    additions = {"settings": block(PAGE, "CACHES"), "urls": DJANGO_VIEW}
-    if has_node:
-        additions["settings"] = re.sub(r'"LOCATION".*', "", additions["settings"])
-        additions["wsgi"] = block(ADAPTERS, "node.wsgi(application)")
-    else:
-        start_member(terminal)
-    terminal.run("$ django-admin startproject shop .")
-    for name, text in additions.items():
-        with (tmp_path / f"shop/{name}.py").open("a") as file:
-            file.write(terminal.local(f"\n{text}"))
-    terminal.run("$ gunicorn shop.wsgi --workers 2 --bind 127.0.0.1:8000")
-    terminal.ready("127.0.0.1:8000", path="/")
-    for visits in (1, 2, 3):
-        assert terminal.run("$ curl -s -b jar -c jar http://127.0.0.1:8000/") == str(visits)
-
-
-@pytest.mark.wide
-@pytest.mark.process
-def test_the_flask_application_admits_three_requests(terminal, tmp_path):
-    start_member(terminal)
-    (tmp_path / "shop.py").write_text(terminal.local(block(PAGE, "flask_limiter")))
-    output = terminal.run(
-        block(PAGE, "$ gunicorn"), started=lambda: terminal.servers[-1].wait_for("Listening at")
-    )
-    assert output.count("welcome") == 3
-    assert "429 Too Many Requests" in output
+def test_a_django_project_with_its_own_node_keeps_its_sessions_in_the_cache():
+    additions = {
+        "settings": re.sub(r'"LOCATION".*', "", block(PAGE, "CACHES")),
+        "wsgi": block(ADAPTERS, "node.wsgi(application)"),
+    }
+    with Reader() as reader:
+        count_visits_in_django(reader, additions)
 
 
 def refuse(*_, **__):
@@ -130,20 +113,27 @@ def visit():
     return str(session["visits"])
 
 browser = app.test_client()
-results += [browser.get(path).text for path in ("/", "/page", "/page")]
+print(*(browser.get(path).text for path in ("/", "/page", "/page")))
 cache.clear()
-results += [browser.get(path).text for path in ("/", "/page")]
+print(*(browser.get(path).text for path in ("/", "/page")))
 """
 
 
 @pytest.mark.wide
 @pytest.mark.process
-async def test_flask_keeps_pages_and_sessions_apart_in_the_cache(terminal):
-    start_member(terminal)
-    settings = terminal.local(block(PAGE, "SESSION_CACHELIB"))
-    results = []
-    await run_python(FLASK_START + settings + FLASK_VISITS, results=results)
-    assert results == ["1", "1", "1", "2", "2"]
+def test_one_member_keeps_the_sessions_limits_and_pages_of_django_and_flask():
+    with follow(PAGE) as reader:
+        start_member(reader)
+        count_visits_in_django(reader, {"settings": block(PAGE, "CACHES")})
+
+        reader.enter(inline(PAGE, 'pip install "$HOME/raft-http[limits]"'))
+        reader.save("shop.py", block(PAGE, "flask_limiter"))
+        assert reader.run(block(PAGE, "$ gunicorn")).count("welcome") == 3
+
+        reader.enter(inline(PAGE, 'pip install "$HOME/raft-http[cachelib]"'))
+        reader.save("visits.py", FLASK_START + block(PAGE, "SESSION_CACHELIB") + FLASK_VISITS)
+        # Clearing the cached pages leaves the sessions.
+        reader.run("$ python visits.py\n1 1 1\n2 2\n")
 
 
 @pytest.mark.slow

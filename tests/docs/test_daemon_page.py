@@ -9,27 +9,31 @@ from contextlib import suppress
 import httpx
 import pytest
 
-from harness.pages import Terminal, block, run_python
-from harness.servers.ports import free_ports
+from harness.pages import Reader, block, follow, inline
 from harness.waiting import TIMEOUT_SECONDS, wait_until
 from rafthttp.http import Administrator, dial_tcp, read_secrets
-from rafthttp.http.security.secret_files import shared_secret_file
 
 PAGE = "docs/how-to/building/write-a-daemon.md"
 DAEMON = block(PAGE, "class Store")
 
 
 @pytest.mark.slow
-async def test_the_daemon_can_have_a_port_of_its_own(tmp_path, monkeypatch):
-    monkeypatch.setenv("RAFTHTTP_DATA_DIR", str(tmp_path / "data"))
-    own_port = block(PAGE, "listen=").replace("8100", str(free_ports(1)[0]))
-    page = await run_python(DAEMON.partition("@node.job")[0] + own_port)
-    with page.node.in_thread(), page.client:
-        assert page.client.call(page.Store.get, "key") == "value"
+def test_the_daemon_can_have_a_port_of_its_own():
+    own_port = block(PAGE, "listen=") + '    print(client.call(Store.get, "key"))\n'
+    with Reader() as reader:
+        reader.save("own_port.py", DAEMON.partition("@node.job")[0] + own_port)
+        reader.run("$ python own_port.py\nvalue\n")
 
 
-async def find_leader(address):
-    async with Administrator(read_secrets(shared_secret_file()), dial_tcp()) as administrator:
+def run_alone(reader):
+    reader.enter(inline(PAGE, "python daemon.py"))
+    reader.servers[0].wait_for(reader.local("primary: 127.0.0.1:8001"))
+    reader.run(block(PAGE, "curl").replace("8002", "8001"))
+    assert reader.servers[0].shut_down() == 0
+
+
+async def find_leader(address, secret_file):
+    async with Administrator(read_secrets(secret_file), dial_tcp()) as administrator:
         return (await administrator.overview(address, TIMEOUT_SECONDS))["leader"]
 
 
@@ -45,8 +49,7 @@ def wait_for_primary(daemons):
 
 
 @pytest.mark.wide
-def test_three_daemons_keep_every_write_through_a_kill_of_their_leader(tmp_path):
-    (tmp_path / "daemon.py").write_text(DAEMON)
+def test_one_daemon_runs_alone_and_three_keep_every_write_through_a_kill_of_their_leader():
     export, *starts = block(PAGE, "export RAFTHTTP_MEMBERS").splitlines()
     acknowledged = []
     has_enough = threading.Event()
@@ -64,21 +67,28 @@ def test_three_daemons_keep_every_write_through_a_kill_of_their_leader(tmp_path)
         count = len(acknowledged) + 30
         wait_until(lambda: len(acknowledged) >= count, "30 more writes")
 
-    with Terminal(tmp_path) as terminal, httpx.Client(timeout=TIMEOUT_SECONDS) as http:
-        terminal.run(export)
-        addresses = terminal.local(export).partition("=")[2].split(",")
-        commands = dict(zip(addresses, (line.removeprefix("$ ") for line in starts), strict=True))
-        daemons = {address: terminal.start(command) for address, command in commands.items()}
-        terminal.ready(*addresses)
-        terminal.healthy(3, str(shared_secret_file()), addresses[0])
-        wait_for_primary(daemons)
-        terminal.run(block(PAGE, "curl"))
+    def start(address):
+        reader.run(commands[address])
+        return reader.servers[-1]
 
+    with follow(PAGE) as reader, httpx.Client(timeout=TIMEOUT_SECONDS) as http:
+        reader.save("daemon.py", DAEMON)
+        run_alone(reader)
+
+        reader.run(export)
+        addresses = reader.local(export).partition("=")[2].split(",")
+        commands = dict(zip(addresses, starts, strict=True))
+        daemons = {address: start(address) for address in addresses}
+        wait_for_primary(daemons)
+        reader.run(block(PAGE, "curl"))
+
+        secret_file = reader.home / ".local/state/raft-http/secret"
+        reader.healthy(3, str(secret_file), addresses[0])
         with ThreadPoolExecutor(3) as threads:
             writers = threads.map(keep_writing, addresses)
             try:
                 wait_for_writes()
-                leader = asyncio.run(find_leader(addresses[0]))
+                leader = asyncio.run(find_leader(addresses[0], secret_file))
                 daemons[leader].close()
                 wait_for_writes()
             finally:
@@ -87,8 +97,8 @@ def test_three_daemons_keep_every_write_through_a_kill_of_their_leader(tmp_path)
         del daemons[leader]
         wait_for_primary(daemons)
 
-        daemons[leader] = terminal.start(commands[leader])
-        terminal.ready(*addresses)
+        daemons[leader] = start(leader)
+        reader.ready(*addresses)
         for address in addresses:
             values = [http.get(f"http://{address}/{key}").text for key in acknowledged]
             assert values == acknowledged

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shutil
-import signal
 import sqlite3
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -11,54 +10,48 @@ from pathlib import Path
 
 import pytest
 
-from harness.pages import ROOT, Terminal, block, blocks
+from harness.pages import ROOT, Terminal, block, blocks, follow, inline
+from harness.pages.steps import start_on_hosts
 from harness.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 
 PAGE = "docs/tutorial/django.md"
 MEMBER = "docs/how-to/operating/run-your-node.md"
-HOSTS = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
 PORT = {"runserver\n": "runserver 8000\n"}
-
-
-def append(path: Path, text: str) -> None:
-    path.write_text(f"{path.read_text()}\n{text}")
 
 
 @pytest.mark.wide
 @pytest.mark.timeout(600)  # it installs packages
-def test_from_startproject_to_three_hosts(tmp_path: Path) -> None:
+def test_from_startproject_to_three_hosts() -> None:
     state, wsgi, urls = blocks(PAGE, "python")
     create, develop, sell, start, book, go_on = blocks(PAGE, "console")
-    project = tmp_path / "theatre"
-    with Terminal(tmp_path, PORT) as terminal:
-        terminal.clone("~/raft-http")
-        terminal.run(create)
-        (project / "theatre/raft.py").write_text(state)
-        (project / "theatre/urls.py").write_text(urls)
-        append(project / "theatre/wsgi.py", wsgi)
-        terminal.run(develop)
-        terminal.ready("127.0.0.1:8000", path="/raft/healthz")
-        terminal.run(sell)
-        terminal.servers[0].stop(signal.SIGINT)
-        terminal.run(develop)  # without a data directory, the booking is lost
-        terminal.ready("127.0.0.1:8000", path="/raft/healthz")
-        assert '"owner": "bob"' in terminal.run("$ curl -d user=bob http://127.0.0.1:8000/seats/A1")
-        terminal.servers[1].stop(signal.SIGINT)
+    with follow(PAGE) as reader:
+        reader.clone("~/raft-http")
+        reader.run(create)
+        reader.save("theatre/theatre/raft.py", state)
+        reader.append("theatre/theatre/wsgi.py", wsgi)
+        reader.save("theatre/theatre/urls.py", urls)
+        reader.run(develop)
+        reader.run(sell)
+        reader.interrupt(reader.servers[-1])
+        reader.run(develop)  # without a data directory, the booking is lost
+        assert '"owner": "bob"' in reader.enter("curl -d user=bob http://127.0.0.1:8000/seats/A1")
+        reader.interrupt(reader.servers[-1])
 
-        append(project / "theatre/settings.py", terminal.local(f"ALLOWED_HOSTS = {list(HOSTS)}"))
-        terminal.run("$ rafthttp secret secret.txt")
-        for host in HOSTS:
-            terminal.directory = tmp_path / host
-            copy = terminal.directory / "theatre"
-            shutil.copytree(project, copy, ignore=shutil.ignore_patterns(".venv"))
-            (copy / ".venv").symlink_to(project / ".venv")
-            terminal.run(start.replace(HOSTS[0], host, 1))
-        terminal.run(book)  # at once, so its first command has to wait for the port
-        terminal.ready(*(f"{host}:8000" for host in HOSTS))
-        terminal.servers[2].stop(signal.SIGINT)
-        terminal.run(go_on)
+        reader.enter(inline(PAGE, "rafthttp dev"))
+        reader.run(sell)
+        reader.interrupt(reader.servers[-1])
+
+        reader.append("theatre/theatre/settings.py", inline(PAGE, "ALLOWED_HOSTS"))
+        reader.run(block("docs/tutorial/application.md", "$ rafthttp secret"))
+        project = reader.home / "theatre"
+        paths = [project / "secret.txt", *project.glob("theatre/*.py")]
+        files = {str(path.relative_to(project)): path.read_text() for path in paths}
+        first, *_ = start_on_hosts(reader, start, files)
+        reader.run(book)
+        reader.interrupt(first)
+        reader.run(go_on)
 
 
 @pytest.fixture

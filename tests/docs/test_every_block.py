@@ -7,6 +7,7 @@ import re
 from collections.abc import Iterator
 
 from harness.pages import ROOT, block, blocks
+from harness.pages.markdown import commands
 
 PAGES = [str(path.relative_to(ROOT)) for path in sorted((ROOT / "docs").rglob("*.md"))]
 
@@ -40,6 +41,21 @@ def test_every_code_block_is_taken_by_a_test() -> None:
         if (page, code) not in taken and code not in blocks(page, "mermaid")
     ]
     assert not untested, "\n".join(untested)
+
+
+def test_a_reader_follows_every_page_for_new_users_that_has_a_shell_command() -> None:
+    """`follow` then fails for each command of its page that the reader has not typed."""
+    followed = set()
+    for path in (ROOT / "tests").rglob("*.py"):
+        source = path.read_text("utf-8")
+        for name in re.findall(r"(?m)^ +with follow\((\w+)", source):
+            followed.update(re.findall(rf'(?m)^{name} = "(.*)"$', source))
+    for_new_users = [
+        page for page in PAGES if page.startswith(("docs/tutorial/", "docs/how-to/building/"))
+    ]
+    assert [
+        page for page in ("README.md", *for_new_users) if commands(page) and page not in followed
+    ] == []
 
 
 def test_every_page_for_users_is_in_the_navigation() -> None:

@@ -9,7 +9,7 @@ from unittest.mock import AsyncMock
 import pytest
 from websockets.asyncio.client import connect
 
-from harness.pages import Terminal, block, run_python
+from harness.pages import Reader, Terminal, block, inline, run_python
 from harness.servers.endpoints import uvicorn_server
 from harness.waiting import until, wait_until
 from rafthttp import Node, StateMachine, cancel_task, command
@@ -139,32 +139,15 @@ def test_an_operator_revives_a_dead_letter_and_makes_room(tmp_path):
 
 @pytest.mark.wide
 @pytest.mark.process
-def test_a_task_runs_in_the_worker_beside_its_member(tmp_path):
-    (tmp_path / "orders.py").write_text(block(TASK, "class Shop"))
-    *exports, member, worker = block(TASK, "$ rafthttp worker").splitlines()
-    variables = " ".join(line.removeprefix("$ export ") for line in exports)
-    with Terminal(tmp_path) as terminal:
-        terminal.start(member.replace("$", variables))
-        tasks = terminal.start(worker.replace("$", variables))
-        tasks.wait_for("runs the tasks receipt")
-        terminal.ready("127.0.0.1:8000")
-        terminal.run(block(TASK, "$ curl").splitlines()[-1])
-        tasks.wait_for("receipt for tea")
-
-
-@pytest.mark.wide
-@pytest.mark.process
-def test_a_dead_letter_shows_its_error_and_runs_once_the_cause_is_fixed(tmp_path):
+def test_a_dead_letter_shows_its_error_and_runs_once_the_cause_is_fixed():
     program = block(TASK, "class Shop").replace("@node.task", "@node.task(attempts=1)")
     program = program.replace("    print(", '    open("letterhead").close()\n    print(')
-    (tmp_path / "orders.py").write_text(program)
-    with Terminal(tmp_path) as terminal:
-        terminal.run(
-            block(TASK, "$ uvicorn"),
-            started=lambda: terminal.ready("127.0.0.1:8000", path="/raft/healthz"),
-        )
-        list_queues = "$ rafthttp queue list --json --url http://127.0.0.1:8000"
-        wait_until(lambda: '"dead": 1' in terminal.run(list_queues))
-        (tmp_path / "letterhead").touch()
-        assert "FileNotFoundError" in terminal.run(block(TASK, "queue revive"))
-        terminal.servers[0].wait_for("receipt for tea")
+    with Reader() as reader:
+        reader.enter(inline(TASK, "pip install"))
+        reader.save("orders.py", program)
+        reader.run(block(TASK, "$ uvicorn"))
+        list_queues = "rafthttp queue list --json --url http://127.0.0.1:8000"
+        wait_until(lambda: '"dead": 1' in reader.enter(list_queues))
+        reader.save("letterhead", "")
+        assert "FileNotFoundError" in reader.run(block(TASK, "queue revive"))
+        reader.servers[0].wait_for("receipt for tea")

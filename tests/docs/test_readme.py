@@ -1,0 +1,80 @@
+"""The README, followed as it is printed."""
+
+import pytest
+
+from harness.pages import ROOT, block, follow, inline
+from harness.pages.steps import make_run
+
+README = "README.md"
+CELERY = "docs/how-to/building/use-celery.md"
+NOT_RUN = {
+    "make test": "the suite cannot run itself",
+    "make docs": "it downloads the site's tools, as `make wide PART=site` does",
+}
+
+TASK = """
+import signal
+from pathlib import Path
+
+from django.core.cache import cache
+
+
+@app.task
+def greet_at_the_second_attempt():
+    if not Path("was-killed").exists():
+        Path("was-killed").touch()
+        signal.raise_signal(signal.SIGKILL)
+    return f"Hello, {cache.get('name')}"
+"""
+
+SEND = """
+from django.core.cache import cache
+from shop.celery import greet_at_the_second_attempt
+
+cache.set("name", "Ada")
+print(greet_at_the_second_attempt.delay().get(timeout=60))
+"""
+
+
+def test_the_application_is_that_of_the_example():
+    assert (ROOT / "examples/seats.py").read_text("utf-8").endswith(block(README, "class Seats"))
+
+
+def survive_the_leader(reader):
+    install, run, _ = block(README, "make run").splitlines(keepends=True)
+    reader.run(install)  # test_install_page.py also gives this line to the real pip
+    make_run(reader, run)
+    assert "<html" in reader.enter("curl --fail http://127.0.0.1:8101")
+    reader.run(block(README, "kill -9"))
+    reader.interrupt(reader.servers[-1])
+
+
+def sell_a_seat_once(reader):
+    reader.run(block(README, "rafthttp dev"))
+    reader.run(block(README, "user=bob"))
+    reader.interrupt(reader.servers[-1])
+
+
+def run_a_task_whose_process_is_killed(reader):
+    """The reader's own project is that of the guide for Celery."""
+    reader.enter(inline(README, "pip install '.[server]'"))
+    reader.run(block(README, "$ rafthttp member"))
+    assert "<html" in reader.enter("curl --fail http://127.0.0.1:8100")
+    reader.enter("pip install django celery")
+    reader.enter("django-admin startproject shop .")
+    reader.append("shop/settings.py", block(README, "CELERY_BROKER_URL"))
+    reader.save("shop/celery.py", block(CELERY, "autodiscover_tasks") + TASK)
+    reader.enter("celery -A shop worker --concurrency 1")
+    assert "Hello, Ada" in reader.enter("python manage.py shell", then=SEND)
+    assert (reader.directory / "was-killed").exists()
+
+
+@pytest.mark.wide
+@pytest.mark.process
+def test_the_readme_works_as_it_is_printed():
+    with follow(README, not_run=NOT_RUN) as reader:
+        reader.directory = ROOT
+        survive_the_leader(reader)
+        sell_a_seat_once(reader)
+        reader.go_to_host("with-django")
+        run_a_task_whose_process_is_killed(reader)

@@ -40,6 +40,7 @@ _YOUNG_OBJECTS_MAX: Final = 20_000
 _DOWNLOADING: Final = (
     "tests/deploy/check_guides.py",
     "tests/docs/test_django_tutorial.py",
+    "tests/docs/test_readme.py",
     "tests/docs/test_tutorial.py",
     "tests/reference/test_go_names.py",
     "tests/release/check_dist.py",

@@ -100,6 +100,17 @@ def test_the_wheel_holds_the_package_alone(wheel: Path) -> None:
     }
 
 
+@pytest.mark.slow
+def test_the_package_imports_from_a_zip_file(wheel: Path) -> None:
+    """A zipapp is such a file. No deprecated name is used, so `compat` must stay unloaded."""
+    done = run(
+        f"import sys; sys.path.insert(0, {str(wheel)!r})\n"
+        "from rafthttp import RaftError, raft, version\n"
+        "print(raft.__file__, 'Raft' in dir(raft), 'rafthttp.compat' in sys.modules)"
+    )
+    assert (done.stdout, done.stderr) == (f"{wheel}/rafthttp/raft/__init__.py True False\n", "")
+
+
 def test_links_in_the_text_for_a_package_index_lead_somewhere(wheel: Path) -> None:
     with zipfile.ZipFile(wheel) as archive:
         (name,) = (name for name in archive.namelist() if name.endswith("/METADATA"))

@@ -21,7 +21,7 @@ WIDE_hosts := $(call wide_in,process/hosts process/member_process host node test
 WIDE_features := $(call wide_in,process/cache process/clients process/locks process/queues client contrib features)
 WIDE_clusters := $(call wide_in,process/kv process/membership process/replication process/security interop proxy http kv member)
 WIDE_networks := $(call wide_in,process/networks)
-WIDE_operators := $(call wide_in,process/examples process/operators admin bench cli deploy docs reference test_*.py)
+WIDE_operators := $(call wide_in,process/examples process/operators admin bench cli deploy docs pyinstaller reference test_*.py)
 WIDE_mutants := -m 'slow and mutant and not (journey or soak)'
 WIDE_site := tests/docs/check_site.py
 

@@ -15,11 +15,13 @@ import os
 import sys
 from functools import wraps
 from importlib import import_module
+from importlib.machinery import PathFinder
 
 TYPE_CHECKING = False  # importing `typing` costs more than importing this package
 if TYPE_CHECKING:
     from collections.abc import Callable
     from importlib.machinery import ModuleSpec
+    from types import ModuleType
     from typing import Any, TypeAlias, TypeVar
 
     T = TypeVar("T")
@@ -33,8 +35,8 @@ def load_on_first_use(package_name: str) -> None:
         package_name: the `__name__` of the package whose `__init__.py` calls this.
     """
     package = sys.modules[package_name]
-    with open(f"{package.__path__[0]}/__init__.pyi", encoding="utf-8") as stub:
-        imports = [line.split() for line in stub if line.startswith("from ")]
+    lines = _read_stub(package).decode().splitlines()
+    imports = [line.split() for line in lines if line.startswith("from ")]
     # from MODULE import NAME as NAME
     module_of = {words[-1]: words[1] for words in imports}
 
@@ -51,6 +53,16 @@ def load_on_first_use(package_name: str) -> None:
     )
 
 
+def _read_stub(package: ModuleType) -> bytes:
+    """Return a package's `__init__.pyi`, which may be in a zip file."""
+    path = os.path.join(package.__path__[0], "__init__.pyi")
+    read: Callable[[str], bytes] | None = getattr(package.__loader__, "get_data", None)
+    if read is not None:
+        return read(path)
+    with open(path, "rb") as stub:
+        return stub.read()
+
+
 def old_name(module_name: str, name: str) -> object:
     """Return what a module had under this name in the first release; for its `__getattr__`.
 
@@ -58,9 +70,8 @@ def old_name(module_name: str, name: str) -> object:
         AttributeError: it had no such name.
     """
     # `from PACKAGE import MODULE` asks for an attribute first, and tools ask for `__wrapped__`.
-    paths = [f"{path}/{name}" for path in vars(sys.modules[module_name]).get("__path__", ())]
-    is_module = any(os.path.isdir(path) or os.path.isfile(f"{path}.py") for path in paths)
-    if name.startswith("_") or is_module:
+    paths = vars(sys.modules[module_name]).get("__path__", [])
+    if name.startswith("_") or PathFinder.find_spec(f"{module_name}.{name}", paths) is not None:
         raise AttributeError(f"module {module_name!r} has no attribute {name!r}")
     return _compat("names.find_name")(module_name, name)
 

@@ -248,6 +248,20 @@ async def test_a_member_that_cannot_fork_tries_in_a_new_process(tmp_path, monkey
 
 
 @pytest.mark.slow
+async def test_a_frozen_program_does_not_start_itself_for_a_trial(tmp_path, monkeypatch):
+    program = tmp_path / "daemon"
+    program.write_text(f"#!/bin/sh\ntouch '{tmp_path}/started'\n")
+    program.chmod(0o700)
+    monkeypatch.setattr("sys.executable", str(program))
+    monkeypatch.setattr("sys.frozen", True, raising=False)
+    async with Node(FirstShop, data_dir=tmp_path / "data") as node:
+        await node.call(FirstShop.add, "ann", 3)
+    async with Node(MarkedShop, data_dir=tmp_path / "data", timeout=60) as node:
+        assert (await node.read()).by_customer == {"ann": [0]}
+    assert not (tmp_path / "started").exists()
+
+
+@pytest.mark.slow
 async def test_without_memory_or_disk_the_operator_can_go_on(tmp_path, run, monkeypatch):
     def lack_memory():
         raise MemoryError("only 1 MiB are free")

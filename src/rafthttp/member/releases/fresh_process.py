@@ -33,6 +33,7 @@ from rafthttp.state.machine import StateMachine
 from rafthttp.state.replica.child_process import ChildError, CrashedChildError
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.replica.trial import TrialOrder
+from rafthttp.support import frozen
 from rafthttp.support.secrecy import hides_variables
 
 _POLL_SECONDS: Final = 0.05
@@ -62,6 +63,15 @@ def check_importable(machine: type[StateMachine]) -> None:
         )
 
 
+def _choose_command() -> list[str]:
+    """Return the command line that runs `main`, or raise `ChildError`."""
+    if frozen.takes_trial_argument:
+        return [sys.executable, frozen.TRIAL_ARGUMENT]
+    if getattr(sys, "frozen", False):  # its executable would start the application a second time
+        raise ChildError("this frozen program cannot start an interpreter")
+    return [sys.executable, "-P", "-c", f"from {__name__} import main; main()"]
+
+
 class FreshProcess:
     """One such process. It has the methods of `ChildProcess`.
 
@@ -85,7 +95,7 @@ class FreshProcess:
         self._lines: queue.SimpleQueue[bytes] = queue.SimpleQueue()
         try:
             self._process = subprocess.Popen(  # noqa: S603 - this Python, and this module
-                [sys.executable, "-P", "-c", f"from {__name__} import main; main()"],
+                _choose_command(),
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.DEVNULL,

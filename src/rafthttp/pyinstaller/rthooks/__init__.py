@@ -1,0 +1,1 @@
+"""What a bundle runs before its own script. `rthooks.dat` lists these files."""

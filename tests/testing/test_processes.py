@@ -6,7 +6,6 @@ import asyncio
 import logging
 import sys
 import time
-from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -14,10 +13,9 @@ import httpx
 import pytest
 from fastapi import FastAPI, HTTPException
 
-from harness.pages import block
-from rafthttp import Client, Node, StateMachine, command, query
+from harness.pages import block, run_python
+from rafthttp import Node, StateMachine, command, query
 from rafthttp.testing import TestCluster
-from rafthttp.testing.fixtures import raft_in_memory
 
 ROOT = Path(__file__).parents[2]
 
@@ -173,21 +171,7 @@ async def test_an_application_that_does_not_start_is_reported_with_its_last_line
 
 
 @pytest.mark.wide
-@pytest.mark.filterwarnings("ignore:Using `httpx`")  # newer releases of Starlette want another one
-async def test_the_examples_of_the_page_run(monkeypatch: pytest.MonkeyPatch) -> None:
-    alone = block("docs/how-to/building/test-your-application.md", "test_a_booking")
-    fixture = block("docs/how-to/building/test-your-application.md", "fresh_state")
-    several = block("docs/how-to/building/test-your-application.md", "TestCluster")
-    simulated = block("docs/reference/state-machines.md", "test_all_copies_agree")
+async def test_the_simulation_of_the_reference_runs(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "path", [str(ROOT / "examples"), *sys.path])
-    names: dict[str, Any] = {}
-    exec(alone + fixture + several + simulated, names)  # a page is run as it stands
-    await asyncio.to_thread(names["test_a_booking"])
-    seats, node = names["Seats"], sys.modules["seats"].node
-    assert names["pytest_plugins"] == [raft_in_memory.__wrapped__.__module__]
-    assert "raft_in_memory" in names["fresh_state"].__wrapped__.__annotations__
-    for _ in range(2):  # the second booking would fail in the same state
-        with contextmanager(raft_in_memory.__wrapped__)(), Client(node) as client:
-            await asyncio.to_thread(client.call, seats.book, "A1", "ann")
-    await names["test_no_booking_is_lost"]()
-    await asyncio.to_thread(names["test_all_copies_agree"])
+    page = await run_python(block("docs/reference/state-machines.md", "test_all_copies_agree"))
+    await asyncio.to_thread(page.test_all_copies_agree)

@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import contextmanager
+from functools import partial
 
 import httpx
 import pytest
@@ -12,8 +13,6 @@ from starlette.routing import Route
 from rafthttp import Node, StateMachine, command
 from rafthttp.host.role import ProcessRole, use_role
 from rafthttp.testing.fixtures import raft_in_memory
-
-one_test = contextmanager(raft_in_memory.__wrapped__)
 
 
 class Seats(StateMachine):
@@ -52,6 +51,11 @@ WAYS = [Shop.by_request, Shop.in_block, Shop.without_stop]
 
 
 @pytest.fixture
+def one_test(pytestconfig):
+    return partial(contextmanager(raft_in_memory.__wrapped__), pytestconfig)
+
+
+@pytest.fixture
 def shop():
     return Shop()
 
@@ -64,7 +68,7 @@ def shared_loop():
 
 @pytest.mark.parametrize("first", WAYS)
 @pytest.mark.parametrize("second", WAYS)
-def test_a_test_is_empty_after_another_on_the_same_loop(shop, shared_loop, first, second):
+def test_a_test_is_empty_after_another_on_the_same_loop(one_test, shop, shared_loop, first, second):
     for way in (first, second):
         with one_test():
             assert shop.node.state.taken == []
@@ -73,13 +77,13 @@ def test_a_test_is_empty_after_another_on_the_same_loop(shop, shared_loop, first
 
 
 @pytest.mark.parametrize("first", [Shop.by_request, Shop.in_block])
-def test_a_test_is_empty_after_one_without_the_fixture(shop, shared_loop, first):
+def test_a_test_is_empty_after_one_without_the_fixture(one_test, shop, shared_loop, first):
     assert shared_loop.run(first(shop)) == 1
     with one_test():
         assert asyncio.run(shop.by_request()) == 1
 
 
-def test_a_node_is_stopped_although_another_loop_runs_on_the_thread(shop, shared_loop):
+def test_a_node_is_stopped_although_another_loop_runs_on_the_thread(one_test, shop, shared_loop):
     async def end(test):
         test.__exit__(None, None, None)
 
@@ -90,7 +94,7 @@ def test_a_node_is_stopped_although_another_loop_runs_on_the_thread(shop, shared
     assert not shop.node.process.is_active
 
 
-def test_the_node_of_a_wider_fixture_keeps_running_with_its_state(shop, shared_loop):
+def test_the_node_of_a_wider_fixture_keeps_running_with_its_state(one_test, shop, shared_loop):
     with use_role(ProcessRole.TEST):
         shared_loop.run(shop.node.start())
     for count in (1, 2):

@@ -43,6 +43,7 @@ from rafthttp.state.encoding.context import (
 from rafthttp.state.encoding.definition import COMMAND, KIND, OWNER, QUERY, Definition
 from rafthttp.state.encoding.methods import IS_REMOVED, LOG_NAME
 from rafthttp.state.encoding.migrations import MIGRATED, MIGRATION, Migration
+from rafthttp.state.encoding.observation import report
 from rafthttp.state.encoding.wrong_calls import NO_SELF, refuse_self
 from rafthttp.state.source.files import keep_sources
 
@@ -133,6 +134,7 @@ def command(function: Any = None, *, name: str | None = None, removed: bool = Fa
                 f"{function.__name__}() would change the state of this process only. Write: await"
                 f" node.call({function.__qualname__}, ...)"
             )
+        report(type(self), function, args, kwargs)
         log = Log(next(_indexes), 0, LogType.COMMAND, b"", appended_at_ns=time.time_ns())
         return self._run(log, functools.partial(function, self, **kwargs), args)
 

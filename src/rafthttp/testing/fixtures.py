@@ -9,15 +9,19 @@ import pytest
 from rafthttp.host.place.origin import all_nodes
 from rafthttp.host.role import ProcessRole, use_role
 from rafthttp.node.member_process.in_thread import end_unasked_members
+from rafthttp.testing.determinism.summary import Summary
 
 
 @pytest.fixture
-def raft_in_memory() -> Iterator[None]:
+def raft_in_memory(pytestconfig: pytest.Config) -> Iterator[None]:
     """Give a test an empty state in memory, with a clock of its own, whatever the settings are.
 
     This holds for every node that the test uses through a test client, `Client(node)` or
     `async with node:`, and for the adapters of Django and `limits`. A node that the test leaves
     running is stopped.
+
+    pytest's summary names the test's commands that store or return a value from a clock or a random
+    source, as each member would get another one. That fails no test.
     """
     end_unasked_members()
     for node in all_nodes():
@@ -32,7 +36,7 @@ def raft_in_memory() -> Iterator[None]:
             " and they share one state in memory",
             pytrace=False,
         )
-    with use_role(ProcessRole.TEST):
+    with use_role(ProcessRole.TEST), Summary.of(pytestconfig).observing():
         try:
             yield
         finally:

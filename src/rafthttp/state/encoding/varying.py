@@ -38,7 +38,8 @@ _WITHOUT_TIME: Final = {
     "django.utils.timezone": {"localtime": 0, "localdate": 0},
 }
 """These read the clock if they have so many arguments."""
-_OF_DATES: Final = ("now", "utcnow", "today")
+OF_DATES: Final = ("now", "utcnow", "today")
+"""These methods of the classes for dates read the clock."""
 _LOOKUPS: Final = ("get", "getenv", "setdefault", "config", "env")
 """A function with such a name may ignore its fallback."""
 _WORDS: Final = re.compile(r"now|today|time|uuid|secrets|random|getpid|localdate")
@@ -181,21 +182,27 @@ def _varies(call: ast.Call, tree: ast.Module, names: dict[str, Any]) -> bool:
     function = _named(call.func, names)
     if function is None:
         return False
-    if isinstance(call.func, ast.Attribute) and call.func.attr in _OF_DATES:
+    if isinstance(call.func, ast.Attribute) and call.func.attr in OF_DATES:
         kind = _named(call.func.value, names)
         if isinstance(kind, type) and issubclass(kind, date):
             return True
-    count = len(call.args) + len(call.keywords)
+    module = varying_module(function, len(call.args) + len(call.keywords))
+    return module is not None and (module != "random" or not _has_seed(tree))
+
+
+def varying_module(function: Any, argument_count: int) -> str | None:
+    """Return the module of a function whose every call returns another value, or else None."""
     for module, functions in _FUNCTIONS.items():
-        if _is_among(function, module, functions.split()):
-            return module != "random" or not _has_seed(tree)
-    return any(
-        _is_among(function, module, [one for one in counts if counts[one] == count])
-        for module, counts in _WITHOUT_TIME.items()
-    )
+        if is_among(function, module, functions.split()):
+            return module
+    for module, counts in _WITHOUT_TIME.items():
+        if is_among(function, module, [one for one in counts if counts[one] == argument_count]):
+            return module
+    return None
 
 
-def _is_among(function: Any, module: str, names: list[str]) -> bool:
+def is_among(function: Any, module: str, names: list[str]) -> bool:
+    """Return whether a module, if it is imported, has a function under one of some names."""
     return any(getattr(sys.modules.get(module), one, None) is function for one in names)
 
 

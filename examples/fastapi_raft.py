@@ -13,7 +13,7 @@ import logging
 import os
 import signal
 from collections.abc import AsyncGenerator
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Annotated, BinaryIO
 
@@ -30,7 +30,6 @@ from rafthttp import (
     NotLeaderError,
     Outcome,
     RaftError,
-    RaftHttpError,
     Server,
     ServerID,
 )
@@ -117,7 +116,8 @@ async def lifespan(app: FastAPI) -> AsyncGenerator[None]:
         tasks.create_task(handle_change_requests(raft, handler.requests()))  # ends with the handler
         if is_new and not JOIN:
             await raft.bootstrap_cluster(Configuration((Server(NAME, layer.address),)))
-        joining = tasks.create_task(join(raft, layer))  # uvicorn opens its port after the `yield`
+        # In the background: the leader dials this member, whose port opens only after the `yield`.
+        joining = tasks.create_task(join(raft, layer))
         try:
             yield
         finally:
@@ -128,7 +128,6 @@ async def lifespan(app: FastAPI) -> AsyncGenerator[None]:
 
 async def join(raft: Raft, layer: Layer) -> None:
     while JOIN and not raft.get_configuration().configuration.has_vote(NAME):
-        await wait_for_own_port(layer)  # the leader dials a member before it adds it
         try:
             await layer.join(NAME, JOIN, timeout=30)
         except MembershipError as error:
@@ -137,15 +136,6 @@ async def join(raft: Raft, layer: Layer) -> None:
         else:
             log.info("%s has joined the cluster", NAME)
             return
-
-
-async def wait_for_own_port(layer: Layer) -> None:
-    for _ in range(50):
-        with suppress(RaftHttpError):
-            stream = await layer.dial(layer.address, timeout=1)
-            stream.close()
-            return
-        await asyncio.sleep(0.1)
 
 
 async def leave(raft: Raft, layer: Layer) -> None:

@@ -192,6 +192,18 @@ async def test_a_single_member_moves_before_its_port_is_open():
         assert moved.address == member.address
 
 
+async def test_a_join_that_begins_just_before_the_port_opens_succeeds(caplog):
+    caplog.set_level("INFO", "rafthttp.http")
+    async with cluster(1) as (leader,), AsyncExitStack() as stack:
+        joining = await Member().start(stack, "n2")
+        await joining.listener.close()
+        join = asyncio.create_task(joining.layer.join("n2", leader.address, 20))
+        await until(lambda: "cannot be reached" in caplog.text, "the leader finds the port closed")
+        await stack.enter_async_context(Listener(joining.handler, "127.0.0.1", joining.port))
+        await join
+        assert leader.voters == ["n1", "n2"]
+
+
 async def test_the_closed_port_of_another_member_is_not_taken_for_the_own():
     async with cluster(3) as (leader, closed, _):
         await closed.listener.close()

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+import re
 from collections.abc import Sequence
 from contextlib import suppress
 from http import HTTPStatus
@@ -57,11 +58,17 @@ ATTEMPT_SECONDS_MAX: Final = 15.0
 PAUSE_SECONDS: Final = (0.05, 2.0)
 """The first and the longest pause between attempts."""
 
+OPENING_SECONDS: Final = 2.0
+"""How long a join is repeated while the joining server's port is closed. A web server opens it
+just after the start-up in which the application has begun to join."""
+
 RESPONSE_SIZE_BYTES_MAX: Final = 64 << 10
 """Largest response: a line of text, or a proxy's error page."""
 
 _REASON_LENGTH_MAX: Final = 400
 """Of a refusal, which may name four members before its advice."""
+
+_CLOSED_PORT: Final = re.compile(r" cannot be reached from server .*: cannot connect to ")
 
 # For Go, a readmission is a plain leave. That is enough: it removes the server with this id.
 _METHODS: Final = {
@@ -201,6 +208,8 @@ class _RequestedChange:
         self._query = query
         self._scheme = scheme
         self._own_endpoint = own_endpoint
+        self._first_refused_at: float | None = None
+        """When a leader first found this member's port closed."""
         self._own_addresses: set[ServerAddress] = set()
         """The addresses for which the own endpoint has answered."""
         self._other_members: list[ServerAddress] = []
@@ -254,7 +263,7 @@ class _RequestedChange:
                 return self._changed(response, member)
             reason = printable(response.body, _REASON_LENGTH_MAX)
             text = f"{member} answered {response.status}{': ' if reason else ''}{reason}"
-            if response.status in _RETRIED:
+            if response.status in _RETRIED or self._may_open_port_soon(reason):
                 raise _RetryError(text, member, response.status, _retry_after(response))
             if response.status not in _REDIRECTED:
                 raise self._refusal(text, response.status, member)
@@ -263,6 +272,16 @@ class _RequestedChange:
                 # During an election, two members may each take the other for the leader.
                 route = " -> ".join((*asked, member))
                 raise _RetryError(f"redirected in a loop: {route}", member, response.status)
+
+    def _may_open_port_soon(self, reason: str) -> bool:
+        """Return whether the leader has refused a join only because it came before the port."""
+        own = self._own_endpoint
+        if self._kind is not ChangeKind.JOIN or own is None or not _CLOSED_PORT.search(reason):
+            return False
+        now = asyncio.get_running_loop().time()
+        if self._first_refused_at is None and not own.was_reached:
+            self._first_refused_at = now
+        return self._first_refused_at is not None and now < self._first_refused_at + OPENING_SECONDS
 
     async def _call(self, member: ServerAddress, deadline: float) -> ClientResponse:
         own = self._own_endpoint

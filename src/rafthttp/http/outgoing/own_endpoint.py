@@ -34,6 +34,7 @@ class _OwnHandler(Protocol):
 
     identity: Identity | None
     port: int | None
+    first_request_at: float | None
 
     @property
     def makes_changes(self) -> bool: ...
@@ -56,6 +57,11 @@ class OwnEndpoint:
         self._handler = handler
         self._client = client
         self._connector = Connector()
+
+    @property
+    def was_reached(self) -> bool:
+        """Whether any request has come through this member's port."""
+        return self._handler.first_request_at is not None
 
     def is_at(self, address: ServerAddress) -> bool:
         """Return whether an address is this member's, as its text alone shows."""

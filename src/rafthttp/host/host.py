@@ -64,6 +64,9 @@ _log: Final = logging.getLogger("rafthttp.workers")
 _RETRY_SECONDS: Final = 1.0
 _RETRY_SECONDS_MAX: Final = 5.0
 """The pause before a retry, after a member did not start, doubles up to this limit."""
+NO_MEMBER: Final = "this worker has no member, and tries again: "
+"""Begins the line in which a worker logs why its member does not start."""
+
 _SUPERVISOR_WAIT_SECONDS: Final = 10.0
 """A new worker waits this long for `rafthttp member`, which may start with its web server."""
 _URL_IMPORT_SECONDS: Final = 3.0
@@ -452,7 +455,7 @@ class Host:
                 if is_first and (is_guest or not is_restart) and not may_come_later:
                     raise ConfigError(str(error)) from None
                 if str(error) != self.failure:
-                    _log.error("this worker has no member, and tries again: %s", error)
+                    _log.error("%s%s", NO_MEMBER, error)
                 self.failure = str(error)
                 pause = backoff(_RETRY_SECONDS, _RETRY_SECONDS_MAX, failures)
                 stop.wait(LOOK_SECONDS if is_member_missing else pause)

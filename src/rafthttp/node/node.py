@@ -88,7 +88,7 @@ from rafthttp.node.web.probes import answer_probe
 from rafthttp.node.web.wsgi import wsgi
 from rafthttp.public_names import accepts_first_release
 from rafthttp.raft.config import Config
-from rafthttp.raft.errors import ConfigError, RaftError, ShutdownError
+from rafthttp.raft.errors import ConfigError, RaftError, RaftHttpError, ShutdownError
 from rafthttp.raft.fsm import FSM
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.runtime.commands.proposals import check_command
@@ -108,6 +108,7 @@ from rafthttp.state.sessions.envelope import Payload, SessionRequest
 from rafthttp.state.sessions.patience import FAIL_FAST, Patience, find_patience
 from rafthttp.support.effects import counted, current_effects
 from rafthttp.support.secrecy import hides_variables
+from rafthttp.support.tracebacks import ShortTraceback
 
 if TYPE_CHECKING:
     from wsgiref.types import WSGIApplication
@@ -215,7 +216,8 @@ class Node(Generic[M]):
         self._call_timeout = timeout if call_timeout is None else call_timeout
         if not self._call_timeout > 0:
             raise ConfigError(f"a timeout is {self._call_timeout}; it must be above 0")
-        given = GivenState.of(state_machine)
+        with ShortTraceback(RaftHttpError, TypeError):
+            given = GivenState.of(state_machine)
         self._given = given
         self.state = given.state
         self._typed: TypedState | None = None
@@ -228,7 +230,8 @@ class Node(Generic[M]):
         """Whether a command that is sent several times is applied once."""
         self.config = Config() if config is None else config
         id = id or self.config.local_id  # noqa: A001 - as above
-        settings = NodeSettings.parse(id, address, members, data_dir, secret_file, tls, trust)
+        with ShortTraceback(RaftHttpError):
+            settings = NodeSettings.parse(id, address, members, data_dir, secret_file, tls, trust)
         self.path = parse_path(path)
         if self.config.local_id not in ("", id):
             raise ConfigError(f"config.local_id is {self.config.local_id!r}, not {id!r}")
@@ -306,7 +309,8 @@ class Node(Generic[M]):
             RuntimeError: the node is running.
         """
         if not await self._first_request.take_over():
-            await self._runner.start()
+            with ShortTraceback(RaftHttpError):
+                await self._runner.start()
 
     async def stop(self, *, hand_over: Duration = HAND_OVER_SECONDS) -> None:
         """Stop serving and close everything. Idempotent.
@@ -337,7 +341,8 @@ class Node(Generic[M]):
 
     def __enter__(self) -> Self:
         """Run a member alone and in memory, for a test. `in_thread` runs the real member."""
-        self._thread.enter()
+        with ShortTraceback(RaftHttpError):
+            self._thread.enter()
         return self
 
     def __exit__(self, *_: object) -> None:

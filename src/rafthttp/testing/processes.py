@@ -28,8 +28,10 @@ from rafthttp.http.security.secret_files import read_lines, write_secret
 from rafthttp.member.membership.form_cluster import form_cluster
 from rafthttp.raft.errors import ConfigError, RaftHttpError
 from rafthttp.raft.support.durations import Duration, seconds_of
+from rafthttp.support.tracebacks import ShortTraceback
 from rafthttp.testing.comparison import NotNowError, are_equal, states_of
 from rafthttp.testing.hosts import roles
+from rafthttp.testing.hosts.failures import NeverReadyError
 from rafthttp.testing.hosts.group import ProcessGroup
 from rafthttp.testing.hosts.member import Member
 from rafthttp.testing.hosts.reporting import FINDING
@@ -37,6 +39,9 @@ from rafthttp.testing.member_relay import MemberRelay
 
 _FINDINGS_MAX: Final = 10
 _POLL_SECONDS: Final = 0.05
+_LAST_LINES_SECONDS: Final = 1.0
+"""How long to wait for the output of a server that has ended. Its children may keep that open."""
+_START_LINES_MAX: Final = 10_000
 _CLIENT: Final = re.compile(r"client-(\d+)@")
 """The name with which a `Client` signs has the id of its process."""
 
@@ -96,8 +101,17 @@ class TestCluster:
         """Of all processes so far, in their order. Each member finds the same after a command."""
         self._relays: list[MemberRelay] = []
         self._stack = AsyncExitStack()
+        self._is_first_start = False
+        """Later, a test may kill a member process on purpose, and its workers report that."""
 
     async def __aenter__(self) -> Self:
+        with ShortTraceback(RuntimeError):
+            await self._start_all()
+        return self
+
+    async def _start_all(self) -> None:
+        for port in self._ports:
+            _check_free(port)
         async with AsyncExitStack() as stack:
             directory = Path(
                 stack.enter_context(
@@ -126,9 +140,10 @@ class TestCluster:
             }
             for name in self.members:
                 await self.start(name)
+            self._is_first_start = True
             await self.ready()
+            self._is_first_start = False
             self._stack = stack.pop_all()
-        return self
 
     async def __aexit__(self, _: object, error: BaseException | None, __: object) -> None:
         try:
@@ -166,6 +181,7 @@ class TestCluster:
         member.app = _target(app) if app else member.app
         directory = Path(f"{member.environment['RAFTHTTP_DATA_DIR']}.processes")
         port = member.url.rpartition(":")[2]
+        member.start_output = []
         member.group = group = await ProcessGroup.start(
             ["-m", "rafthttp.testing.hosts.application", member.app, port, str(self._workers)],
             {
@@ -264,10 +280,13 @@ class TestCluster:
             async with asyncio.timeout(timeout):
                 while waiting:
                     if await self._is_ready(self.members[waiting[-1]]):
-                        waiting.pop()
+                        self.members[waiting.pop()].start_output = None
                         continue
-                    self.members[waiting[-1]].check_runs()
+                    for member_id in waiting:  # one may wait for another that has failed
+                        await self._check_start(self.members[member_id])
                     await asyncio.sleep(_POLL_SECONDS)
+        except NeverReadyError:
+            raise
         except TimeoutError:
             raise TimeoutError(
                 f"{', '.join(waiting)} did not get ready in {timeout:g} s\n"
@@ -329,11 +348,20 @@ class TestCluster:
             raise AssertionError("\n".join(list(self._findings)[:_FINDINGS_MAX]))
         return are_equal(states)
 
+    async def _check_start(self, member: Member) -> None:
+        """Raise `RuntimeError` with the cause if it is useless to wait for a member."""
+        if not member.runs and member.reading is not None:
+            await asyncio.wait([member.reading], timeout=_LAST_LINES_SECONDS)
+        member.check_runs()
+        if self._is_first_start:
+            member.check_start()
+
     async def _is_ready(self, member: Member) -> bool:
         workers = len(member.worker_pids)
         status = await member.readiness()
-        if status == HTTPStatus.NOT_FOUND and workers:  # so the port is not another program's
-            raise RuntimeError(
+        # In both cases, the port is not another program's.
+        if status == HTTPStatus.NOT_FOUND and (workers or self._is_first_start):
+            raise NeverReadyError(
                 f"{member.app} answers 404 at /raft/readyz: serve what node.wsgi(app) or"
                 " node.mount(app) returns"
             )
@@ -359,6 +387,8 @@ class TestCluster:
 
     def _on_line(self, member: Member, line: str) -> None:
         member.output.append(line)
+        if member.start_output is not None and len(member.start_output) < _START_LINES_MAX:
+            member.start_output.append(line)
         if finding := line.partition(FINDING)[2]:  # the application may have begun the line
             self._findings[finding] = None
         if self._on_output is not None:
@@ -376,6 +406,20 @@ class TestCluster:
 def _target(app: str | Callable[[], object]) -> str:
     """Return where a server finds an application."""
     return app if isinstance(app, str) else f"{app.__module__}:{app.__qualname__}"
+
+
+def _check_free(port: int) -> None:
+    """Refuse a port at which another program listens: its answers would count as a member's."""
+    with socket.socket() as probe:
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            probe.bind(("127.0.0.1", port))
+        except (OSError, OverflowError) as error:
+            reason = getattr(error, "strerror", None) or "there is no such port"
+            raise RuntimeError(
+                f"cannot listen on 127.0.0.1:{port}: {reason}. Stop the program that has this port,"
+                " or choose other ports"
+            ) from None
 
 
 @contextmanager

@@ -8,7 +8,7 @@ import os
 import shlex
 import signal
 import sys
-from collections.abc import Awaitable, Generator
+from collections.abc import Awaitable, Callable, Generator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
@@ -19,10 +19,12 @@ from rafthttp.cli.options import (
 )
 from rafthttp.cli.output import (
     CommandFailedError,
+    note,
     out,
 )
 from rafthttp.cli.parser import Parser
 from rafthttp.http.security.secret_files import copy_shared_secret
+from rafthttp.testing.hosts.failures import may_begin_failure
 from rafthttp.testing.processes import TestCluster
 
 _COLOURS: Final = ("36", "33", "35", "32", "34", "31", "96", "93", "95")
@@ -56,6 +58,48 @@ def dev(options: argparse.Namespace) -> None:
     asyncio.run(_run(options.app, options.nodes, options.port, options.workers))
 
 
+class _StartOutput:
+    """Holds lines back during the start, because all members would report the same mistake.
+
+    The lines of n1 are shown at once, up to the first that may belong to such a report.
+    """
+
+    def __init__(self, show: Callable[[str, str], None]) -> None:
+        self._show = show
+        self._held: list[tuple[str, str]] | None = []
+        self._shows_first = True
+
+    def add(self, member_id: str, line: str) -> None:
+        """Show a member's line, now or later."""
+        if member_id == "n1" and may_begin_failure(line):
+            self._shows_first = False
+        if self._held is None or (member_id == "n1" and self._shows_first):
+            self._show(member_id, line)
+        else:
+            self._held.append((member_id, line))
+
+    def release(self, only: str | None = None) -> None:
+        """Show the held lines, or only those of one member, and hold back no more."""
+        held = self._held or ()
+        self._held = None
+        for member_id, line in held:
+            if only in (None, member_id):
+                self._show(member_id, line)
+
+
+def _explain(error: Exception, cluster: TestCluster, output: _StartOutput) -> str:
+    """Print what leads to the failure of a start, and return its cause."""
+    for member in cluster.members.values():
+        if (failure := member.start_failure) is not None:
+            for line in failure.traceback:
+                note(line)
+            return failure.cause
+    headline = str(error).partition("\n")[0]
+    named = headline.partition(" ")[0]  # a member that has ended, or the only one that is not ready
+    output.release(named if named in cluster.members else "n1")
+    return headline
+
+
 async def _run(app: str, nodes: int, port: int, workers: int) -> None:
     """Run the application until `q`, Ctrl-C or SIGTERM."""
     stop = asyncio.Event()
@@ -75,8 +119,9 @@ async def _run(app: str, nodes: int, port: int, workers: int) -> None:
         except BrokenPipeError:
             stop.set()
 
+    output = _StartOutput(show)
     cluster = _UsersCluster(
-        app, nodes, workers=workers, ports=range(port, port + nodes), on_output=show
+        app, nodes, workers=workers, ports=range(port, port + nodes), on_output=output.add
     )
     starting = asyncio.create_task(cluster.__aenter__())
     stopped = asyncio.create_task(stop.wait())
@@ -87,7 +132,8 @@ async def _run(app: str, nodes: int, port: int, workers: int) -> None:
         try:
             starting.result()
         except (RuntimeError, TimeoutError) as error:
-            raise CommandFailedError(str(error).partition("\n")[0]) from None
+            raise CommandFailedError(_explain(error, cluster, output)) from None
+        output.release()
         out()
         for member in cluster.members.values():
             out(f"  {member.id}  {member.url}")

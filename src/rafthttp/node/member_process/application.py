@@ -112,7 +112,10 @@ def _import_target(supervision: Supervision) -> ServedNode:
         _import_named(task_module)
     if supervision.lifespan is not None:
         _import_named(supervision.lifespan.partition(":")[0])
-        pkgutil.resolve_name(supervision.lifespan)
+        try:
+            pkgutil.resolve_name(supervision.lifespan)
+        except AttributeError as error:
+            raise ConfigError(f"--lifespan names no application: {error}") from None
     served_node: ServedNode = node
     return served_node
 

@@ -186,11 +186,16 @@ class _MemberSupervisor:
             if keeping.done():
                 await self._stop_command()
                 keeping.result()
-            return 0 if self._command is None else self._command.ended.result()
         finally:
             keeping.cancel()
             waiting.cancel()
             await self._end_all()
+        exit_code = 0 if self._command is None else self._command.ended.result()
+        if exit_code != 0 and not self._stop_signal.done():
+            # The member's last lines have come between the command's error and the end.
+            text = "the command has failed with the exit code %d. Its own lines above say why"
+            _log.error(text, exit_code)
+        return exit_code
 
     async def _wait_for_member(self) -> None:
         """Wait for the member, and for early reloads, which decide on the command's directory."""

@@ -20,9 +20,10 @@ from rafthttp.node.member_process.own_port import OwnPort
 from rafthttp.node.member_process.passed import PassedSockets
 from rafthttp.node.served import ServedNode
 from rafthttp.node.threaded.http_server import OWN_PORT_ADVICE, SharedPort
-from rafthttp.raft.errors import ConfigError, DirectoryInUseError, ShutdownError
+from rafthttp.raft.errors import ConfigError, DirectoryInUseError, RaftHttpError, ShutdownError
 from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.support.thread_loop import new_thread_loop
+from rafthttp.support.tracebacks import ShortTraceback
 
 if TYPE_CHECKING:
     from http.server import BaseHTTPRequestHandler
@@ -54,7 +55,8 @@ class ThreadedMember:
             )
         self._passed = PassedSockets(self._node)
         self._thread = LoopThread(self._open_parts, new_thread_loop)
-        self._thread.start()
+        with ShortTraceback(RaftHttpError):
+            self._thread.start()
         atexit.register(self._thread.stop)  # a block on a daemon thread never ends
         return self
 

@@ -7,7 +7,6 @@ between, as they may need what the application opens.
 from __future__ import annotations
 
 import logging
-import traceback
 from collections.abc import AsyncGenerator, Callable, MutableMapping
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, nullcontext
 from functools import partial
@@ -18,6 +17,7 @@ from rafthttp.node.runner import Runner
 from rafthttp.node.served import ServedNode
 from rafthttp.node.web.access_log import without_routine_requests
 from rafthttp.node.web.first_request import FirstRequest
+from rafthttp.support.tracebacks import format_failure
 
 _log = logging.getLogger("rafthttp.node")
 
@@ -95,12 +95,12 @@ class Lifespan:
                     if not is_ending:
                         await receive_next()
                     await send_next({"type": "lifespan.shutdown.complete"})
-        except Exception:
+        except Exception as error:
             if sent_types in ([], ["lifespan.startup.complete"]):
                 failure_type = (
                     "lifespan.shutdown.failed" if sent_types else "lifespan.startup.failed"
                 )
-                await send({"type": failure_type, "message": traceback.format_exc()})
+                await send({"type": failure_type, "message": format_failure(error)})
             raise
 
     @asynccontextmanager

@@ -11,11 +11,14 @@ from __future__ import annotations
 import os
 import sys
 from importlib.util import find_spec
+from typing import Any
 
+from rafthttp.raft.errors import describe_error
 from rafthttp.support.secrecy import copy_environment
-from rafthttp.testing.hosts.loading import CannotServeError, is_wsgi, load
+from rafthttp.support.tracebacks import format_frames
+from rafthttp.testing.hosts.loading import CannotImportError, CannotServeError, is_wsgi, load
 from rafthttp.testing.hosts.preparation import prepare_server
-from rafthttp.testing.hosts.reporting import REFUSAL
+from rafthttp.testing.hosts.reporting import FAILED_IMPORT, REFUSAL
 
 
 def main(target: str, port: int, workers: int) -> None:
@@ -25,7 +28,7 @@ def main(target: str, port: int, workers: int) -> None:
     environment = copy_environment()
     directory = os.getcwd()
     prepare_server()
-    app = load(target)
+    app = _load_or_explain(target)
     server = "gunicorn" if is_wsgi(app) else "uvicorn"
     if find_spec(server) is None:
         raise CannotServeError(f"the application is served by {server}: pip install {server}")
@@ -37,6 +40,18 @@ def main(target: str, port: int, workers: int) -> None:
     sys.stdout.flush()
     os.chdir(directory)
     os.execve(sys.executable, [*sys.orig_argv, server], environment)  # noqa: S606 - this program
+
+
+def _load_or_explain(target: str) -> Any:
+    """Return the application, or print the traceback through its code and raise the cause."""
+    try:
+        return load(target)
+    except CannotServeError:
+        raise
+    except (Exception, SystemExit) as error:  # noqa: BLE001 - the application's code raises it
+        sys.stdout.flush()
+        sys.stderr.write(format_frames(error))
+        raise CannotImportError(" ".join(describe_error(error).split())) from None
 
 
 def be_master(target: str, port: int, workers: int, server: str) -> None:
@@ -57,5 +72,7 @@ if __name__ == "__main__":
             be_master(sys.argv[1], int(sys.argv[2]), int(sys.argv[3]), sys.argv[4])
         else:
             main(sys.argv[1], int(sys.argv[2]), int(sys.argv[3]))
+    except CannotImportError as error:
+        sys.exit(f"{FAILED_IMPORT}{error}")
     except CannotServeError as error:
         sys.exit(f"{REFUSAL}{error}")

@@ -7,6 +7,7 @@ import inspect
 import os
 import sys
 from functools import reduce
+from types import ModuleType
 from typing import Any, Final
 
 _USUAL_NAMES: Final = ("application", "app", "create_app")
@@ -16,6 +17,10 @@ class CannotServeError(Exception):
     """The application cannot be served. The text is one line with the cause and the remedy."""
 
 
+class CannotImportError(CannotServeError):
+    """The application's module is missing, or its code has raised an error."""
+
+
 def load(target: str) -> Any:
     """Import an application, and call it if it is a factory.
 
@@ -23,14 +28,14 @@ def load(target: str) -> Any:
     out, and the module may be named by its file.
 
     Raises:
-        CannotServeError: the module has no such application.
+        CannotServeError: there is no such module, or it has no such application.
     """
     if sys.path[:1] != [os.getcwd()]:
         sys.path.insert(0, os.getcwd())  # as the servers do
     name, _, attribute = (part.strip() for part in target.partition(":"))
     if name.endswith(".py") and os.path.isfile(name):
         name = os.path.relpath(name).removesuffix(".py").replace(os.sep, ".")
-    module = importlib.import_module(name)  # only the user knows its name
+    module = _import(name)
     attribute = attribute.removesuffix("()") or next(
         (usual for usual in _USUAL_NAMES if hasattr(module, usual)), "app"
     )
@@ -48,6 +53,22 @@ def load(target: str) -> Any:
             f"{target} gives a {type(app).__name__}: name an ASGI or a WSGI application"
         )
     return app
+
+
+def _import(name: str) -> ModuleType:
+    if not name or name.startswith("."):
+        raise CannotImportError(
+            f"{name!r} names no module: write MODULE:APP, such as shop.main:app"
+        )
+    try:
+        return importlib.import_module(name)  # only the user knows its name
+    except ModuleNotFoundError as error:
+        if not f"{name}.".startswith(f"{error.name}."):
+            raise  # the application imports a package that is missing
+        raise CannotImportError(
+            f"{error} in {os.getcwd()} or on Python's path. Check the spelling, and start in the"
+            " directory of your project"
+        ) from None
 
 
 def is_wsgi(app: Any) -> bool:

@@ -7,8 +7,8 @@ from collections import deque
 from dataclasses import dataclass, field
 from typing import Final
 
+from rafthttp.testing.hosts.failures import NeverReadyError, StartFailure, find_failure
 from rafthttp.testing.hosts.group import ProcessGroup
-from rafthttp.testing.hosts.reporting import REFUSAL
 from rafthttp.testing.hosts.roles import HostProcessKind
 
 _OUTPUT_LINES: Final = 1000
@@ -26,6 +26,7 @@ class Member:
         environment: its own environment variables.
         output: the last lines that it printed or logged.
         paused: whether it was stopped with `TestCluster.pause`.
+        start_output: what it has printed since its latest start; None once it was ready.
     """
 
     id: str
@@ -37,6 +38,7 @@ class Member:
     process: asyncio.subprocess.Process | None = None
     reading: asyncio.Task[None] | None = None
     group: ProcessGroup | None = None
+    start_output: list[str] | None = field(default=None, repr=False)
 
     @property
     def runs(self) -> bool:
@@ -64,14 +66,27 @@ class Member:
             raise RuntimeError(f"{self.id} is not running")
         return self.group
 
+    @property
+    def start_failure(self) -> StartFailure | None:
+        """Why its latest start has failed, if its output says so."""
+        return find_failure(self.start_output or ())
+
     def check_runs(self) -> None:
         """Raise `RuntimeError` with the reason if it has ended."""
         if self.runs:
             return
         code = None if self.process is None else self.process.returncode
-        _, is_refused, reason = (self.output[-1] if self.output else "").partition(REFUSAL)
-        reason = reason if is_refused else f"{self.id} ended with {code}"
-        raise RuntimeError(f"{reason}\n{self.last_lines()}")
+        headline = f"{self.id} ended with {code}"
+        failure = self.start_failure
+        if failure is None:
+            raise RuntimeError(f"{headline}\n{self.last_lines()}")
+        raise RuntimeError(_describe(headline, failure))
+
+    def check_start(self) -> None:
+        """Raise `NeverReadyError` if its workers go on, although their start has failed."""
+        failure = self.start_failure
+        if failure is not None and self.worker_pids:
+            raise NeverReadyError(_describe(f"{self.id} cannot start", failure))
 
     def last_lines(self) -> str:
         """Return the end of its output, for a message."""
@@ -92,3 +107,12 @@ class Member:
         except (OSError, TimeoutError):
             return None
         return int(status) if status.isdigit() else None
+
+
+def _describe(headline: str, failure: StartFailure) -> str:
+    """Return the text of an error whose last lines have the cause."""
+    if failure.is_refusal:
+        return f"{failure.cause}\n{headline}"
+    if not failure.traceback:
+        return f"{headline}: {failure.cause}"
+    return "\n".join([f"{headline}:", *failure.traceback, failure.cause])

@@ -16,6 +16,9 @@ FINDING: Final = "MISTAKE IN THE APPLICATION: "
 REFUSAL: Final = "Cannot serve: "
 """Begins the line in which a server says why it does not start."""
 
+FAILED_IMPORT: Final = "Cannot import: "
+"""Begins that line if the application's module is missing, or has raised an error."""
+
 PATHS_OF_MEMBERS: Final = ("/raft", *probe_paths("/raft"))
 """Requests to these are left out of the access log."""
 

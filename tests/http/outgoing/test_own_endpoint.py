@@ -12,7 +12,7 @@ from starlette.routing import Route
 from harness.raft.memory_cluster import Recorder
 from harness.servers.in_process import address_of, loopback_listener, served
 from harness.waiting import until
-from rafthttp import Configuration, MembershipError, Node, Server, State
+from rafthttp import Configuration, MembershipError, Node, Server, State, StateMachine
 from rafthttp.http import (
     Handler,
     Identity,
@@ -217,7 +217,8 @@ def only_requests(node):
     return Starlette(routes=[Route("/raft", node.asgi)])
 
 
-async def test_a_node_that_leads_leaves_behind_its_closed_port(tmp_path):
+@pytest.mark.parametrize("make_state", [Recorder, lambda: StateMachine], ids=["bytes", "typed"])
+async def test_a_node_that_leads_leaves_behind_its_closed_port(tmp_path, make_state):
     write_secret(tmp_path / "secret", new_secret())
     async with AsyncExitStack() as stack:
         listeners = {}
@@ -228,7 +229,7 @@ async def test_a_node_that_leads_leaves_behind_its_closed_port(tmp_path):
         servers = {}
         for name, listener in listeners.items():
             nodes[name] = Node(
-                Recorder(),
+                make_state(),
                 id=name,
                 address=address_of(listener),
                 members=addresses,

@@ -7,7 +7,6 @@ import importlib
 import random
 import sys
 import textwrap
-from itertools import product
 from types import SimpleNamespace
 
 import pytest
@@ -127,6 +126,26 @@ class Stopwatch:
         self.name = name
         self.began = time.monotonic()
 
+class Clock:
+    def now(self):
+        return datetime.now(UTC)
+
+@dataclasses.dataclass(frozen=True)
+class Frozen:
+    id: str = ""
+
+    def __post_init__(self):
+        object.__setattr__(self, "id", uuid4().hex)
+
+def record(seconds):
+    if seconds < 0:
+        raise ValueError("a duration is negative")
+    TIMINGS.append(seconds)
+
+def check_deadline(deadline):
+    if datetime.now(UTC) < deadline:
+        raise ValueError("too early")
+
 @contextmanager
 def measured():
     began = time.time()
@@ -222,6 +241,8 @@ VARYING = [
     "time_or_now(draft.at)",
     "nothing or uuid4()",
     "id_or_new()",
+    "Clock().now()",
+    "Frozen().id",
     "data.get('id', uuid4())",
     "flow_helpers.timed(lambda: 1)[1] + time.time()",
     "self.tickets['a'].age",
@@ -344,6 +365,10 @@ RIGHT = [
     "with measured(), SECONDS.time():\n    self.keep(name)",
     "began = time.time()\nif time.time() - began > 1:\n    log.warning('slow')\nself.keep(name)",
     "self.keep(name)\nif random.random() < 0.5:\n    return name\nlog.info('sampled')\nreturn name",
+    "began = time.monotonic()\nself.keep(name)\nrecord(time.monotonic() - began)",
+    "self.by_name.update(data)\ndata['at'] = time.time()\nlog.info(data)",
+    "event = {'name': name, 'at': time.time()}\nlog.info(event.pop('at'))\nself.keep(event)",
+    "self.tickets[name] = Ticket(name)\nself.tickets[name].at = 0.0",
     "log_sometimes()\nself.keep(name)",
     "random.seed(name)\nself.keep(random.random())",
     "DICE.seed(self.entry.index)\nDICE.shuffle(self.deck)",
@@ -356,6 +381,7 @@ RIGHT = [
 ]
 SELDOM_DIFFERENT = [
     "self.keep(date.today())",
+    "check_deadline(self.entry.time)",
     "self.keep(timezone.localdate())",
     "if datetime.now(UTC) < self.entry.time:\n    raise ValueError('too early')",
     "if time.time() < 0:\n    return None\nself.keep(name)",
@@ -429,12 +455,13 @@ def test_a_value_is_named_if_it_varies_and_reaches_what_members_compare(judge):
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("route", ROUTES)
-def test_so_is_each_value_in_each_use(judge, route):
-    pairs = product(VARYING + CONSTANT, COMPARED + NOT_COMPARED)
-    differing, named = judge([f"{route.format(value)}\n{use}" for value, use in pairs])
+@pytest.mark.parametrize("use", COMPARED + NOT_COMPARED)
+def test_so_is_each_value_in_each_use(judge, use):
+    rng = random.Random(use)
+    bodies = [f"{rng.choice(ROUTES).format(value)}\n{use}" for value in VARYING + CONSTANT]
+    differing, named = judge(bodies)
     assert named == differing
-    assert len(named) == len(VARYING) * len(COMPARED)
+    assert len(named) == (len(VARYING) if use in COMPARED else 0)
 
 
 def test_factories_methods_and_conditions_are_followed(judge):

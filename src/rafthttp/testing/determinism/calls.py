@@ -37,7 +37,8 @@ _CHANGING_METHODS: Final = frozenset(
         "update",
     ]
 )
-_CHANGING_FUNCTIONS: Final = (setattr, heapq.heappush, bisect.insort, bisect.insort_left)
+_CHANGING_FUNCTIONS: Final = (heapq.heappush, bisect.insort, bisect.insort_left)
+_SETTING_FUNCTIONS: Final = (setattr, object.__setattr__)
 _COPYING: Final = ("copy", "deepcopy", "evolve", "model_copy", "replace", "_replace")
 _DUMPING: Final = ("asdict", "dict", "model_dump", "vars", "_asdict")
 _SEQUENCES: Final = (list, tuple, set, frozenset, sorted, reversed, iter, deque)
@@ -102,10 +103,14 @@ class Writes:
 
     def store(self, holder: Value, key: Hashable, value: Value) -> None:
         """Set an attribute or an item of a value."""
-        if holder.is_state:
-            self.note(value, Value(holder.cause))
-        else:
+        if not holder.is_state:
             holder.add(key, value.decided_by(self.condition.cause))
+            return
+        if holder.kind is None:  # it may be an object that this command has just stored
+            for stored in self.values:
+                if stored.kind is not None:
+                    stored.parts.pop(key, None)
+        self.note(value, Value(holder.cause))
 
 
 def call_method(holder: Value, name: str, call: Call, writes: Writes) -> Value:
@@ -113,7 +118,10 @@ def call_method(holder: Value, name: str, call: Call, writes: Writes) -> Value:
     if name in _CHANGING_METHODS:
         _change(holder, name, call, writes)
     if name in ("get", "pop", "setdefault"):
-        return _look_up(holder, call)
+        found = _look_up(holder, call)
+        if name == "pop":
+            holder.parts.pop(call.argument(0).key, None)
+        return found
     if name in ("values", "items"):
         item = either([holder.part(ANY), *holder.parts.values()])
         return container_of(item if name == "values" else Value(parts={1: item}))
@@ -137,8 +145,8 @@ def call_function(function: Any, call: Call, writes: Writes) -> Value:
         return Value(known=issubclass(first.kind, call.argument(1).known))
     if _is_in(function, _IGNORING_VALUES):
         return Value()
-    if _is_in(function, _CHANGING_FUNCTIONS) and call.positional:
-        key = call.argument(1).key if function is setattr else ANY
+    if _is_in(function, _CHANGING_FUNCTIONS + _SETTING_FUNCTIONS) and call.positional:
+        key = call.argument(1).key if _is_in(function, _SETTING_FUNCTIONS) else ANY
         writes.store(first, key, call.positional[-1])
         return Value()
     if _is_in(function, _SEQUENCES):
@@ -167,6 +175,8 @@ def _is_in(function: Any, functions: tuple[Any, ...]) -> bool:
 def _change(holder: Value, name: str, call: Call, writes: Writes) -> None:
     if holder.is_state:
         stored = call.values[:1] if name == "pop" else call.values
+        if name in ("extend", "update"):  # these keep the items, and not their container
+            stored = [replace(value, parts=dict(value.parts)) for value in stored]
         writes.note(*stored, Value(holder.cause))
     elif name == "update":
         for key, part in [*call.argument(0).parts.items(), *call.keywords.items()]:

@@ -53,7 +53,7 @@ class _Run:
         if isinstance(function.definition, ast.Lambda):
             result = expressions.value_of(function.definition.body)
         else:
-            result = _Body(expressions, self.writes).result_of(function.definition.body)
+            result = _Body(expressions, self.writes, call).result_of(function.definition.body)
         self._entered.pop()
         return result
 
@@ -91,10 +91,12 @@ def _bound_names(definition: ast.AST) -> list[str]:
 class _Body:
     """The statements of one call of a function."""
 
-    def __init__(self, expressions: Expressions, writes: Writes) -> None:
+    def __init__(self, expressions: Expressions, writes: Writes, call: Call) -> None:
         self._expressions = expressions
         self._writes = writes
         self._callers_condition = writes.condition
+        self._passed_causes = [cause for value in call.values for cause in value.causes()]
+        """A function that checks these, as a metric checks a duration, is not expected to raise."""
         self._results: dict[str, list[Value]] = {}
         """By the source of the returned expression."""
         self._chooses_result: Cause | None = None
@@ -114,7 +116,10 @@ class _Body:
         if isinstance(node, ast.Return):
             self._return(node.value)
         elif isinstance(node, ast.Raise):
-            if self._writes.condition is not self._callers_condition:
+            condition = self._writes.condition
+            if condition is not self._callers_condition and (
+                condition.cause not in self._passed_causes
+            ):
                 self._writes.note()
         elif isinstance(node, ast.If):
             return self._run_if(node)

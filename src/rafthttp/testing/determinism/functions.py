@@ -46,11 +46,11 @@ class Functions:
     """Reads the functions of one application, and parses each file once.
 
     The application is all code that is neither installed nor part of Python or raft-http. It also
-    includes the installed package of the state machine.
+    includes `package`, which has the state machine and may be installed.
     """
 
-    def __init__(self, machine: type) -> None:
-        self._package = machine.__module__.partition(".")[0]
+    def __init__(self, package: str) -> None:
+        self._package = package
         self._definitions: dict[str, list[Definition]] = {}
 
     def read(self, wrapper: Any) -> Function | None:

@@ -106,7 +106,7 @@ class Objects:
             self._writes.note(*call.values)
             return Value()
         is_of_library = is_method and self._functions.read(function.known.function) is None
-        is_builtin = inspect.ismethoddescriptor(function.known)
+        is_builtin = inspect.ismethoddescriptor(function.known) and holder.known is not object
         if function.known is UNKNOWN or is_of_library or is_builtin:
             return call_method(holder, name, call, self._writes)
         return self.call(function, call)
@@ -190,7 +190,11 @@ class Objects:
         has_own_constructor = self._functions.read(static_attribute(kind, "__init__")) is not None
         is_named_tuple = issubclass(kind, tuple) and hasattr(kind, "_fields")
         is_typed_dict = issubclass(kind, dict) and hasattr(kind, "__total__")
-        return has_own_constructor or is_named_tuple or is_typed_dict or bool(fields_of(kind))
+        has_no_constructor = all(
+            static_attribute(kind, name) is vars(object)[name] for name in ("__new__", "__init__")
+        )
+        is_plain = has_own_constructor or has_no_constructor
+        return is_plain or is_named_tuple or is_typed_dict or bool(fields_of(kind))
 
     def _build(self, kind: type, call: Call) -> Value:
         built = Value(kind=kind, is_given=True)

@@ -98,10 +98,11 @@ class Summary:
     def find_lines(self) -> list[str]:
         """Return a sentence for each clock or random source in each of the noted commands."""
         lines = set()
-        functions: dict[type, Functions] = {}
+        functions: dict[str, Functions] = {}
         for command, calls in list(self._arguments.items()):
             machine, function = command
-            readable = functions.setdefault(machine, Functions(machine))
+            package = machine.__module__.partition(".")[0]
+            readable = functions.setdefault(package, Functions(package))
             for arguments in calls:
                 with _without_failing(command):
                     for cause in find_causes(machine, function, arguments.as_call(), readable):

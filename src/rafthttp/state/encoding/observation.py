@@ -37,7 +37,7 @@ def reporting(
     run: Callable[..., Any], machine: type, function: Callable[..., Any], names: Collection[str]
 ) -> Callable[..., Any]:
     """Return `run`, which takes a command's arguments by position, with a report if one is due."""
-    if not _observers or function.__module__.startswith("rafthttp."):
+    if not _observers or str(function.__module__).startswith("rafthttp."):
         return run
 
     def report_and_run(*values: Any) -> Any:

@@ -443,6 +443,14 @@ def one_line(text: str) -> str:
     )
 
 
+def is_caused_by(error: BaseException, kind: type[OSError]) -> bool:
+    """Return whether an error of this kind is among the causes of an error."""
+    cause = error.__cause__
+    while cause is not None and not isinstance(cause, kind):
+        cause = cause.__cause__
+    return cause is not None
+
+
 def describe_error(error: BaseException) -> str:
     """Return the type and message of an application's exception, as text that UTF-8 can encode.
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import socket
+import ssl
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 
@@ -47,7 +48,8 @@ class Member:
         transport = NetworkTransport(self.layer)
         self.raft = await Raft.start(fast_config(name), Recorder(), MemoryStore(), None, transport)
         changes = asyncio.create_task(handle_change_requests(self.raft, self.handler.requests()))
-        stack.push_async_callback(asyncio.wait_for, changes, 30)
+        self.changes = changes
+        stack.push_async_callback(asyncio.wait, [changes])
         stack.push_async_callback(self.raft.shutdown)
         return self
 
@@ -139,20 +141,28 @@ async def forbid_leaving(peer):
 
 
 @pytest.mark.parametrize(
-    ("change", "options", "reason"),
+    ("options", "reason"),
     [
-        ("leave", {}, "voter"),
-        ("readmit", {}, "still has its state"),
-        ("leave", {"authorize": forbid_leaving}, "nobody leaves"),
-        ("leave", {"authorize": bearer_token("t"), "headers": token_headers("wrong")}, "token"),
+        ({"authorize": forbid_leaving}, "nobody leaves"),
+        ({"authorize": bearer_token("t"), "headers": token_headers("wrong")}, "token"),
     ],
 )
-async def test_a_single_member_gets_the_same_refusal_as_over_http(change, options, reason):
+async def test_a_member_obeys_its_own_rule_with_an_open_or_a_closed_port(options, reason):
     async with cluster(1, **options) as (member,):
+        with pytest.raises(MembershipError, match=f"answered 40.*{reason}"):
+            await member.layer.leave("n1", member.address, 20)
+        await member.listener.close()
+        with pytest.raises(MembershipError, match=f"connection refused.*answered 40.*{reason}"):
+            await member.layer.leave("n1", member.address, 0.9)
+
+
+@pytest.mark.parametrize(
+    ("change", "reason"), [("leave", "voter"), ("readmit", "still has its state")]
+)
+async def test_a_single_member_gets_the_same_refusal_as_over_http(change, reason):
+    async with cluster(1) as (member,):
         # Nobody reads the requests of this layer's handler, so it has to dial.
-        outside = Layer(
-            "/raft", member.address, Handler(), dial_tcp(), headers=options.get("headers")
-        )
+        outside = Layer("/raft", member.address, Handler(), dial_tcp())
         over_http = await refusal(partial(getattr(outside, change), "n1", member.address))
         await member.listener.close()
         own = await refusal(partial(getattr(member.layer, change), "n1", member.address))
@@ -174,11 +184,61 @@ async def test_a_rule_that_needs_a_real_connection_gets_one_while_the_port_is_op
 
     async def only_connections(peer):
         asked.append(peer.is_self)
-        return Principal("member") if peer.client[1] else Refusal()
+        return await refuse_without_connection(peer)
 
     async with cluster(1, authorize=only_connections) as (member,):
         await member.layer.join("n1", member.address, 20)
     assert asked == [True, False]
+
+
+async def refuse_without_connection(peer):
+    return Principal("member") if peer.client[1] else Refusal()
+
+
+async def raise_without_connection(peer):
+    return Principal(f"member {1 / peer.client[1]}")
+
+
+@pytest.mark.parametrize("host", ["127.0.0.1", "this-host.test"])
+@pytest.mark.parametrize("authorize", [refuse_without_connection, raise_without_connection])
+async def test_a_member_whose_rule_needs_a_connection_goes_on_to_the_others(
+    own_name, caplog, authorize, host
+):
+    async with cluster(3, authorize=authorize) as (leader, leaving, other):
+        await leaving.listener.close()
+        await leaving.layer.leave(leaving.id, [f"{host}:{leaving.port}", leader.address], 20)
+        await has_left(leaving, [leader, other])
+    assert "`authorize` raised" not in caplog.text
+
+
+async def test_a_member_that_has_stopped_making_changes_asks_the_others():
+    async with cluster(3) as (leader, leaving, other):
+        await leaving.listener.close()
+        leaving.changes.cancel()
+        await asyncio.wait([leaving.changes])
+        # A request that waited for the handler's timeout would use up this one.
+        await leaving.layer.leave(
+            leaving.id, [leaving.address, leader.address], leaving.handler.timeout
+        )
+        await has_left(leaving, [leader, other])
+
+
+async def test_a_failed_handshake_with_a_member_at_the_same_proxy_is_no_successful_join(own_name):
+    async def dial(address, timeout):
+        raise ssl.SSLCertVerificationError("wrong certificate")
+
+    async with cluster(1) as (member,):
+        layer = Layer("/raft", member.address, member.handler, dial)
+        with pytest.raises(MembershipError, match="wrong certificate"):
+            await layer.join("n1", f"this-host.test:{member.port}", 0.9)
+
+
+async def test_a_proxy_that_is_down_stays_the_reason_of_a_failed_join(own_name):
+    async with AsyncExitStack() as stack:
+        member = await Member().start(stack, "n2")
+        await member.listener.close()
+        with pytest.raises(MembershipError, match=r"connection refused.*no leader"):
+            await member.layer.join("n2", f"this-host.test:{member.port}", 0.9)
 
 
 async def test_a_single_member_moves_before_its_port_is_open():

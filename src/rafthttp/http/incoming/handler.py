@@ -193,7 +193,7 @@ class Handler:
         self.introduction_for_clients = introduction
         self._upgrades: ClosableQueue[_Upgrade] = ClosableQueue(upgrades_max)
         self._requests: ClosableQueue[ChangeRequest] = ClosableQueue(requests_max)
-        self._has_reader = False
+        self._reader_count = 0
         self._unanswered: set[ChangeRequest] = set()
         self._timeouts = Timeouts()
         self._error_log_limit = LogLimit(lines_max=BURST_LINES)
@@ -232,19 +232,22 @@ class Handler:
 
     @property
     def makes_changes(self) -> bool:
-        """Whether `requests` has been read, so that the layer can ask this handler directly."""
-        return self._has_reader
+        """Whether `requests` is being read, so that the layer can ask this handler directly."""
+        return self._reader_count > 0
 
     async def requests(self) -> AsyncIterator[ChangeRequest]:
         """Yield the change requests until the handler is closed. Each one goes to one reader."""
-        self._has_reader = True
-        while True:
-            try:
-                request = await self._requests.get()
-            except QueueClosedError:
-                return
-            if not request.done:
-                yield request
+        self._reader_count += 1
+        try:
+            while True:
+                try:
+                    request = await self._requests.get()
+                except QueueClosedError:
+                    return
+                if not request.done:
+                    yield request
+        finally:
+            self._reader_count -= 1
 
     async def accept(self) -> Stream:
         """Wait for the next upgrade, send its 101, and return the stream.
@@ -408,7 +411,11 @@ class Handler:
             raise RequestRefusedError(503, text, headers=NOTHING_DONE) from None
         except RequestRefusedError:
             raise
-        except Exception:  # noqa: BLE001 - logged
+        except Exception as error:
+            if peer.is_self:  # the function may expect a connection, and gets one next
+                text = f"`authorize` raised {type(error).__name__} without a connection"
+                log.debug("%s", text, exc_info=True)
+                raise RequestRefusedError(500, text, headers=NOTHING_DONE) from None
             self._error_log_limit.warn(
                 log,
                 "refused a request from %s: `authorize` raised an error",

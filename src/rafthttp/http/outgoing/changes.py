@@ -41,7 +41,7 @@ from rafthttp.http.validation import (
     parse_path,
     parse_position,
 )
-from rafthttp.raft.errors import ConfigError, MembershipError, PeerUnreachableError
+from rafthttp.raft.errors import ConfigError, MembershipError, PeerUnreachableError, is_caused_by
 from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.support.durations import Duration, seconds_of
 from rafthttp.raft.support.timeouts import TIMER_ERROR_SECONDS
@@ -297,21 +297,33 @@ class _RequestedChange:
     ) -> ClientResponse:
         """Ask the own endpoint. Use the port only if `authorize` may need a real connection."""
         response = await self._call_self(own, member, deadline)
-        if NOT_AUTHORIZED_HEADER in response.headers:
-            with suppress(PeerUnreachableError):
-                return await self._call_port(member, deadline)
-        return response
+        if NOT_AUTHORIZED_HEADER not in response.headers:
+            return response
+        try:
+            return await self._call_port(member, deadline)
+        except PeerUnreachableError as error:  # the port may open, or another member may agree
+            raise _with_own_answer(error, response) from error
 
     async def _call_port_first(
         self, own: OwnEndpoint | None, member: ServerAddress, deadline: float
     ) -> ClientResponse:
-        """Ask at an address. If that is another name of this member's closed port, ask directly."""
+        """Ask at an address. If that may be another name of this member's closed port, ask itself.
+
+        It may as well be another member's name at the same proxy, so its error stays the reason.
+        """
         try:
             return await self._call_port(member, deadline)
-        except PeerUnreachableError:
-            if own is None or not await own.is_behind(member, _seconds_until(deadline)):
+        except PeerUnreachableError as error:
+            if own is None or not is_caused_by(error, ConnectionRefusedError):
                 raise
-        return await self._call_self(own, member, deadline)
+            if not await own.is_behind(member, _seconds_until(deadline)):
+                raise
+            response = await self._call_self(own, member, deadline)
+            if response.status in _REDIRECTED and self._redirected(response, member) == member:
+                raise
+            if response.status in _RETRIED or NOT_AUTHORIZED_HEADER in response.headers:
+                raise _with_own_answer(error, response) from error
+            return response
 
     async def _call_self(
         self, own: OwnEndpoint, member: ServerAddress, deadline: float
@@ -392,6 +404,13 @@ class _RequestedChange:
             server_id=self._id,
             address=address,
         )
+
+
+def _with_own_answer(error: PeerUnreachableError, response: ClientResponse) -> PeerUnreachableError:
+    reason = printable(response.body, _REASON_LENGTH_MAX)
+    return PeerUnreachableError(
+        f"{error}; this member has asked itself, and answered {response.status}: {reason}"
+    )
 
 
 def _seconds_until(deadline: float) -> float:

@@ -11,16 +11,16 @@ CHORES = """
 from contextvars import ContextVar
 import sentry_sdk
 from django.core.cache import cache, caches
-from rafthttp.contrib.django.tasks_api import base
+from rafthttp.contrib.django.tasks_api import base, task_backends
 
 tenant = ContextVar("tenant", default=None)
-used_caches = []
+used_backends = []
 
 def work(name):
     sentry_sdk.capture_message(f"begins for {tenant.get()}")
     tenant.set(name)
     sentry_sdk.set_user({"id": name})
-    used_caches.append(caches["default"])
+    used_backends.extend([caches["default"], task_backends["other"]])
     cache.get("key")
     raise LookupError(name)
 
@@ -40,7 +40,7 @@ from django.conf import settings
 settings.configure(
     SECRET_KEY="for this test",
     INSTALLED_APPS=[] if django.VERSION >= (6,) else ["django_tasks"],
-    TASKS={"default": {"BACKEND": "rafthttp.contrib.django.Tasks"}},
+    TASKS=dict.fromkeys(["default", "other"], {"BACKEND": "rafthttp.contrib.django.Tasks"}),
     CACHES={
         "broken": {"BACKEND": "no.Such"},
         "default": {"BACKEND": "rafthttp.contrib.django.Cache"},
@@ -87,19 +87,19 @@ result = {
         for event in events
     ],
     "traces": len({event["contexts"]["trace"]["trace_id"] for event in events}),
-    "caches": len(set(map(id, chores.used_caches))),
+    "backends": len(set(map(id, chores.used_backends))),
 }
 """
 
 
-def test_a_run_inherits_the_threads_caches_but_nothing_of_the_run_before(run_site):
+def test_a_run_inherits_the_threads_back_ends_but_nothing_of_the_run_before(run_site):
     result = run_site(FOUR_USERS)
     assert result["events"] == [
         event
         for name in ("ada", "bob", "cy", "di")
         for event in (["begins for None", None], [name, {"id": name}])
     ]
-    assert (result["traces"], result["caches"]) == (4, 1)
+    assert (result["traces"], result["backends"]) == (4, 2)
 
 
 DEAD_LETTERS = """

@@ -23,7 +23,7 @@ from django.db import close_old_connections, connections
 from django.utils import timezone
 
 from rafthttp.client.features.queues import ClientConsumer
-from rafthttp.contrib.django.tasks_api import base, normalize_json, signals
+from rafthttp.contrib.django.tasks_api import base, normalize_json, signals, task_backends
 from rafthttp.contrib.django.tasks_backend import Tasks, body_prefix, build_result, import_task
 from rafthttp.contrib.django.tasks_results import FINAL_STATUSES, Record
 from rafthttp.features import tracing
@@ -143,7 +143,7 @@ class DjangoWorker:
 
         An error that ends the thread ends the worker, too, and counts as a loss of its message.
         """
-        _create_caches()
+        _create_backends()
         while (delivery := self._deliveries.get()) is not None:
             try:
                 self._handle_delivery(delivery)
@@ -362,15 +362,18 @@ class DjangoWorker:
             signals.task_finished.send_robust(type(self._backend), task_result=result)
 
 
-def _create_caches() -> None:
-    """Create the caches that all runs of this thread inherit.
+def _create_backends() -> None:
+    """Create the caches and the back ends for tasks that all runs of this thread inherit.
 
-    Django keeps them in a context variable. A cache that a run creates ends with that run, so each
-    task would connect to Redis or Memcached anew.
+    Django keeps them in context variables. One that a run creates ends with that run, so each task
+    would connect to Redis or Memcached anew.
     """
     for alias in settings.CACHES:
         with suppress(Exception):  # a task that uses this cache gets the error again
             caches[alias]
+    for alias in task_backends:
+        with suppress(Exception):
+            task_backends[alias]
 
 
 def _make_failed_record(record: Record, error: BaseException) -> Record:

@@ -56,7 +56,8 @@ def load_on_first_use(package_name: str) -> None:
 def _read_stub(package: ModuleType) -> bytes:
     """Return a package's `__init__.pyi`, which may be in a zip file."""
     path = os.path.join(package.__path__[0], "__init__.pyi")
-    read: Callable[[str], bytes] | None = getattr(package.__loader__, "get_data", None)
+    loader = getattr(package.__spec__, "loader", None)
+    read: Callable[[str], bytes] | None = getattr(loader, "get_data", None)
     if read is not None:
         return read(path)
     with open(path, "rb") as stub:

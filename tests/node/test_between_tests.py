@@ -3,6 +3,7 @@
 import asyncio
 from contextlib import contextmanager
 from functools import partial
+from logging import WARNING
 
 import httpx
 import pytest
@@ -24,6 +25,11 @@ class Seats(StateMachine):
         return len(self.taken)
 
 
+async def get(app, path=""):
+    async with httpx.AsyncClient(transport=httpx.ASGITransport(app)) as client:
+        return (await client.get(f"http://shop/{path}")).json()
+
+
 class Shop:
     """An application. Each of its ways to book returns the number of booked seats."""
 
@@ -35,8 +41,7 @@ class Shop:
         return JSONResponse(await self.node.call(Seats.book, "A1"))
 
     async def by_request(self):
-        async with httpx.AsyncClient(transport=httpx.ASGITransport(self.app)) as client:
-            return (await client.get("http://shop/")).json()
+        return await get(self.app)
 
     async def in_block(self):
         async with self.node:
@@ -81,6 +86,44 @@ def test_a_test_is_empty_after_one_without_the_fixture(one_test, shop, shared_lo
     assert shared_loop.run(first(shop)) == 1
     with one_test():
         assert asyncio.run(shop.by_request()) == 1
+
+
+def test_the_state_of_a_test_outlasts_the_loop_of_each_request(one_test, shop, caplog):
+    for _ in range(2):
+        with one_test():
+            assert [asyncio.run(shop.by_request()) for _ in range(3)] == [1, 2, 3]
+            assert asyncio.run(shop.in_block()) == 4
+            assert asyncio.run(shop.in_block()) == 1, "a stop ends the state"
+    assert [record.message for record in caplog.records if record.levelno >= WARNING] == []
+
+
+def test_a_further_request_runs_no_command_again_and_remembers_its_key(one_test):
+    runs = []
+
+    class Till(StateMachine):
+        total: int = 0
+
+        @command
+        def pay(self) -> int:
+            runs.append(self.entry.index)
+            self.total += 1
+            return self.total
+
+    async def pay(request):
+        return JSONResponse(await node.call_once(request.path_params["key"], Till.pay))
+
+    with one_test():
+        node = Node(Till)  # as in an application's factory
+        app = node.mount(Starlette(routes=[Route("/{key}", pay)]))
+        assert [asyncio.run(get(app, key)) for key in "abac"] == [1, 2, 1, 3]
+    assert runs == sorted(set(runs))
+    assert len(runs) == 3
+
+
+def test_without_the_fixture_each_loop_begins_with_an_empty_state(shop, caplog):
+    with use_role(ProcessRole.TEST):
+        assert [asyncio.run(shop.by_request()) for _ in range(2)] == [1, 1]
+    assert "has started again with an empty state" in caplog.text
 
 
 def test_a_node_is_stopped_although_another_loop_runs_on_the_thread(one_test, shop, shared_loop):

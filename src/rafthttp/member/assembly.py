@@ -106,6 +106,11 @@ class MemberSetup:
         """Return how the node reaches the others, and who may reach it."""
         return given
 
+    async def stores(self, settings: NodeSettings) -> tuple[Stores, ServerID]:
+        """Open the default stores, and return them with the id of their server."""
+        id_if_new = ServerID(settings.address or ID_ALONE)
+        return await open_stores(settings.data_dir, settings.id, id_if_new)
+
     async def membership(
         self, config: Config, address: ServerAddress, settings: NodeSettings, stores: Stores
     ) -> Membership:
@@ -120,7 +125,20 @@ class MemberSetup:
 
 
 class InMemory(MemberSetup):
-    """Sets up a node that runs alone, without reading environment variables or files."""
+    """Sets up a node that runs alone, without reading environment variables or files.
+
+    Attributes:
+        opened: The stores of its first start, and the server's id. A further start goes on there.
+    """
+
+    def __init__(self) -> None:
+        self.opened: tuple[Stores, ServerID] | None = None
+
+    async def stores(self, settings: NodeSettings) -> tuple[Stores, ServerID]:
+        """Return the stores in memory, with the id of their server."""
+        if self.opened is None:
+            self.opened = await super().stores(settings)
+        return self.opened
 
     def complete(self, settings: NodeSettings, **_: bool) -> NodeSettings:
         """Return the settings of a node that runs alone."""
@@ -354,9 +372,7 @@ class Assembly:
         if self._owner.arguments.stores is not None:
             server_id = settings.id or ServerID(settings.address or NO_ADDRESS)
             return self._owner.arguments.stores, server_id
-        return await open_stores(
-            settings.data_dir, settings.id, ServerID(settings.address or ID_ALONE)
-        )
+        return await self._owner.member_setup.stores(settings)
 
     def _create_operation_table(self, stores: Stores, stack: AsyncExitStack) -> ForwardHandler:
         """Return the function that answers forwarded requests."""

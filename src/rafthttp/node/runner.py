@@ -42,6 +42,7 @@ from rafthttp.member.membership.discovery import ServerCheck
 from rafthttp.member.obstacles import Obstacle, ReplayProgress
 from rafthttp.member.parts import NodeOfParts, NodeParts
 from rafthttp.member.serving import Serving, Standing
+from rafthttp.node.ended_run import EndedRun
 from rafthttp.node.lifetime import Lifetime
 from rafthttp.raft.errors import ConfigError, ShutdownError
 from rafthttp.raft.runtime.claims import check_unclaimed
@@ -61,6 +62,7 @@ class Runner:
         serving: This has the parts of the node, or None while the node does not run.
         running: This equals `serving` if the member runs in this process, and is None otherwise.
         worker: This equals `serving` in an ASGI worker, and is None in a member.
+        ended_run: This keeps a test's state if the event loop of a request ends.
         has_wsgi: The node was added to a WSGI application, or mounted without a copy.
         has_mount: The node was added to an ASGI application.
         mount_has_copy: `Node.mount` got this value for `copy`.
@@ -94,6 +96,7 @@ class Runner:
         self._typed = typed
         self._jobs = jobs
         self.initial_state = SavedInitialState(state.fsm)
+        self.ended_run = EndedRun(state.fsm)
         self._was_started = False
         self.settings = arguments.settings
         self.serving: Serving | None = None
@@ -147,7 +150,7 @@ class Runner:
         """Let the node run alone and in memory, whatever its settings are, until `stack` ends."""
         for name in ("member_setup", "arguments", "settings"):
             stack.callback(setattr, self, name, getattr(self, name))
-        self.member_setup = InMemory()
+        self.member_setup = self.ended_run.take_setup()
         self.arguments = replace(self.arguments, stores=None)
 
     def leave_to_parent(self) -> None:

@@ -8,6 +8,7 @@ import pytest
 
 from rafthttp.host.place.origin import all_nodes
 from rafthttp.host.role import ProcessRole, use_role
+from rafthttp.node.ended_run import keeping_runs
 from rafthttp.node.member_process.in_thread import end_unasked_members
 from rafthttp.testing.determinism.summary import Summary
 
@@ -36,7 +37,7 @@ def raft_in_memory(pytestconfig: pytest.Config) -> Iterator[None]:
             " and they share one state in memory",
             pytrace=False,
         )
-    with use_role(ProcessRole.TEST), Summary.of(pytestconfig).observing():
+    with use_role(ProcessRole.TEST), Summary.of(pytestconfig).observing(), keeping_runs():
         try:
             yield
         finally:

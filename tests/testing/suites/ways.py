@@ -83,6 +83,10 @@ async def use():
     return seen
 
 
+async def look():
+    return [await node.call(Seats.count), await node.cache.incr("visits", 0)]
+
+
 async def hold_the_stage(is_held):
     async with node.lock("stage", timeout=0):
         is_held.set()
@@ -106,6 +110,7 @@ def use_blocking():
 
 api = node.mount(FastAPI())
 api.post("/")(use)
+api.get("/")(look)
 shared_client = TestClient(api)
 
 site = flask.Flask(__name__)
@@ -132,6 +137,7 @@ def starlette_with(midway):
 def starlette_bare(midway):
     assert shared_client.post("/").json() == FRESH
     midway()
+    assert shared_client.get("/").json() == [1, 1]  # on another event loop
 
 
 def starlette_left_open(midway):

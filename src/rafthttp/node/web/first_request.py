@@ -111,6 +111,8 @@ class FirstRequest:
         self._is_in_charge = False
         self._ended_loop = None
         self._quiet_access_log.close()
+        if self._runner.serving is not None:
+            self._runner.ended_run.forget()  # the program stops this run
 
     async def take_over(self) -> bool:
         """Call `give_up`, and return whether the node runs because a request has started it."""
@@ -144,9 +146,12 @@ class FirstRequest:
         runner.start_error = None
         self._quiet_access_log.close()
         self._quiet_access_log.enter_context(without_routine_requests(self._endpoint_path))
+        if runner.running is not None:
+            runner.ended_run.remember(runner.member_setup, runner.running.raft)
+        has_kept_state = runner.settings.data_dir is not None or runner.ended_run.was_resumed
         if not self._has_started:
             _stop_with_twisted(self._stop_node)
-        elif runner.running and runner.settings.data_dir is None and not self._has_warned:
+        elif runner.running and not has_kept_state and not self._has_warned:
             self._has_warned = True
             _log.warning(
                 "%s has started again with an empty state, because the event loop of an earlier"

@@ -13,6 +13,7 @@ from starlette.routing import Route
 
 from rafthttp import Node, StateMachine, command
 from rafthttp.host.role import ProcessRole, use_role
+from rafthttp.raft.errors import ShutdownError
 from rafthttp.testing.fixtures import raft_in_memory
 
 
@@ -144,3 +145,12 @@ def test_the_node_of_a_wider_fixture_keeps_running_with_its_state(one_test, shop
         with one_test():
             assert shared_loop.run(shop.by_request()) == count
     shared_loop.run(shop.node.stop())
+
+
+@pytest.mark.parametrize("earlier_ways", [[], *([way] for way in WAYS)])
+def test_a_call_before_any_start_is_told_what_to_write(one_test, shop, shared_loop, earlier_ways):
+    for way in earlier_ways:
+        with one_test():
+            shared_loop.run(way(shop))
+    with one_test(), pytest.raises(ShutdownError, match="`async with node:`"):
+        shared_loop.run(shop.node.call(Seats.book, "A1"))

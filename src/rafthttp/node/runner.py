@@ -33,6 +33,7 @@ from rafthttp.host.role import (
     ProcessRole,
     ProgramKind,
     decide,
+    given_role,
     live_member_error,
 )
 from rafthttp.member.assembly import Arguments, Assembly, InMemory, MemberSetup
@@ -176,9 +177,13 @@ class Runner:
         if self.start_error is not None:
             return Obstacle(f"{self._name} could not start: {self.start_error}", "could not start")
         if self._was_started:
-            return Obstacle(
-                f"{self._name} is not running: it was stopped", "is not running: it was stopped"
-            )
+            text = f"{self._name} is not running: it was stopped"
+            if given_role() is ProcessRole.TEST:
+                text += (
+                    ", by this test or after an earlier one. Put the test's own calls into"
+                    " `async with node:`. Without that, only a request starts the node"
+                )
+            return Obstacle(text, "is not running: it was stopped")
         if self._host.run_role is not None:
             return Obstacle(f"{self._name} is starting", "is starting")
         if self.has_wsgi and self._host.uses_workers:

@@ -339,6 +339,11 @@ WRONG = [
     "for _ in range(60):\n    if random.random() < 0.5:\n        continue\n    self.keep(_)",
     "for _ in range(60):\n    self.text += 'a' if is_odd() else 'b'",
     "match name:\n    case 'ann':\n        self.stamp()",
+    "row = {'at': str(time.time())}\nself.by_name.update(row)\nrow.clear()",
+    "row = {'at': time.time()}\nself.keep(row.pop('at'))",
+    "fields = student.model_dump()\nfields.pop('id')\nself.objects.append(Student(**fields))",
+    "self.objects.append(Student(**draft.model_dump(exclude_unset=True)))",
+    "self.tickets[name] = Ticket(name)\nself.tickets[name].name = 'bob'",
 ]
 RIGHT = [
     "self.objects.append(student)",
@@ -378,8 +383,13 @@ RIGHT = [
     "if 'name' not in data:\n    data['name'] = uuid4().hex\nself.keep(data['name'])",
     "time = self.entry\nself.keep(time.time)",
     "sorted(self.deck, key=lambda _: time.time())\nself.keep(name)",
+    "row = {'at': time.time()}\nlog.info(row)\nrow.clear()\nself.keep(row)",
+    "self.tickets[name] = Ticket(name)\nself.tickets[name].at = 0.0",
+    "made = Note(name)\nfor key in ['id']:\n    setattr(made, key, id)\nself.objects.append(made)",
+    "self.keep(Student(name=name).model_dump(exclude_unset=True))",
 ]
 SELDOM_DIFFERENT = [
+    "assert time.time() > 0\nself.keep(name)",
     "self.keep(date.today())",
     "check_deadline(self.entry.time)",
     "self.keep(timezone.localdate())",
@@ -474,3 +484,13 @@ def test_a_right_command_is_not_named(judge):
 
 def test_a_command_is_named_although_two_runs_in_a_row_agree(judge):
     assert judge(SELDOM_DIFFERENT) == ([], SELDOM_DIFFERENT)
+
+
+def test_a_partial_as_a_factory_is_named_after_its_function(judge, tmp_path):
+    judge(["self.objects.append(Checked())"])
+    shop = sys.modules["flow_shop"]
+    summary = Summary(tmp_path)
+    with summary.observing():
+        differs(shop, shop.Shop0)
+    (line,) = summary.find_lines()
+    assert " uses datetime.now() through the default_factory of Checked.at," in line

@@ -147,6 +147,8 @@ def call_function(function: Any, call: Call, writes: Writes) -> Value:
         return Value()
     if _is_in(function, _CHANGING_FUNCTIONS + _SETTING_FUNCTIONS) and call.positional:
         key = call.argument(1).key if _is_in(function, _SETTING_FUNCTIONS) else ANY
+        if key is ANY and _is_in(function, _SETTING_FUNCTIONS):  # it may replace any attribute
+            first.parts.clear()
         writes.store(first, key, call.positional[-1])
         return Value()
     if _is_in(function, _SEQUENCES):
@@ -178,6 +180,8 @@ def _change(holder: Value, name: str, call: Call, writes: Writes) -> None:
         if name in ("extend", "update"):  # these keep the items, and not their container
             stored = [replace(value, parts=dict(value.parts)) for value in stored]
         writes.note(*stored, Value(holder.cause))
+    elif name == "clear":
+        holder.parts.clear()
     elif name == "update":
         for key, part in [*call.argument(0).parts.items(), *call.keywords.items()]:
             writes.store(holder, key, part)
@@ -205,6 +209,8 @@ def _copy(name: str, call: Call) -> Value:
     changes: Mapping[Any, Value] = call.keywords
     if name == "model_copy":
         changes = call.keywords.get("update", Value()).parts
+    elif "exclude_unset" in call.keywords:  # it leaves out what a factory has made
+        changes = {key: Value() for key, part in original.parts.items() if part.causes()}
     elif name == "model_dump":
         changes = {}
     return Value(

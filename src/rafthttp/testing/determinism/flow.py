@@ -121,6 +121,8 @@ class _Body:
                 condition.cause not in self._passed_causes
             ):
                 self._writes.note()
+        elif isinstance(node, ast.Assert):
+            self._run_branches([[ast.Raise()], []], self._expressions.value_of(node.test).cause)
         elif isinstance(node, ast.If):
             return self._run_if(node)
         elif isinstance(node, ast.Match):

@@ -229,7 +229,8 @@ class Objects:
         if kind in self._building:
             return Value()
         self._building.append(kind)
-        name = getattr(field.factory, "__qualname__", None) or "a function"
+        function = field.factory.func if type(field.factory) is partial else field.factory
+        name = getattr(function, "__qualname__", None) or "a function"
         value = self.call(Value(known=field.factory), Call(f"{name}()", call.place))
         self._building.pop()
         if value.cause is None:

@@ -154,3 +154,12 @@ def test_a_call_before_any_start_is_told_what_to_write(one_test, shop, shared_lo
             shared_loop.run(way(shop))
     with one_test(), pytest.raises(ShutdownError, match="`async with node:`"):
         shared_loop.run(shop.node.call(Seats.book, "A1"))
+
+
+def test_a_call_from_another_loop_than_the_fixtures_is_told_what_to_write(
+    one_test, shop, shared_loop
+):
+    with one_test():
+        shared_loop.run(shop.node.start())
+        with pytest.raises(RuntimeError, match=r"another event loop.*ASGITransport.*loop_scope"):
+            asyncio.run(shop.node.call(Seats.book, "A1"))

@@ -251,12 +251,18 @@ class Runner:
         if serving is None:
             raise ShutdownError(self.why_not_running().text)
         if asyncio._get_running_loop() is not serving.loop:
-            raise RuntimeError(
+            text = (
                 f"{self._name} runs on another event loop, and nothing was done. Put the call or"
                 " the lock into an async def. Run that with async_to_sync in a Django view, with"
                 " anyio.from_thread.run in a FastAPI endpoint, with lock.from_thread in a job, and"
                 " with asyncio.run_coroutine_threadsafe on the node's loop in another thread"
             )
+            if given_role() is ProcessRole.TEST:
+                text += (
+                    ". In an async test, use httpx.ASGITransport in place of TestClient, and give"
+                    " the test the same loop_scope as the fixture that starts the node"
+                )
+            raise RuntimeError(text)
         return serving
 
     def standing(self) -> Standing:

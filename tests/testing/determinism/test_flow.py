@@ -70,6 +70,10 @@ class Derived(pydantic.BaseModel):
     def derive(cls, data):
         return {"id": UUID(int=1), **data}
 
+class Named(Student):
+    def __init__(self, name, **fields):
+        super().__init__(name=name.title(), **fields)
+
 class Team(pydantic.BaseModel):
     captain: Student = pydantic.Field(default_factory=lambda: Student(name="ann"))
 
@@ -313,6 +317,7 @@ WRONG = [
     "self.objects.append(Student.model_validate({'name': name}))",
     "self.objects += [Student(name=one) for one in (name, 'bob')]",
     "self.objects.append(Aliased())",
+    "self.keep(Named(name).id)",
     "self.objects.append(Team())",
     "self.objects.append(Checked())",
     "self.objects.append(Ticket(name))",
@@ -357,6 +362,8 @@ RIGHT = [
     "self.objects.append(Student(name=name).model_copy(update={'id': id}))",
     "made = Student(name=name)\nmade.id = id\nself.objects.append(made)",
     "self.objects.append(Aliased(key=id))",
+    "self.keep(Named(name, id=id).id)",
+    "self.keep(Named(name).name)",
     "self.objects.append(Team(captain=student))",
     "self.objects.append(Ticket(name, self.entry.time.timestamp()))",
     "self.objects.append(Ticket(*(name, 0.0)))",

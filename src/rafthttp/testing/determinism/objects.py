@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import sys
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
@@ -119,6 +120,10 @@ class Objects:
         if type(function) is Function:
             return self._run(function, call)
         if type(function) is _Method:
+            built = function.first
+            if built.kind is not None and _is_constructor_of_models(function.function):
+                self._fill(built, built.kind, call)  # a model's own `__init__` has called it
+                return Value(known=None)
             return self.call(Value(known=function.function), call.with_first(function.first))
         if type(function) is partial:
             positional = [*(Value(known=one) for one in function.args), *call.positional]
@@ -200,12 +205,16 @@ class Objects:
         built = Value(kind=kind, is_given=True)
         if (constructor := self._functions.read(static_attribute(kind, "__init__"))) is not None:
             self._run(constructor, call.with_first(built))
-            return built
+        else:
+            self._fill(built, kind, call)
+        return built
+
+    def _fill(self, built: Value, kind: type, call: Call) -> None:
         given = _by_keyword(kind, call)
         fields = fields_of(kind)
         if not fields:
             built.parts.update([*given.items(), *enumerate(call.positional)])
-            return built
+            return
         is_complete = call.is_complete and len(given) == len(call.values)
         is_complete &= not model_validators(kind, "before", "wrap")  # they may fill any field
         built.has_all_parts = True
@@ -221,7 +230,6 @@ class Objects:
         for function in hooks + model_validators(kind, "after"):
             if (hook := self._functions.read(function)) is not None:
                 self._run(hook, Call(call.text, call.place, [built], is_complete=False))
-        return built
 
     def _default(self, kind: type, field: Field, call: Call) -> Value:
         if field.factory is None:
@@ -247,6 +255,11 @@ def _by_keyword(kind: type, call: Call) -> dict[str, Value]:
         with suppress(ValueError):  # it has no signature
             names = list(inspect.signature(kind).parameters)
     return dict(zip(names, call.positional, strict=False)) | call.keywords
+
+
+def _is_constructor_of_models(function: Any) -> bool:
+    pydantic = sys.modules.get("pydantic.main")
+    return pydantic is not None and function is pydantic.BaseModel.__init__
 
 
 def _is_class(value: Any) -> bool:

@@ -1,6 +1,7 @@
 """A failed start keeps the application's frames, and loses those of the package."""
 
 import traceback
+from dataclasses import dataclass
 
 import pytest
 
@@ -22,6 +23,15 @@ def test_a_refusal_keeps_its_class_and_the_frames_of_the_application():
     with pytest.raises(ConfigError) as raised, ShortTraceback(ConfigError):
         make_handler()
     assert functions_in(raised.value)[1:] == ["make_handler"]
+
+
+def test_a_refusal_keeps_its_class_if_its_cause_is_frozen():
+    @dataclass(frozen=True)
+    class FrozenError(Exception):
+        code: int
+
+    with pytest.raises(ConfigError, match="mine"), ShortTraceback(ConfigError):
+        raise ConfigError("mine") from FrozenError(1)
 
 
 def test_another_error_keeps_all_frames():

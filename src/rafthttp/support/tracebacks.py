@@ -71,7 +71,7 @@ def _shorten(
         shortened = None
         for entry in reversed(_kept_entries(link, refusals)):
             shortened = TracebackType(shortened, entry.tb_frame, entry.tb_lasti, entry.tb_lineno)
-        link.__traceback__ = shortened
+        BaseException.with_traceback(link, shortened)  # a frozen dataclass refuses an assignment
 
 
 def _kept_entries(error: BaseException, refusals: _Kinds) -> list[TracebackType]:

@@ -26,6 +26,7 @@ from rafthttp.raft.errors import (
     ShutdownError,
     TimedOutError,
     VersionError,
+    is_caused_by,
 )
 from rafthttp.raft.support.timeouts import TIMER_ERROR_SECONDS
 from rafthttp.raft.types import ServerAddress
@@ -248,11 +249,3 @@ class Rounds(Attempts):
 def describe_outcome(outcome: Outcome) -> str:
     """Return the words with which an error says whether its call may have had an effect."""
     return "nothing was done" if outcome is Outcome.DEFINITE else "it may still be applied"
-
-
-def is_caused_by(error: BaseException, kind: type[OSError]) -> bool:
-    """Return whether an error of this kind is among the causes of an error."""
-    cause = error.__cause__
-    while cause is not None and not isinstance(cause, kind):
-        cause = cause.__cause__
-    return cause is not None

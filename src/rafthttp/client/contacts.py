@@ -11,8 +11,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Final
 
-from rafthttp.client.attempts import is_caused_by
-from rafthttp.raft.errors import ForwardError, Outcome, RaftHttpError
+from rafthttp.raft.errors import ForwardError, Outcome, RaftHttpError, is_caused_by
 from rafthttp.raft.types import ServerAddress
 from rafthttp.support.supervisor import BackgroundTasks
 

@@ -13,13 +13,13 @@ import ssl
 from collections.abc import Collection
 from typing import Final, NamedTuple
 
-from rafthttp.client.attempts import WrongKeyError, is_caused_by
+from rafthttp.client.attempts import WrongKeyError
 from rafthttp.client.order import NoMemberError
 from rafthttp.client.remote import Access
 from rafthttp.http.outgoing.dial import dial_tls
 from rafthttp.http.outgoing.requests import HeadersError
 from rafthttp.http.streams.handshake import printable
-from rafthttp.raft.errors import ConfigError, PeerUnreachableError, one_line
+from rafthttp.raft.errors import ConfigError, PeerUnreachableError, is_caused_by, one_line
 from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.types import ServerAddress
 

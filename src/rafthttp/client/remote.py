@@ -16,7 +16,6 @@ from rafthttp.client.attempts import (
     REFUSALS,
     ProxyLimitError,
     WrongKeyError,
-    is_caused_by,
     refusal_of,
 )
 from rafthttp.client.connection import BODY_SIZE_BYTES_MAX, Frame
@@ -38,6 +37,7 @@ from rafthttp.raft.errors import (
     Outcome,
     PeerUnreachableError,
     RaftHttpError,
+    is_caused_by,
 )
 from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.raft.types import ServerAddress

@@ -6,13 +6,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from rafthttp.client.attempts import is_caused_by
 from rafthttp.client.known_cluster import OtherClusterError
 from rafthttp.client.order import LOCAL
 from rafthttp.client.pool import Pool
 from rafthttp.client.remote import Access, RemoteMember
 from rafthttp.http.cluster_view import ClusterView
-from rafthttp.raft.errors import PeerUnreachableError, RaftError, RaftHttpError
+from rafthttp.raft.errors import PeerUnreachableError, RaftError, RaftHttpError, is_caused_by
 from rafthttp.raft.types import ServerAddress
 from rafthttp.state.sessions.attempts import FINAL_ERRORS
 

@@ -36,7 +36,6 @@ from rafthttp.client.attempts import (
     UnknownRequestError,
     answer_in,
     body_of,
-    is_caused_by,
     is_large_command,
 )
 from rafthttp.client.cluster_search import ClusterSearch
@@ -58,7 +57,7 @@ from rafthttp.host.guesses.runners import note_real_member
 from rafthttp.http.outgoing.attempt_limit import AttemptLimit, find_limit
 from rafthttp.member.forwarding.admission import CommandAdmission
 from rafthttp.member.operations.client_format import SECONDS_MAX, ClientRequest, Open
-from rafthttp.raft.errors import ForwardError, Outcome, RaftError, RaftHttpError
+from rafthttp.raft.errors import ForwardError, Outcome, RaftError, RaftHttpError, is_caused_by
 from rafthttp.raft.types import ServerAddress
 from rafthttp.state.sessions.attempts import Effect
 from rafthttp.state.sessions.client import ClientSession

@@ -27,7 +27,6 @@ from rafthttp.client.attempts import (
     UnknownRequestError,
     WrongKeyError,
     describe_outcome,
-    is_caused_by,
 )
 from rafthttp.client.order import LOCAL, NoMemberError
 from rafthttp.client.sender import Sender
@@ -40,6 +39,7 @@ from rafthttp.raft.errors import (
     RaftError,
     ShutdownError,
     TimedOutError,
+    is_caused_by,
 )
 from rafthttp.raft.support.log_limit import LogLimit
 from rafthttp.raft.types import ServerAddress

@@ -236,3 +236,17 @@ def test_a_member_names_a_command_that_has_failed(tmp_path):
     output = output_of(Way(command), "port", tmp_path)
     assert "address already in use" in output
     assert re.search("the command has failed with the exit code [1-9]", output.splitlines()[-1])
+
+
+def test_a_member_names_the_signal_that_has_killed_its_command(tmp_path):
+    (tmp_path / "killed.sh").write_text("kill -KILL $$")  # it can print nothing, as without memory
+    output = output_of(Way("-m rafthttp member {node} -- sh killed.sh"), "none", tmp_path)
+    assert "the command was ended by signal 9" in output.splitlines()[-1]
+
+
+def test_a_cause_that_is_too_long_for_one_line_is_printed_whole(tmp_path):
+    text = "\n".join(f"SETTING_{number} is missing" for number in range(300))
+    (tmp_path / "checked.py").write_text(f"TEXT = {text!r}\nraise ValueError(TEXT)")
+    output = output_of(Way("-m rafthttp member checked:node"), "none", tmp_path)
+    assert text in output
+    assert "did not start: ValueError: SETTING_0 is missing" in output.splitlines()[-1]

@@ -190,11 +190,11 @@ class _MemberSupervisor:
             keeping.cancel()
             waiting.cancel()
             await self._end_all()
-        exit_code = 0 if self._command is None else self._command.ended.result()
+        if self._command is None:
+            return 0
+        exit_code = self._command.ended.result()
         if exit_code != 0 and not self._stop_signal.done():
-            # The member's last lines have come between the command's error and the end.
-            text = "the command has failed with the exit code %d. Its own lines above say why"
-            _log.error(text, exit_code)
+            _report_failure(self._command)  # below the member's last lines
         return exit_code
 
     async def _wait_for_member(self) -> None:
@@ -420,6 +420,14 @@ class _MemberSupervisor:
 
 async def _wait_for_first(*futures: asyncio.Future[Any]) -> None:
     await asyncio.wait(futures, return_when=asyncio.FIRST_COMPLETED)
+
+
+def _report_failure(command: Child) -> None:
+    code = command.process.returncode
+    if code < 0:
+        _log.error("the command was ended by signal %d (%s)", -code, signal.strsignal(-code))
+    else:
+        _log.error("the command has failed with the exit code %d. Its lines above say why", code)
 
 
 async def _warn_if_still_running(command: Child, seconds: float) -> None:

@@ -3,15 +3,17 @@
     TOKEN=… NAME=n2 ADDRESS=HOST:PORT JOIN=HOST:PORT uvicorn fastapi_raft:app --port PORT
 
 Without JOIN, it begins a new cluster. Its data is in the directory NAME. Ctrl-C stops the member,
-and `POST /leave` stops it for good.
+and `POST /leave` also removes it from the cluster.
 """
 
 import asyncio
 import hmac
 import json
 import logging
+import multiprocessing
 import os
 import signal
+import sys
 from collections.abc import AsyncGenerator
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
@@ -50,7 +52,7 @@ from rafthttp.raft import (
     has_existing_state,
 )
 
-TOKEN = os.environ["TOKEN"]
+TOKEN = os.environ.get("TOKEN") or sys.exit("set TOKEN to the secret that all members share")
 NAME = ServerID(os.environ["NAME"])
 ADDRESS = os.environ["ADDRESS"]  # where the other members reach this one
 JOIN = os.environ.get("JOIN", "").replace(",", " ").split()
@@ -115,6 +117,7 @@ async def lifespan(app: FastAPI) -> AsyncGenerator[None]:
         stack.push_async_callback(raft.shutdown, hand_over=1)  # closes the handler and the stores
         tasks.create_task(handle_change_requests(raft, handler.requests()))  # ends with the handler
         if is_new and not JOIN:
+            log.info("%s begins a new cluster, because it has no data and no JOIN", NAME)
             await raft.bootstrap_cluster(Configuration((Server(NAME, layer.address),)))
         # In the background: the leader dials this member, whose port opens only after the `yield`.
         joining = tasks.create_task(join(raft, layer))
@@ -126,10 +129,15 @@ async def lifespan(app: FastAPI) -> AsyncGenerator[None]:
             await leave(raft, layer)
 
 
+def list_addresses(raft: Raft) -> list[str]:
+    return [server.address for server in raft.get_configuration().configuration] + JOIN
+
+
 async def join(raft: Raft, layer: Layer) -> None:
-    while JOIN and not raft.get_configuration().configuration.has_vote(NAME):
+    # At every start: a member that has left may still be a voter in its own log.
+    while True:
         try:
-            await layer.join(NAME, JOIN, timeout=30)
+            await layer.join(NAME, list_addresses(raft), timeout=30)
         except MembershipError as error:
             log.warning("%s; trying again", error)
             await asyncio.sleep(1)
@@ -139,11 +147,11 @@ async def join(raft: Raft, layer: Layer) -> None:
 
 
 async def leave(raft: Raft, layer: Layer) -> None:
-    addresses = [server.address for server in raft.get_configuration().configuration]
+    log.info("%s asks the leader to remove it, for up to 30 s", NAME)
     try:
-        await layer.leave(NAME, addresses or JOIN, timeout=30)
+        await layer.leave(NAME, list_addresses(raft), timeout=30)
     except MembershipError as error:
-        log.error("%s", error)
+        log.error("%s. Start %s again, as it may still be a voter", error, NAME)
     else:
         log.info("%s has left the cluster", NAME)
 
@@ -189,8 +197,10 @@ async def take_snapshot() -> None:  # Raft also takes them by itself, as the log
 
 
 @app.post("/leave", status_code=202)
-async def stop_for_good() -> str:
+async def leave_and_stop() -> str:
     if not app.state.leaves:
         app.state.leaves = True
-        signal.raise_signal(signal.SIGINT)  # as Ctrl-C does
+        # Some servers run the application in a child process, which cannot stop them by itself.
+        server = multiprocessing.parent_process() or multiprocessing.current_process()
+        os.kill(server.pid, signal.SIGINT)  # as Ctrl-C does
     return f"{NAME} leaves, and stops"

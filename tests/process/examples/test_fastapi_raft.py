@@ -64,6 +64,7 @@ def test_three_members_replicate_and_the_leader_leaves(terminal):
     n2.wait_for("n2 has joined")
     n3.wait_for("n3 has joined")
     assert [unexpected_lines(server) for server in (n1, n2, n3)] == [[], [], []]
+    assert ["begins a new cluster" in one.output() for one in (n1, n2, n3)] == [True, False, False]
 
     assert ask(terminal, "DELETE", "8001/raft?id=n3", token="theirs").status_code == 401
     assert ask(terminal, "POST", "8001/leave", token="theirs").status_code == 401
@@ -93,3 +94,47 @@ def test_three_members_replicate_and_the_leader_leaves(terminal):
     assert unexpected_lines(again) == []
     for server in (n2, n3):
         assert not re.search("Traceback|ERROR|WARNING", server.output())
+
+
+def test_an_empty_token_is_refused(terminal):
+    """A request without the header would match it."""
+    server = terminal.start(start_commands()[0].replace("TOKEN=ours", "TOKEN="))
+    wait_until(lambda: not server.running or "startup complete" in server.output(), "the start")
+    assert server.output() == "set TOKEN to the secret that all members share\n"
+    assert server.wait(60) == 1
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("leaving", [0, 1], ids=["leader", "follower"])
+def test_a_member_that_has_left_joins_again_at_its_next_start(terminal, leaving):
+    commands = start_commands()
+    servers = [terminal.start(command) for command in commands[:2]]
+    servers[1].wait_for("n2 has joined")
+    ask(terminal, "POST", f"{8001 + leaving}/leave").raise_for_status()
+    assert servers[leaving].wait(60) == 0
+    wait_for_leader(terminal, 8002 - leaving, [f"n{2 - leaving}"])
+    ask(terminal, "PUT", f"{8002 - leaving}/values/colour?value=red").raise_for_status()
+
+    terminal.start(commands[leaving])
+    for port in (8001, 8002):
+        wait_for_leader(terminal, port, ["n1", "n2"])
+    assert ask(terminal, "GET", f"{8001 + leaving}/values").json() == {"colour": "red"}
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize(
+    "server",
+    [
+        "hypercorn examples.fastapi_raft:app --bind 127.0.0.1:8001",
+        "granian examples.fastapi_raft:app --interface asgi --port 8001",
+        "uvicorn examples.fastapi_raft:app --port 8001 --reload",
+    ],
+    ids=lambda server: server.split()[0],
+)
+def test_a_member_leaves_from_a_worker_process_of_its_server(terminal, server):
+    commands = start_commands()
+    n1 = terminal.start(commands[0].partition("uvicorn")[0] + server)
+    terminal.start(commands[1]).wait_for("n2 has joined")
+    ask(terminal, "POST", "8001/leave").raise_for_status()
+    assert n1.wait(20) == 0
+    wait_for_leader(terminal, 8002, ["n2"])

@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import asyncio
 import random
-import re
 from collections.abc import Sequence
 from contextlib import suppress
 from http import HTTPStatus
@@ -59,16 +58,17 @@ PAUSE_SECONDS: Final = (0.05, 2.0)
 """The first and the longest pause between attempts."""
 
 OPENING_SECONDS: Final = 2.0
-"""How long a join is repeated while the joining server's port is closed. A web server opens it
-just after the start-up in which the application has begun to join."""
+"""How long a refused join is repeated if no request has come through the joining server's port.
+A web server opens it just after the start-up in which the application has begun to join."""
+
+OPENING_PAUSE_SECONDS: Final = 0.25
+"""The pause before each of those repetitions."""
 
 RESPONSE_SIZE_BYTES_MAX: Final = 64 << 10
 """Largest response: a line of text, or a proxy's error page."""
 
 _REASON_LENGTH_MAX: Final = 400
 """Of a refusal, which may name four members before its advice."""
-
-_CLOSED_PORT: Final = re.compile(r" cannot be reached from server .*: cannot connect to ")
 
 # For Go, a readmission is a plain leave. That is enough: it removes the server with this id.
 _METHODS: Final = {
@@ -208,8 +208,8 @@ class _RequestedChange:
         self._query = query
         self._scheme = scheme
         self._own_endpoint = own_endpoint
-        self._first_refused_at: float | None = None
-        """When a leader first found this member's port closed."""
+        self._opening_ends_at: float | None = None
+        """Until when a refused join is repeated."""
         self._own_addresses: set[ServerAddress] = set()
         """The addresses for which the own endpoint has answered."""
         self._other_members: list[ServerAddress] = []
@@ -227,6 +227,9 @@ class _RequestedChange:
             try:
                 return await self._attempt(member, min(remaining, ATTEMPT_SECONDS_MAX))
             except MembershipError as refusal:
+                if self._may_be_too_early(refusal, deadline):
+                    await asyncio.sleep(OPENING_PAUSE_SECONDS)
+                    continue
                 # This member belongs to another cluster; the others may not.
                 others = [other for other in members if other != member]
                 if refusal.status != HTTPStatus.CONFLICT or not others:
@@ -263,7 +266,7 @@ class _RequestedChange:
                 return self._changed(response, member)
             reason = printable(response.body, _REASON_LENGTH_MAX)
             text = f"{member} answered {response.status}{': ' if reason else ''}{reason}"
-            if response.status in _RETRIED or self._may_open_port_soon(reason):
+            if response.status in _RETRIED:
                 raise _RetryError(text, member, response.status, _retry_after(response))
             if response.status not in _REDIRECTED:
                 raise self._refusal(text, response.status, member)
@@ -273,15 +276,22 @@ class _RequestedChange:
                 route = " -> ".join((*asked, member))
                 raise _RetryError(f"redirected in a loop: {route}", member, response.status)
 
-    def _may_open_port_soon(self, reason: str) -> bool:
-        """Return whether the leader has refused a join only because it came before the port."""
+    def _may_be_too_early(self, refusal: MembershipError, deadline: float) -> bool:
+        """Return whether to repeat a refused join, because it may have come before the port.
+
+        A leader that cannot dial the joining server answers 403, as it does for other causes.
+        """
         own = self._own_endpoint
-        if self._kind is not ChangeKind.JOIN or own is None or not _CLOSED_PORT.search(reason):
+        if self._kind is not ChangeKind.JOIN or own is None:
+            return False
+        if refusal.status != HTTPStatus.FORBIDDEN or isinstance(refusal, AddressTakenError):
             return False
         now = asyncio.get_running_loop().time()
-        if self._first_refused_at is None and not own.was_reached:
-            self._first_refused_at = now
-        return self._first_refused_at is not None and now < self._first_refused_at + OPENING_SECONDS
+        if self._opening_ends_at is None:
+            if own.was_reached:
+                return False
+            self._opening_ends_at = min(now + OPENING_SECONDS, deadline - OPENING_PAUSE_SECONDS)
+        return now + OPENING_PAUSE_SECONDS < self._opening_ends_at
 
     async def _call(self, member: ServerAddress, deadline: float) -> ClientResponse:
         own = self._own_endpoint

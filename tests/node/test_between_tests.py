@@ -1,7 +1,7 @@
 """`raft_in_memory` ends what a test has left of a node, and leaves the runs of fixtures alone."""
 
 import asyncio
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from logging import WARNING
 
@@ -11,8 +11,9 @@ from starlette.applications import Starlette
 from starlette.responses import JSONResponse
 from starlette.routing import Route
 
-from rafthttp import Node, StateMachine, command
+from rafthttp import ConfigError, Node, RaftHttpError, StateMachine, command
 from rafthttp.host.role import ProcessRole, use_role
+from rafthttp.node.runner import Runner
 from rafthttp.raft.errors import ShutdownError
 from rafthttp.testing.fixtures import raft_in_memory
 
@@ -163,3 +164,18 @@ def test_a_call_from_another_loop_than_the_fixtures_is_told_what_to_write(
         shared_loop.run(shop.node.start())
         with pytest.raises(RuntimeError, match=r"another event loop.*ASGITransport.*loop_scope"):
             asyncio.run(shop.node.call(Seats.book, "A1"))
+
+
+def test_a_failed_start_is_not_reported_in_the_next_test(one_test, shop, shared_loop, monkeypatch):
+    async def refuse(*_arguments):
+        raise ConfigError("of the first test")
+
+    with one_test(), monkeypatch.context() as patch:
+        patch.setattr(Runner, "start", refuse)
+        with suppress(RaftHttpError, ValueError):  # the response need not be JSON
+            shared_loop.run(shop.by_request())
+        with pytest.raises(RaftHttpError, match="of the first test"):
+            shared_loop.run(shop.node.call(Seats.book, "A1", timeout=0.01))
+    with one_test(), pytest.raises(RaftHttpError) as raised:
+        shared_loop.run(shop.node.call(Seats.book, "A1", timeout=0.01))
+    assert "of the first test" not in str(raised.value)

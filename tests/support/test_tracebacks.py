@@ -74,3 +74,14 @@ def test_the_frames_of_a_failed_import_lack_the_cause_which_the_caller_reports()
     assert "Node(Tags)" in frames
     assert frames.count('File "') == 1
     assert "has a set" not in frames
+
+
+def test_a_refusal_keeps_its_notes():
+    refusal = ConfigError("the data do not fit")
+    refusal.add_note("in the field price")
+    assert format_failure(refusal) == "ConfigError: the data do not fit\nin the field price"
+
+
+def test_a_syntax_error_shows_its_place_although_it_has_no_frame():
+    error = SyntaxError("invalid syntax", ("shop.py", 3, 1, "def book(:"))
+    assert 'File "shop.py", line 3' in format_frames(error)

@@ -123,6 +123,16 @@ def test_a_lazy_import_gives_the_usual_checksum_or_none(load, is_loaded):
     assert shop._define().source == (usual if has_source else "")
 
 
+def test_a_module_that_is_listed_as_lazy_and_not_loaded_gives_no_checksum(load, monkeypatch):
+    shop = load()
+    package = sys.modules[shop.__module__.removesuffix(".shop")]
+    # Python 3.15 leaves these traces of a lazy import, so any Python can run this test.
+    monkeypatch.setattr(sys, "lazy_modules", {package.texts.__name__}, raising=False)
+    monkeypatch.delitem(sys.modules, package.texts.__name__)
+    monkeypatch.delattr(package, "texts")
+    assert shop._define().source == ""
+
+
 def test_a_lazy_import_of_a_library_keeps_the_checksum(load):
     helper = "import tabnanny\ndef last_word(text): return tabnanny.text"
     usual = "def last_word(text): return text.split()[1]"

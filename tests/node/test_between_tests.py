@@ -1,7 +1,7 @@
 """`raft_in_memory` ends what a test has left of a node, and leaves the runs of fixtures alone."""
 
 import asyncio
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from functools import partial
 from logging import WARNING
 
@@ -11,6 +11,7 @@ from starlette.applications import Starlette
 from starlette.responses import JSONResponse
 from starlette.routing import Route
 
+from harness.waiting import until
 from rafthttp import ConfigError, Node, RaftHttpError, StateMachine, command
 from rafthttp.host.role import ProcessRole, use_role
 from rafthttp.node.runner import Runner
@@ -179,3 +180,38 @@ def test_a_failed_start_is_not_reported_in_the_next_test(one_test, shop, shared_
     with one_test(), pytest.raises(RaftHttpError) as raised:
         shared_loop.run(shop.node.call(Seats.book, "A1", timeout=0.01))
     assert "of the first test" not in str(raised.value)
+
+
+def test_a_test_is_empty_after_one_that_has_closed_its_loop_without_a_stop(one_test, shop):
+    with one_test(), closing(asyncio.new_event_loop()) as loop:
+        assert loop.run_until_complete(shop.without_stop()) == 1
+    with one_test():
+        assert asyncio.run(shop.in_block()) == 1
+
+
+def test_tasks_run_after_a_test_that_has_left_a_lifespan_open(one_test, shop, shared_loop):
+    greeted = []
+
+    @shop.node.task
+    async def greet() -> None:
+        greeted.append(True)
+
+    async def send_a_task():
+        async with shop.node:
+            await shop.node.enqueue(greet)
+            await until(lambda: greeted)
+
+    async def open_the_lifespan():
+        events = asyncio.Queue()
+        replies = asyncio.Queue()
+        events.put_nowait({"type": "lifespan.startup"})
+        lifespan = asyncio.create_task(shop.app({"type": "lifespan"}, events.get, replies.put))
+        assert await replies.get() == {"type": "lifespan.startup.complete"}
+        return lifespan
+
+    with one_test():
+        left_open = shared_loop.run(open_the_lifespan())
+    with one_test():
+        shared_loop.run(send_a_task())
+    left_open.cancel()
+    assert greeted == [True]

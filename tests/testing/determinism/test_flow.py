@@ -232,6 +232,7 @@ VARYING = [
     "timezone.now()",
     "time.time()",
     "int(time.monotonic() * 1e9)",
+    "time.clock_gettime_ns(time.CLOCK_REALTIME)",
     "random.random()",
     "random.gauss(0, 1)",
     "random.sample(self.deck, 20)",

@@ -32,7 +32,11 @@ _FUNCTIONS: Final = {
     "pendulum": "now today",
     "arrow": "now utcnow",
 }
-"""By their modules. Each call returns another value."""
+"""By their modules. Each call returns another value.
+
+A node refuses a default that calls one, so a further name would stop programs that start today.
+A name that only pytest's summary should know belongs in `testing/determinism/sources.py`.
+"""
 _WITHOUT_TIME: Final = {
     "time": {"localtime": 0, "gmtime": 0, "ctime": 0, "asctime": 0, "strftime": 1},
     "django.utils.timezone": {"localtime": 0, "localdate": 0},

@@ -27,6 +27,16 @@ _BY_MODULE: Final = {
 }
 """The others make secrets, for which `self.entry.random` is too easy to predict."""
 
+_FURTHER_CLOCKS: Final = [
+    "clock_gettime",
+    "clock_gettime_ns",
+    "process_time",
+    "process_time_ns",
+    "thread_time",
+    "thread_time_ns",
+]
+"""The clocks of `time` that `varying_module` does not know."""
+
 _OF_IDS: Final = {
     "bson": ["ObjectId"],
     "nanoid": ["generate"],
@@ -42,6 +52,8 @@ def advice_for(function: Any, argument_count: int) -> str | None:
     """Return what to write in place of a call, or None if every member gets the same from it."""
     if (module := varying_module(function, argument_count)) is not None:
         return _BY_MODULE.get(module, _FOR_OTHERS)
+    if is_among(function, "time", _FURTHER_CLOCKS):
+        return _FOR_TIME
     owner = owner_of(function)
     if issubclass(type(owner), type) and issubclass(owner, date) and function.__name__ in OF_DATES:
         return _FOR_TIME

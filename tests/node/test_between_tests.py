@@ -1,6 +1,7 @@
 """`raft_in_memory` ends what a test has left of a node, and leaves the runs of fixtures alone."""
 
 import asyncio
+import gc
 from contextlib import closing, contextmanager, suppress
 from functools import partial
 from logging import WARNING
@@ -182,11 +183,13 @@ def test_a_failed_start_is_not_reported_in_the_next_test(one_test, shop, shared_
     assert "of the first test" not in str(raised.value)
 
 
+@pytest.mark.slow
 def test_a_test_is_empty_after_one_that_has_closed_its_loop_without_a_stop(one_test, shop):
     with one_test(), closing(asyncio.new_event_loop()) as loop:
         assert loop.run_until_complete(shop.without_stop()) == 1
     with one_test():
         assert asyncio.run(shop.in_block()) == 1
+    gc.collect()  # or asyncio logs the tasks of the closed loop during another test
 
 
 def test_tasks_run_after_a_test_that_has_left_a_lifespan_open(one_test, shop, shared_loop):

@@ -1,7 +1,8 @@
 """Keep the cause of a failed start in sight: leave out the frames that the user cannot act on.
 
 Those are the frames of this package and of Python's library. The application's frames stay, as do
-those of other packages. An error that this package did not mean to raise keeps all its frames.
+those of other packages. An error that this package did not mean to raise keeps all frames from the
+application's first one on, and all of them if the application has none.
 """
 
 from __future__ import annotations

@@ -16,6 +16,8 @@ from rafthttp.testing.determinism.values import ANY, CONSTANTS, Value
 _DEPTH_MAX: Final = 3
 _KEYS_MAX: Final = 50
 """A larger dictionary holds data, and not the fields of an object."""
+_PARTS_MAX: Final = 1000
+"""Of one argument, at its deepest level. The parts of a part share its allowance."""
 
 
 class Shape(NamedTuple):
@@ -35,7 +37,7 @@ class Shape(NamedTuple):
         return value
 
 
-def shape_of(argument: Any, depth: int = 0) -> Shape:
+def shape_of(argument: Any, depth: int = 0, parts_max: int = _PARTS_MAX) -> Shape:
     """Return the shape of an argument."""
     kind: Any = type(argument)
     if kind in CONSTANTS:
@@ -43,14 +45,17 @@ def shape_of(argument: Any, depth: int = 0) -> Shape:
     if depth == _DEPTH_MAX:
         return Shape(kind)
     if kind in (list, tuple) and argument:
-        return Shape(kind, parts=((ANY, shape_of(argument[0], depth + 1)),))
+        return Shape(kind, parts=((ANY, shape_of(argument[0], depth + 1, parts_max)),))
     if kind is dict and len(argument) <= _KEYS_MAX:
         parts = {key: part for key, part in argument.items() if type(key) is str}
         has_all_parts = len(parts) == len(argument)
     else:
         parts = {field.name: _attribute(argument, field.name) for field in fields_of(kind)}
         has_all_parts = bool(parts)
-    shapes = tuple((key, shape_of(part, depth + 1)) for key, part in parts.items())
+    if len(parts) > parts_max:
+        return Shape(kind)
+    share = parts_max // max(len(parts), 1)
+    shapes = tuple((key, shape_of(part, depth + 1, share)) for key, part in parts.items())
     return Shape(kind, parts=shapes, has_all_parts=has_all_parts)
 
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import ast
 import sys
+from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
@@ -20,6 +21,8 @@ from rafthttp.testing.determinism.values import UNKNOWN, Cause, Value, either
 _DEPTH_MAX: Final = 10
 _CALLS_MAX: Final = 1000
 """A command's helpers are followed so deep and so often. Each call may branch into further ones."""
+_REPEATS_MAX: Final = 20
+"""Of one helper, so that a few that call each other leave calls for the rest of the command."""
 
 
 def find_causes(
@@ -42,12 +45,15 @@ class _Run:
         self.objects = Objects(machine, functions, self.writes, self._follow)
         self._entered: list[ast.AST] = []
         self._call_count = 0
+        self._repeats = Counter[ast.AST]()
 
     def _follow(self, function: Function, call: Call) -> Value:
-        self._call_count += 1
-        is_too_far = len(self._entered) >= _DEPTH_MAX or self._call_count > _CALLS_MAX
-        if is_too_far or function.definition in self._entered:
+        is_too_far = len(self._entered) >= _DEPTH_MAX or self._call_count >= _CALLS_MAX
+        is_too_often = self._repeats[function.definition] >= _REPEATS_MAX
+        if is_too_far or is_too_often or function.definition in self._entered:
             return Value()
+        self._call_count += 1
+        self._repeats[function.definition] += 1
         self._entered.append(function.definition)
         expressions = Expressions(function, _variables(function, call), self.objects, self.writes)
         if isinstance(function.definition, ast.Lambda):

@@ -51,7 +51,7 @@ class Functions:
 
     def __init__(self, package: str) -> None:
         self._package = package
-        self._definitions: dict[str, list[Definition]] = {}
+        self._definitions: dict[str, dict[tuple[int, str], list[Definition]]] = {}
 
     def read(self, wrapper: Any) -> Function | None:
         """Return a function of the application without its decorators. For others, return None."""
@@ -59,12 +59,7 @@ class Functions:
         if type(function) is not FunctionType or not self._is_of_application(function):
             return None
         code = function.__code__
-        found = [
-            definition
-            for definition in self._definitions_in(function)
-            if _first_line(definition) == code.co_firstlineno
-            and getattr(definition, "name", "<lambda>") == code.co_name
-        ]
+        found = self._definitions_in(function).get((code.co_firstlineno, code.co_name), [])
         if len(found) != 1:  # one line may have several lambdas
             return None
         names = ChainMap(_closure_of(function), function.__globals__, vars(builtins))
@@ -84,14 +79,17 @@ class Functions:
         is_installed = "site-packages" in path or "dist-packages" in path
         return package == self._package or not (is_installed or package in sys.stdlib_module_names)
 
-    def _definitions_in(self, function: FunctionType) -> list[Definition]:
+    def _definitions_in(self, function: FunctionType) -> dict[tuple[int, str], list[Definition]]:
+        """Return the functions in the file of this one, by their first line and their name."""
         path = function.__code__.co_filename
         if path not in self._definitions:
-            self._definitions[path] = []
+            self._definitions[path] = {}
             with suppress(SyntaxError):  # the file was edited meanwhile
                 tree = ast.parse("".join(linecache.getlines(path, function.__globals__)))
-                nodes = ast.walk(tree)
-                self._definitions[path] = [node for node in nodes if isinstance(node, Definition)]
+                for node in ast.walk(tree):
+                    if isinstance(node, Definition):
+                        key = (_first_line(node), getattr(node, "name", "<lambda>"))
+                        self._definitions[path].setdefault(key, []).append(node)
         return self._definitions[path]
 
 

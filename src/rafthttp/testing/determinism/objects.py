@@ -26,6 +26,7 @@ _OF_ZONES: Final = ("tzinfo", "tzname", "utcoffset")
 _AFTER_CONSTRUCTOR: Final = ("__post_init__", "__attrs_post_init__", "model_post_init")
 _COMMON_CLASSES: Final = (list, dict, set, str, deque, datetime)
 """If a value's class is unknown, a name that one of these has says nothing about the method."""
+_NESTED_FACTORIES_MAX: Final = 5
 
 
 class _Method(NamedTuple):
@@ -234,7 +235,7 @@ class Objects:
     def _default(self, kind: type, field: Field, call: Call) -> Value:
         if field.factory is None:
             return Value(known=field.default) if type(field.default) in CONSTANTS else Value()
-        if kind in self._building:
+        if kind in self._building or len(self._building) >= _NESTED_FACTORIES_MAX:
             return Value()
         self._building.append(kind)
         function = field.factory.func if type(field.factory) is partial else field.factory

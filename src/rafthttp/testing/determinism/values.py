@@ -57,8 +57,12 @@ class Value:
     def causes(self) -> list[Cause]:
         """Return why this value or any of its parts differs between members."""
         values = [self]
+        seen = {self}
         for value in values:
-            values.extend(part for part in value.parts.values() if part not in values)
+            for part in value.parts.values():
+                if part not in seen:
+                    seen.add(part)
+                    values.append(part)
         return [value.cause for value in values if value.cause is not None]
 
     def truth(self) -> bool | None:

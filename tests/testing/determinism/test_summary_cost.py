@@ -1,0 +1,102 @@
+"""The check's work grows no faster than the code. It is counted in steps of Python, not timed."""
+
+import importlib
+import sys
+
+import pytest
+
+from rafthttp.state.encoding import observation
+from rafthttp.testing.determinism.summary import Summary
+
+HEAD = """
+import dataclasses, time
+from typing import Any
+from rafthttp import StateMachine, command
+
+class Base(StateMachine):
+    data: dict[str, Any]
+
+    def stamp(self):
+        self.data["at"] = time.time()
+
+"""
+
+COMMAND = """
+    @command
+    def run{number}(self, given: Any) -> None:
+        self.data["value"] = {value}
+        self.stamp()
+"""
+
+
+def many_commands(size):
+    helpers = "".join(f"def make{number}():\n    return 1\n" for number in range(size))
+    return helpers, [f"make{number}()" for number in range(size)], None
+
+
+def helpers_that_call_the_next_four_times(size):
+    helpers = "".join(
+        f"def make{number}():\n    return [{f'make{(number + 1) % size}(), ' * 4}]\n"
+        for number in range(size)
+    )
+    return helpers, ["make0()"], None
+
+
+def nested_factories(size):
+    classes = "class Part0:\n    pass\n"
+    for number in range(1, size + 1):
+        field = f"Any = dataclasses.field(default_factory=Part{number - 1})"
+        classes += (
+            f"@dataclasses.dataclass\nclass Part{number}:\n    left: {field}\n    right: {field}\n"
+        )
+    return classes, [f"Part{size}()"], None
+
+
+def cyclic_argument(size):
+    argument = {}
+    argument.update({f"key{number}": argument for number in range(size)})
+    return "", ["given"], argument
+
+
+def count_steps(directory, name, helpers, values, argument):
+    commands = [COMMAND.format(number=number, value=value) for number, value in enumerate(values)]
+    path = directory / f"{name}.py"
+    path.write_text(f"{HEAD}{helpers}class Shop(Base):{''.join(commands)}")
+    importlib.invalidate_caches()
+    machine = importlib.import_module(name).Shop
+    machine._define()
+    del sys.modules[name]
+    summary = Summary(directory)
+    steps = 0
+
+    def count(*_):
+        nonlocal steps
+        steps += 1
+
+    profile = sys.getprofile()
+    sys.setprofile(count)
+    try:
+        with summary.observing():
+            for number in range(len(values)):
+                observation.report(machine, getattr(machine, f"run{number}"), (argument,), {})
+        lines = summary.find_lines()
+    finally:
+        sys.setprofile(profile)
+    assert len(lines) == len(values), "each command is still followed to its last line"
+    return steps
+
+
+@pytest.mark.parametrize(
+    ("case", "size"),
+    [
+        (many_commands, 80),
+        (helpers_that_call_the_next_four_times, 5),
+        (nested_factories, 5),
+        (cyclic_argument, 10),
+    ],
+)
+def test_twice_the_size_takes_little_more_than_twice_the_steps(tmp_path, monkeypatch, case, size):
+    monkeypatch.syspath_prepend(tmp_path)
+    small = count_steps(tmp_path, "small_shop", *case(size))
+    large = count_steps(tmp_path, "large_shop", *case(2 * size))
+    assert large < 2.5 * small

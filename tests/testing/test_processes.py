@@ -175,3 +175,14 @@ async def test_the_simulation_of_the_reference_runs(monkeypatch: pytest.MonkeyPa
     monkeypatch.setattr(sys, "path", [str(ROOT / "examples"), *sys.path])
     page = await run_python(block("docs/reference/state-machines.md", "test_all_copies_agree"))
     await asyncio.to_thread(page.test_all_copies_agree)
+
+
+@pytest.mark.wide
+async def test_the_cause_of_a_failed_start_is_found_behind_much_output(tmp_path, monkeypatch):
+    source = "print('loading\\n' * 20_000)\nraise ValueError('the cause')\n"
+    (tmp_path / "chatty.py").write_text(source)
+    monkeypatch.syspath_prepend(tmp_path)
+    with pytest.raises(RuntimeError, match=r"(?s)chatty\.py.*\nValueError: the cause$") as caught:
+        async with TestCluster("chatty:app", 1):
+            pass
+    assert "loading" not in str(caught.value)

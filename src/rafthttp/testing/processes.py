@@ -387,8 +387,9 @@ class TestCluster:
 
     def _on_line(self, member: Member, line: str) -> None:
         member.output.append(line)
-        if member.start_output is not None and len(member.start_output) < _START_LINES_MAX:
+        if member.start_output is not None:
             member.start_output.append(line)
+            del member.start_output[:-_START_LINES_MAX]
         if finding := line.partition(FINDING)[2]:  # the application may have begun the line
             self._findings[finding] = None
         if self._on_output is not None:

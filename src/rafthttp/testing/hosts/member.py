@@ -26,7 +26,7 @@ class Member:
         environment: its own environment variables.
         output: the last lines that it printed or logged.
         paused: whether it was stopped with `TestCluster.pause`.
-        start_output: what it has printed since its latest start; None once it was ready.
+        start_output: its last lines since its latest start; None once it was ready.
     """
 
     id: str

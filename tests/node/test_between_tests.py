@@ -124,6 +124,37 @@ def test_a_further_request_runs_no_command_again_and_remembers_its_key(one_test)
     assert len(runs) == 3
 
 
+def test_a_further_request_finds_its_lock_free_and_runs_only_its_own_task(one_test):
+    node = Node(Seats)
+    events = {}
+    holders = []
+    reminded = []
+
+    @node.task
+    async def remind(name: str):
+        reminded.append(name)
+        events["task"].set()
+        await asyncio.Event().wait()  # so the loop ends before the acknowledgement
+
+    async def hold_the_stage():
+        async with node.lock("stage", ttl=3600):
+            events["lock"].set()
+            await asyncio.Event().wait()
+
+    async def view(request):
+        events.update(task=asyncio.Event(), lock=asyncio.Event())
+        assert await node.lock_holder("stage") is None
+        holders.append(asyncio.create_task(hold_the_stage()))
+        await node.enqueue(remind, request.path_params["name"])
+        await asyncio.gather(*(event.wait() for event in events.values()))
+        return JSONResponse(reminded)
+
+    app = node.mount(Starlette(routes=[Route("/{name}", view)]))
+    with one_test():
+        answers = [asyncio.run(get(app, name)) for name in ("ada", "bob", "cy")]
+    assert answers == [["ada"], ["ada", "bob"], ["ada", "bob", "cy"]]
+
+
 def test_without_the_fixture_each_loop_begins_with_an_empty_state(shop, caplog):
     with use_role(ProcessRole.TEST):
         assert [asyncio.run(shop.by_request()) for _ in range(2)] == [1, 1]

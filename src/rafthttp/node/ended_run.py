@@ -11,12 +11,21 @@ from collections.abc import Generator
 from contextlib import contextmanager
 from typing import Final
 
+from rafthttp.features.locks.claims import FENCES_MAX
+from rafthttp.features.locks.state import Locks
+from rafthttp.features.queues import operations
+from rafthttp.features.queues.records import Consumer
+from rafthttp.features.queues.state import QueueState
 from rafthttp.member.assembly import InMemory, MemberSetup
 from rafthttp.raft.fsm import FSM
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.runtime.snapshots.copying import SnapshotTarget, TransferProgress, persist
+from rafthttp.state.builtin_client import ClusterClient
 
 _log: Final = logging.getLogger("rafthttp.node")
+
+_CALL_SECONDS: Final = 10.0
+"""A lone member in memory answers at once. This only bounds the wait."""
 
 _tests: Final[list[list[EndedRun]]] = []
 """For each block of `keeping_runs`, the runs to forget at its end."""
@@ -43,6 +52,8 @@ class EndedRun:
     def __init__(self, fsm: FSM) -> None:
         self._fsm = fsm
         self._run: tuple[InMemory, Raft] | None = None
+        self._last_index = 0
+        """The end of the log of the run that was resumed."""
         self.was_resumed = False
 
     def remember(self, setup: MemberSetup, raft: Raft) -> None:
@@ -68,8 +79,31 @@ class EndedRun:
         except Exception as error:  # noqa: BLE001 - the application's; its request still goes on
             _log.warning("%s cannot keep the state of the earlier request: %s", raft.id, error)
             return InMemory()
+        self._last_index = raft.last_index
         self.was_resumed = True
         return setup
+
+    async def free_claims(self, setup: MemberSetup, cluster: ClusterClient[QueueState]) -> None:
+        """After the next start, free the locks and jobs of the ended run, and stop its consumers.
+
+        Otherwise they would block the new run for the rest of their ttl. A consumer keeps the
+        messages that it holds until then: their tasks may have run, and a test counts its calls.
+        """
+        if not (self.was_resumed and isinstance(setup, InMemory)):
+            return
+        await cluster.read_index(timeout=_CALL_SECONDS)
+        claims = cluster.state.claims
+        renewed = {fence: claims[fence].renewed for fence in claims if fence <= self._last_index}
+        for name, consumer in list(cluster.state.consumers.items()):
+            if consumer.held and consumer.fence in renewed:
+                del renewed[consumer.fence]
+                if not consumer.is_stopping:
+                    await _stop_consumer(cluster, name, consumer)
+        ended = list(renewed)
+        for first in range(0, len(ended), FENCES_MAX):
+            fences = ended[first : first + FENCES_MAX]
+            renewals = [renewed[fence] for fence in fences]
+            await cluster.call_within(_CALL_SECONDS, Locks.expire_all, fences, renewals)
 
     def _take_snapshot(self, setup: InMemory, raft: Raft) -> None:
         assert setup.opened is not None, "the run has started"
@@ -84,3 +118,20 @@ class EndedRun:
                 stores.snapshots, index, term, latest.configuration, latest.index
             )
             persist(target, self._fsm.snapshot(), TransferProgress(index))
+
+
+async def _stop_consumer(cluster: ClusterClient[QueueState], name: str, consumer: Consumer) -> None:
+    """Say in a consumer's name that it takes no further messages."""
+    update = operations.Update(
+        consumer=name,
+        fence=consumer.fence,
+        turn=consumer.turn + 1,
+        wish=({}, 0),
+        settled=[],
+        fetches=[],
+        leaves=False,
+        concurrency=consumer.concurrency,
+        takes_reports=consumer.takes_reports,
+        is_stopping=True,
+    )
+    await cluster.call_within(_CALL_SECONDS, QueueState.consume, 0, operations.encode(update))

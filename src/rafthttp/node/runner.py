@@ -322,6 +322,8 @@ class Runner:
             check_unclaimed(self._state.fsm, None if stores is None else stores.log)
             await self._assembly.start(stack, tasks)
             self._offer_table()
+            if (features := self.parts().features) is not None:
+                await self.ended_run.free_claims(self.member_setup, features.cluster)
             if self._typed is not None and not (self.keeps_data or self._is_in_test()):
                 warning = warn_of_state_in_memory(tasks.owner, self._typed.cluster.state)
                 tasks.start("warns of a state in memory", warning)

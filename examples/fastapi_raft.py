@@ -2,8 +2,8 @@
 
     TOKEN=… NAME=n2 ADDRESS=HOST:PORT JOIN=HOST:PORT uvicorn fastapi_raft:app --port PORT
 
-Without JOIN, it begins a new cluster. Its data is in the directory NAME. Ctrl-C stops the member,
-and `POST /leave` also removes it from the cluster.
+`POST /bootstrap` lets one member begin the cluster, which the others then join. The data is in the
+directory NAME. Ctrl-C stops a member, and `POST /leave` also removes it from the cluster.
 """
 
 import asyncio
@@ -21,6 +21,7 @@ from typing import Annotated, BinaryIO
 
 from fastapi import Depends, FastAPI, Header, HTTPException, Request, Response
 from fastapi.responses import JSONResponse, RedirectResponse
+from starlette.routing import Route, WebSocketRoute
 
 from rafthttp import (
     FSM,
@@ -33,6 +34,7 @@ from rafthttp import (
     Outcome,
     RaftError,
     Server,
+    ServerAddress,
     ServerID,
 )
 from rafthttp.http import (
@@ -109,16 +111,14 @@ async def lifespan(app: FastAPI) -> AsyncGenerator[None]:
     layer = Layer("/raft", ADDRESS, handler, dial_tcp(), headers=credentials)
     log_store = SqliteStore.open(NAME, NAME)
     snapshots = FileSnapshotStore(Path(NAME, "snapshots"))
-    is_new = not has_existing_state(log_store, snapshots)
+    if not has_existing_state(log_store, snapshots):
+        log.info("%s has no data, and waits for a cluster to join or for POST /bootstrap", NAME)
     raft = await Raft.start(Config(NAME), store, log_store, snapshots, NetworkTransport(layer))
     app.state.raft = raft
     app.state.leaves = False
     async with asyncio.TaskGroup() as tasks, AsyncExitStack() as stack:
         stack.push_async_callback(raft.shutdown, hand_over=1)  # closes the handler and the stores
         tasks.create_task(handle_change_requests(raft, handler.requests()))  # ends with the handler
-        if is_new and not JOIN:
-            log.info("%s begins a new cluster, because it has no data and no JOIN", NAME)
-            await raft.bootstrap_cluster(Configuration((Server(NAME, layer.address),)))
         # In the background: the leader dials this member, whose port opens only after the `yield`.
         joining = tasks.create_task(join(raft, layer))
         try:
@@ -130,7 +130,8 @@ async def lifespan(app: FastAPI) -> AsyncGenerator[None]:
 
 
 def list_addresses(raft: Raft) -> list[str]:
-    return [server.address for server in raft.get_configuration().configuration] + JOIN
+    known = [server.address for server in raft.get_configuration().configuration]
+    return list(dict.fromkeys([*known, *JOIN, ADDRESS]))
 
 
 async def join(raft: Raft, layer: Layer) -> None:
@@ -159,8 +160,8 @@ async def leave(raft: Raft, layer: Layer) -> None:
 # -- the application
 
 app = FastAPI(lifespan=lifespan, dependencies=[Depends(require_token)])
-app.add_route("/raft", handler)
-app.router.add_websocket_route("/raft", handler)  # for web servers that keep their sockets
+app.routes.append(Route("/raft", handler))
+app.routes.append(WebSocketRoute("/raft", handler))  # for web servers that keep their sockets
 
 
 @app.exception_handler(RaftError)
@@ -189,6 +190,12 @@ async def get_members() -> dict[str, object]:
     leader = raft.leader_with_id()
     voters = raft.get_configuration().configuration.voters
     return {"leader": leader and leader.id, "voters": sorted(voter.id for voter in voters)}
+
+
+@app.post("/bootstrap", status_code=204)
+async def begin_cluster() -> None:
+    # A start never does this by itself: a member that has lost its disk would begin a second one.
+    await app.state.raft.bootstrap_cluster(Configuration((Server(NAME, ServerAddress(ADDRESS)),)))
 
 
 @app.post("/snapshot", status_code=204)

@@ -43,15 +43,24 @@ def ask(terminal, method, url, token="ours"):
     )
 
 
+def ask_members(terminal, port):
+    try:
+        return ask(terminal, "GET", f"{port}/members").json()
+    except httpx.TransportError:
+        return None
+
+
 def wait_for_leader(terminal, port, voters):
     def has_leader():
-        try:
-            members = ask(terminal, "GET", f"{port}/members").json()
-        except httpx.TransportError:
-            return False
-        return members["voters"] == voters and members["leader"] in voters
+        members = ask_members(terminal, port)
+        return members and members["voters"] == voters and members["leader"] in voters
 
     wait_until(has_leader, f"a leader among {voters}")
+
+
+def bootstrap(terminal):
+    wait_until(lambda: ask_members(terminal, 8001), "n1 answers")
+    terminal.run(block(PAGE, "/bootstrap"))
 
 
 def unexpected_lines(server):
@@ -61,10 +70,11 @@ def unexpected_lines(server):
 def test_three_members_replicate_and_the_leader_leaves(terminal):
     commands = start_commands()
     n1, n2, n3 = map(terminal.start, commands)
+    bootstrap(terminal)
     n2.wait_for("n2 has joined")
     n3.wait_for("n3 has joined")
     assert [unexpected_lines(server) for server in (n1, n2, n3)] == [[], [], []]
-    assert ["begins a new cluster" in one.output() for one in (n1, n2, n3)] == [True, False, False]
+    assert ask(terminal, "POST", "8002/bootstrap").status_code == 503, "it has a cluster"
 
     assert ask(terminal, "DELETE", "8001/raft?id=n3", token="theirs").status_code == 401
     assert ask(terminal, "POST", "8001/leave", token="theirs").status_code == 401
@@ -96,6 +106,14 @@ def test_three_members_replicate_and_the_leader_leaves(terminal):
         assert not re.search("Traceback|ERROR|WARNING", server.output())
 
 
+def test_a_member_without_data_accepts_no_write_by_itself(terminal):
+    """It may have lost its disk while the others are down."""
+    terminal.start(start_commands()[0]).wait_for("n1 has no data")
+    members = wait_until(lambda: ask_members(terminal, 8001), "n1 answers")
+    assert members == {"leader": None, "voters": []}
+    assert ask(terminal, "PUT", "8001/values/colour?value=red").status_code == 503
+
+
 def test_an_empty_token_is_refused(terminal):
     """A request without the header would match it."""
     server = terminal.start(start_commands()[0].replace("TOKEN=ours", "TOKEN="))
@@ -109,6 +127,7 @@ def test_an_empty_token_is_refused(terminal):
 def test_a_member_that_has_left_joins_again_at_its_next_start(terminal, leaving):
     commands = start_commands()
     servers = [terminal.start(command) for command in commands[:2]]
+    bootstrap(terminal)
     servers[1].wait_for("n2 has joined")
     ask(terminal, "POST", f"{8001 + leaving}/leave").raise_for_status()
     assert servers[leaving].wait(60) == 0
@@ -134,6 +153,7 @@ def test_a_member_that_has_left_joins_again_at_its_next_start(terminal, leaving)
 def test_a_member_leaves_from_a_worker_process_of_its_server(terminal, server):
     commands = start_commands()
     n1 = terminal.start(commands[0].partition("uvicorn")[0] + server)
+    bootstrap(terminal)
     terminal.start(commands[1]).wait_for("n2 has joined")
     ask(terminal, "POST", "8001/leave").raise_for_status()
     assert n1.wait(20) == 0

@@ -209,5 +209,6 @@ async def leave_and_stop() -> str:
         app.state.leaves = True
         # Some servers run the application in a child process, which cannot stop them by itself.
         server = multiprocessing.parent_process() or multiprocessing.current_process()
+        assert server.pid is not None, "it runs"
         os.kill(server.pid, signal.SIGINT)  # as Ctrl-C does
     return f"{NAME} leaves, and stops"

@@ -195,7 +195,9 @@ def test_a_call_from_another_loop_than_the_fixtures_is_told_what_to_write(
 ):
     with one_test():
         shared_loop.run(shop.node.start())
-        with pytest.raises(RuntimeError, match=r"another event loop.*ASGITransport.*loop_scope"):
+        with pytest.raises(
+            RuntimeError, match=r"another event loop.*ASGITransport.*loop_scope.*`with "
+        ):
             asyncio.run(shop.node.call(Seats.book, "A1"))
 
 

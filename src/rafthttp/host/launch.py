@@ -20,6 +20,7 @@ from rafthttp.host.place.origin import Origin, entry_module
 from rafthttp.host.place.place import MemberPlace
 from rafthttp.host.place.starting import Starting
 from rafthttp.host.protocol.messages import Hello, Supervision
+from rafthttp.raft.errors import ConfigError
 from rafthttp.raft.support.forks import spawning
 from rafthttp.support.secrecy import hides_variables
 
@@ -208,11 +209,21 @@ def _spawn_member(order: LaunchOrder) -> None:
 
 
 def python() -> str:
-    """Return the interpreter. Under uWSGI, `sys.executable` is the web server."""
+    """Return the interpreter. Under uWSGI, `sys.executable` is the web server.
+
+    Raises:
+        ConfigError: this is a frozen program, as from PyInstaller, and so has none.
+    """
     if Path(sys.executable or "").name.lower().startswith(("python", "pypy")):
         return sys.executable
     names = ("python{}.{}".format(*sys.version_info), "python3")
     candidates = [
         Path(prefix, "bin", name) for prefix in (sys.prefix, sys.base_prefix) for name in names
     ]
-    return os.fspath(next((path for path in candidates if path.exists()), candidates[0]))
+    found = next((path for path in candidates if path.exists()), None)
+    if found is None and getattr(sys, "frozen", False):
+        raise ConfigError(
+            "a frozen program has no interpreter with which to start a member process. Let the"
+            " member run in this process: use `with node.in_thread():`, or workers=False"
+        )
+    return os.fspath(found or candidates[0])

@@ -260,7 +260,8 @@ class Runner:
             if given_role() is ProcessRole.TEST:
                 text += (
                     ". In an async test, use httpx.ASGITransport in place of TestClient, and give"
-                    " the test the same loop_scope as the fixture that starts the node"
+                    " the test the same loop_scope as the fixture that starts the node. For"
+                    " requests that overlap, write `with TestClient(app) as client:`"
                 )
             raise RuntimeError(text)
         return serving

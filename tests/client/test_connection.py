@@ -6,6 +6,7 @@ import signal
 import socket
 import sys
 import threading
+import traceback
 from contextlib import closing
 
 import pytest
@@ -136,14 +137,18 @@ def test_an_idle_websocket_answers_pings_and_ends_with_a_close_frame():
 @pytest.mark.slow
 @pytest.mark.varying
 @pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
-def test_a_forked_child_cannot_use_the_connection(ends):
+def test_a_forked_child_cannot_use_the_connection(ends, monkeypatch):
     connection, theirs = ends
     theirs.send(frame(200, b"answer"))
+    # pytest would keep an error of a hook of the fork to itself, in the child.
+    monkeypatch.setattr(sys, "unraisablehook", sys.__unraisablehook__)
     if not (child := os.fork()):
         try:
-            connection.call(b"child", 1)
+            print("the child has got", connection.call(b"child", 1), flush=True)
         except ForwardError:
             os._exit(0)
+        except BaseException:  # noqa: BLE001 - shown on a failure
+            print(traceback.format_exc(), flush=True)
         finally:
             os._exit(1)
     assert os.waitpid(child, 0)[1] == 0

@@ -13,6 +13,7 @@ import pytest
 from django.utils import timezone
 
 from rafthttp.raft.types import Log, LogType
+from rafthttp.state.marks.pydantic_switches import _extend_pydantic
 from rafthttp.testing.determinism.summary import Summary
 from rafthttp.testing.typed_replicas import Copy
 
@@ -410,9 +411,10 @@ SELDOM_DIFFERENT = [
 
 @pytest.fixture(scope="module", autouse=True)
 def django_clock():
-    """Give Django's clock its two settings, without configuring Django for this process."""
+    """Give Django's clock its settings, without configuring Django for this process."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(timezone, "settings", SimpleNamespace(USE_TZ=True, TIME_ZONE="UTC"))
+        settings = SimpleNamespace(USE_TZ=True, TIME_ZONE="UTC", USE_DEPRECATED_PYTZ=False)
+        patch.setattr(timezone, "settings", settings)
         yield
     timezone.get_default_timezone.cache_clear()
 
@@ -484,6 +486,12 @@ def test_so_is_each_value_in_each_use(judge, use):
 
 def test_factories_methods_and_conditions_are_followed(judge):
     assert judge(WRONG) == (WRONG, WRONG)
+
+
+def test_a_models_own_constructor_is_followed_after_a_mark_has_changed_pydantic(judge):
+    _extend_pydantic()
+    bodies = ["self.keep(Named(name).id)"]
+    assert judge(bodies) == (bodies, bodies)
 
 
 def test_a_right_command_is_not_named(judge):

@@ -87,7 +87,8 @@ class Objects:
         if type(found) in (property, cached_property):
             getter = self._functions.read(found.fget if type(found) is property else found.func)
             return Value() if getter is None else self._run(getter, Call("", "", [holder]))
-        if type(found) is FunctionType or self._functions.read(found) is not None:
+        is_function = type(found) is FunctionType or _is_constructor_of_models(found)
+        if is_function or self._functions.read(found) is not None:
             return Value(known=_Method(found, holder))
         return Value() if inspect.isdatadescriptor(found) else Value(known=found)
 
@@ -259,8 +260,12 @@ def _by_keyword(kind: type, call: Call) -> dict[str, Value]:
 
 
 def _is_constructor_of_models(function: Any) -> bool:
+    """Once a `Was` has been pending, pydantic's class has a switch in place of that function."""
     pydantic = sys.modules.get("pydantic.main")
-    return pydantic is not None and function is pydantic.BaseModel.__init__
+    if pydantic is None:
+        return False
+    model = pydantic.BaseModel
+    return function is model.__init__ or function is static_attribute(model, "__init__")
 
 
 def _is_class(value: Any) -> bool:

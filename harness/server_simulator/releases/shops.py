@@ -45,7 +45,7 @@ class ShopHost(Host):
         shop: the class of the running process.
         answered_at: when the last read began that the running process has answered.
         forbidden: effects with which its copy must not answer, because it is known to differ.
-        is_rejoining: whether it has lost its disk, and has answered no read since.
+        is_rejoining: whether it has lost its disk, and has answered no read as a voter since.
         has_rejoined: whether copies have differed meanwhile, so that it outvotes nobody.
         refusal: why the running process has refused to start.
         may_be_too_old: whether it has gone back from a release that all members have had.
@@ -275,7 +275,12 @@ class Shops(Hosts):
                 if host.forbidden and all(effects.get(n) == e for n, e in host.forbidden.items()):
                     raise InvariantError(f"outvoted: {host.id} answers, though it differs")
                 host.answered_at = began
-                if host.is_rejoining:  # its source may have come to differ since the loss
+                # Its source may have come to differ since the loss, or before its new vote.
+                if host.is_rejoining and _has_vote(node):
                     host.is_rejoining = False
                     host.has_rejoined |= bool(self.ledger.disputed)
             await asyncio.sleep(self.rng.uniform(0.02, 0.25))
+
+
+def _has_vote(node: Node) -> bool:
+    return node.raft.get_configuration().configuration.has_vote(node.raft.id)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import ast
 import hashlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from decimal import Decimal
 from itertools import groupby
 from typing import Any, Final
@@ -53,8 +53,9 @@ def _spell(syntax: object, fields_of: Callable[[ast.AST], dict[str, Any]]) -> It
 
 def _fields_of(node: ast.AST) -> dict[str, Any]:
     """Return the fields that count and are in use."""
-    # Only new syntax has a node that the table lacks, so no earlier Python can disagree about it.
-    names = FIELDS.get(type(node).__name__, sorted(dict(ast.iter_fields(node))))
+    names: Sequence[str] | None = FIELDS.get(type(node).__name__)
+    if names is None:  # new syntax, about which no earlier Python can disagree
+        names = sorted(name for name, _ in ast.iter_fields(node))
     fields = {name: getattr(node, name, None) for name in names}
     if isinstance(node, ast.Import | ast.ImportFrom):
         fields["is_lazy"] = fields["is_lazy"] or None  # 0 from Python 3.15 on

@@ -19,6 +19,7 @@ from rafthttp.raft.errors import MissedBroadcastsError as MissedBroadcastsError
 from rafthttp.raft.errors import NotLeaderError as NotLeaderError
 from rafthttp.raft.errors import Outcome as Outcome
 from rafthttp.raft.errors import OverloadedError as OverloadedError
+from rafthttp.raft.errors import PausedError as PausedError
 from rafthttp.raft.errors import QueueFullError as QueueFullError
 from rafthttp.raft.errors import RaftError as RaftError
 from rafthttp.raft.errors import RaftHttpError as RaftHttpError

@@ -42,6 +42,7 @@ from rafthttp.member.releases.lacking_commands import LackingCommands
 from rafthttp.member.releases.migration import Migrator
 from rafthttp.member.releases.migration_backups import MigrationBackups
 from rafthttp.member.releases.offer import Offer
+from rafthttp.member.releases.restored_pause import end_restored_pause
 from rafthttp.member.releases.trials import Trials
 from rafthttp.raft.errors import (
     EntryTooLargeError,
@@ -248,6 +249,7 @@ class Agreement:
         self.activator.note_leadership(term)
         if fsm.awaits_round(term) and self._guard.condition is CopyCondition.USABLE:
             await raft.read_index(timeout=ANSWER_SECONDS)  # the log may have later rules
+        await end_restored_pause(raft, fsm)
         index = fsm.history.recent(self._next_index)
         results_after = max(self._judged_index, fsm.history.floor)
         # Until its first round has shown why, a leader with a migration lets no read go on.

@@ -226,6 +226,7 @@ class Node(Generic[M]):
                 given.typed, self._replicate, self._read_index, self._call_timeout
             )
             self._typed.on_end_reads = partial(vars(self).pop, "state", None)
+            self._typed.fsm.on_awaits_activation = self._typed.on_end_reads
         self.applies_once: Final = given.applies_once
         """Whether a command that is sent several times is applied once."""
         self.config = Config() if config is None else config
@@ -450,10 +451,13 @@ class Node(Generic[M]):
         Raises:
             ShutdownError: this process has no copy, because it uses `wsgi` or only a
                 `Client(node)`. Call a query. Or the member withholds its copy.
+            PausedError: the application is paused, and this release is not active yet.
         """
         if self._runner.lacks_state:
             raise ShutdownError(self._runner.why_not_running().text)
         self._check_copy()
+        if self._typed is not None:
+            self._typed.fsm.check_may_serve()
         state: M = self._given.state
         return state
 
@@ -540,8 +544,8 @@ class Node(Generic[M]):
         with tracing.call_span("read"):
             if (patience := find_patience()) is FAIL_FAST:
                 await self._for_call().requests.read_index(None)
-                if self._typed is not None and self._typed.fsm.rules.needs_trial:
-                    await self._typed.calls.wait_for_migration()
+                if self._typed is not None and self._typed.fsm.rules.differ:
+                    await self._typed.calls.wait_for_release()
             else:
                 await self._limit_patience(patience).repeat(self._wait_readable, Effect.HARMLESS)
         state: M = self._given.state

@@ -12,7 +12,8 @@ RaftHttpError
 │   ├── LeadershipLostError          unknown: the leader lost its role before the commit
 │   ├── LeadershipTransferError      a transfer failed, or one is running
 │   ├── OverloadedError              definite: too many commands or bytes are pending
-│   │   └── QueueFullError           definite: a queue has reached its limit
+│   │   ├── QueueFullError           definite: a queue has reached its limit
+│   │   └── PausedError              an operator has paused the application for a release
 │   ├── EntryTooLargeError           definite: the command is too large
 │   ├── TimedOutError                the timeout passed
 │   ├── ShutdownError                the server was shut down
@@ -138,6 +139,13 @@ class OverloadedError(RaftError):
 
 class QueueFullError(OverloadedError):
     """A queue, or all queues together, have reached their limit. Nothing was enqueued."""
+
+
+class PausedError(OverloadedError):
+    """An operator has paused the application's commands, to deploy a release. Try again later.
+
+    The outcome is definite, unless an earlier attempt of the same call has had no answer.
+    """
 
 
 class EntryTooLargeError(RaftError):

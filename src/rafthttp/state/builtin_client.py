@@ -2,31 +2,19 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
-from typing import Any, Concatenate, Final, Generic, ParamSpec, TypeVar, cast
+from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, cast
 
 from rafthttp.raft.errors import VersionError
 from rafthttp.state.builtin.feature_state import FeatureState
 from rafthttp.state.calls import StateCalls
-from rafthttp.state.encoding.methods import MAGIC
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.replica.rules import OR_HELD
 from rafthttp.state.sessions.attempts import urgently
-from rafthttp.state.sessions.envelope import ENVELOPE_SIZE_BYTES
-from rafthttp.state.sessions.envelope import MAGIC as ENVELOPE_MAGIC
 
 _P = ParamSpec("_P")
 _R = TypeVar("_R")
 _State_co = TypeVar("_State_co", bound=FeatureState, covariant=True)
-
-_OF_APPLICATION: Final = re.compile(re.escape(MAGIC) + rb"\x92.(?!raft\.)", re.DOTALL)
-
-
-def is_of_application(entry: bytes) -> bool:
-    """Return whether an entry, with any envelope, calls a command that is not the library's."""
-    start = ENVELOPE_SIZE_BYTES if entry.startswith(ENVELOPE_MAGIC) else 0
-    return _OF_APPLICATION.match(entry, start) is not None
 
 
 class ClusterClient(Generic[_State_co]):

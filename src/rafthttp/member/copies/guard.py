@@ -188,11 +188,11 @@ class CopyGuard:
     def why_not_ready(self) -> str | None:
         """Return why this copy keeps the member from being ready, or None."""
         too_old = self._fsm.rules.of[self._fsm.application._prefix].why_too_old
-        if too_old is None or self._control.withheld is not None:
+        if too_old is None or self._fsm.is_paused or self._control.withheld is not None:
             return self._control.withheld
         return (
             f"{self._raft.id} can apply no command: {too_old}. Start this release on all members,"
-            " or lower `oldest`"
+            " or lower `oldest`. To deploy it one by one, begin with `rafthttp release pause`"
         )
 
     @property

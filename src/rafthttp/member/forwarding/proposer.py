@@ -9,7 +9,8 @@ A new leader whose program is not active holds commands back until it has tried 
 does a sole member that has waited for the first command of its application.
 
 The leader refuses the application's commands while the members try a migration, and their callers
-repeat them. It refuses for good those that some member's release lacks.
+repeat them. It refuses for good those that some member's release lacks. During a pause it
+writes them, because the replicas refuse them and answer their repetitions.
 """
 
 from __future__ import annotations
@@ -26,8 +27,7 @@ from rafthttp.member.forwarding.admission import SMALL_SIZE_BYTES, CommandAdmiss
 from rafthttp.raft.errors import DeletedCommandError, Outcome, RaftError, TimedOutError
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.types import State
-from rafthttp.state.builtin_client import is_of_application
-from rafthttp.state.replica.active_rules import find_called
+from rafthttp.state.replica.active_rules import find_called, is_of_application
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.sessions import answers
 from rafthttp.state.sessions.envelope import is_numbered, request_head
@@ -78,10 +78,13 @@ class Proposer:
     def checked_size_bytes(self) -> int:
         """Return from which size on a command needs `apply_forwarded`, and not only `Raft`."""
         typed = self.typed
-        is_plain = typed is None or not (
-            typed.rules.differ or typed.refused_commands or self._released
+        return 0 if typed is not None and self._checks_all(typed) else SMALL_SIZE_BYTES
+
+    def _checks_all(self, typed: TypedFSM[Any]) -> bool:
+        """Return whether any command may have to wait, or be refused."""
+        return bool(
+            typed.rules.differ or typed.refused_commands or self._released or typed.is_paused
         )
-        return SMALL_SIZE_BYTES if is_plain else 0
 
     def apply_forwarded(self, raft: Raft, data: bytes, timeout: float) -> Awaitable[Any]:
         """Do the same as `apply` for another member. Most need admission first."""
@@ -92,13 +95,14 @@ class Proposer:
     def apply(self, raft: Raft, data: bytes, timeout: float) -> Awaitable[Any]:
         """Do the same as `Raft.apply`."""
         typed = self.typed
-        if typed is not None and (typed.rules.differ or typed.refused_commands or self._released):
+        if typed is not None and self._checks_all(typed):
             if typed.waits_for_use and is_of_application(data):
-                if typed.awaits_worker:
+                if not typed.awaits_worker:
+                    typed.note_use()
+                elif not typed.is_paused:
                     return self._apply_later(
                         raft, partial(_wait_for_new_worker, typed), _NO_WORKER, data, timeout
                     )
-                typed.note_use()
             if self._released is None and _must_hold_commands(raft, typed):
                 self._released = asyncio.Event()
                 typed.cluster_waiters.wake()  # `Agreement` then asks at once
@@ -107,10 +111,11 @@ class Proposer:
                 )
             if self._released is not None:
                 return self._apply_later(raft, self._released.wait, _NO_ROUND, data, timeout)
-            if raft.state is State.LEADER and (refusal := _find_refusal(typed, data)) is not None:
-                return _refuse(refusal)
-            if typed.rules.is_too_old:
-                return self._apply_if_writable(raft, typed, data, timeout)
+            if not typed.is_paused:
+                if raft.state is State.LEADER and (refusal := _find_refusal(typed, data)):
+                    return _refuse(refusal)
+                if typed.rules.is_too_old:
+                    return self._apply_if_writable(raft, typed, data, timeout)
         is_large = len(data) >= _LARGE_SIZE_BYTES
         if is_large and raft.state is State.LEADER and (head := request_head(data)):
             return self._apply_large(raft, head, data, timeout)

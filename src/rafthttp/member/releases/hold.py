@@ -196,6 +196,9 @@ class ReleaseHold:
             with suppress(TimeoutError):
                 async with asyncio.timeout(seconds):
                     await fsm.cluster_waiters.until(lambda: not fsm.awaits_round(raft.current_term))
+                    await fsm.cluster_waiters.until(
+                        lambda: not (fsm.is_paused and fsm.is_migrating)
+                    )
 
     async def spread(self, digests: Mapping[ServerID, bytes | None]) -> None:
         """Pass a hold on to the members that lack it, by the digests that they have offered."""

@@ -7,6 +7,9 @@
 3. If all have got the same values, it holds back all commands and writes the activation. That entry
    names its own log index, so no copy applies it if anything has come between.
 
+During an operator's pause, nobody waits for the trials. So the first step is left out, and the
+migration may take any time.
+
 Nothing is logged before the last step. So after a failure the earlier release can still start.
 """
 
@@ -147,6 +150,10 @@ class Migrator:
     def _is_alone(self) -> bool:
         return len(self._raft.get_configuration().configuration.servers) == 1
 
+    @property
+    def _awaits_operator(self) -> bool:
+        return self._slow_rules is self._fsm.rules and not self._fsm.is_paused
+
     def consider(self, poll: Poll) -> None:
         """Begin an attempt if a round shows that one is due, and decide whether requests wait."""
         if self._is_due.is_set() or self._one_attempt.locked():
@@ -157,7 +164,7 @@ class Migrator:
             if not self._activator.awaits_trial(poll, despite_hold=True):
                 self.forget()
             self._hold_requests(not has_served and self._activator.is_starting(poll))
-        elif time.monotonic() < self._retry_at or self._slow_rules is self._fsm.rules:
+        elif time.monotonic() < self._retry_at or self._awaits_operator:
             self._hold_requests(False)
         else:
             self._hold_requests(not self._failures and (self._is_alone or not has_served))
@@ -214,7 +221,7 @@ class Migrator:
                 return None
             self.waits_for = "the members try its migration"
             try:
-                if not self._fsm.is_migrating:
+                if not (self._fsm.is_migrating or self._fsm.is_paused):
                     await self._try_alone(options)
                 backup = await self._migrate(options, check)
             except NotMigratedError as error:

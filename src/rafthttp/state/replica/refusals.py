@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from rafthttp.raft.errors import ReplicaFailedError
+from rafthttp.raft.errors import PausedError, ReplicaFailedError
 from rafthttp.state.marks.fit import Fit
 from rafthttp.state.marks.older import seems_older
 from rafthttp.support.new_beginning import end_with_new_beginning
@@ -64,6 +64,22 @@ def library_refusal(cause: str) -> str:
 def application_refusal(cause: str) -> str:
     """Return the text for a release of the application that lacks something of the active one."""
     return f"{CANNOT_GO_ON}: {cause}. Start the active release, or correct the new one"
+
+
+def oldest_refusal(cause: str) -> str:
+    """Return the text for a release whose `oldest` is too high for a command in the log."""
+    return (
+        f"{application_refusal(cause)}. To deploy it as it is, run `rafthttp release pause` while"
+        " the members run the active release"
+    )
+
+
+def paused_error() -> PausedError:
+    """Return the error for a command or a read that a pause refuses."""
+    return PausedError(
+        "the application is paused for a release, and nothing was done. Try again soon. The pause"
+        " ends when the new release is active, or with `rafthttp release resume`"
+    )
 
 
 def bare_node_refusal(cause: str) -> str:

@@ -7,6 +7,7 @@ would start, and stop a moment later.
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -18,12 +19,12 @@ from rafthttp.raft.storage.protocols import LogStore, SnapshotStore
 from rafthttp.raft.storage.snapshot_state import STATE_FILE
 from rafthttp.raft.types import Index, LogType
 from rafthttp.raft.wire.entries import decode_log
-from rafthttp.state.builtin.versions import may_follow
-from rafthttp.state.encoding.methods import MAGIC, NAME_AT
+from rafthttp.state.builtin.versions import BEGIN_PAUSE, END_PAUSE, PREFIX, may_follow
+from rafthttp.state.encoding.methods import MAGIC, NAME_AT, PLAIN, head_of
 from rafthttp.state.encoding.schema import Schemas, schemas_in, trial_of
 from rafthttp.state.encoding.varying import VaryingDefaults
 from rafthttp.state.marks.moves import explain_removals
-from rafthttp.state.replica.active_rules import ACTIVATION_HEAD, ActiveRules
+from rafthttp.state.replica.active_rules import ACTIVATION_HEAD, ActiveRules, find_called
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.replica.refusals import application_refusal
 from rafthttp.state.replica.rules import Rules
@@ -32,13 +33,26 @@ from rafthttp.state.values.annotations.acceptance import is_accepted, setting
 
 _READ_BYTES: Final = 4 << 20
 
+_PAUSE: Final = re.compile(b"|".join(re.escape(head_of(name)) for name in (BEGIN_PAUSE, END_PAUSE)))
+
 
 class LogLandmark(NamedTuple):
-    """An activation with its schemas; or the first or last call of a command between two."""
+    """An entry that decides whether a program can apply the log.
+
+    That is an activation with its schemas, the beginning or the end of a pause, or the first or
+    last call of a command between two of those.
+    """
 
     log_index: Index
     schemas: Schemas | None
     name: str = ""
+    ended_pause: Index = 0
+
+    def follow_pause(self, pause_index: Index) -> Index:
+        """Return what `Versions.pause_index` becomes, if this entry begins or ends a pause."""
+        if self.name == BEGIN_PAUSE:
+            return pause_index or self.log_index
+        return 0 if self.ended_pause == pause_index else pause_index
 
 
 def refuse_format_0(log: LogStore, snapshots: SnapshotStore, snapshot_dir: Path) -> None:
@@ -84,6 +98,9 @@ def find_marks(store: LogStore, after: Index) -> list[LogLandmark]:
             if ACTIVATION_HEAD in record and (schemas := _schemas(record)) is not None:
                 marks += [*_calls(calls), LogLandmark(index, schemas)]
                 calls = {}
+            elif _PAUSE.search(record) and (pause := _find_pause(index, record)) is not None:
+                marks += [*_calls(calls), pause]
+                calls = {}
             elif (at := record.find(MAGIC) + NAME_AT) >= NAME_AT:
                 name = record[at : at + _name_size(record[at : at + 2])]
                 calls[name] = (calls[name][0] if name in calls else index, index)
@@ -114,6 +131,20 @@ def _schemas(record: bytes) -> Schemas | None:
         return None
 
 
+def _find_pause(index: Index, record: bytes) -> LogLandmark | None:
+    """Return the landmark for an entry that begins or ends a pause, and None for any other."""
+    log = decode_log(record)
+    name = find_called(log.data, (BEGIN_PAUSE, END_PAUSE))
+    if log.type is not LogType.COMMAND or name is None:
+        return None
+    arguments = log.data.partition(head_of(name) + PLAIN)[2]
+    try:
+        ended_pause = msgspec.msgpack.decode(arguments, type=dict[str, Index]).get("index", 0)
+    except msgspec.MsgspecError:  # it stops the replica when it is applied
+        return None
+    return LogLandmark(index, None, name, ended_pause)
+
+
 def check_marks(
     fsm: TypedFSM[Any],
     marks: Sequence[LogLandmark],
@@ -137,10 +168,15 @@ def check_marks(
         The rules at the end of the log.
     """
     rules = fsm.rules
-    for log_index, schemas, name in marks:
+    pause_index = fsm.cluster.pause_index
+    for mark in marks:
+        log_index, schemas, name, _ = mark
         if log_index <= fsm.history.index:
             continue
+        pause_index = mark.follow_pause(pause_index)
         if schemas is None:
+            if pause_index and not name.startswith(PREFIX):
+                continue  # every copy refuses it, and needs no code for that
             if (refusal := rules.refusal_of(name)) is not None:
                 raise ReplicaFailedError(_refusal(refusal))
             is_repairable = repairable_after is not None and log_index > repairable_after
@@ -157,6 +193,7 @@ def check_marks(
             if trial_of(schemas) is not None and rules.refusal is not None:
                 break  # this program cannot run the migration, as it does not fit the state before
             rules = ActiveRules(fsm.machines, schemas)
+            pause_index = 0
     if rules.refusal is not None:
         raise ReplicaFailedError(_refusal(rules.refusal))
     fit = rules.of[fsm.application._prefix].fit

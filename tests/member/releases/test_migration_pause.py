@@ -13,7 +13,6 @@ from harness.state.linked_copies import LinkedHost
 from harness.state.paused_shops import CentShop, EuroShop
 from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import AsyncClient, Node, Outcome, PausedError, RaftError, migration
-from rafthttp.cache import AsyncCache
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.raft.errors import OverloadedError
 
@@ -93,7 +92,7 @@ async def test_old_and_new_members_run_side_by_side_until_the_activation(tmp_pat
         assert raised.value.outcome is Outcome.DEFINITE
         assert new._runner.parts().copy.guard.why_not_ready() is None
 
-        cache = AsyncCache(new)
+        cache = new.cache
         await patiently(cache.set, "key", b"value")
         assert await patiently(cache.get, "key") == b"value"
 

@@ -3,6 +3,7 @@
 import ast
 import asyncio
 import sys
+from datetime import UTC, datetime
 from decimal import Decimal
 
 import pytest
@@ -12,17 +13,21 @@ from harness.servers.typed_nodes import TypedNodes
 from harness.state.typed_members import Members
 from harness.waiting import until
 from rafthttp import ReplicaFailedError, VersionError
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.testing import open_backup
 
 PAGE = "docs/how-to/building/release-a-change.md"
+WITHOUT_PAUSE = "docs/how-to/building/release-without-a-pause.md"
 FIRST = block(PAGE, "from dataclasses import")
-INDEX = block(PAGE, "def fill_index")
-NEW_TYPE = block(PAGE, "def to_euros")
+INDEX = block(WITHOUT_PAUSE, "def fill_index")
+NEW_TYPE = block(WITHOUT_PAUSE, "def to_euros")
 
 
 def name_of(member):
     match member:
-        case ast.AnnAssign(ast.Name(name)) | ast.Assign([ast.Name(name)]) | ast.FunctionDef(name):
+        case (
+            ast.AnnAssign(ast.Name(name)) | ast.Assign([ast.Name(name), *_]) | ast.FunctionDef(name)
+        ):
             return name
 
 
@@ -30,7 +35,7 @@ async def release(*recipes, without=""):
     """Return the first release, with the recipes' `Order` and their members of `Shop`."""
     *imports, order, shop = ast.parse(FIRST).body
     for changed in ast.parse("\n".join(recipes)).body:
-        if not isinstance(changed, ast.ClassDef):
+        if not isinstance(changed, ast.ClassDef) or changed.name not in ("Order", "Shop"):
             imports.append(changed)
         elif changed.name == "Order":
             order = changed
@@ -112,7 +117,7 @@ async def test_a_removed_command_works_until_the_activation():
 @pytest.mark.slow
 @pytest.mark.varying
 async def test_the_query_answers_before_and_after_the_index_is_filled():
-    page = await release(INDEX, block(PAGE, "def orders_of"))
+    page = await release(INDEX, block(WITHOUT_PAUSE, "def orders_of"))
     members = await half_deployed(page.Shop)
     assert members.call(page.Shop.orders_of, "ann") == [page.Order("ann", 3, "555")]
     shop = finish(members)
@@ -124,7 +129,7 @@ async def test_the_query_answers_before_and_after_the_index_is_filled():
 @pytest.mark.slow
 @pytest.mark.varying
 async def test_the_release_without_marks_opens_only_migrated_data():
-    clean = (await release(block(PAGE, "oldest = 2"))).Shop
+    clean = (await release(block(PAGE, "    price: Decimal\n"))).Shop
     members = await half_deployed((await release(NEW_TYPE)).Shop)
     with pytest.raises(ReplicaFailedError, match="has another type"):
         members.first.restarted(clean)
@@ -140,7 +145,7 @@ async def test_the_release_without_marks_opens_only_migrated_data():
 @pytest.mark.slow
 @pytest.mark.varying
 async def test_one_call_serves_before_and_after_a_split():
-    new = (await release(block(PAGE, "def split"))).Shop
+    new = (await release(block(WITHOUT_PAUSE, "def split"))).Shop
     members = await half_deployed(new)
     members.call(new.add, 4, first="bob", last="lee")
     assert members.first.state.items[1].name == "bob lee"
@@ -156,7 +161,7 @@ async def test_one_call_serves_before_and_after_a_split():
     ("recipe", "attribute", "expected"),
     [
         (block(PAGE, 'Was(str, default="")'), "fax", ["555", "", "none"]),
-        (block(PAGE, "def merge_contact"), "contact", ["ann, 555", "bob, ", "eve, "]),
+        (block(WITHOUT_PAUSE, "def merge_contact"), "contact", ["ann, 555", "bob, ", "eve, "]),
     ],
     ids=["default", "merge"],
 )
@@ -167,6 +172,118 @@ async def test_a_new_default_or_a_merge_holds_from_the_activation(recipe, attrib
     shop = finish(members)
     members.call(new.add, "eve", 5)
     assert [getattr(order, attribute) for order in shop.items] == expected
+
+
+async def test_a_changed_rule_holds_from_the_activation():
+    new = (await release(block(WITHOUT_PAUSE, "code = code.upper()"))).Shop
+    members = await half_deployed(new)
+    shop = finish(members)
+    members.call(new.add_coupon, "june")
+    assert shop.coupons == ["may", "JUNE"]
+
+
+def deploy_in_a_pause(members, new):
+    """Take the guide's three steps, and return the new state."""
+    members.call(ClusterState.begin_pause)
+    members.deploy(new)
+    members.activate()
+    assert not members.first.fsm.is_paused
+    return members.first.state
+
+
+@pytest.mark.slow
+@pytest.mark.varying
+@pytest.mark.parametrize(
+    ("recipe", "arguments", "attribute", "expected"),
+    [
+        (
+            block(PAGE, "def to_euros"),
+            {"name": "bob", "price": Decimal(4)},
+            "price",
+            [Decimal("4.5"), Decimal(4)],
+        ),
+        (block(PAGE, "def to_mills"), {"name": "bob", "mills": 7}, "mills", [4500, 7]),
+        (block(PAGE, "def split"), {"price": 4, "last": "kim"}, "last", ["lee", "kim"]),
+        (
+            block(PAGE, "def merge_contact"),
+            {"name": "bob", "price": 4},
+            "contact",
+            ["ann lee, 555", "bob, "],
+        ),
+    ],
+    ids=["type", "unit", "split", "merge"],
+)
+async def test_a_pause_converts_the_stored_orders(recipe, arguments, attribute, expected):
+    old = (await release()).Shop
+    new = (await release(recipe)).Shop
+    members = Members(old, old)
+    members.call(old.add, "ann lee", 450, "555")
+    shop = deploy_in_a_pause(members, new)
+    members.call(new.add, **arguments)
+    assert [repr(getattr(order, attribute)) for order in shop.items] == list(map(repr, expected))
+
+
+@pytest.mark.slow
+async def test_after_a_pause_commands_need_no_branch():
+    old = (await release()).Shop
+    recipes = [block(PAGE, "code.upper()"), block(PAGE, "def fill_index")]
+    new = (await release(*recipes)).Shop
+    members = Members(old, old)
+    members.call(old.add, "ann", 3)
+    members.call(old.add_coupon, "may")
+    shop = deploy_in_a_pause(members, new)
+    members.call(new.add, "ann", 4)
+    members.call(new.add_coupon, "june")
+    assert (shop.by_name, shop.coupons) == ({"ann": [0, 1]}, ["may", "JUNE"])
+
+
+PUT = """
+class Shop(StateMachine):
+    @command
+    def put(self, order: Order) -> None:
+        self.items.append(order)
+"""
+
+WITH_STATUS = """
+class Status(Enum):
+    OPEN = "open"
+    CLOSED = "closed"
+
+@dataclass
+class Order:
+    name: str
+    price: int
+    fax: str = ""
+    status: Status = Status.OPEN
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.varying
+async def test_a_pause_renames_one_value_of_an_enum():
+    old = await release(WITH_STATUS, PUT)
+    new = await release(block(PAGE, "def to_status"), PUT)
+    members = Members(old.Shop, old.Shop)
+    for status in old.Status:
+        members.call(old.Shop.put, old.Order("ann", 3, status=status))
+    shop = deploy_in_a_pause(members, new.Shop)
+    members.call(new.Shop.add, "bob", 4)
+    expected = [new.Status.OPEN, new.Status.SOLVED, new.Status.OPEN]
+    assert [order.status for order in shop.items] == expected
+
+
+@pytest.mark.slow
+@pytest.mark.varying
+async def test_a_pause_gives_each_time_its_zone():
+    recipe = block(PAGE, "def add_time_zones")
+    old = await release(recipe.partition("class Shop")[0], PUT)
+    new = await release(recipe, PUT)
+    members = Members(old.Shop, old.Shop)
+    noon_in_summer = datetime.fromisoformat("2026-07-01T12:00")
+    members.call(old.Shop.put, old.Order("ann", 3, due=noon_in_summer))
+    members.call(old.Shop.add, "bob", 4)
+    shop = deploy_in_a_pause(members, new.Shop)
+    assert [order.due for order in shop.items] == [datetime(2026, 7, 1, 10, tzinfo=UTC), None]
 
 
 @pytest.mark.wide
@@ -195,7 +312,7 @@ async def test_a_view_and_a_waiting_task_outlast_the_change_of_a_type(tmp_path, 
         await nodes.stop(0)
         page = await release(NEW_TYPE)
         node = await nodes.start(0, page.Shop)
-        view = block(PAGE, 'Decimal("4.50")')
+        view = block(WITHOUT_PAUSE, 'Decimal("4.50")')
         await run_python(view, node=node, Decimal=Decimal, Shop=page.Shop)
         with pytest.raises(VersionError):
             await node.call(page.Shop.add, "eve", Decimal("4.505"))

@@ -358,6 +358,7 @@ def test_a_failed_wsgi_request_shows_no_token(path, leaks):
 LOGIN = f"http://me:{SECRET}@127.0.0.1:1"
 ADMINISTRATORS_CALLS = {
     **dict.fromkeys(["leave", "overview", "snapshot", "hold_release", "activate_release"], ()),
+    **dict.fromkeys(["pause_release", "resume_release"], ()),
     **dict.fromkeys(["transfer", "remove", "repair"], ("n2",)),
     "backup": (io.BytesIO(),),
 }

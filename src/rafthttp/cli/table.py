@@ -31,6 +31,8 @@ COMMANDS: Final = {
     "secret": CommandRow(
         "commands.secret", "Make a new random secret for the members of a cluster."
     ),
+    "release pause": CommandRow("commands.release", "Pause commands until a release is active."),
+    "release resume": CommandRow("commands.release", "End a pause without a new release."),
     "release hold": CommandRow(
         "commands.release", "Keep the active release, so that you can go back."
     ),
@@ -80,7 +82,7 @@ _HEADINGS: Final = {
 
 _GROUPS: Final = {
     "": "Raft over the HTTP port your application already serves.",
-    "release": "Hold the active release, activate a new one, or wait for it.",
+    "release": "Pause for a new release, hold the active one, activate, or wait.",
     "job": "Run a scheduled job now.",
     "queue": "List queues and messages, revive dead letters, purge, and set limits.",
     "kv": "Read and write keys.",

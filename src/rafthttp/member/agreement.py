@@ -42,6 +42,7 @@ from rafthttp.member.releases.lacking_commands import LackingCommands
 from rafthttp.member.releases.migration import Migrator
 from rafthttp.member.releases.migration_backups import MigrationBackups
 from rafthttp.member.releases.offer import Offer
+from rafthttp.member.releases.pause import ReleasePause
 from rafthttp.member.releases.restored_pause import end_restored_pause
 from rafthttp.member.releases.trials import Trials
 from rafthttp.raft.errors import (
@@ -87,6 +88,7 @@ class Agreement:
 
     Attributes:
         hold: The hold delays activations for this member.
+        pause: This is the member's part in an operator's pause.
         offer: The offer is what this member reports about its program.
         activator: The activator writes activations, also for `rafthttp release activate`.
         migrator: The migrator writes those that need a trial.
@@ -105,10 +107,12 @@ class Agreement:
         guard: CopyGuard,
         features: Features,
         hold: ReleaseHold,
+        pause: ReleasePause,
         data_dir: PathLike[str] | None,
         call_seconds: float,
     ) -> None:
         self.hold = hold
+        self.pause = pause
         self.deciding = asyncio.Lock()
         self._raft = raft
         self._fsm = fsm
@@ -262,6 +266,7 @@ class Agreement:
             await self.activator.activate_if_due(poll, term)
             await self.hold.spread(self.activator.collect_digests(poll))
         self.activator.warn_if_inactive(poll)
+        self.pause.remind()
 
         reports = {member.id: report for member, report in poll.items() if report is not None}
         own_question = msgspec.structs.replace(question, last_index=raft.last_index)

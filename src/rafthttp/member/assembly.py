@@ -43,6 +43,7 @@ from rafthttp.member.operations.backups import Backups
 from rafthttp.member.operations.table import operation_table
 from rafthttp.member.parts import NodeOfParts, NodeParts
 from rafthttp.member.releases.hold import ReleaseHold
+from rafthttp.member.releases.pause import ReleasePause
 from rafthttp.member.settings import NO_ADDRESS, NodeSettings, open_identity
 from rafthttp.member.stores import SNAPSHOTS, Stores, as_only_process, open_stores
 from rafthttp.member.succession import Succession, is_set_to_lead_last
@@ -427,6 +428,7 @@ class Assembly:
                 copy.guard,
                 self._features,
                 hold,
+                ReleasePause(raft, layer, transport.address_of, typed.fsm, copy, hold),
                 self._data_dir,
                 self._owner.arguments.call_timeout,
             )

@@ -14,7 +14,7 @@ def run(tmp_path, capsys):
     async def run(node, *words, key="secret"):
         options = ["--url", node.address, "--secret-file", str(tmp_path / key)]
         for _ in range(20):
-            await node.read()
+            await node._runner.parts().requests.read_index(None)
             code = await asyncio.to_thread(cli.run, [*words, *options])
             text = "".join(capsys.readouterr())
             if "does not lead" not in text and "Try again" not in text:

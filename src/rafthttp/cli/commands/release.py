@@ -1,8 +1,9 @@
-"""`rafthttp release hold`, `activate` and `wait`: decide and learn when a release becomes final."""
+"""The commands of `rafthttp release`: decide and learn when a release becomes final."""
 
 from __future__ import annotations
 
 import copy
+import re
 import time
 from argparse import Namespace
 from pathlib import Path
@@ -17,11 +18,55 @@ from rafthttp.cli.output import AccessRefusedError, CommandFailedError, ExitCode
 from rafthttp.cli.parser import Parser
 from rafthttp.cli.targets import read_targets
 from rafthttp.http import read_secrets
+from rafthttp.http.administrator import Administrator
 from rafthttp.http.passwords import without_login_pieces
+from rafthttp.raft.errors import ForwardError
 
 _ACTIVATE_SECONDS: Final = 200.0
 """The leader may read the whole state three times."""
 _POLL_SECONDS: Final = 0.5
+_SAYS_STATE: Final = re.compile(r"cluster (is|is not|may be) paused|ended the pause")
+"""The leader's texts say whether the cluster is paused. Those of a failed connection do not."""
+
+
+def pause_options(parser: Parser) -> None:
+    """Add the options."""
+    add_member_options(parser, _ACTIVATE_SECONDS, "for the snapshots")
+
+
+def pause(options: Namespace) -> None:
+    """Pause the application's commands, and wait until each member has its snapshot."""
+
+    async def request(admin: Administrator, member: str) -> list[str]:
+        try:
+            return await admin.pause_release(member, options.timeout)
+        except ForwardError as error:
+            text = str(error)
+            if not _SAYS_STATE.search(text):
+                text += ". The cluster may be paused: repeat this command, or see `rafthttp status`"
+            raise CommandFailedError(text, ExitCode.OUTCOME_UNKNOWN) from None
+
+    try:
+        lines = administer(options, request)
+    except CommandFailedError as error:
+        if error.code == ExitCode.USAGE or _SAYS_STATE.search(str(error)):
+            raise
+        raise CommandFailedError(f"{error}. Nothing was paused", error.code) from error
+    for line in lines:
+        out(line)
+
+
+def resume_options(parser: Parser) -> None:
+    """Add the options."""
+    add_member_options(parser)
+
+
+def resume(options: Namespace) -> None:
+    """End a pause without an activation."""
+    for line in administer(
+        options, lambda admin, member: admin.resume_release(member, options.timeout)
+    ):
+        out(line)
 
 
 def hold_options(parser: Parser) -> None:

@@ -122,7 +122,8 @@ class StateCopy:
         self._differing_epoch = 0
         self._stage = _Stage.CATCHING_UP
         mark = "" if self._last_entry is None else mark_of(self._last_entry)
-        return Begin(self._typed.digest, self.index, mark, self._typed.source)
+        typed = self._typed
+        return Begin(typed.digest, self.index, mark, typed.source, typed.application.oldest)
 
     def take(self, message: ToWorker, size_bytes: int) -> None:
         """Queue the parts of a message that concern the copy. Call `resume` afterwards."""

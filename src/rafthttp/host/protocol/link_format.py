@@ -35,12 +35,14 @@ class Begin(msgspec.Struct, frozen=True):
         index: the last log index that the worker's copy has from an earlier member, or 0.
         mark: `mark_of` the entry at that index; empty if the copy has it from a snapshot.
         source: the worker's `TypedFSM.source`.
+        oldest: the worker's `StateMachine.oldest`. Up to release 0.10, a worker sends none.
     """
 
     digest: bytes
     index: Index = 0
     mark: str = ""
     source: str = ""
+    oldest: int = 0
 
 
 class ToMember(msgspec.Struct, omit_defaults=True):

@@ -37,6 +37,8 @@ OPERATIONS: Final[Mapping[Role, frozenset[str]]] = {
             "repair",
             "release.hold",
             "release.activate",
+            "release.pause",
+            "release.resume",
         }
     ),
     Role.CLIENT: frozenset({"call"}),

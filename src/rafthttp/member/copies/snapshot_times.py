@@ -1,7 +1,8 @@
 """`SnapshotTimes`: takes snapshots so that new code starts from one, and not from the log.
 
 The server itself takes them by the length of the log. This adds one at a clean stop, one after a
-release has become active, and one by time. None is taken in format 1, which may change values.
+release has become active, one in a pause, and one by time. None is taken in format 1, which may
+change values.
 
 The library's own commands, such as heartbeats and renewals, cause no snapshot by time: every later
 release replays them by the rules of their version.
@@ -33,6 +34,8 @@ _PAUSE_FACTOR: Final = 200
 in place of `AGE_SECONDS`. So these snapshots take at most 1 % of the time."""
 _POLLS_PER_AGE: Final = 60
 """The task looks for a change this many times within `AGE_SECONDS`."""
+_CONFIRMATION_POLL_SECONDS: Final = 0.1
+"""The task looks this often while a pause waits for the snapshot, and the copy is not fit yet."""
 _DELAY_SHARE_MIN: Final = 0.5
 """Each member waits a random share of the time, at least this one, so that they take turns."""
 
@@ -47,6 +50,9 @@ class SnapshotTimes:
         self._control = copy_control(raft)
         self._tried_index: Index = 0
         """A snapshot was last tried at this index, so earlier activations cause no further one."""
+        self._failed_pause_index: Index = 0
+        """The snapshot for the pause with this index has failed, for `_pause_error`."""
+        self._pause_error = ""
         self.shutdown_seconds_min = 0.0
         """`take_at_shutdown` allows at least this time. The reload of a sole voter sets it."""
         self._control.send_fresh_snapshots(self._needs_fresh_snapshot)
@@ -61,6 +67,20 @@ class SnapshotTimes:
             seconds = max(seconds, self.shutdown_seconds_min)
             self._control.take_last_snapshot(seconds, self._is_due_at_shutdown)
 
+    @property
+    def pause_error(self) -> str:
+        """Why this member has given up the snapshot for the present pause, or no text."""
+        if not self._control.has_snapshots:
+            return "it has no snapshot store"
+        has_failed = self._failed_pause_index == self._fsm.cluster.pause_index
+        return self._pause_error if has_failed else ""
+
+    def retry_for_pause(self) -> None:
+        """Try the snapshot for the present pause again, if it has failed."""
+        self._failed_pause_index = 0
+        self._pause_error = ""
+        self._fsm.cluster_waiters.wake()
+
     async def run(self) -> None:
         """Take a snapshot whenever one is due. Never return."""
         clock = asyncio.get_running_loop().time
@@ -68,9 +88,13 @@ class SnapshotTimes:
         while True:
             with suppress(TimeoutError):
                 async with asyncio.timeout(AGE_SECONDS / _POLLS_PER_AGE):
-                    await self._fsm.cluster_waiters.until(self._has_new_rules)
+                    await self._fsm.cluster_waiters.until(
+                        lambda: self._has_new_rules() or self._is_due_for_pause()
+                    )
             if self._has_new_rules():
                 await self._take_snapshot("a release has taken effect")
+            elif self._is_due_for_pause():
+                await self._take_for_pause()
             elif not self._guard.keeps_data or not self._may_replay_differ():
                 due_at = math.inf
             elif due_at == math.inf:
@@ -128,8 +152,27 @@ class SnapshotTimes:
         is_new = index > max(self._control.snapshot_index, self._tried_index)
         return is_new and self._may_take_snapshot() and self._guard.is_confirmed
 
-    async def _take_snapshot(self, occasion: str) -> None:
-        """Take a snapshot. If that fails, log the failure with the occasion, and go on."""
+    def _is_due_for_pause(self) -> bool:
+        """Return whether the newest snapshot is from before a pause.
+
+        The next release may have no code for the commands in between.
+        """
+        covered_index = max(self._control.snapshot_index, self._failed_pause_index)
+        return self._control.has_snapshots and self._fsm.cluster.pause_index > covered_index
+
+    async def _take_for_pause(self) -> None:
+        """Take the snapshot for a pause, or wait a moment if the copy is not fit for one."""
+        if not (self._may_take_snapshot() and self._guard.is_confirmed):
+            await asyncio.sleep(_CONFIRMATION_POLL_SECONDS)  # a verdict wakes no task
+            return
+        pause_index = self._fsm.cluster.pause_index
+        error = await self._take_snapshot("the application is paused")
+        if error is not None:
+            self._failed_pause_index = pause_index
+            self._pause_error = str(error)
+
+    async def _take_snapshot(self, occasion: str) -> SnapshotError | None:
+        """Take a snapshot. If that fails, log the failure with the occasion, and return it."""
         self._tried_index = max(self._raft.applied_index, self._guard.accepted_index)
         try:
             await self._raft.snapshot()
@@ -144,3 +187,5 @@ class SnapshotTimes:
                     error,
                     exc_info=error.__cause__,
                 )
+            return error
+        return None

@@ -20,12 +20,10 @@ import msgspec
 
 from rafthttp.http.incoming.handler import ForwardResponse
 from rafthttp.http.layer import Layer
-from rafthttp.http.streams.handshake import printable
 from rafthttp.member.copies.reports import ANSWER_SECONDS
-from rafthttp.member.links.trials import UNKNOWN_OPERATION
 from rafthttp.member.releases.filled import FilledParts
 from rafthttp.member.releases.hold_file import has_hold, store_hold
-from rafthttp.raft.errors import ForwardError
+from rafthttp.member.releases.steps import STEP_SECONDS, StepSender
 from rafthttp.raft.raft import Raft
 from rafthttp.raft.types import Leader, Server, ServerAddress, ServerID
 from rafthttp.state.replica.fsm import TypedFSM
@@ -42,9 +40,6 @@ _HELD: Final = b" held"
 """This suffix follows the digest of a member with an operator's hold."""
 _UNUSED: Final = b" unused"
 """This suffix follows the digest of a sole member whose new program was not used yet."""
-
-_STEP_SECONDS: Final = 4.0
-"""A member has this long to store or remove its hold, which includes a flush to disk."""
 
 _SPREAD_SECONDS: Final = 1.0
 """The leader retries passing a hold on at this interval. An earlier release never takes it."""
@@ -75,6 +70,8 @@ class ReleaseReport(msgspec.Struct, frozen=True):
         source: This is `TypedFSM.source`.
         is_starting: The member has not applied any activation yet.
         has_other_workers: A web worker or a task worker of the member may run another program.
+        pause_index: The member's copy shows a pause from this log index on. 0 means none.
+        paused_at: That pause began at this time, in Unix seconds.
     """
 
     is_held: bool = False
@@ -90,6 +87,8 @@ class ReleaseReport(msgspec.Struct, frozen=True):
     source: str = ""
     is_starting: bool = False
     has_other_workers: bool = False
+    pause_index: int = 0
+    paused_at: float = 0.0
 
     @property
     def has_failed_trial(self) -> bool:
@@ -122,8 +121,7 @@ class ReleaseHold:
         data_dir: PathLike[str] | None,
     ) -> None:
         self._raft = raft
-        self._layer = layer
-        self._address_of = address_of
+        self._sender = StepSender(raft.id, layer, address_of, HOLD, self.answer, ReleaseReport)
         self._fsm = fsm
         self._data_dir = data_dir
         self._is_held_in_memory = False
@@ -163,6 +161,8 @@ class ReleaseHold:
             source=self._fsm.source,
             is_starting=not rules.active,
             has_other_workers=self._fsm.has_unlike_copies(),
+            pause_index=self._fsm.cluster.pause_index,
+            paused_at=self._fsm.cluster.paused_at_ns / 1e9,
         )
 
     def suffix(self) -> bytes:
@@ -213,33 +213,10 @@ class ReleaseHold:
             await self.ask(lacking, Step.BEGIN, ANSWER_SECONDS)  # `status` shows who has it
 
     async def ask(
-        self, members: Iterable[Server], step: Step, seconds: float = _STEP_SECONDS
+        self, members: Iterable[Server], step: Step, seconds: float = STEP_SECONDS
     ) -> tuple[dict[ServerID, ReleaseReport], list[str]]:
         """Have members take a step. Return their reports, and a sentence for each that failed."""
-        reports: dict[ServerID, ReleaseReport] = {}
-        failures: list[str] = []
-
-        async def ask_member(member: Server) -> None:
-            try:
-                response = await self._send_step(member, step.encode(), seconds)
-            except ForwardError:
-                failures.append(f"{member.id} does not answer")
-                return
-            if response.status == 200:
-                reports[member.id] = msgspec.json.decode(response.body, type=ReleaseReport)
-            elif response.status in UNKNOWN_OPERATION:
-                failures.append(f"{member.id} runs an earlier release of raft-http, without holds")
-            else:
-                failures.append(f"{member.id} has failed ({printable(response.body)})")
-
-        await asyncio.gather(*map(ask_member, members))
-        return reports, sorted(failures)
-
-    async def _send_step(self, member: Server, body: bytes, seconds: float) -> ForwardResponse:
-        if member.id == self._raft.id:
-            return await self.answer(body)
-        address = self._address_of(Leader(member.id, member.address))
-        return await self._layer.forward(address, HOLD, body, seconds)
+        return await self._sender.ask(members, step, seconds)
 
     async def answer(self, body: bytes) -> ForwardResponse:
         """Take the step that a member has asked for."""

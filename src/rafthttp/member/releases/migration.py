@@ -154,9 +154,14 @@ class Migrator:
     def _awaits_operator(self) -> bool:
         return self._slow_rules is self._fsm.rules and not self._fsm.is_paused
 
+    @property
+    def is_busy(self) -> bool:
+        """Whether an attempt is running, or is about to begin."""
+        return self._is_due.is_set() or self._one_attempt.locked()
+
     def consider(self, poll: Poll) -> None:
         """Begin an attempt if a round shows that one is due, and decide whether requests wait."""
-        if self._is_due.is_set() or self._one_attempt.locked():
+        if self.is_busy:
             return
         reports = [report for report in poll.values() if report is not None]
         has_served = self._reads.has_served or any(report.has_served for report in reports)

@@ -67,6 +67,7 @@ class Feeds:
         """Prepare the node, which is about to start."""
         self._is_successor = is_successor
         self._fsm.has_unlike_copies = self._has_unlike_copies
+        self._fsm.oldest_of_copies = lambda: max((feed.oldest for feed in self._feeds), default=0)
 
     async def welcome(self, sock: socket.socket, hello: Hello, welcome: Welcome) -> None:
         """Send a worker its welcome, with a column of `Answered`, and `serve` it."""
@@ -168,6 +169,7 @@ class _Feed:
     Attributes:
         digest: identifies the worker's program; None until its `Begin` has arrived.
         source: the worker's `TypedFSM.source`.
+        oldest: the worker's `StateMachine.oldest`, or 0 if that is not known.
     """
 
     def __init__(self, node: ServedNode) -> None:
@@ -181,6 +183,7 @@ class _Feed:
         self.channel = Channel(ToMember, self._on_message)
         self.digest: bytes | None = None
         self.source = ""
+        self.oldest = 0
         self._cursor = FeedCursor(self.raft, self.channel, self.flush)
         self._tasks = BackgroundTasks(self.raft.id)
         self._request_tasks: set[asyncio.Task[None]] = set()
@@ -265,6 +268,7 @@ class _Feed:
         if message.begin is not None:
             self.digest = message.begin.digest
             self.source = message.begin.source
+            self.oldest = message.begin.oldest
             self._tasks.start("feeds a worker", self._feed_copy(message.begin))
         if message.reload:
             self._cursor.reload()

@@ -1,0 +1,228 @@
+"""Answer `rafthttp release pause` and `rafthttp release resume`, with lines for the operator.
+
+Only the leader answers. Every text says whether the cluster is paused. A request that is refused
+(409, 503) has changed nothing. After the status 504 the operator repeats the command.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+from collections.abc import Mapping
+from http import HTTPStatus
+from typing import Final, TypeAlias
+
+import msgspec
+
+from rafthttp.http.administrator import PauseProgress
+from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
+from rafthttp.member.agreement import Agreement
+from rafthttp.member.operations.administrators import response_for
+from rafthttp.member.parts import NodeOfParts, NodeParts
+from rafthttp.member.releases.pause import PAUSE, PauseReport, PauseStep, ReleasePause
+from rafthttp.member.releases.steps import STEP_SECONDS
+from rafthttp.raft.errors import NotLeaderError, Outcome, RaftError
+from rafthttp.raft.raft import Raft
+from rafthttp.raft.types import Index, ServerID, State
+
+_log: Final = logging.getLogger("rafthttp.node")
+
+RELEASE_PAUSE: Final = "release.pause"
+"""The body is empty, or has the index from a `PauseProgress`, to wait further for that pause."""
+RELEASE_RESUME: Final = "release.resume"
+
+_SILENT_SECONDS_MAX: Final = 2.0
+"""After this time, the leader answers with its progress, because proxies close a silent request."""
+_POLL_SECONDS: Final = 0.05
+
+_FINISH_DEPLOYMENT: Final = "Finish that deployment with `rafthttp release activate`, or roll back"
+
+_Reports: TypeAlias = Mapping[ServerID, PauseReport]
+
+
+class _RefusedError(Exception):
+    """Nothing was changed. The text is a sentence that says whether the cluster is paused."""
+
+    def __init__(self, status: int, text: str) -> None:
+        super().__init__(text)
+        self.status = status
+
+
+async def answer(node: NodeOfParts, parts: NodeParts, request: ForwardRequest) -> ForwardResponse:
+    """Answer an administrator, or the leader that acts for one."""
+    agreement = parts.agreement
+    if agreement is None:
+        return ForwardResponse(409, b"only a member with a StateMachine can pause")
+    if request.op == PAUSE:
+        return await agreement.pause.answer(request.body)
+    raft = parts.raft
+    try:
+        if request.op == RELEASE_PAUSE and request.body.isdigit():
+            return await _wait_for_snapshots(raft, agreement.pause, int(request.body))
+        _log.info("%s: asked for %s by %s", node.id, request.op, request.client or "a member")
+        await _confirm_leadership(raft)
+        if request.op == RELEASE_RESUME:
+            return await _resume(agreement)
+        return await _wait_for_snapshots(raft, agreement.pause, await _begin_pause(agreement))
+    except _RefusedError as error:
+        return ForwardResponse(error.status, str(error).encode())
+    except RaftError as error:
+        response = response_for(error, node)
+        if error.outcome is Outcome.UNKNOWN:
+            state = "The cluster may be paused, or not. Repeat this command"
+        else:
+            paused = "paused" if agreement.pause.index else "not paused"
+            state = f"As far as {raft.id} knows, the cluster is {paused}"
+        return ForwardResponse(response.status, f"{error}. {state}".encode(), response.headers)
+
+
+async def _confirm_leadership(raft: Raft) -> None:
+    """Return once this member is known to lead, and its copy is up to date."""
+    if raft.state is not State.LEADER:
+        raise NotLeaderError(f"{raft.id} does not lead", leader=raft.leader_with_id())
+    await raft.read_index(timeout=STEP_SECONDS)
+
+
+async def _begin_pause(agreement: Agreement) -> Index:
+    """Return the index of the pause. Begin one only if a new release could end it."""
+    pause = agreement.pause
+    if index := pause.index:
+        await pause.ask(PauseStep.RETRY_SNAPSHOT)
+        return index
+    reports, failures = await pause.ask(PauseStep.REPORT)
+    if obstacles := failures + _name_unusable(reports):
+        raise _RefusedError(
+            503,
+            f"the cluster is not paused, because {', '.join(obstacles)}. No release could end the"
+            " pause. First start, repair or upgrade each such member, or remove one that is gone",
+        )
+    if not pause.can_begin:
+        raise _RefusedError(
+            503,
+            "the cluster is not paused, because the members' release of raft-http is not active"
+            f" yet, and the earlier one has no pauses. {_FINISH_DEPLOYMENT}",
+        )
+    async with agreement.deciding:
+        if agreement.migrator.is_busy or _is_activation_due(reports):
+            raise _RefusedError(
+                503,
+                "the cluster is not paused, because all members run a release that is not active"
+                f" yet, and its activation would end the pause at once. {_FINISH_DEPLOYMENT}",
+            )
+        return await pause.begin()
+
+
+def _name_unusable(reports: _Reports) -> list[str]:
+    return [
+        f"{name} withholds its copy or has stopped (see `rafthttp status`)"
+        for name, report in reports.items()
+        if not report.is_usable
+    ]
+
+
+def _is_activation_due(reports: _Reports) -> bool:
+    """Return whether all members run one new release, which a pause would not keep inactive."""
+    releases = [report.release for report in reports.values()]
+    is_deployed = len({release.digest for release in releases}) == 1
+    return is_deployed and all(
+        release.is_waiting and not release.is_held and not release.has_failed_trial
+        for release in releases
+    )
+
+
+async def _wait_for_snapshots(raft: Raft, pause: ReleasePause, index: Index) -> ForwardResponse:
+    """Answer once no member works on its snapshot for a pause, or else with the progress."""
+    clock = asyncio.get_running_loop().time
+    deadline = clock() + _SILENT_SECONDS_MAX
+    while True:
+        reports, failures = await pause.ask(PauseStep.REPORT)
+        lacking = {name: one for name, one in reports.items() if one.snapshot_index < index}
+        failures += _name_unusable(lacking)
+        working = []
+        for name, report in lacking.items():
+            if report.is_usable and report.snapshot_error:
+                failures.append(f"{name} has taken no snapshot ({report.snapshot_error})")
+            elif report.is_usable:
+                working.append(f"{name} has not completed its snapshot")
+        if not working or pause.index != index or clock() >= deadline:
+            break
+        await asyncio.sleep(_POLL_SECONDS)
+    await _confirm_leadership(raft)
+    if pause.index != index:
+        now = "Another pause has begun since" if pause.index else "The cluster is not paused"
+        raise _RefusedError(
+            409, f"an activation or `rafthttp release resume` has already ended the pause. {now}"
+        )
+    if not working and not failures:
+        return _respond(_describe_pause(reports))
+    text = (
+        f"the cluster is paused, but {', '.join(failures + working)}. Do not deploy yet: a member"
+        " without that snapshot may need the active release. Repeat this command, or run `rafthttp"
+        " release resume`"
+    )
+    if working:
+        return ForwardResponse(
+            HTTPStatus.ACCEPTED.value, msgspec.json.encode(PauseProgress(index, text))
+        )
+    return ForwardResponse(504, text.encode())
+
+
+def _describe_pause(reports: _Reports) -> list[str]:
+    lines = [
+        f"The cluster is paused. A snapshot has the last command on {', '.join(reports)}",
+        "Deploy the new release, and run `rafthttp release wait`",
+        "To go on without one, run `rafthttp release resume`",
+    ]
+    if waiting := [name for name, report in reports.items() if report.release.is_waiting]:
+        lines.append(
+            f"A release that is not active already runs on {', '.join(waiting)}. If it becomes"
+            " active, that ends the pause"
+        )
+    if any(report.release.is_held for report in reports.values()):
+        lines.append("The active release is held. `rafthttp release activate` ends hold and pause")
+    return lines
+
+
+async def _resume(agreement: Agreement) -> ForwardResponse:
+    pause = agreement.pause
+    index = pause.index
+    if not index:
+        return _respond(["The cluster is not paused"])
+    reports, failures = await pause.ask(PauseStep.REPORT)
+    async with agreement.deciding:  # no trial begins, and no activation is written
+        if pause.index != index:
+            if pause.index:
+                raise _RefusedError(503, "another pause has begun, and goes on. Try again")
+            return _respond(["The cluster is not paused. The pause has just ended by itself"])
+        if agreement.migrator.is_busy:
+            raise _RefusedError(
+                503,
+                "the cluster is still paused, because the members try the migration of the new"
+                " release, whose activation ends the pause. Run `rafthttp release wait`",
+            )
+        _check_active_rules(reports, agreement.hold.report().active_version)
+        await pause.end(index)
+    advice = "Start it with a release that has the rules of the active one"
+    return _respond(["The cluster is no longer paused", *(f"{one}. {advice}" for one in failures)])
+
+
+def _check_active_rules(reports: _Reports, active_version: int) -> None:
+    """Refuse to resume while a copy could not apply the next command."""
+    lacking = []
+    for name, report in reports.items():
+        if report.oldest > active_version:
+            lacking.append(name)
+        elif report.workers_oldest > active_version:
+            lacking.append(f"a worker of {name}")
+    if lacking:
+        raise _RefusedError(
+            409,
+            f"the cluster is still paused, because the release on {', '.join(lacking)} lacks the"
+            f" rules of the active version {active_version} (`oldest`). Roll it back first. Or"
+            " start it on all members, and its activation ends the pause",
+        )
+
+
+def _respond(lines: list[str]) -> ForwardResponse:
+    return ForwardResponse(200, json.dumps(lines).encode())

@@ -1,0 +1,155 @@
+"""`ReleasePause`: one member's part in an operator's pause of the application's commands.
+
+The pause itself is in the log (`Versions.pause_index`), and each member takes its snapshot by
+itself (`SnapshotTimes`). Here, a member reports whether the pause may begin, is complete, or may
+end. `operations.pauses` decides that from the reports of all.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from enum import StrEnum
+from typing import Any, Final
+
+import msgspec
+
+from rafthttp.features.text import time_text
+from rafthttp.http.incoming.handler import ForwardResponse
+from rafthttp.http.layer import Layer
+from rafthttp.member.copies.own_copy import OwnCopy
+from rafthttp.member.copies.reports import CopyCondition
+from rafthttp.member.releases.hold import ReleaseHold, ReleaseReport
+from rafthttp.member.releases.steps import STEP_SECONDS, StepSender
+from rafthttp.raft.raft import Raft, copy_control
+from rafthttp.raft.support.log_limit import REMINDER_SECONDS, LogLimit
+from rafthttp.raft.types import Index, Leader, ServerAddress, ServerID
+from rafthttp.state.builtin.versions import Versions
+from rafthttp.state.replica.fsm import TypedFSM
+from rafthttp.state.sessions.envelope import plain
+
+_log: Final = logging.getLogger("rafthttp.node")
+
+PAUSE: Final = "pause"
+"""Members send each other this operation with a `PauseStep`, and answer with a `PauseReport`."""
+
+_USUAL_SECONDS: Final = 60.0
+"""The leader warns of a pause that lasts longer. Most deployments have ended by then."""
+
+
+class PauseStep(StrEnum):
+    """What a member is asked to do."""
+
+    REPORT = "report"
+    RETRY_SNAPSHOT = "retry-snapshot"
+
+
+class PauseReport(msgspec.Struct, frozen=True):
+    """What a member reports for `rafthttp release pause` and `resume`.
+
+    Attributes:
+        snapshot_index: The member's newest snapshot ends here.
+        snapshot_error: This says why the member has given up its snapshot for the pause.
+        is_usable: The member has not stopped, and does not withhold its copy.
+        oldest: This is `StateMachine.oldest` of the member's program.
+        workers_oldest: This is the highest of its workers that keep a copy, or 0.
+    """
+
+    release: ReleaseReport
+    snapshot_index: Index
+    snapshot_error: str
+    is_usable: bool
+    oldest: int
+    workers_oldest: int
+
+
+class ReleasePause:
+    """The reports of one member about a pause, and what it does for the pause as the leader.
+
+    `address_of` returns the address at which to dial a member now.
+    """
+
+    def __init__(
+        self,
+        raft: Raft,
+        layer: Layer,
+        address_of: Callable[[Leader], ServerAddress],
+        fsm: TypedFSM[Any],
+        copy: OwnCopy,
+        hold: ReleaseHold,
+    ) -> None:
+        self._raft = raft
+        self._fsm = fsm
+        self._copy = copy
+        self._hold = hold
+        self._sender = StepSender(raft.id, layer, address_of, PAUSE, self.answer, PauseReport)
+        self._reminders = LogLimit(REMINDER_SECONDS, patience=_USUAL_SECONDS)
+
+    @property
+    def index(self) -> Index:
+        """The log index at which the pause began, as this member's copy shows it; or 0."""
+        return self._fsm.cluster.pause_index
+
+    @property
+    def can_begin(self) -> bool:
+        """Whether the active release of raft-http knows pauses."""
+        return self._fsm.rules.is_active(self._fsm.method(Versions.begin_pause).name)
+
+    async def begin(self) -> Index:
+        """As the leader, pause the application unless it is paused. Return the pause's index.
+
+        Raises:
+            RaftError: the pause may still begin, unless the outcome is definite.
+        """
+        index: Index = await self._replicate(Versions.begin_pause)
+        _log.info("%s: the application is paused from log index %d on", self._raft.id, index)
+        return index
+
+    async def end(self, index: Index) -> None:
+        """As the leader, end the pause that began at a log index.
+
+        Raises:
+            RaftError: the pause may still end, unless the outcome is definite.
+        """
+        await self._replicate(Versions.end_pause, index)
+        _log.info("%s: the pause from log index %d has ended", self._raft.id, index)
+
+    async def _replicate(self, command: Callable[..., Any], *arguments: Any) -> Any:
+        method, entry = self._fsm.encode(command, arguments, {})
+        answer = await self._raft.apply(plain(entry), timeout=STEP_SECONDS)
+        return self._fsm.result(method, answer)
+
+    def remind(self) -> None:
+        """Warn of a pause that lasts. The leader calls this in each round."""
+        if self.index and self._reminders.allow(self.index):
+            _log.warning(
+                "%s: the application has been paused since %s, and all its commands fail. Start the"
+                " new release on every member, or run `rafthttp release resume`. `rafthttp release"
+                " wait` says what is missing",
+                self._raft.id,
+                time_text(self._fsm.cluster.paused_at_ns / 1e9),
+            )
+
+    async def ask(self, step: PauseStep) -> tuple[dict[ServerID, PauseReport], list[str]]:
+        """Have all members take a step. Return the reports, and a sentence for each that failed."""
+        return await self._sender.ask(self._raft.get_configuration().configuration, step)
+
+    async def answer(self, body: bytes) -> ForwardResponse:
+        """Take the step that a member has asked for."""
+        try:
+            step = PauseStep(body.decode())
+        except ValueError:
+            return ForwardResponse(400, b"the step is unknown")
+        snapshots = self._copy.snapshots
+        if step is PauseStep.RETRY_SNAPSHOT:
+            snapshots.retry_for_pause()
+        is_withheld = self._copy.guard.condition is not CopyCondition.USABLE
+        report = PauseReport(
+            self._hold.report(),
+            snapshot_index=copy_control(self._raft).snapshot_index,
+            snapshot_error=snapshots.pause_error,
+            is_usable=not is_withheld and self._raft.failure is None,
+            oldest=self._fsm.application.oldest,
+            workers_oldest=self._fsm.oldest_of_copies(),
+        )
+        return ForwardResponse(200, msgspec.json.encode(report))

@@ -1,0 +1,324 @@
+"""`rafthttp release pause` makes a clean cut in the log, and `release resume` takes it back."""
+
+import asyncio
+import logging
+import shutil
+from contextlib import asynccontextmanager
+from decimal import Decimal
+
+import pytest
+
+from harness.servers.typed_nodes import TypedNodes
+from harness.state.paused_shops import CentShop, EuroShop
+from harness.state.shop_releases import call, compare_often, crash, snapshot_index
+from harness.waiting import until
+from rafthttp import PausedError
+from rafthttp.http.messages import ForwardResponse
+from rafthttp.member.copies.guard import CopyGuard
+from rafthttp.member.copies.reports import CopyCondition
+from rafthttp.member.copies.snapshot_times import SnapshotTimes
+from rafthttp.member.operations import pauses
+from rafthttp.member.releases import pause
+from rafthttp.member.releases.migration import Migrator
+from rafthttp.state.replica.snapshots import Snapshot
+
+
+@pytest.fixture(autouse=True)
+def short_rounds(monkeypatch):
+    compare_often(monkeypatch)
+
+
+@pytest.fixture
+def shop(tmp_path):
+    """Starts the members of a shop, which then sells something for 9 euros."""
+
+    @asynccontextmanager
+    async def shop(size):
+        async with TypedNodes(tmp_path, CentShop, size) as nodes:
+            await call(nodes.running[0], "add", 900)
+            yield nodes
+
+    return shop
+
+
+@pytest.fixture
+def release(run):
+    """Runs a command of `rafthttp release`."""
+
+    async def release(node, *words):
+        return await run(node, "release", *words)
+
+    return release
+
+
+def pause_index(node):
+    return node._typed.fsm.cluster.pause_index
+
+
+async def catch_up(node):
+    await node._runner.parts().requests.read_index(None)
+
+
+async def deploy(nodes, machine, *numbers):
+    for number in numbers or sorted(nodes.running):
+        await nodes.stop(number)
+        await nodes.start(number, machine)
+        await catch_up(nodes.running[number])
+    return nodes.running[0]
+
+
+async def test_a_pause_has_a_snapshot_and_lasts_until_resume(shop, release):
+    async with shop(1) as nodes:
+        node = nodes.running[0]
+        code, text = await release(node, "pause")
+        assert code == 0, text
+        assert "The cluster is paused. A snapshot has the last command on n1" in text
+        index = pause_index(node)
+        assert snapshot_index(node) >= index > 0
+        with pytest.raises(PausedError):
+            await call(node, "add", 1)
+        assert await release(node, "pause") == (0, text)
+        assert pause_index(node) == index
+        assert await release(node, "resume") == (0, "The cluster is no longer paused\n")
+        assert await call(node, "add", 100) == 2
+        assert await release(node, "resume") == (0, "The cluster is not paused\n")
+
+
+@pytest.mark.slow
+async def test_a_repetition_completes_a_snapshot_that_has_failed(shop, release, monkeypatch):
+    def fail(*_):
+        raise OSError(28, "No space left on device")
+
+    async with shop(1) as nodes:
+        node = nodes.running[0]
+        with monkeypatch.context() as patch:
+            patch.setattr(Snapshot, "persist", fail)
+            code, text = await release(node, "pause")
+        assert code == 4, text
+        assert "the cluster is paused, but n1 has taken no snapshot" in text
+        assert "No space left" in text
+        assert snapshot_index(node) < pause_index(node)
+        assert (await release(node, "pause"))[0] == 0
+        assert snapshot_index(node) >= pause_index(node)
+
+
+@pytest.fixture
+def slow_snapshots(monkeypatch):
+    """Lets the snapshot for a pause wait for an event, and the leader answer with its progress."""
+    may_go_on = asyncio.Event()
+    take = SnapshotTimes._take_for_pause
+
+    async def take_later(times):
+        await may_go_on.wait()
+        await take(times)
+
+    monkeypatch.setattr(SnapshotTimes, "_take_for_pause", take_later)
+    monkeypatch.setattr(pauses, "_SILENT_SECONDS_MAX", 0.01)
+    return may_go_on
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_resumed", [False, True])
+async def test_the_wait_for_a_slow_snapshot_begins_no_second_pause(
+    shop, release, slow_snapshots, monkeypatch, is_resumed
+):
+    async with shop(1) as nodes:
+        node = nodes.running[0]
+        wait = pauses._wait_for_snapshots
+        requests = []
+
+        async def interfere(raft, own_pause, index):
+            requests.append(index)
+            if len(requests) == 3 and is_resumed:
+                await own_pause.end(index)
+            elif len(requests) == 3:
+                slow_snapshots.set()
+            return await wait(raft, own_pause, index)
+
+        monkeypatch.setattr(pauses, "_wait_for_snapshots", interfere)
+        code, text = await release(node, "pause")
+        assert len(set(requests)) == 1
+        if is_resumed:
+            assert code == 1, text
+            assert "has already ended the pause. The cluster is not paused" in text
+            assert await call(node, "add", 100) == 2
+        else:
+            assert (code, snapshot_index(node) >= requests[0]) == (0, True)
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("slow_snapshots")
+async def test_a_timeout_says_that_the_cluster_may_be_paused(shop, release):
+    async with shop(1) as nodes:
+        code, text = await release(nodes.running[0], "pause", "--timeout", "0.3")
+        assert code != 0
+        # On a very busy machine, not even the first answer arrives in time.
+        known = "the cluster is paused, but n1 has not completed its snapshot"
+        assert known in text or "may be paused" in text or "Nothing was paused" in text, text
+
+
+@pytest.mark.slow
+async def test_a_member_that_has_crashed_before_its_snapshot_takes_it_by_itself(
+    shop, slow_snapshots
+):
+    async with shop(3) as nodes:
+        await until(lambda: all(node.leader for node in nodes.running.values()), "a leader")
+        index = await nodes.running[nodes.leader]._runner.parts().agreement.pause.begin()
+        await crash(nodes, 2)
+        slow_snapshots.set()
+        node = await nodes.start(2)
+        await until(lambda: snapshot_index(node) >= index, "the restarted member has its snapshot")
+
+
+@pytest.mark.wide
+async def test_a_member_that_has_lost_its_disk_gets_a_snapshot_of_the_pause(
+    shop, release, tmp_path
+):
+    async with shop(3) as nodes:
+        assert (await release(nodes.running[0], "pause"))[0] == 0
+        index = pause_index(nodes.running[0])
+        await nodes.stop(2)
+        shutil.rmtree(tmp_path / "n3")
+        node = await nodes.start(2, EuroShop)
+        await until(lambda: snapshot_index(node) >= index, "the new member has a snapshot")
+        node = await deploy(nodes, EuroShop, 0, 1)
+        assert (await release(node, "wait"))[0] == 0
+        assert await call(nodes.running[2], "total") == Decimal(9)
+
+
+@pytest.mark.wide
+async def test_a_silent_member_prevents_a_pause_but_not_its_end(shop, release):
+    async with shop(3) as nodes:
+        node = nodes.running[0]
+        await nodes.stop(2)
+        code, text = await release(node, "pause")
+        assert code == 3, text
+        assert "is not paused, because n3 does not answer" in text
+        await call(node, "add", 100)
+
+        await nodes.start(2)
+        await catch_up(nodes.running[2])
+        code, text = await release(node, "pause")
+        assert code == 0, text
+        assert "on n1, n2, n3" in text
+        assert all(snapshot_index(one) >= pause_index(one) > 0 for one in nodes.running.values())
+        await nodes.stop(2)
+        code, text = await release(node, "pause")
+        assert code == 4, text
+        assert "the cluster is paused, but n3 does not answer" in text
+        code, text = await release(node, "resume")
+        assert code == 0, text
+        assert "no longer paused\nn3 does not answer" in text
+        assert await call(node, "add", 100) == 3
+
+
+async def test_a_withheld_copy_prevents_a_pause(shop, release, monkeypatch):
+    async with shop(1) as nodes:
+        monkeypatch.setattr(CopyGuard, "condition", CopyCondition.DIFFERS)
+        code, text = await release(nodes.running[0], "pause")
+        assert code == 3, text
+        assert "is not paused, because n1 withholds its copy" in text
+        assert not pause_index(nodes.running[0])
+
+
+async def test_a_member_that_does_not_know_the_operation_prevents_a_pause(
+    shop, release, monkeypatch
+):
+    async def refuse(*_):
+        return ForwardResponse(400, b"unknown operation")
+
+    async with shop(1) as nodes:
+        node = nodes.running[0]
+        sender = node._runner.parts().agreement.pause._sender
+        monkeypatch.setattr(type(sender), "_send", refuse)
+        code, text = await release(node, "pause")
+        assert code == 3, text
+        assert "is not paused, because n1 runs an earlier release" in text
+        assert not pause_index(node)
+
+
+@pytest.mark.slow
+async def test_resume_waits_for_the_rollback_of_each_member(shop, release):
+    async with shop(3) as nodes:
+        await release(nodes.running[0], "pause")
+        node = await deploy(nodes, EuroShop, 1, 2)
+        code, text = await release(node, "resume")
+        assert code == 1, text
+        assert "still paused, because the release on n2, n3 lacks" in text
+        await deploy(nodes, CentShop, 1, 2)
+        assert (await release(node, "resume"))[0] == 0
+        assert await call(nodes.running[2], "add", 100) == 2
+        assert await call(nodes.running[1], "total") == 1000
+
+
+async def test_resume_waits_for_a_worker_that_lacks_the_active_rules(shop, release):
+    async with shop(1) as nodes:
+        node = nodes.running[0]
+        await release(node, "pause")
+        node._typed.fsm.oldest_of_copies = lambda: 2
+        code, text = await release(node, "resume")
+        assert code == 1, text
+        assert "the release on a worker of n1 lacks" in text
+        node._typed.fsm.oldest_of_copies = lambda: 1
+        assert (await release(node, "resume"))[0] == 0
+
+
+@pytest.mark.slow
+async def test_resume_does_not_come_between_a_trial_and_its_activation(shop, release, monkeypatch):
+    is_trying = asyncio.Event()
+    may_go_on = asyncio.Event()
+    migrate = Migrator._migrate
+
+    async def migrate_later(*arguments):
+        is_trying.set()
+        await may_go_on.wait()
+        return await migrate(*arguments)
+
+    monkeypatch.setattr(Migrator, "_migrate", migrate_later)
+    async with shop(1) as nodes:
+        await release(nodes.running[0], "pause")
+        node = await deploy(nodes, EuroShop)
+        await is_trying.wait()
+        code, text = await release(node, "resume")
+        assert code == 3, text
+        assert "still paused, because the members try the migration" in text
+        may_go_on.set()
+        assert (await release(node, "wait"))[0] == 0
+        assert await call(node, "total") == Decimal(9)
+
+
+@pytest.mark.slow
+async def test_no_pause_begins_that_an_unfinished_deployment_would_end_at_once(shop, release):
+    async with shop(1) as nodes:
+        await nodes.stop(0)
+        nodes._declare = lambda _, node: setattr(node._typed.fsm, "waits_for_use", True)
+        node = await nodes.start(0, EuroShop)
+        code, text = await release(node, "pause")
+        assert code == 3, text
+        assert "its activation would end the pause at once" in text
+        assert not pause_index(node)
+
+
+@pytest.mark.slow
+async def test_an_activation_ends_a_hold_and_a_pause_together(shop, release):
+    async with shop(1) as nodes:
+        await release(nodes.running[0], "hold")
+        code, text = await release(nodes.running[0], "pause")
+        assert code == 0, text
+        assert "`rafthttp release activate` ends hold and pause" in text
+        node = await deploy(nodes, EuroShop)
+        with pytest.raises(PausedError):
+            await call(node, "total")
+        code, text = await release(node, "activate")
+        assert code == 0, text
+        assert "Nothing is held" in text
+        assert await call(node, "add", Decimal(1)) == 2
+        assert await call(node, "total") == Decimal(10)
+
+
+async def test_the_leader_reminds_of_a_pause(shop, release, monkeypatch, caplog):
+    monkeypatch.setattr(pause, "_USUAL_SECONDS", 0.0)
+    caplog.set_level(logging.WARNING)
+    async with shop(1) as nodes:
+        await release(nodes.running[0], "pause")
+        await until(lambda: "n1: the application has been paused since" in caplog.text, "a warning")

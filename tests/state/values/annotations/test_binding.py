@@ -15,7 +15,7 @@ from typing_extensions import TypedDict
 
 from harness.state.typed_members import Member, Members
 from harness.suite.sizes import some_quick
-from rafthttp import ReplicaFailedError, StateMachine, VersionError, command
+from rafthttp import ReplicaFailedError, StateMachine, VersionError, Was, command
 
 T = TypeVar("T")
 Row = Enum("Row", {"FRONT": "front"})
@@ -296,3 +296,23 @@ def test_a_call_can_be_under_way_while_a_backup_with_an_earlier_class_name_is_re
     members.first.fsm.restore(Members(release(Mail)).first.snapshot())
     members.apply(under_way)
     assert members.first.state.items == [Letter("a")]
+
+
+@pytest.mark.parametrize("default", [{"team": "core"}, {}], ids=["changed", "required"])
+def test_the_refusal_of_another_default_first_names_the_mark_that_mends_it(default):
+    def program(annotation, defaults, version):
+        ticket = dataclass(
+            type("Ticket", (), {"__annotations__": {"team": annotation}, **defaults})
+        )
+        body = {"__annotations__": {"tickets": list[ticket]}, "version": version}
+        return type("Desk", (StateMachine,), body)
+
+    members = Members(program(str, {"team": "front"}, 1))
+    with pytest.raises(ReplicaFailedError) as refusal:
+        members.deploy(program(str, default, 1))
+    first_advice, _, rest = str(refusal.value).partition("raise `version`")
+    assert "tickets.team has another default: mark it with Was(str, default=" in first_advice
+    assert "RAFTHTTP_ACCEPT_DEFAULTS=Ticket.team" in rest
+    members.deploy(program(Annotated[str, Was(str, default="front")], default, 2))
+    members.activate()
+    assert not members.first.fsm.rules.differ

@@ -25,12 +25,24 @@ def setting(names: Iterable[str]) -> str:
 
 
 def advice(names: Iterable[str]) -> str:
-    """Return what follows the text "has another default"."""
+    """Return what follows the text "has another default" in format 1, which allows no marks."""
+    return f" (it must be the same in every process). To accept the change, {_how_to_accept(names)}"
+
+
+def advise_mark(type_text: str, names: Iterable[str]) -> str:
+    """Return what follows that text in format 2, for a part with this type."""
     return (
-        f" (it must be the same in every process). To accept the change, start with"
-        f" {setting(names)} until this program is active. Values in a snapshot or in the arguments"
-        " of a command stay as they are. All else gets the new default, also the objects that"
-        " commands have built since the last snapshot"
+        f": mark it with Was({type_text}, default=EARLIER_DEFAULT), and raise `version`. Only if"
+        " the earlier default was not the same in every process, as datetime.now() is not,"
+        f" {_how_to_accept(names)}"
+    )
+
+
+def _how_to_accept(names: Iterable[str]) -> str:
+    return (
+        f"start with {setting(names)} until this program is active. Values in a snapshot or in the"
+        " arguments of a command stay as they are. All else gets the new default, also the objects"
+        " that commands have built since the last snapshot"
     )
 
 

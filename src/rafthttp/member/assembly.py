@@ -57,7 +57,6 @@ from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.raft.transport.network import NetworkTransport
 from rafthttp.raft.types import Index, ServerAddress, ServerID
 from rafthttp.state.machine import NoState
-from rafthttp.state.marks.moves import explain_removals
 from rafthttp.state.replica.refusals import advise_new_beginning
 from rafthttp.state.replica.replay import CHECKPOINTS, Stored
 from rafthttp.state.replica.stored_log import (
@@ -511,10 +510,6 @@ def _check_program(raft: Raft, typed: TypedState, stored: _StoredAtStart) -> Non
         _log.warning("%s: %s", raft.id, warning)
     for fault in find_stranded(typed.fsm, is_brief=True) + list_warnings(rules):
         _log.warning("%s: %s", raft.id, fault)
-    if (fit := rules.of[typed.fsm.application._prefix].fit) is not None:
-        for line, is_warning in explain_removals(fit):
-            if not is_warning:
-                _log.info("%s: %s", raft.id, line)
 
 
 def _read_stored(stores: Stores) -> _StoredAtStart:

@@ -1,6 +1,7 @@
 """A task or a broadcast from before a release gets its moved values, or fails with the cause."""
 
 import decimal
+from dataclasses import dataclass
 from decimal import Decimal
 from typing import Annotated
 
@@ -196,3 +197,83 @@ def test_an_old_subscriber_does_not_take_euros_for_cents():
     body = write_broadcast(make_dataclass(Price)(Decimal(5)))
     with pytest.raises(TypeError, match="price"):
         build_value_reader(make_dataclass(int))(body)
+
+
+@pytest.mark.parametrize("make", ORDER_MAKERS.values(), ids=ORDER_MAKERS)
+def test_during_a_merge_a_new_subscriber_gets_each_shape_as_it_was_published(make):
+    part = Annotated[str, Removed(into="phone")]
+    first = make(int, prefix=str, number=str)
+    second = make(int, prefix=part, number=part, phone=str)
+    earlier = {"price": 1, "prefix": "+44", "number": "7"}
+    merged = second(price=1, phone="+447")
+    read_value = build_value_reader(second)
+    assert read_value(write_broadcast(first(**earlier))) == second(**earlier)
+    assert read_value(write_broadcast(second(**earlier))) == second(**earlier)
+    assert read_value(write_broadcast(merged)) == merged
+
+
+def migrated_by_steps(kind, step):
+    """Return a release whose migration takes its helper from a list, which no search follows."""
+    steps = [step]
+
+    class Shop(shop_of(kind, 2)):
+        @migration(version=2)
+        def move(self):
+            for one in steps:
+                self.value = one(self.value)
+
+    return Shop
+
+
+@pytest.mark.parametrize("make", ORDER_MAKERS.values(), ids=ORDER_MAKERS)
+def test_a_task_keeps_a_value_that_has_maybe_moved_and_is_never_refused(make):
+    first = make(int, name=str)
+    second = make(int, first=str, name=Annotated[str, Removed])
+    clean = make(int, first=str)
+
+    def move(order):
+        return second(price=1, first=order["name"] if type(order) is dict else order.name)
+
+    def reads_new(order: second):
+        return order.first
+
+    old = first(price=1, name="Ann")
+    members = with_waiting_task(first, old)
+    bodies = [last_body(members), write_body([old], {})]
+    shop = migrated_by_steps(second, move)
+    members.deploy(shop)
+    members.activate()
+    members.call(shop.remind)
+    assert read(members, reads_new, last_body(members)) == (second(price=1, first="Ann"),)
+    members.deploy(shop_of(second, 3, migrated=2))  # it has the mark, but not the migration
+    members.activate()
+    for body in bodies:
+        assert read(members, reads_new, body) == (second(price=1, name="Ann"),)
+    members.deploy(shop_of(clean, 3, migrated=2))
+    for body in bodies:
+        assert read(members, task_of(clean), body) == (clean(price=1),)
+
+
+def test_a_mark_that_says_dropped_later_ends_the_doubt():
+    first = make_dataclass(int, name=str)
+    second = make_dataclass(int, name=Annotated[str, Removed])
+    declared = make_dataclass(int, name=Annotated[str, Removed(dropped=True)])
+    members = with_waiting_task(first, first(1, "Ann"))
+    members.deploy(migrated_by_steps(second, lambda order: order))
+    members.activate()
+    assert read(members, task_of(second), last_body(members)) == (second(1, "Ann"),)
+    members.deploy(shop_of(declared, 2, migrated=2))
+    assert read(members, task_of(declared), last_body(members)) == (declared(1),)
+
+
+def test_a_value_that_has_maybe_moved_may_have_a_class_that_nothing_else_uses():
+    @dataclass
+    class Address:
+        city: str
+
+    first = make_dataclass(int, home=Address | str)
+    second = make_dataclass(int, home=Annotated[Address | str, Removed])
+    members = with_waiting_task(first, first(1, Address("Leeds")))
+    members.deploy(migrated_by_steps(second, lambda order: order))
+    members.activate()
+    assert read(members, task_of(second), last_body(members)) == (second(1, Address("Leeds")),)

@@ -72,10 +72,13 @@ OPTIONS: Final = ("delay", "key", "priority", "expires")
 
 
 class TaskSignature:
-    """The name and the parameters of a task."""
+    """The name and the parameters of a task. For `is_subscriber`, see `EarlierArguments`."""
 
-    def __init__(self, name: str, function: Callable[..., Any]) -> None:
+    def __init__(
+        self, name: str, function: Callable[..., Any], *, is_subscriber: bool = False
+    ) -> None:
         self.name = name
+        self._is_subscriber = is_subscriber
         self._function = function
         self._types = Types()
         self._earlier: tuple[Fit | None, DecimalSettings | None, EarlierArguments] | None = None
@@ -167,7 +170,10 @@ class TaskSignature:
     ) -> EarlierArguments:
         latest = self._earlier
         if latest is None or latest[:2] != (fit, decimals):
-            latest = fit, decimals, EarlierArguments(self.method, self._types, fit, decimals)
+            earlier = EarlierArguments(
+                self.method, self._types, fit, decimals, is_subscriber=self._is_subscriber
+            )
+            latest = fit, decimals, earlier
             self._earlier = latest
         return latest[2]
 
@@ -342,7 +348,7 @@ def build_value_reader(kind: Any) -> Callable[..., Any]:
     def subscribe(value: Any) -> None: ...
 
     subscribe.__annotations__ = {"value": kind}
-    signature = TaskSignature("subscribe", subscribe)
+    signature = TaskSignature("subscribe", subscribe, is_subscriber=True)
     table = signature.method.table
 
     def read(body: bytes, decimals: DecimalSettings | None = None) -> Any:

@@ -1,6 +1,7 @@
 """`MovedValues`: keeps the values of moved attributes in a task that a command has enqueued.
 
 The state's own table skips every removed attribute. A task must get a moved one, or be refused.
+It also gets one that has maybe moved, but is never refused for that.
 """
 
 from __future__ import annotations
@@ -31,15 +32,26 @@ class MovedValues:
         self.table = copy.copy(fit.table)
         self.table.present_names = dict(fit.table.present_names)
         self.table.rows = dict(fit.table.rows)
-        for owner in fit.moved.keys() & fit.active.classes.keys():
-            marked = {}
-            for stored_name in fit.active.moved[owner]:
+        owners = fit.active.moved.keys() | fit.active.maybe_moved.keys()
+        for owner in owners & fit.parts.keys() & fit.active.classes.keys():
+            marked = self._find_maybe_moved(owner)
+            for stored_name in fit.active.moved.get(owner, ()):
                 name = fit.last_name(owner, stored_name)
                 if name in fit.parts[owner].removed:
                     marked[stored_name] = name
                 else:
                     self._unmarked.setdefault(owner, []).append(stored_name)
             self._keep(fit.table.classes[owner], marked)
+
+    def _find_maybe_moved(self, owner: str) -> dict[str, str]:
+        """Return the names of those that have their mark, unless that now says `dropped=True`."""
+        fit = self._fit
+        found = {}
+        for stored_name in fit.active.maybe_moved.get(owner, ()):
+            name = fit.last_name(owner, stored_name)
+            if name in fit.parts[owner].removed and fit.marks_of(owner)[name].into != ():
+                found[stored_name] = name
+        return found
 
     def _keep(self, kind: type, names: dict[str, str]) -> None:
         table = self.table

@@ -1,7 +1,9 @@
 """Decide which of the parts that a release removes have moved, and which are just dropped.
 
-A mark can declare either. Otherwise a part has moved if a migration that is due names it. The
-leader's decision goes into the activation, so all copies follow it, whatever their Python.
+A mark can declare either. Otherwise a part has moved if a migration that is due names it. If the
+search cannot read all of a migration, an attribute has *maybe moved*: tasks keep its value, and
+nothing is refused for it. The leader's decision goes into the activation, so all copies follow it,
+whatever their Python.
 """
 
 from __future__ import annotations
@@ -9,10 +11,12 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from rafthttp.state.marks.comparison import Comparison
-from rafthttp.state.marks.mentions import READING_ALL, find_mentions
+from rafthttp.state.marks.mentions import READING_ALL, find_mentions, may_call_unsearched
 from rafthttp.state.values.annotations.names import FIELDS
 
-_DECLARE: Final = 'Declare it with Removed(into="NEW_NAME") or Removed(dropped=True)'
+_DEPRECATED: Final = (
+    'A bare Removed is deprecated: write Removed(into="NEW_NAME") or Removed(dropped=True)'
+)
 
 
 class Removal(NamedTuple):
@@ -23,14 +27,14 @@ class Removal(NamedTuple):
         name: of the part.
         is_moved: whether its values live on elsewhere.
         reason: for the log. It is empty if the mark says all.
-        is_doubtful: whether values may be lost against the user's intent.
+        is_maybe_moved: whether a migration may move it in a way that the search does not see.
     """
 
     owner: str
     name: str
     is_moved: bool
     reason: str = ""
-    is_doubtful: bool = False
+    is_maybe_moved: bool = False
 
 
 def judge_removals(fit: Comparison) -> list[Removal]:
@@ -46,7 +50,7 @@ def judge_removals(fit: Comparison) -> list[Removal]:
     classes = [fit.definition.machine, *fit.definition.types.classes]
     mentions = {one.label: find_mentions(one.function, classes) for one in fit.migrations}
     stored = [
-        _judge_stored(fit, owner, name, mentions)
+        _judge_stored(fit, owner, name, mentions, classes)
         for owner, name in removed
         if not owner.endswith("()")
     ]
@@ -56,23 +60,30 @@ def judge_removals(fit: Comparison) -> list[Removal]:
     return stored + arguments
 
 
-def _judge_stored(fit: Comparison, owner: str, name: str, mentions: dict[str, set[str]]) -> Removal:
+def _judge_stored(
+    fit: Comparison, owner: str, name: str, mentions: dict[str, set[str]], classes: list[type]
+) -> Removal:
     marks = fit.marks_of(owner)[name]
     if marks.into and marks.conversion is None and not mentions:
         reason = "but it has no convert=, and no migration is due. Its stored values are dropped"
-        return Removal(owner, name, True, reason, is_doubtful=True)
+        return Removal(owner, name, True, reason)
     if marks.into is not None:
         return Removal(owner, name, bool(marks.into))
     for label, names in mentions.items():
         if name in names:
             return Removal(owner, name, True, f"because the migration {label} names it")
-    for label, names in mentions.items():
-        if owner != FIELDS and (ways := sorted(names & READING_ALL)):  # no call has a field
-            reason = (
-                f"but the migration {label} may read it with {ways[0]}. If so, late calls and"
-                f" waiting tasks lose its value. {_DECLARE}"
-            )
-            return Removal(owner, name, False, reason, is_doubtful=True)
+    for one in fit.migrations if owner != FIELDS else ():  # no call or task has a field
+        if ways := sorted(mentions[one.label] & READING_ALL):
+            way = f"with {ways[0]}"
+        elif may_call_unsearched(one.function, classes):
+            way = "in code that it does not call by name"
+        else:
+            continue
+        reason = (
+            f"but the migration {one.label} may read it {way}. Waiting tasks keep its value under"
+            " this name, and late calls lose it"
+        )
+        return Removal(owner, name, False, reason, is_maybe_moved=True)
     return Removal(owner, name, False, "because no migration names it")
 
 
@@ -91,12 +102,14 @@ def _judge_argument(fit: Comparison, owner: str, name: str, stored: list[Removal
     return Removal(owner, name, False, "because no moved part seems to get its value")
 
 
-def explain_removals(fit: Comparison) -> list[tuple[str, bool]]:
-    """Return a line for the log about each undeclared removal, and whether it is a warning."""
+def explain_removals(fit: Comparison) -> list[str]:
+    """Return a warning about each removal whose mark does not say what becomes of its values."""
     lines = []
     for removal in judge_removals(fit):
         if removal.reason:
             place = fit.name_part(removal.owner, removal.name)
             decision = "moved" if removal.is_moved else "dropped"
-            lines.append((f"{place} counts as {decision}, {removal.reason}", removal.is_doubtful))
+            line = f"{place} counts as {decision}, {removal.reason}"
+            is_bare = fit.marks_of(removal.owner)[removal.name].into is None
+            lines.append(f"{line}. {_DEPRECATED}" if is_bare else line)
     return lines

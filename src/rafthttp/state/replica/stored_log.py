@@ -213,12 +213,12 @@ def find_stranded(fsm: TypedFSM[Any], *, is_brief: bool) -> list[str]:
 
 
 def list_warnings(rules: ActiveRules) -> list[str]:
-    """Name the migrations that were edited after they ran, and the removals that are in doubt."""
+    """Name the migrations that were edited after they ran, and the removals that are undeclared."""
     warnings = []
     for own in rules.of.values():
         if own.fit is not None:
             warnings += own.fit.versions.warn_of_edits()
-            warnings += [line for line, is_warning in explain_removals(own.fit) if is_warning]
+            warnings += explain_removals(own.fit)
     return warnings
 
 

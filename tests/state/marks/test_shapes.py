@@ -3,17 +3,15 @@
 import asyncio
 from dataclasses import dataclass, make_dataclass
 from decimal import Decimal
-from types import SimpleNamespace
 from typing import Annotated
 
 import pytest
 
+from harness.state.keyed_callers import Cluster
 from harness.state.split_shops import FORMS, Price, releases
 from harness.state.typed_members import Members
-from rafthttp import Log, Removed, StateMachine, Was, command, query
-from rafthttp.client.invocation import Invocation
+from rafthttp import Removed, StateMachine, Was, command, query
 from rafthttp.features.cluster_state import ClusterState
-from rafthttp.member.operations.clients import ClientEndpoint
 from rafthttp.raft.errors import (
     CommandError,
     Outcome,
@@ -21,66 +19,15 @@ from rafthttp.raft.errors import (
     TimedOutError,
     VersionError,
 )
-from rafthttp.raft.types import LogType
-from rafthttp.state.calls import StateCalls
 from rafthttp.state.encoding import results
 from rafthttp.state.replica import rules
 from rafthttp.state.sessions import envelope
-from rafthttp.state.sessions.fsm import SessionFSM
-from rafthttp.state.sessions.patience import OUTLAST_OUTAGE
 
 OLD, NEW, CLEAN = releases()
 every_form = pytest.mark.parametrize(
     "form",
     [pytest.param(form, marks=() if form == "model" else pytest.mark.slow) for form in FORMS],
 )
-
-
-class Cluster(Members):
-    """One copy with a table of sessions. Each write or read first runs one step of `meanwhile`."""
-
-    def __init__(self, first, second):
-        super().__init__(first)
-        self.meanwhile = []
-        self.timeouts = []
-        self.sessions = SessionFSM(self.first.fsm)
-        self.deploy(second)
-
-    def deploy(self, machine):
-        super().deploy(machine)
-        fsm = self.first.fsm
-        table = self.sessions._table
-        self.sessions = SessionFSM(fsm)
-        self.sessions.adopt(table)
-        self.calls = StateCalls(fsm, self.replicate, self.read_index, 60)
-        self.calls._serving_rules = fsm.rules
-        features = SimpleNamespace(by_request={})
-        self.endpoint = ClientEndpoint(None, fsm, self.calls, features, lambda: True)
-
-    async def read_index(self, timeout=None):
-        if self.meanwhile:
-            self.meanwhile.pop(0)()
-
-    async def replicate(self, entry, seconds, key, payload):
-        self.timeouts.append(seconds)
-        await self.read_index()
-        log = Log(len(self.log) + 1, 1, LogType.COMMAND, envelope.once(key, payload, entry))
-        self.log.append(log)
-        return self.sessions.apply(log)
-
-    async def node(self, key, function, *args, **kwargs):
-        return await self.calls.call(function, args, kwargs, key=key)
-
-    async def task(self, key, function, *args, **kwargs):
-        return await self.calls.call_patiently(function, args, kwargs, key, OUTLAST_OUTAGE, None)
-
-    async def client(self, key, function, *args, **kwargs):
-        call = Invocation(function, args, kwargs, key)
-        return call.result(await self.endpoint._invoke(call.request(is_described=True), 60))
-
-    async def client_in_format_1(self, key, function, *args):
-        call = Invocation(function, args, {}, key)
-        return call.result(await self.endpoint._invoke_in_format_1(call.old_request(), 60))
 
 
 every_caller = pytest.mark.parametrize(

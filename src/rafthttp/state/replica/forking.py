@@ -47,6 +47,9 @@ class ForkingFSM(SessionFSM):
         _is_allowed()
         super().begin(replayed_to=replayed_to)
 
+    def _has_stable_keys(self) -> bool:
+        return self._typed.rules.has_stable_keys
+
     def snapshot(self) -> FSMSnapshot:
         """Capture the table and the state (`FSM.snapshot`)."""
         typed = self._typed

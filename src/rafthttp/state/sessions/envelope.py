@@ -57,7 +57,14 @@ class Hashed(NamedTuple):
     digest: bytes
 
 
-Payload: TypeAlias = bytes | Hashed | None
+class Stable(NamedTuple):
+    """The payload of a call with a key, and its fingerprint that outlasts a release (32 bits)."""
+
+    payload: bytes | Hashed
+    fingerprint: int
+
+
+Payload: TypeAlias = bytes | Hashed | Stable | None
 
 
 def plain(command: bytes) -> bytes:
@@ -105,9 +112,9 @@ def once(key: str | bytes, payload: Payload, command: bytes) -> bytes:
     if not raw:
         raise ConfigError("request_id is empty")
     digest = hashlib.sha256(raw).digest()[:ID_SIZE_BYTES]
-    return (
-        HEAD.pack(MAGIC, VERSION, EnvelopeKind.ONCE, digest, 0, _fingerprint(payload, 8)) + command
-    )
+    a = payload.fingerprint if isinstance(payload, Stable) else 0
+    b = _fingerprint(payload, 8)
+    return HEAD.pack(MAGIC, VERSION, EnvelopeKind.ONCE, digest, a, b) + command
 
 
 def request_head(data: bytes) -> bytes | None:
@@ -126,5 +133,7 @@ def is_numbered(data: bytes) -> bool:
 def _fingerprint(payload: Payload, size_bytes: int) -> int:
     if payload is None:
         return 0
+    if isinstance(payload, Stable):
+        return _fingerprint(payload.payload, size_bytes)
     digest = payload.digest if isinstance(payload, Hashed) else hashlib.sha256(payload).digest()
     return int.from_bytes(digest[:size_bytes], "big")

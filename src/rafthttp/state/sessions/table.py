@@ -11,6 +11,7 @@ So do all answers of a `StoredPosition`, because a replica that skips a command 
 from __future__ import annotations
 
 from collections import OrderedDict
+from collections.abc import Callable
 from typing import Final
 
 from rafthttp.raft.errors import (
@@ -64,6 +65,7 @@ SESSIONS_SIZE_BYTES_MAX = 128 << 20
 KEYS_SIZE_BYTES_MAX = 64 << 20
 """Size of all keys, beyond which old ones are forgotten, then large answers."""
 
+_LOW_HALF: Final = 0xFFFFFFFF
 _NEVER: Final = 1 << 80
 # Python 3.11 is slow to look up the member of an enum.
 _ONCE: Final = EnvelopeKind.ONCE.value
@@ -111,7 +113,10 @@ class StoredSession:
 
 
 class KeyedRequest:
-    """A request under a key, and its answer. Immutable, as snapshots are written on a thread."""
+    """A request under a key, and its answer. Immutable, as snapshots are written on a thread.
+
+    If the request had a stable fingerprint, that is the low half of `fingerprint`.
+    """
 
     __slots__ = ("answer", "at_ns", "fingerprint")
 
@@ -120,14 +125,30 @@ class KeyedRequest:
         self.fingerprint = fingerprint
         self.answer = answer
 
-    def repeat(self, fingerprint: int) -> bytes | Exception:
-        """Return the answer for another request with this key, or its refusal."""
-        if fingerprint and self.fingerprint and fingerprint != self.fingerprint:
+    def repeat(self, fingerprint: int, by_halves: bool) -> bytes | Exception:
+        """Return the answer for another request with this key, or its refusal.
+
+        With `by_halves`, one equal half is enough: that of the payload, or the stable one.
+        """
+        difference = fingerprint ^ self.fingerprint
+        differs = difference != 0
+        if by_halves:
+            differs = difference >> 32 != 0 and difference & _LOW_HALF != 0
+        if fingerprint and self.fingerprint and differs:
             return RequestReusedError(
                 "another request had this request_id, with another payload. If this is its retry,"
                 " and a release has changed its arguments, a new key would apply it twice"
             )
         return self.answer
+
+
+def _never() -> bool:
+    return False
+
+
+def _with_stable(fingerprint: int, stable: int) -> int:
+    """Return the fingerprint of a key with the stable one as its low half, if there is one."""
+    return (fingerprint & ~_LOW_HALF) | (stable & _LOW_HALF) if stable else fingerprint
 
 
 class SessionTable:
@@ -175,7 +196,11 @@ class SessionTable:
         return not (self.last_ns or self.sessions or self.keys)
 
     def decide(
-        self, data: bytes, appended_at_ns: int | None, is_format_0: bool = False
+        self,
+        data: bytes,
+        appended_at_ns: int | None,
+        is_format_0: bool = False,
+        has_stable_keys: Callable[[], bool] = _never,
     ) -> AnswerSlot | bytes | Exception | None:
         """Decide what to do with the command in an envelope.
 
@@ -183,6 +208,7 @@ class SessionTable:
             data: the envelope, and the command behind it.
             appended_at_ns: time of the entry, if it has one.
             is_format_0: whether release 0.1 wrote it, whose requests have `lowest` in all of `b`.
+            has_stable_keys: returns whether the stable fingerprints of keys count at this entry.
 
         Returns:
             An `AnswerSlot` if the command is new and must be applied; the remembered answer, as
@@ -204,13 +230,14 @@ class SessionTable:
                 return self._request(key, a, b, 0)
             return self._request(key, a, a - (b >> 32), b & 0xFFFFFFFF)
         if kind == _ONCE:
-            return self._once(key, b)
+            by_halves = has_stable_keys()
+            return self._once(key, _with_stable(b, a) if by_halves else b, by_halves)
         if kind == EnvelopeKind.OPEN:
             self._open(key)
             return None
         return NOWHERE
 
-    def remembered(self, head: bytes) -> bytes | None:
+    def remembered(self, head: bytes, has_stable_keys: Callable[[], bool] = _never) -> bytes | None:
         """Return the answer for a repetition of a REQUEST or ONCE, and change nothing.
 
         The result is None if the command is new, or if `decide` would refuse it.
@@ -220,7 +247,8 @@ class SessionTable:
         if kind == REQUEST and (session := self.sessions.get(key)) and a in session.answers:
             answer = session.repeat(a, b & 0xFFFFFFFF)
         elif kind == _ONCE and (known := self.keys.get(key)):
-            answer = known.repeat(b)
+            by_halves = has_stable_keys()
+            answer = known.repeat(_with_stable(b, a) if by_halves else b, by_halves)
         return answer if isinstance(answer, bytes) else None
 
     def remember(self, place: AnswerSlot, answer: bytes) -> None:
@@ -417,10 +445,12 @@ class SessionTable:
             if session.fingerprints:
                 session.fingerprints.pop(number, None)
 
-    def _once(self, key: bytes, fingerprint: int) -> AnswerSlot | bytes | Exception:
+    def _once(
+        self, key: bytes, fingerprint: int, by_halves: bool
+    ) -> AnswerSlot | bytes | Exception:
         known = self.keys.get(key)
         if known is not None:
-            return known.repeat(fingerprint)
+            return known.repeat(fingerprint, by_halves)
         while self._keys_size >= KEYS_SIZE_BYTES_MAX:
             if next(iter(self.keys.values())).at_ns + KEY_TTL_NS_MIN < self.clock_ns:
                 self._drop_key()

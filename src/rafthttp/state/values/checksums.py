@@ -251,6 +251,10 @@ class Checksums:
             return crc32(pack([value]))
         return self._checksum(value, {} if id(value) in self._known else self._read(value))
 
+    def find_cyclic(self, container: Any) -> set[int]:
+        """Return the ids of the objects in a container that lead to a cycle."""
+        return set(self._read(container))
+
     def _open(self, value: Any) -> Opened:
         return opened(self._table, value)
 

@@ -1,0 +1,69 @@
+"""Each way to call a command with a key, on one copy and without a network."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+from harness.state.typed_members import Members
+from rafthttp import Log
+from rafthttp.client.invocation import Invocation
+from rafthttp.member.operations.clients import ClientEndpoint
+from rafthttp.raft.types import LogType
+from rafthttp.state.calls import StateCalls
+from rafthttp.state.replica.forking import ForkingFSM
+from rafthttp.state.sessions import envelope
+from rafthttp.state.sessions.patience import OUTLAST_OUTAGE
+
+
+class Cluster(Members):
+    """One copy with a table of sessions. Each write or read first runs one step of `meanwhile`."""
+
+    def __init__(self, first, second):
+        super().__init__(first)
+        self.meanwhile = []
+        self.timeouts = []
+        self.sessions = ForkingFSM(self.first.fsm)
+        self.deploy(second)
+
+    def deploy(self, machine):
+        """Restart the copy with another class, and keep its table of sessions."""
+        super().deploy(machine)
+        fsm = self.first.fsm
+        table = self.sessions._table
+        self.sessions = ForkingFSM(fsm)
+        self.sessions.adopt(table)
+        self.calls = StateCalls(fsm, self.replicate, self.read_index, 60)
+        self.calls._serving_rules = fsm.rules
+        features = SimpleNamespace(by_request={})
+        self.endpoint = ClientEndpoint(None, fsm, self.calls, features, lambda: True)
+
+    async def read_index(self, timeout=None):
+        """Run the next step of `meanwhile`."""
+        if self.meanwhile:
+            self.meanwhile.pop(0)()
+
+    async def replicate(self, entry, seconds, key, payload):
+        """Apply an entry under its key."""
+        self.timeouts.append(seconds)
+        await self.read_index()
+        log = Log(len(self.log) + 1, 1, LogType.COMMAND, envelope.once(key, payload, entry))
+        self.log.append(log)
+        return self.sessions.apply(log)
+
+    async def node(self, key, function, *args, **kwargs):
+        """Call as a node or a worker does."""
+        return await self.calls.call(function, args, kwargs, key=key)
+
+    async def task(self, key, function, *args, **kwargs):
+        """Call as a task does."""
+        return await self.calls.call_patiently(function, args, kwargs, key, OUTLAST_OUTAGE, None)
+
+    async def client(self, key, function, *args, **kwargs):
+        """Call as a `Client` does."""
+        call = Invocation(function, args, kwargs, key)
+        return call.result(await self.endpoint._invoke(call.request(is_described=True), 60))
+
+    async def client_in_format_1(self, key, function, *args):
+        """Call as a `Client` of release 0.2 does."""
+        call = Invocation(function, args, {}, key)
+        return call.result(await self.endpoint._invoke_in_format_1(call.old_request(), 60))

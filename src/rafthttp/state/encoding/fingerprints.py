@@ -1,0 +1,89 @@
+"""The stable fingerprint of a call, by which its retry is known after a release.
+
+It is taken from the log entry and the active description, and not from the caller's classes. So it
+has stored names, which no release changes. It leaves out each argument and attribute that has its
+active default, so a release may add or remove such a part.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from typing import Any
+
+from rafthttp.state.encoding.methods import PLAIN, WALKED, Method
+from rafthttp.state.encoding.schema import Description
+from rafthttp.state.values.annotations.descriptions import Fields
+from rafthttp.state.values.checksums import Checksums, Opened, opened
+from rafthttp.state.values.custom import CUSTOM
+from rafthttp.state.values.packing import UnreadableError, unpack, walk_dictionaries
+from rafthttp.state.values.reader import ValueReader
+from rafthttp.state.values.records import EXTRA
+from rafthttp.state.values.table import ClassTable
+
+
+def stable_fingerprint(
+    method: Method, entry: bytes, table: ClassTable, active: Description, varying: Collection[str]
+) -> int:
+    """Return 32 bits for a call, or 0 if it has no stable fingerprint.
+
+    The work grows with the number of objects in the call, however often they are shared.
+
+    Args:
+        method: the command.
+        entry: its call in format 2.
+        table: with which the entry was written.
+        active: the description under which it was written.
+        varying: the arguments that may differ in a retry.
+    """
+    arguments = unpack(entry[len(method.head) + len(PLAIN) :])
+    if entry.startswith(WALKED, len(method.head)):
+        for tree in walk_dictionaries(arguments):
+            if tree.get("") == CUSTOM:  # a checksum can read its JSON, but not its value
+                tree[""] = ".tuple"
+        try:
+            ValueReader(table).values(arguments)
+        except UnreadableError:  # the hash of a key needs such a value
+            return 0
+    checksums = _StableChecksums(table, active, arguments)
+    named = [(name, arguments[name]) for name in sorted(arguments) if name not in varying]
+    given = checksums.without_defaults(named, active.commands[method.name])
+    return checksums.of([method.name, given])
+
+
+class _StableChecksums(Checksums):
+    """Takes checksums that ignore the attributes with their defaults."""
+
+    def __init__(self, table: ClassTable, active: Description, arguments: dict[str, Any]) -> None:
+        super().__init__(table)
+        self._classes = active.classes
+        self._whole = Checksums(table)
+        self._cyclic = self._whole.find_cyclic(arguments)
+
+    def without_defaults(self, parts: Iterable[tuple[str, Any]], fields: Fields) -> dict[str, Any]:
+        """Return the parts that differ from their defaults, by their stored names."""
+        return {name: value for name, value in parts if not self._is_default(name, value, fields)}
+
+    def _is_default(self, name: str, value: Any, fields: Fields) -> bool:
+        if name not in fields:
+            return name == EXTRA and not value
+        default = fields[name].default
+        # The checksum of a cycle is not kept, so each object in it would read all others again.
+        if default is None or id(value) in self._cyclic:
+            return False
+        return self._whole.of(value) == default
+
+    def _open(self, value: Any) -> Opened:
+        table = self._table
+        kind = type(value)
+        label, keys, items = opened(table, value)
+        described = self._classes.get(table.names.get(kind, ""))
+        if described is not None and kind in table.records:
+            _, names, _ = label
+            parts = self.without_defaults(zip(names, items, strict=True), described.fields)
+        elif described is not None and described.form == "tuple":
+            positions = zip(described.values, items, strict=False)
+            kept = [(name, item) for name, item in positions if name in described.fields]
+            parts = self.without_defaults(kept, described.fields)
+        else:
+            return label, keys, items
+        return table.names[kind], parts.keys(), parts.values()

@@ -168,6 +168,15 @@ groups:
           summary: "{{ $labels.instance }} has held its release for a day"
           description: Run `rafthttp release activate`, or no new release takes effect.
 
+      # Most members decide, because one that is cut off misses the beginning or the end of a pause.
+      - alert: RaftReleasePaused
+        expr: avg by (job) (raft_release_paused) >= 0.5
+        for: 10m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.job }} has been paused for 10 minutes, and refuses all commands of its application"
+          description: "`rafthttp release wait` says what is missing. Finish the deployment, or roll back and run `rafthttp release resume`."
+
       # The gauge is 0 while the leader repeats the trial.
       - alert: RaftTrialFailed
         expr: max by (job) (max_over_time(raft_release_trial_failed[5m])) == 1

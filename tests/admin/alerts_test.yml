@@ -241,6 +241,21 @@ tests:
         eval_time: 25h
         exp_samples: [{labels: '{job="bad"}', value: 1}]
 
+  - name: RaftReleasePaused
+    interval: 1m
+    input_series:
+      - {series: 'raft_release_paused{job="bad",instance="a"}', values: '1x20'}
+      - {series: 'raft_release_paused{job="bad",instance="b"}', values: '1x20'}
+      - {series: 'raft_release_paused{job="bad",instance="cut off"}', values: '0x20'}
+      - {series: 'raft_release_paused{job="good",instance="a"}', values: '1x5 0x15'}
+      - {series: 'raft_release_paused{job="good",instance="b"}', values: '1x5 0x15'}
+      - {series: 'raft_release_paused{job="good",instance="cut off"}', values: '1x20'}
+      - {series: 'raft_release_paused{job="deploying"}', values: '0x15 1x5'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftReleasePaused",alertstate="firing"})
+        eval_time: 20m
+        exp_samples: [{labels: '{job="bad"}', value: 1}]
+
   - name: RaftTrialFailed
     interval: 1m
     input_series:

@@ -7,6 +7,7 @@ from rafthttp.admin.release_progress import judge_progress
 OF_0_9 = {"program": "2 (abc)"}
 ACTIVE = OF_0_9 | {"digest": "d1", "source": "s1"}
 WAITING = ACTIVE | {"is_waiting": True}
+PAUSE = {"pause_index": 7}
 FAILURE = {"is_waiting": True, "waits_for": "its trial has failed on n1: IndexError"}
 
 
@@ -47,6 +48,8 @@ def test_without_a_leader_the_members_may_be_behind():
         (ACTIVE, ACTIVE | {"has_other_workers": True}, "n2 may have a worker"),
         (ACTIVE, ACTIVE | {"is_starting": True}, "not active yet on n2"),
         (ACTIVE, WAITING, "not active yet on n2"),
+        (ACTIVE | PAUSE, ACTIVE | PAUSE, "no new release is there"),
+        (ACTIVE, ACTIVE | PAUSE, "the pause has not ended yet on n2"),
         (WAITING, WAITING | {"is_held": True}, "rafthttp release activate"),
     ],
 )
@@ -55,3 +58,24 @@ def test_what_is_missing_is_named(leader, follower, words):
     (missing,) = progress.missing
     assert words in missing
     assert not progress.has_failed
+
+
+@pytest.mark.parametrize(
+    ("leader", "follower", "cause", "advice"),
+    [
+        (WAITING, None, "n2 does not answer", "the application is paused"),
+        (WAITING, WAITING | {"is_held": True}, "release activate", "paused until the activation"),
+        (
+            ACTIVE | FAILURE,
+            WAITING,
+            "its trial has failed",
+            "roll back and run `rafthttp release resume`",
+        ),
+    ],
+)
+def test_a_pause_is_named_beside_what_prolongs_it(leader, follower, cause, advice):
+    progress = judge(leader | PAUSE, follower)
+    first, second = progress.missing
+    assert cause in first
+    assert advice in second
+    assert progress.has_failed == ("trial" in cause)

@@ -6,12 +6,15 @@ The overview is JSON. A member of an earlier release leaves out the fields that 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
 from rafthttp.member.releases.hold import ReleaseReport
 from rafthttp.state.encoding.schema import sources_differ
+
+_PAUSED: Final = "the application is paused"
+_RESUME: Final = "`rafthttp release resume`"
 
 
 class Progress(NamedTuple):
@@ -29,7 +32,7 @@ class Progress(NamedTuple):
 
 
 def judge_progress(overview: Mapping[str, Any]) -> Progress:
-    """Return what the members run, and what keeps that from being one active release."""
+    """Return what the members run, and what keeps that from being one active, unpaused release."""
     reports: dict[str, ReleaseReport] = {}
     members_by_release: dict[str, list[str]] = {}
     missing = []
@@ -60,11 +63,29 @@ def judge_progress(overview: Mapping[str, Any]) -> Progress:
         missing.append("no leader reports its release")
     if _releases_differ(list(reports.values())):
         missing.append("the members run different releases")
+    paused = [name for name, report in reports.items() if report.pause_index]
     if missing:  # a failed trial may be that of the release before
-        return Progress(releases, missing)
+        return Progress(releases, [*missing, _PAUSED] if paused else missing)
     leader = reports[overview["leader"]]
-    cause = _why_inactive(reports, leader)
-    return Progress(releases, [cause] if cause else [], leader.has_failed_trial)
+    if cause := _why_inactive(reports, leader):
+        missing.append(cause)
+    if leader.pause_index:
+        missing.append(_advise_on_pause(leader))
+    elif paused and not missing:
+        missing.append(f"the pause has not ended yet on {', '.join(paused)}")
+    return Progress(releases, missing, leader.has_failed_trial)
+
+
+def _advise_on_pause(leader: ReleaseReport) -> str:
+    """Say how a pause ends, once all members run the leader's release."""
+    if leader.has_failed_trial:
+        return f"{_PAUSED}: deploy a corrected release, or roll back and run {_RESUME}"
+    if leader.is_waiting or leader.is_starting:
+        return f"{_PAUSED} until the activation"
+    return (
+        f"{_PAUSED}, and no new release is there: deploy one. After a rollback, or if the release"
+        f" has changed nothing that needs an activation, run {_RESUME}"
+    )
 
 
 def _releases_differ(reports: list[ReleaseReport]) -> bool:

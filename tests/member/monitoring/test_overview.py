@@ -19,6 +19,7 @@ from rafthttp import (
 from rafthttp.member.monitoring.clocks import ClockOffset
 from rafthttp.member.monitoring.overview import Overview, PollResult, make_overview
 from rafthttp.member.monitoring.own_report import ServerReport, Times, times
+from rafthttp.member.releases.hold import ReleaseReport
 from rafthttp.raft.runtime.reporting.leader_history import TERMS_MAX, LeaderHistory, LeaderTerm
 from rafthttp.raft.runtime.reporting.metrics import Histogram
 
@@ -52,6 +53,33 @@ def test_of_two_leaders_the_one_with_the_higher_term_is_shown() -> None:
     overview = judge(*terms, a=says("a", "b", 3), b=says("b", "b", 3), c=says("c", "c", 2))
     assert (overview.leader, overview.term, overview.headline) == ("b", 3, "c is not healthy")
     assert [(one.since, one.until) for one in overview.leaders] == [(1090, None), (1010, 1090)]
+
+
+def paused(name: str, leader: str | None, **fields: Any) -> PollResult:
+    release = ReleaseReport(pause_index=10, paused_at=60.0)
+    return says(name, leader, release=release, applied_index=10, **fields)
+
+
+def test_a_pause_leads_the_headline_and_is_no_fault() -> None:
+    behind = says("c", "b", release=ReleaseReport(), applied_index=9)
+    overview = judge(a=paused("a", "b"), b=paused("b", "b", snapshot_index=10), c=behind)
+    assert overview.headline == "The application is paused. All servers are healthy"
+    assert (overview.healthy, overview.paused_since) == (True, 60.0)
+    assert "Since 1970-01-01T00:01:00Z, a pause refuses" in overview.detail
+    assert overview.detail.endswith("The snapshot for the pause is missing on a, c.")
+
+
+def test_a_pause_is_shown_without_a_leader() -> None:
+    silent = PollResult(error="connection refused")
+    overview = judge(a=paused("a", None), b=silent, c=silent)
+    assert overview.headline.startswith("No quorum")
+    assert "`rafthttp release resume`" in overview.detail
+
+
+def test_a_member_that_has_missed_the_end_of_a_pause_does_not_count() -> None:
+    resumed = {name: says(name, "b", release=ReleaseReport(), applied_index=11) for name in "bc"}
+    overview = judge(a=paused("a", "b"), **resumed)
+    assert (overview.headline, overview.paused_since) == ("All servers are healthy", None)
 
 
 def test_a_wrong_clock_is_named_and_is_no_fault() -> None:

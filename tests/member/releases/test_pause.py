@@ -1,6 +1,7 @@
 """`rafthttp release pause` makes a clean cut in the log, and `release resume` takes it back."""
 
 import asyncio
+import json
 import logging
 import shutil
 from contextlib import asynccontextmanager
@@ -8,11 +9,14 @@ from decimal import Decimal
 
 import pytest
 
+from harness.servers.ports import free_ports
 from harness.servers.typed_nodes import TypedNodes
+from harness.state.linked_copies import LinkedHost
 from harness.state.paused_shops import CentShop, EuroShop
 from harness.state.shop_releases import call, compare_often, crash, snapshot_index
 from harness.waiting import until
-from rafthttp import PausedError
+from rafthttp import Node, PausedError, StateMachine, cli
+from rafthttp.http import new_secret
 from rafthttp.http.messages import ForwardResponse
 from rafthttp.member.copies.guard import CopyGuard
 from rafthttp.member.copies.reports import CopyCondition
@@ -322,3 +326,60 @@ async def test_the_leader_reminds_of_a_pause(shop, release, monkeypatch, caplog)
     async with shop(1) as nodes:
         await release(nodes.running[0], "pause")
         await until(lambda: "n1: the application has been paused since" in caplog.text, "a warning")
+
+
+def paused_gauge(node):
+    metrics = {metric.name: metric for metric in node.collector.collect()}
+    return metrics["raft_release_paused"].samples[0].value
+
+
+@pytest.mark.slow
+async def test_status_wait_and_a_metric_show_a_pause(shop, run, release):
+    async with shop(1) as nodes:
+        node = nodes.running[0]
+        await release(node, "pause")
+        code, text = await run(node, "status")
+        assert code == 0, "a script that restarts members one by one goes on"
+        assert text.startswith("The application is paused. n1 is healthy.")
+        _, text = await run(node, "status", "--json")
+        assert json.loads(text)["paused_since"] == node._typed.fsm.cluster.paused_at_ns / 1e9
+        code, text = await release(node, "wait", "--timeout", "0.01")
+        assert code == 4, text
+        assert "is paused, and no new release is there" in text
+        assert paused_gauge(node) == 1
+
+        await release(node, "resume")
+        assert (await release(node, "wait"))[0] == 0
+        assert "pause" not in (await run(node, "status"))[1]
+        assert paused_gauge(node) == 0
+
+
+async def test_members_without_an_application_are_not_paused(tmp_path, release):
+    async with TypedNodes(tmp_path, StateMachine, size=1) as nodes:
+        code, text = await release(nodes.running[0], "pause")
+        assert code == 1, text
+        assert "is not paused, because its members run no StateMachine" in text
+
+
+def test_a_pause_that_reaches_no_member_says_that_nothing_was_paused(tmp_path, capsys):
+    secret_file = tmp_path / "secret"
+    secret_file.touch(0o600)
+    secret_file.write_text(new_secret())
+    (port,) = free_ports(1)
+    options = ["--url", f"127.0.0.1:{port}", "--secret-file", str(secret_file)]
+    assert cli.run(["release", "pause", *options]) == 1
+    assert capsys.readouterr().err.endswith("Nothing was paused\n")
+
+
+@pytest.mark.slow
+async def test_a_member_knows_the_oldest_version_of_its_workers():
+    async with LinkedHost() as host:
+        node = await host.start(Node(CentShop))
+        await (await host.add(CentShop)).call(CentShop.add, 900)
+        fsm = node._typed.fsm
+        assert fsm.oldest_of_copies() == 1
+        await node._runner.parts().agreement.pause.begin()
+        worker = await host.add(EuroShop)
+        await until(lambda: fsm.oldest_of_copies() == 2, "the new worker has attached")
+        await worker.link.close()
+        await until(lambda: fsm.oldest_of_copies() == 1, "the new worker has gone")

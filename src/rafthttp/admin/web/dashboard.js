@@ -201,7 +201,8 @@ function leaderRow({ term, leader, since, until, reason, end_reason }, now) {
 
 function showAll(overview) {
   const { healthy, leader } = overview;
-  showHeadline(healthy ? "good" : leader ? "warning" : "bad", overview.headline, overview.detail);
+  const isGood = healthy && overview.paused_since == null;
+  showHeadline(isGood ? "good" : leader ? "warning" : "bad", overview.headline, overview.detail);
   show("#source", `as ${overview.asked} sees it`);
   showCluster(overview);
   showLoad(overview);

@@ -142,7 +142,7 @@ def wait_options(parser: Parser) -> None:
 
 
 def wait(options: Namespace) -> None:
-    """Wait until all members run one release and it is active, and print that release."""
+    """Wait until all members run one active release without a pause, and print that release."""
     targets = read_targets(options)
     if options.secret_file is not None and options.token_file is None:
         read_secrets(options.secret_file)  # a wrong path fails at once

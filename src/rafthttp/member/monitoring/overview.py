@@ -18,6 +18,7 @@ from rafthttp.features.feature import Counts
 from rafthttp.features.jobs.report import JobSummary
 from rafthttp.features.locks.report import LockSummary
 from rafthttp.features.queues.report import QueueSummary
+from rafthttp.features.text import time_text
 from rafthttp.member.membership.health import ClusterHealth
 from rafthttp.member.membership.lost_voters import RECOVERY
 from rafthttp.member.monitoring.clocks import ClockOffset, describe_wrong_clocks
@@ -30,6 +31,7 @@ from rafthttp.member.monitoring.verdicts import (
     judge_unanswered,
     may_stop,
 )
+from rafthttp.member.releases.hold import ReleaseReport
 from rafthttp.member.settings import NO_ADDRESS
 from rafthttp.raft.runtime.reporting.leader_history import LeaderTerm
 from rafthttp.raft.types import Configuration, ServerID
@@ -102,6 +104,8 @@ class Overview(Struct, frozen=True):
         queues: The summary comes from the same copy.
         features: This has the summaries of further features by name, as JSON values. It is unset,
             and left out of JSON, while each feature has a field above.
+        paused_since: An operator has paused the application at this time, in Unix seconds. It is
+            None without a pause. A pause does not change `healthy`.
     """
 
     asked: str
@@ -121,6 +125,7 @@ class Overview(Struct, frozen=True):
     cache: CacheSummary | None = None
     queues: QueueSummary | None = None
     features: dict[str, Any] | UnsetType = UNSET
+    paused_since: float | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -233,6 +238,11 @@ def make_overview(
             detail += " The state is still stored in format 1."
         headline = _build_headline(servers)
     remarks = [*_describe_releases(reports), *find_wrong_clocks(asked, heard).values()]
+    pause = _find_pause(reports)
+    if pause is not None:
+        remarks = [*_describe_pause(pause, reports), *remarks]
+        if obstacle is None and leader is not None:
+            headline = f"The application is paused. {headline}"
     if remarks:
         detail = " ".join([f"{detail.removesuffix('.')}.", *remarks])
     changes = _list_leader_changes(terms, None if leader is None else term, unix_now - now)
@@ -248,6 +258,7 @@ def make_overview(
         tolerance,
         servers,
         changes,
+        paused_since=None if pause is None else pause.paused_at,
     )
 
 
@@ -273,6 +284,24 @@ def find_wrong_clocks(asked: str, heard: Mapping[str, PollResult]) -> dict[str, 
         name: answer.clock for name, answer in heard.items() if answer.clock and not answer.error
     }
     return describe_wrong_clocks(asked, offsets)
+
+
+def _find_pause(reports: Mapping[str, ServerReport]) -> ReleaseReport | None:
+    """Return the release of the member with the newest copy, if that copy shows a pause."""
+    newest = max(reports.values(), key=lambda report: report.applied_index, default=None)
+    release = None if newest is None else newest.release
+    return release if release is not None and release.pause_index else None
+
+
+def _describe_pause(pause: ReleaseReport, reports: Mapping[str, ServerReport]) -> list[str]:
+    """Return sentences about a pause, and about the members that lack its snapshot."""
+    since = time_text(pause.paused_at)
+    end = "until a new release is active, or `rafthttp release resume`"
+    remarks = [f"Since {since}, a pause refuses the application's commands, {end}."]
+    lacking = [name for name, one in reports.items() if one.snapshot_index < pause.pause_index]
+    if lacking:
+        remarks.append(f"The snapshot for the pause is missing on {', '.join(sorted(lacking))}.")
+    return remarks
 
 
 def _describe_releases(reports: Mapping[str, ServerReport]) -> list[str]:

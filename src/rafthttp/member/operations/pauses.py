@@ -97,6 +97,12 @@ async def _begin_pause(agreement: Agreement) -> Index:
             f"the cluster is not paused, because {', '.join(obstacles)}. No release could end the"
             " pause. First start, repair or upgrade each such member, or remove one that is gone",
         )
+    if not any(report.release.program for report in reports.values()):
+        raise _RefusedError(
+            409,
+            "the cluster is not paused, because its members run no StateMachine. The cache, locks"
+            " and queues need no pause",
+        )
     if not pause.can_begin:
         raise _RefusedError(
             503,

@@ -112,6 +112,7 @@ def _gauges(parts: NodeParts) -> Iterator[Metric]:
     threshold = raft.reloadable_config().snapshot_threshold
     release = None if parts.agreement is None else parts.agreement.hold.report()
     held = None if release is None else int(release.is_held)
+    paused = None if release is None else int(release.pause_index > 0)
     failed = None if release is None else int(release.has_failed_trial)
     withheld = None if parts.copy is None else int(bool(parts.copy.guard.condition))
     report = reporter.conditions()
@@ -131,6 +132,7 @@ def _gauges(parts: NodeParts) -> Iterator[Metric]:
         ("snapshot_threshold_entries", "New entries after which a snapshot is due.", threshold),
         ("copy_withheld", "1 while this member withholds its copy.", withheld),
         ("release_held", "1 while an operator holds the active release.", held),
+        ("release_paused", "1 while an operator has paused the application.", paused),
         ("release_trial_failed", "1 on a leader whose new release has failed its trial.", failed),
         ("disk_free_bytes", "Free space for the data directory.", reporter.disk_free_bytes()),
         ("event_loop_delay_seconds", "Longest delay in the last minute.", metrics.event_loop_delay),

@@ -6,6 +6,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
+from msgspec import UNSET
 
 from rafthttp import (
     ClusterHealth,
@@ -79,7 +80,7 @@ def test_a_pause_is_shown_without_a_leader() -> None:
 def test_a_member_that_has_missed_the_end_of_a_pause_does_not_count() -> None:
     resumed = {name: says(name, "b", release=ReleaseReport(), applied_index=11) for name in "bc"}
     overview = judge(a=paused("a", "b"), **resumed)
-    assert (overview.headline, overview.paused_since) == ("All servers are healthy", None)
+    assert (overview.headline, overview.paused_since) == ("All servers are healthy", UNSET)
 
 
 def test_a_wrong_clock_is_named_and_is_no_fault() -> None:

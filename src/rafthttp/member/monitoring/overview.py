@@ -105,7 +105,7 @@ class Overview(Struct, frozen=True):
         features: This has the summaries of further features by name, as JSON values. It is unset,
             and left out of JSON, while each feature has a field above.
         paused_since: An operator has paused the application at this time, in Unix seconds. It is
-            None without a pause. A pause does not change `healthy`.
+            unset, and left out of JSON, without a pause. A pause does not change `healthy`.
     """
 
     asked: str
@@ -125,7 +125,7 @@ class Overview(Struct, frozen=True):
     cache: CacheSummary | None = None
     queues: QueueSummary | None = None
     features: dict[str, Any] | UnsetType = UNSET
-    paused_since: float | None = None
+    paused_since: float | UnsetType = UNSET
 
 
 @dataclass(frozen=True, slots=True)
@@ -258,7 +258,7 @@ def make_overview(
         tolerance,
         servers,
         changes,
-        paused_since=None if pause is None else pause.paused_at,
+        paused_since=UNSET if pause is None else pause.paused_at,
     )
 
 

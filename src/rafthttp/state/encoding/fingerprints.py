@@ -36,6 +36,7 @@ def stable_fingerprint(
         varying: the arguments that may differ in a retry.
     """
     arguments = unpack(entry[len(method.head) + len(PLAIN) :])
+    checksums = _StableChecksums(table, active)
     if entry.startswith(WALKED, len(method.head)):
         for tree in walk_dictionaries(arguments):
             if tree.get("") == CUSTOM:  # a checksum can read its JSON, but not its value
@@ -44,7 +45,7 @@ def stable_fingerprint(
             ValueReader(table).values(arguments)
         except UnreadableError:  # the hash of a key needs such a value
             return 0
-    checksums = _StableChecksums(table, active, arguments)
+        checksums.note_cycles(arguments)
     named = [(name, arguments[name]) for name in sorted(arguments) if name not in varying]
     given = checksums.without_defaults(named, active.commands[method.name])
     return checksums.of([method.name, given])
@@ -53,10 +54,14 @@ def stable_fingerprint(
 class _StableChecksums(Checksums):
     """Takes checksums that ignore the attributes with their defaults."""
 
-    def __init__(self, table: ClassTable, active: Description, arguments: dict[str, Any]) -> None:
+    def __init__(self, table: ClassTable, active: Description) -> None:
         super().__init__(table)
         self._classes = active.classes
         self._whole = Checksums(table)
+        self._cyclic: set[int] = set()
+
+    def note_cycles(self, arguments: dict[str, Any]) -> None:
+        """Prepare for arguments that may have cycles."""
         self._cyclic = self._whole.find_cyclic(arguments)
 
     def without_defaults(self, parts: Iterable[tuple[str, Any]], fields: Fields) -> dict[str, Any]:

@@ -1,8 +1,9 @@
-"""`EarlierConstructors`: until its activation, a command builds objects as the active release does.
+"""`EarlierConstructors`: until its activation, a release builds objects as the active one does.
 
-A class whose attribute has the mark `Was` already has the new default, and pydantic validates the
-new type. So a command would store other values than on members with the active release, or than at
-its first run. Such classes get a switch in their constructor, which only acts inside of `run`.
+A class whose attribute has the mark `Was` already has the new default, and pydantic validates and
+dumps the new type. So a command would store other values than on members with the active release,
+and the cents in a query's result would look converted. Such classes get a switch in their
+constructor, which only acts inside of `run`.
 """
 
 from __future__ import annotations
@@ -17,12 +18,12 @@ from typing import Annotated, Any, Final, get_origin
 
 import msgspec
 
-from rafthttp.state.marks.earlier_schemas import EarlierPart
 from rafthttp.state.marks.fit import Fit
+from rafthttp.state.marks.pending_parts import PartsByClass
 from rafthttp.state.marks.pydantic_switches import RUNNING as RUNNING_MODELS
 from rafthttp.state.marks.pydantic_switches import EarlierModels
 from rafthttp.state.values.annotations.declared import NO_DEFAULT, is_validated
-from rafthttp.state.values.annotations.earlier import earlier_annotation, equal_values
+from rafthttp.state.values.annotations.earlier import equal_values
 from rafthttp.state.values.annotations.marks import is_mark
 from rafthttp.state.values.annotations.types import Class
 from rafthttp.state.values.records import is_model
@@ -34,33 +35,27 @@ _HAS_SWITCH: Final = "_raft_has_switch"
 
 
 class EarlierConstructors:
-    """The constructors of one program, for the commands of one copy. It is false if none differ.
+    """The constructors for the commands or the queries of one copy. It is false if none differ.
+
+    Args:
+        fit: of the program.
+        parts: from `pending_parts`.
+        has_earlier_dumps: whether pydantic also serializes the earlier types.
 
     Attributes:
         defaults: by class, the earlier defaults of the parameters whose default has changed.
-        faults: each names an attribute that no constructor can build as the active release does.
     """
 
-    def __init__(self, fit: Fit) -> None:
+    def __init__(self, fit: Fit, parts: PartsByClass, *, has_earlier_dumps: bool) -> None:
         self.defaults: dict[type, dict[str, Any]] = {}
-        self.faults: list[str] = []
-        parts: dict[type, dict[str, EarlierPart]] = {kind: {} for kind in fit.table.names}
-        has_same_version = fit.describe().version == fit.active.version
-        for owner, defaults in fit.earlier_defaults.items():
-            for name, default in sorted(defaults.items()):
-                is_retyped = name in fit.earlier_types.get(owner, ())
-                called = owner
-                if owner in fit.active.classes:
-                    kind = fit.table.classes[owner]
-                    called = kind.__name__
-                    known = fit.definition.types.classes[kind]
-                    annotation = earlier_annotation(known.kind.fields[name].annotation)
-                    parts[kind][name] = EarlierPart(annotation, default, is_retyped)
-                    self._add_part(kind, known, name, parts[kind][name])
-                if has_same_version and not is_retyped:
-                    self.faults.append(f"{called}.{name} has another default: raise `version`")
+        for kind, own in parts.items():
+            for name, part in own.items():
+                known = fit.definition.types.classes[kind]
+                if _has_new_default(kind, known, name, part.default) and _can_switch(kind, name):
+                    self.defaults.setdefault(kind, {})[name] = part.default
+                    _add_switch(kind)
         self._has_parts = any(parts.values())
-        self._models = EarlierModels(parts)
+        self._models = EarlierModels(parts, has_earlier_dumps=has_earlier_dumps)
         if self._has_parts and _has_pydantic_2():
             self._models.add_switches()
 
@@ -68,7 +63,7 @@ class EarlierConstructors:
         return self._has_parts
 
     def run(self, function: Callable[..., Any], *arguments: Any) -> Any:
-        """Run a command, and return its result."""
+        """Run a command or a query, and return its result."""
         token = _RUNNING.set(self)
         models_token = RUNNING_MODELS.set(self._models)
         try:
@@ -77,32 +72,38 @@ class EarlierConstructors:
             RUNNING_MODELS.reset(models_token)
             _RUNNING.reset(token)
 
-    def _add_part(self, kind: type, known: Class, name: str, part: EarlierPart) -> None:
-        if is_validated(kind):
-            if part.is_retyped and _lacks_earlier_limits(kind, name, known.marks[name].was):
-                self.faults.append(
-                    f"{known.name}.{name} has limits or validators: give its mark those of the"
-                    " earlier type, as in Was(Annotated[int, Field(gt=0)]), or an empty Field()"
-                )
-            return
-        present = known.defaults.get(name, NO_DEFAULT)
-        if not _is_same(part.default, present) and not issubclass(kind, dict):
-            self._add_default(kind, known, name, part.default)
 
-    def _add_default(self, kind: Any, known: Class, name: str, default: Any) -> None:
-        method = "__new__" if issubclass(kind, tuple) else "__init__"
-        constructor = getattr(kind, method)
-        is_python = not issubclass(kind, msgspec.Struct) and inspect.isfunction(constructor)
-        if not is_python or name not in inspect.signature(constructor).parameters:
-            if _needs_earlier_default(known, name):
-                self.faults.append(
-                    f"{known.name}.{name} has a new default, which commands must not store"
-                    " before the activation: give it no default in this release"
-                )
-            return
-        self.defaults.setdefault(kind, {})[name] = default
-        if not getattr(vars(kind).get(method) and constructor, _HAS_SWITCH, False):
-            setattr(kind, method, _with_switch(kind, constructor))
+def find_constructor_faults(fit: Fit) -> list[str]:
+    """Name each part that no command of this program can build as the active release does."""
+    faults = []
+    has_same_version = fit.describe().version == fit.active.version
+    for owner, defaults in fit.earlier_defaults.items():
+        for name, default in sorted(defaults.items()):
+            is_retyped = name in fit.earlier_types.get(owner, ())
+            called = owner
+            if owner in fit.active.classes:
+                kind = fit.table.classes[owner]
+                called = kind.__name__
+                known = fit.definition.types.classes[kind]
+                if is_retyped and _lacks_earlier_limits(kind, name, known.marks[name].was):
+                    faults.append(
+                        f"{known.name}.{name} has limits or validators: give its mark those of the"
+                        " earlier type, as in Was(Annotated[int, Field(gt=0)]), or an empty Field()"
+                    )
+                if keeps_new_default(kind, known, name, default):
+                    faults.append(
+                        f"{known.name}.{name} has a new default, which commands must not store"
+                        " before the activation: give it no default in this release"
+                    )
+            if has_same_version and not is_retyped:
+                faults.append(f"{called}.{name} has another default: raise `version`")
+    return faults
+
+
+def keeps_new_default(kind: type, known: Class, name: str, earlier_default: Any) -> bool:
+    """Return whether an attribute needs its earlier default, and no switch can give it that."""
+    is_new = _has_new_default(kind, known, name, earlier_default)
+    return is_new and not _can_switch(kind, name) and _needs_earlier_default(known, name)
 
 
 def advise_on_constructors(fit: Fit | None) -> str:
@@ -114,6 +115,30 @@ def advise_on_constructors(fit: Fit | None) -> str:
         " type and default: validate_call, the marked type outside of its class, a dataclass that"
         " is defined after the start, and a TypedDict in early versions of pydantic."
     )
+
+
+def _has_new_default(kind: type, known: Class, name: str, earlier_default: Any) -> bool:
+    """Return whether a constructor has another default. Those of pydantic are in its schemas."""
+    if is_validated(kind) or issubclass(kind, dict):
+        return False
+    return not _is_same(earlier_default, known.defaults.get(name, NO_DEFAULT))
+
+
+def _constructor_name(kind: type) -> str:
+    return "__new__" if issubclass(kind, tuple) else "__init__"
+
+
+def _can_switch(kind: type, name: str) -> bool:
+    constructor = getattr(kind, _constructor_name(kind))
+    is_python = not issubclass(kind, msgspec.Struct) and inspect.isfunction(constructor)
+    return is_python and name in inspect.signature(constructor).parameters
+
+
+def _add_switch(kind: type) -> None:
+    method = _constructor_name(kind)
+    constructor = getattr(kind, method)
+    if not getattr(vars(kind).get(method) and constructor, _HAS_SWITCH, False):
+        setattr(kind, method, _with_switch(kind, constructor))
 
 
 def _needs_earlier_default(known: Class, name: str) -> bool:
@@ -136,6 +161,8 @@ def _has_pydantic_2() -> bool:
 
 def _lacks_earlier_limits(kind: Any, name: str, was: Any) -> bool:
     """Return whether it is unclear which limits of a validated field the active release has."""
+    if not is_validated(kind):
+        return False
     field = (kind.model_fields if is_model(kind) else kind.__pydantic_fields__).get(name)
     has_limits = field is not None and not all(map(is_mark, field.metadata))
     return has_limits and get_origin(was.earlier_type) is not Annotated

@@ -10,15 +10,23 @@ from rafthttp.state.values.annotations.declared import NO_DEFAULT, is_validated,
 
 _WITH_FIELDS: Final = ("model-fields", "dataclass-args", "typed-dict", "named-tuple")
 _NO_SCHEMAS: Final = frozenset({"default", "expected", "members", "metadata", "serialization"})
-"""These keys of a schema hold values, or what no validator uses."""
+"""These keys of a schema hold values, or functions of the application."""
 
 
 class EarlierPart(NamedTuple):
-    """What the mark `Was` says about an attribute. The default may be `NO_DEFAULT`."""
+    """What the mark `Was` says about an attribute.
+
+    Attributes:
+        annotation: the earlier one.
+        default: the earlier one, which may be `NO_DEFAULT`.
+        is_retyped: false if only the default changes.
+        is_earlier: in a query, which may give either type, it recognizes a value of the earlier.
+    """
 
     annotation: Any
     default: Any
     is_retyped: bool
+    is_earlier: Callable[[Any], bool] | None = None
 
 
 PartsOf: TypeAlias = Callable[[type], Mapping[str, EarlierPart]]
@@ -32,10 +40,9 @@ def with_earlier_parts(schema: Any, parts_of: PartsOf) -> Any:
     found = [(node, kind) for node in _walk(copied) if (kind := _class_of(node)) is not None]
     for node, kind in found:
         parts = parts_of(kind)
-        config = pydantic_config(kind) if is_validated(kind) else None
         for name, field in _fields_of(node):
             if name in parts:
-                field["schema"] = _replace(field["schema"], parts[name], config)
+                field["schema"] = _replace(field["schema"], parts[name], kind)
     return copied
 
 
@@ -84,10 +91,13 @@ def _fields_of(node: dict[str, Any]) -> list[tuple[str, dict[str, Any]]]:
     return list(fields.items()) if type(fields) is dict else [(one["name"], one) for one in fields]
 
 
-def _replace(node: dict[str, Any], part: EarlierPart, config: Any) -> dict[str, Any]:
-    """Return the schema of a field with its earlier type. Its `field_validator`s stay."""
+def _replace(node: dict[str, Any], part: EarlierPart, kind: type) -> dict[str, Any]:
+    """Return the schema of a field with its earlier type.
+
+    The `field_validator`s and the `field_serializer` of its class stay.
+    """
     if node["type"] == "default":
-        node = node | {"schema": _replace(node["schema"], part, config)}
+        node = node | {"schema": _replace(node["schema"], part, kind)}
         if part.default is not NO_DEFAULT:
             node = {key: node[key] for key in node if not key.startswith("default_factory")}
             node["default"] = part.default
@@ -96,12 +106,39 @@ def _replace(node: dict[str, Any], part: EarlierPart, config: Any) -> dict[str, 
         return node
     function = node.get("function", {}).get("function") if "schema" in node else None
     if isinstance(getattr(function, "__self__", None), type):
-        return node | {"schema": _replace(node["schema"], part, config)}
+        return node | {"schema": _replace(node["schema"], part, kind)}
+    replaced = _build_schema(part.annotation, pydantic_config(kind) if is_validated(kind) else None)
+    if part.is_earlier is not None:
+        replaced = _choose_by_value(part.is_earlier, replaced, node)
+    serializer = node.get("serialization", {}).get("function")
+    if serializer is not None and getattr(kind, getattr(serializer, "__name__", ""), None):
+        replaced["serialization"] = node["serialization"]
+    return replaced
+
+
+def _choose_by_value(
+    is_earlier: Callable[[Any], bool], earlier: dict[str, Any], present: dict[str, Any]
+) -> dict[str, Any]:
+    """Return a schema that leaves a value of the earlier type so, and prefers the new for others.
+
+    A smart union would not do: pydantic 2.7 takes 900 cents for a `Decimal` there.
+    """
+    other = {"type": "union", "choices": [present, earlier], "mode": "left_to_right"}
+
+    def choose_type(value: Any) -> str:
+        return "earlier" if is_earlier(value) else "new"
+
+    choices = {"earlier": earlier, "new": other}
+    return {"type": "tagged-union", "choices": choices, "discriminator": choose_type}
+
+
+def _build_schema(annotation: Any, config: Any) -> dict[str, Any]:
+    """Return a schema that can stand inside of any other."""
     from pydantic import TypeAdapter
     from pydantic_core import core_schema, to_json
 
     # For a bare class with fields, an adapter takes no configuration.
-    in_tuple: Any = GenericAlias(tuple, (part.annotation,))
+    in_tuple: Any = GenericAlias(tuple, (annotation,))
     adapter = TypeAdapter[Any](in_tuple, config=config)
     schema: Any = adapter.core_schema
     if not any("ref" in one for one in _walk(schema)):  # the outer schema may define the same

@@ -1,8 +1,9 @@
-"""`EarlierModels`: lets pydantic build objects as the active release does, inside of a command.
+"""`EarlierModels`: lets pydantic build and dump objects as the active release does.
 
-Each model and `TypeAdapter` has a validator of its own, with those of the inner classes compiled
-into it. So each one that leads to a changed class gets a switch. The switches stay in the process,
-and only act while `RUNNING` is set. `validate_call` keeps its validator in a private object.
+Each model and `TypeAdapter` has a validator and a serializer of its own, with those of the inner
+classes compiled into them. So each one that leads to a changed class gets switches. They stay in
+the process, and only act while `RUNNING` is set, inside of a command or a query. `validate_call`
+keeps its validator in a private object.
 """
 
 from __future__ import annotations
@@ -23,8 +24,11 @@ RUNNING: Final = ContextVar["EarlierModels | None"]("rafthttp_models", default=N
 _INNER_CLASSES: Final = WeakKeyDictionary[type, WeakSet[type]]()
 """The classes in the schema of each class, so that a process reads each schema once."""
 _VALIDATOR: Final = "__pydantic_validator__"
-_BUILDING_METHODS: Final = (
+_SERIALIZER: Final = "__pydantic_serializer__"
+_MODEL_METHODS: Final = (
     "__init__",
+    "model_dump",
+    "model_dump_json",
     "model_validate",
     "model_validate_json",
     "model_validate_strings",
@@ -32,31 +36,36 @@ _BUILDING_METHODS: Final = (
 
 
 class EarlierModels:
-    """The validators of the active release.
+    """The validators and serializers of the active release.
 
     Args:
         parts: for each class of the program, its attributes that are still the earlier ones.
+        has_earlier_dumps: if false, the serializers stay those of this release.
     """
 
-    def __init__(self, parts: dict[type, dict[str, EarlierPart]]) -> None:
+    def __init__(
+        self, parts: dict[type, dict[str, EarlierPart]], *, has_earlier_dumps: bool
+    ) -> None:
         self._parts = parts
+        self._has_earlier_dumps = has_earlier_dumps
         self._by_declaration = {
             (_declaring_class(kind, name), name): part
             for kind, own in parts.items()
             for name, part in own.items()
         }
         self._validators = WeakKeyDictionary[Any, Any]()
+        self._serializers = WeakKeyDictionary[Any, Any]()
 
     def add_switches(self) -> None:
         """Give a switch to each class that exists. Later models get theirs at their first use."""
         _extend_pydantic()
         for kind in _list_classes():
-            if _VALIDATOR in vars(kind) and not _has_switch(kind):
+            if _VALIDATOR in vars(kind) and not _has_switches(kind):
                 if kind not in _INNER_CLASSES:
                     schema = vars(kind).get("__pydantic_core_schema__")
                     _INNER_CLASSES[kind] = WeakSet(classes_in(schema))
                 if any(map(self.parts_of, _INNER_CLASSES[kind])):
-                    _add_switch(kind)
+                    _add_switches(kind)
 
     def parts_of(self, kind: type) -> dict[str, EarlierPart]:
         """Return the earlier parts of a class, which may only share a base with a stored one."""
@@ -73,24 +82,30 @@ class EarlierModels:
     def validator_for(self, user: Any, own: Any) -> Any:
         """Return what takes the place of the validator of a switch or an adapter."""
         if user not in self._validators:
-            self._validators[user] = self._build_validator(own)
+            self._validators[user] = self._build_earlier(own, "get_default_value")
         earlier = self._validators[user]
         return own if earlier is None else earlier
 
-    def _build_validator(self, own: Any) -> Any:
-        from pydantic_core import SchemaValidator
+    def serializer_for(self, user: Any, own: Any) -> Any:
+        """Do the same as `validator_for`, for a serializer."""
+        if self._has_earlier_dumps and user not in self._serializers:
+            self._serializers[user] = self._build_earlier(own, "to_python")
+        earlier = self._serializers.get(user)
+        return own if earlier is None else earlier
 
+    def _build_earlier(self, own: Any, method_name: str) -> Any:
+        """Return a validator or a serializer with the earlier parts, or None if it has none."""
         token = RUNNING.set(None)
         try:
-            # A plugin or a deferred build may stand before the validator, and passes this on.
-            compiled = own.get_default_value.__self__
+            # A plugin or a deferred build may stand before the compiled one, and passes this on.
+            compiled = getattr(own, method_name).__self__
             schema, config, *_ = compiled.__reduce__()[1]  # what `pickle` would build it from
             earlier = with_earlier_parts(schema, self.parts_of)
             if earlier is None:
                 return None
-            for kind in classes_in(earlier):  # or pydantic would reuse their present validators
-                _add_switch(kind)
-            return SchemaValidator(earlier, config)
+            for kind in classes_in(earlier):  # or pydantic would reuse what they have compiled
+                _add_switches(kind)
+            return type(compiled)(earlier, config)
         finally:
             RUNNING.reset(token)
 
@@ -111,34 +126,50 @@ class _ValidatorSwitch:
         return getattr(validator, name)
 
 
+class _SerializerSwitch:
+    """Stands for the serializer of a class. It is a descriptor, as pydantic takes no proxy here."""
+
+    def __init__(self, own: Any) -> None:
+        self._own = own
+
+    def __get__(self, model: Any, kind: type | None = None) -> Any:
+        running = RUNNING.get()
+        return self._own if running is None else running.serializer_for(self, self._own)
+
+
 class _AdapterSwitch:
-    """Stands for the attribute `validator` of every `TypeAdapter`.
+    """Stands for the attribute `validator` or `serializer` of every `TypeAdapter`.
 
     Args:
+        name: of the attribute.
         replaced: the cached property that some versions of pydantic have there, or None.
     """
 
-    def __init__(self, replaced: Any) -> None:
+    def __init__(self, name: str, replaced: Any) -> None:
+        self._name = name
         self._replaced = replaced
 
     def __get__(self, adapter: Any, kind: type | None = None) -> Any:
         if adapter is None:
             return self
-        if "validator" in vars(adapter):
-            own = vars(adapter)["validator"]
+        if self._name in vars(adapter):
+            own = vars(adapter)[self._name]
         elif self._replaced is not None:
             own = self._replaced.__get__(adapter, kind)
         else:
-            raise AttributeError("validator")
+            raise AttributeError(self._name)
         running = RUNNING.get()
-        return own if running is None else running.validator_for(adapter, own)
+        if running is None:
+            return own
+        find = running.validator_for if self._name == "validator" else running.serializer_for
+        return find(adapter, own)
 
-    def __set__(self, adapter: Any, validator: Any) -> None:
-        vars(adapter)["validator"] = validator
+    def __set__(self, adapter: Any, value: Any) -> None:
+        vars(adapter)[self._name] = value
 
 
-class _BuildingMethod:
-    """Stands for a method of all models, and gives a switch to each model that a command uses.
+class _ModelMethod:
+    """Stands for a method of all models, and gives switches to each model that a command uses.
 
     A wrapping function would add a frame, and pydantic counts those to resolve annotations.
     """
@@ -148,17 +179,21 @@ class _BuildingMethod:
 
     def __get__(self, model: Any, kind: Any = None) -> Any:
         if RUNNING.get() is not None:
-            _add_switch(kind or type(model))
+            _add_switches(kind or type(model))
         return self._method.__get__(model, kind)
 
 
-def _has_switch(kind: type) -> bool:
-    return isinstance(vars(kind).get(_VALIDATOR), _ValidatorSwitch)
+_SWITCHES: Final = {_VALIDATOR: _ValidatorSwitch, _SERIALIZER: _SerializerSwitch}
 
 
-def _add_switch(kind: type) -> None:
-    if _VALIDATOR in vars(kind) and not _has_switch(kind):
-        setattr(kind, _VALIDATOR, _ValidatorSwitch(vars(kind)[_VALIDATOR]))
+def _has_switches(kind: type) -> bool:
+    return all(isinstance(vars(kind).get(name), switch) for name, switch in _SWITCHES.items())
+
+
+def _add_switches(kind: type) -> None:
+    for name, switch in _SWITCHES.items():
+        if name in vars(kind) and not isinstance(vars(kind)[name], switch):
+            setattr(kind, name, switch(vars(kind)[name]))
 
 
 @functools.cache
@@ -167,10 +202,13 @@ def _extend_pydantic() -> None:
     from pydantic import BaseModel, RootModel, TypeAdapter
 
     replacements: list[tuple[type, str, Any]] = [
-        (TypeAdapter, "validator", _AdapterSwitch(vars(TypeAdapter).get("validator"))),
-        (RootModel, "__init__", _BuildingMethod(vars(RootModel)["__init__"])),
+        *(
+            (TypeAdapter, name, _AdapterSwitch(name, vars(TypeAdapter).get(name)))
+            for name in ("validator", "serializer")
+        ),
+        (RootModel, "__init__", _ModelMethod(vars(RootModel)["__init__"])),
         (BaseModel, "model_construct", _with_defaults(vars(BaseModel)["model_construct"].__func__)),
-        *((BaseModel, name, _BuildingMethod(vars(BaseModel)[name])) for name in _BUILDING_METHODS),
+        *((BaseModel, name, _ModelMethod(vars(BaseModel)[name])) for name in _MODEL_METHODS),
     ]
     for kind, name, replacement in replacements:
         setattr(kind, name, replacement)

@@ -96,6 +96,10 @@ class Retyping:
             )
         return self._has_type(self._present, value, is_exact=True)
 
+    def is_earlier(self, value: Any) -> bool:
+        """Return whether a value has the earlier type, and lacks the declared one."""
+        return self._has_type(self._earlier, value, is_exact=False) and not self.is_present(value)
+
     def find_misfits(self, values: list[Any]) -> list[Any]:
         """Return the values that lack the declared type. An `int` may stand for a `float`."""
         if self._present_classes.issuperset(map(type, values)):

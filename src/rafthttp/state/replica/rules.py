@@ -22,10 +22,15 @@ from rafthttp.state.encoding.methods import PLAIN, WALKED, Method
 from rafthttp.state.encoding.schema import Description, schemas_in
 from rafthttp.state.machine import StateMachine
 from rafthttp.state.marks.calls import MarkedCall, removed_error
-from rafthttp.state.marks.constructors import EarlierConstructors
+from rafthttp.state.marks.constructors import EarlierConstructors, find_constructor_faults
 from rafthttp.state.marks.conversions import ShapeError
 from rafthttp.state.marks.fit import Fit
 from rafthttp.state.marks.late_values import LateValues
+from rafthttp.state.marks.pending_parts import (
+    adapt_to_queries,
+    find_all_parts,
+    find_described_parts,
+)
 from rafthttp.state.marks.removed import RemovedParts
 from rafthttp.state.marks.retyped import RetypedParts
 from rafthttp.state.marks.shapes import Shapes, describe_with_generations
@@ -75,6 +80,7 @@ class Rules:
         removed: the parts that it marks as removed and that are no longer active, if it has any.
         marked_calls: by name, the active commands that marks concern.
         shapes: converts arguments and results, if any part was or would be moved or retyped.
+        has_earlier_dumps: whether `EARLIER_DUMPS_SINCE` or a later `ClusterState` is active.
     """
 
     def __init__(self, machine: StateMachine) -> None:
@@ -94,6 +100,7 @@ class Rules:
         self.removed: RemovedParts | None = None
         self.marked_calls: dict[str, MarkedCall] = {}
         self.shapes: Shapes | None = None
+        self.has_earlier_dumps = False
 
     def description(self) -> Description:
         """Return what this program knows, as an activation has it."""
@@ -162,6 +169,10 @@ class Rules:
 
     def checked(self, function: Callable[..., Any]) -> Callable[..., Any]:
         """Return a command's function with what the marks need around it, if anything."""
+        return function
+
+    def checked_query(self, function: Callable[[], Any]) -> Callable[[], Any]:
+        """Do the same as `checked`, for a query with its arguments."""
         return function
 
     def answer(self, method: Method, result: Any) -> tuple[bytes, bytes]:
@@ -234,7 +245,13 @@ class Rules:
 class ExactRules(Rules):
     """The rules in format 2."""
 
-    def __init__(self, machine: StateMachine, active: Description, was_format_1: bool) -> None:
+    def __init__(
+        self,
+        machine: StateMachine,
+        active: Description,
+        was_format_1: bool,
+        has_earlier_dumps: bool,
+    ) -> None:
         super().__init__(machine)
         definition = machine._definition
         fit = fit_machine(machine, active)
@@ -246,10 +263,12 @@ class ExactRules(Rules):
         self.table = fit.table
         self.compared = for_comparing(self.table, was_format_1)
         self.answers = copy.copy(self.table)
-        self._constructors = EarlierConstructors(fit)
-        faults = fit.faults + self._constructors.faults + find_skip_faults(fit, machine.version)
-        self.why_unfit = explain_misfit(fit, faults) if faults else None
+        self.has_earlier_dumps = has_earlier_dumps
         self.why_too_old = self._why_too_old()
+        imitates_active = self.why_too_old is None  # or it runs no command before its activation
+        faults = fit.faults + (find_constructor_faults(fit) if imitates_active else [])
+        faults += find_skip_faults(fit, machine.version)
+        self.why_unfit = explain_misfit(fit, faults) if faults else None
         self.decimals = active.decimals
         self.kept_defaults = fit.kept_defaults
         self._active = active
@@ -258,6 +277,10 @@ class ExactRules(Rules):
         self._write_check: WriteCheck | None = None
         if active.names or active.retyped or active.reshaped or definition.list_marks():
             self._follow_marks(fit)
+        self._constructors: EarlierConstructors | None = None
+        self._query_constructors: EarlierConstructors | None = None
+        if imitates_active and fit.earlier_defaults:
+            self._switch_constructors(fit)
         has_removed = any(method.signature.is_removed for method in definition.methods.values())
         self.checks_calls = self.differ or has_removed or bool(self.marked_calls)
 
@@ -274,6 +297,17 @@ class ExactRules(Rules):
         for name, method in fit.definition.commands().items():
             if name in self.commands and (call := MarkedCall(method, fit, removed, retyped, moved)):
                 self.marked_calls[name] = call
+
+    def _switch_constructors(self, fit: Fit) -> None:
+        """Let commands and queries build objects as the active release does."""
+        parts = find_all_parts(fit, self.shapes)
+        of_queries = adapt_to_queries(fit, parts)
+        self._query_constructors = EarlierConstructors(fit, of_queries, has_earlier_dumps=True)
+        if not self.has_earlier_dumps:
+            parts = find_described_parts(fit)
+        self._constructors = EarlierConstructors(
+            fit, parts, has_earlier_dumps=self.has_earlier_dumps
+        )
 
     def description(self) -> Description:
         """Return what this program knows, with the stored names (`Rules.description`)."""
@@ -313,6 +347,12 @@ class ExactRules(Rules):
         if self._constructors:
             function = partial(self._constructors.run, function)
         return function if self._write_check is None else partial(self._write_check.run, function)
+
+    def checked_query(self, function: Callable[[], Any]) -> Callable[[], Any]:
+        """Return a query with what its marks need (`Rules.checked_query`)."""
+        if self._query_constructors:
+            return partial(self._query_constructors.run, function)
+        return function
 
     def newest_items(self) -> bytes:
         """Encode the last items of each field (`Rules.newest_items`)."""

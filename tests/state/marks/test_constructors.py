@@ -164,3 +164,21 @@ def test_limits_of_a_retyped_attribute_must_be_named_for_the_earlier_type():
     with pytest.raises(ReplicaFailedError, match="has limits or validators"):
         Members(shop_with(stripping_model(earlier))).first.restarted(shop_with(unclear))
     check_both_store_the_same(stripping_model(earlier), marked, {"price": -5})
+
+
+def test_a_program_without_the_active_rules_needs_no_switch_and_no_earlier_default():
+    member = Members(shop_with(declare(int, msgspec.Struct, price=5))).first
+    annotation = Annotated[Decimal, Was(int)]
+    plain = PLAIN["dataclass"](annotation, Decimal(5))
+    constructor = plain.__init__
+
+    for order_class in (declare(annotation, msgspec.Struct, price=Decimal(5)), plain):
+
+        class Shop(shop_with(order_class)):
+            version = oldest = 2
+
+        rules = member.restarted(Shop).fsm.rules
+        assert rules.refusal is None
+        assert rules.needs_trial
+        assert "only has the rules from version 2 on" in rules.refusal_of("add")
+    assert plain.__init__ is constructor

@@ -5,14 +5,17 @@ import json
 from datetime import date
 from decimal import Decimal
 from enum import Enum
-from typing import Annotated, Generic, NamedTuple, TypeVar
+from typing import Annotated, Any, Generic, NamedTuple, TypeVar
 
 import pydantic
 import pytest
 from pydantic import BaseModel, ConfigDict, Field, RootModel, TypeAdapter, create_model
 
+from harness.state.converted_shops import Price
 from harness.state.typed_members import Members
-from rafthttp import StateMachine, Was, command
+from rafthttp import StateMachine, Was, command, query
+from rafthttp.features.cluster_state import ClusterState
+from rafthttp.state.builtin.versions import EARLIER_DUMPS_SINCE
 from rafthttp.state.marks.constructors import advise_on_constructors
 
 pytestmark = pytest.mark.slow
@@ -212,3 +215,110 @@ def test_a_copy_that_differs_names_validate_call_only_while_a_mark_is_pending():
     assert "validate_call" in advise_on_constructors(members.first.fsm.rules.of[""].fit)
     members.activate()
     assert advise_on_constructors(members.first.fsm.rules.of[""].fit) == ""
+
+
+FLOATS = Annotated[float, Was(int, convert=lambda cents: cents / 100)]
+
+
+def priced(annotation, **namespace):
+    return type(BaseModel)(
+        "Order", (BaseModel,), {"__annotations__": {"price": annotation}, **namespace}
+    )
+
+
+def dumping_shop(number, order, dump):
+    class Shop(StateMachine):
+        version = number
+        orders: list[order]
+
+        @command
+        def dump(self) -> str:
+            return dump(order(price=450))
+
+    return Shop
+
+
+def dump_by_adapter(order):
+    adapter = TypeAdapter(list[order])
+    return lambda one: adapter.dump_json([one]).decode()
+
+
+def dump_by_wrapper(order, annotation=None):
+    cart = create_model("Cart", order=(annotation or order, ...))
+    return lambda one: cart(order=one).model_dump_json()
+
+
+DUMPS = {
+    "model": lambda _: lambda one: one.model_dump_json(),
+    "python": lambda _: lambda one: repr(one.model_dump(mode="json")),
+    "adapter": dump_by_adapter,
+    "late adapter": lambda order: lambda one: TypeAdapter(order).dump_json(one).decode(),
+    "wrapper": dump_by_wrapper,
+    "in any": lambda order: dump_by_wrapper(order, Any),
+}
+
+
+@pytest.mark.parametrize("way", DUMPS.values(), ids=DUMPS)
+def test_only_a_command_dumps_the_earlier_type(way):
+    first = priced(int)
+    order = priced(FLOATS)
+    dump = way(order)
+    members = Members(dumping_shop(1, first, None))
+    marked = dumping_shop(2, order, dump)
+    members.deploy(marked)
+
+    assert members.call(marked.dump) == way(first)(first(price=450))
+    assert "450.0" in dump(order(price=450))
+    members.activate()
+    assert "450.0" in members.call(marked.dump)
+
+
+def test_a_field_serializer_stays():
+    def with_unit(self, price):
+        return f"{price} cents"
+
+    order = priced(FLOATS, with_unit=pydantic.field_serializer("price")(with_unit))
+    members = Members(dumping_shop(1, priced(int), None))
+    marked = dumping_shop(2, order, order.model_dump_json)
+    members.deploy(marked)
+
+    assert members.call(marked.dump) == '{"price":"450 cents"}'
+
+
+@pytest.mark.filterwarnings("ignore:Pydantic serializer warnings")
+def test_an_entry_of_0_10_is_replayed_with_the_dump_that_it_had(monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(ClusterState, "version", EARLIER_DUMPS_SINCE - 1)
+        members = Members(dumping_shop(1, priced(int), None))
+    marked = dumping_shop(2, priced(FLOATS), lambda one: one.model_dump_json())
+    members.deploy(marked)
+
+    assert members.call(marked.dump) == '{"price":450.0}'
+
+
+def summing_shop(number, annotation, total, *, is_stored):
+    summary = priced(annotation)
+
+    class Shop(StateMachine):
+        version = number
+        balance: annotation | None = None
+        summaries: list[summary if is_stored else str]
+
+        @query
+        def summarize(self) -> summary:
+            return summary(price=total)
+
+    return Shop
+
+
+@pytest.mark.parametrize("is_stored", [True, False])
+@pytest.mark.parametrize(
+    ("annotation", "total"),
+    [(Price, 900), (Price, Decimal(9)), (Price, 9.0), (Price, "9"), (FLOATS, 900), (FLOATS, 9.0)],
+)
+def test_a_query_may_give_cents_or_convert_them_itself(annotation, total, is_stored):
+    members = Members(summing_shop(1, int, None, is_stored=is_stored))
+    marked = summing_shop(2, annotation, total, is_stored=is_stored)
+    members.deploy(marked)
+
+    assert members.call(marked.summarize).price == 9

@@ -127,7 +127,13 @@ class _ValidatorSwitch:
 
 
 class _SerializerSwitch:
-    """Stands for the serializer of a class. It is a descriptor, as pydantic takes no proxy here."""
+    """Stands for the serializer of a class.
+
+    It is a descriptor, because pydantic takes no proxy for a model in a value of the type `Any`.
+    It is also a proxy, because a `TypeAdapter` reads it from the dictionary of the class.
+    """
+
+    _own: Any = None  # see `_ValidatorSwitch`
 
     def __init__(self, own: Any) -> None:
         self._own = own
@@ -135,6 +141,11 @@ class _SerializerSwitch:
     def __get__(self, model: Any, kind: type | None = None) -> Any:
         running = RUNNING.get()
         return self._own if running is None else running.serializer_for(self, self._own)
+
+    def __getattr__(self, name: str) -> Any:
+        if name.startswith("_"):
+            raise AttributeError(name)
+        return getattr(self.__get__(None), name)
 
 
 class _AdapterSwitch:

@@ -13,6 +13,7 @@ from contextlib import (
     _AsyncGeneratorContextManager,
     _GeneratorContextManager,
 )
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import (
@@ -110,8 +111,10 @@ class _BaseClient(Generic[_Internals]):
     def _find_patience(self) -> Patience:
         """Return the patience of a command or query of the application. A lost lock ends it."""
         patience = find_patience()
-        if self._has_own_timeout or not patience.outlasts_outage:
+        if not patience.may_begin_again:
             return FAIL_FAST
+        if self._has_own_timeout:
+            patience = replace(patience, outlasts_outage=False)
         return patience.for_command(watch_enclosing_locks())
 
 
@@ -138,7 +141,7 @@ class Client(_BaseClient[ClientInternals]):
         path: the endpoint's path, as for `Node`.
         headers: makes further headers, for members with `authorize`.
         timeout: seconds for one call, with all its attempts. Without it, a call has 10 s, and the
-            commands and queries of a task wait out an outage.
+            commands and queries of a task wait out an outage. Either way, they wait out a pause.
 
     Raises:
         ConfigError: the URL, `timeout` or `path` is not valid. The first use checks the rest.

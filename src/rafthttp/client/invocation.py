@@ -73,6 +73,9 @@ class Sendable(Protocol):
 class Invocation:
     """A `Sendable` call of a command or query, whose arguments were checked and copied.
 
+    Attributes:
+        was_paused: whether a pause has refused an attempt; see `Invoke`.
+
     Raises:
         TypeError: the function is no command or query, or the arguments do not fit.
         ConfigError: the key is empty.
@@ -95,6 +98,7 @@ class Invocation:
         self._table: ClassTable = self._class.definition.whole_table
         self.is_query = method.is_query
         self.is_stale = is_stale
+        self.was_paused = False
         self.needs_number = key is None and not method.is_query
         self.request_id: str | SessionRequest | None = None if method.is_query else key
         if is_stale and not method.is_query:
@@ -126,6 +130,7 @@ class Invocation:
             self._class.id,
             self._class.description if is_described else b"",
             self.is_stale,
+            was_paused=self.was_paused,
         )
 
     def is_answered_by(self, answer: object) -> bool:

@@ -57,7 +57,14 @@ from rafthttp.host.guesses.runners import note_real_member
 from rafthttp.http.outgoing.attempt_limit import AttemptLimit, find_limit
 from rafthttp.member.forwarding.admission import CommandAdmission
 from rafthttp.member.operations.client_format import SECONDS_MAX, ClientRequest, Open
-from rafthttp.raft.errors import ForwardError, Outcome, RaftError, RaftHttpError, is_caused_by
+from rafthttp.raft.errors import (
+    ForwardError,
+    Outcome,
+    PausedError,
+    RaftError,
+    RaftHttpError,
+    is_caused_by,
+)
 from rafthttp.raft.types import ServerAddress
 from rafthttp.state.sessions.attempts import Effect
 from rafthttp.state.sessions.client import ClientSession
@@ -282,7 +289,7 @@ class Sender:
             patience: Says whether the call ends before the deadline, or goes on after it.
         """
         pending = _PendingCall(call, patience, deadline, failed)
-        if patience.outlasts_outage:  # it keeps its number, but is admitted anew after each timeout
+        if patience.may_begin_again:  # it keeps its number, but is admitted anew after each timeout
             return await self._send_numbered(pending)
         return await self._send_admitted(self._send_numbered, pending)
 
@@ -312,7 +319,7 @@ class Sender:
         """Send a call, under a number of the session if it is a command without a key."""
         take_new_number: _Step = self._take_number
         send: _Step = self._send_within_timeout
-        if pending.patience.outlasts_outage:
+        if pending.patience.may_begin_again:
             take_new_number = partial(self._repeat_through_outage, take_new_number, Effect.HARMLESS)
             send_admitted = partial(self._send_admitted, send)
             send = partial(self._repeat_through_outage, send_admitted, pending.effect)
@@ -354,10 +361,19 @@ class Sender:
         self, step: _Step, effect: Effect, pending: _PendingCall
     ) -> Any:
         """Begin a step again after each failure, until the call's patience gives up."""
+        needs_new_timeout = pending.patience.outlasts_outage
 
-        def run_with_new_timeout() -> Awaitable[Any]:
-            pending.deadline = time.monotonic() + self.timeout
-            return step(pending)
+        async def run_with_new_timeout() -> Any:
+            nonlocal needs_new_timeout
+            if needs_new_timeout:
+                pending.deadline = time.monotonic() + self.timeout
+            needs_new_timeout = True
+            try:
+                return await step(pending)
+            except PausedError:
+                if isinstance(pending.call, Invocation):
+                    pending.call.was_paused = True
+                raise
 
         return await pending.patience.repeat(run_with_new_timeout, effect)
 

@@ -6,7 +6,7 @@ import json
 import sys
 import threading
 import uuid
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from contextvars import ContextVar
 from datetime import timedelta
 
@@ -18,9 +18,19 @@ from django.utils import timezone
 
 from harness.faults.thread_limit import refuse_threads
 from harness.processes.program import Program
+from harness.queues.paused_cluster import begin_pause, end_pause
 from harness.queues.slow_sending import hold_first_message
-from harness.waiting import TIMEOUT_SECONDS, wait_until
-from rafthttp import EntryTooLargeError, Outcome, QueueFullError, ShutdownError, TimedOutError
+from harness.state.paused_shops import CentShop
+from harness.waiting import TIMEOUT_SECONDS, until, wait_until
+from rafthttp import (
+    Client,
+    EntryTooLargeError,
+    Node,
+    Outcome,
+    QueueFullError,
+    ShutdownError,
+    TimedOutError,
+)
 from rafthttp.client.features.queues import ClientConsumer
 from rafthttp.client.sender import Sender
 from rafthttp.contrib.django import Tasks, tasks_worker
@@ -34,6 +44,7 @@ from rafthttp.state.sessions.patience import OUTLAST_OUTAGE
 THIS = sys.modules[__name__]
 runs = []
 gate = threading.Event()
+shop_clients = []
 tenant = ContextVar("tenant", default=None)
 
 
@@ -77,6 +88,12 @@ async def serves_on_loop(name):
     serves.func(name)
 
 
+def pays():
+    runs.append("pays")
+    with suppress(Exception):
+        shop_clients[0].call(CentShop.add, 1)
+
+
 def plain():
     runs.append("plain")
 
@@ -90,7 +107,8 @@ def backend(monkeypatch):
     default["OPTIONS"] = {"NAMESPACE": uuid.uuid4().hex}
     aliases = {"default": default, "open": default | {"QUEUES": []}}
     monkeypatch.setitem(vars(task_backends), "settings", aliases)
-    for function in (echo, doubled, fails_once, misbehaves, held, sends, serves, serves_on_loop):
+    functions = (echo, doubled, fails_once, misbehaves, held, sends, serves, serves_on_loop, pays)
+    for function in functions:
         task = base.task(takes_context=function is fails_once)(function)
         monkeypatch.setattr(THIS, function.__name__, task)
     runs.clear()
@@ -478,6 +496,37 @@ def test_a_worker_that_stops_during_an_outage_leaves_its_task_in_the_queue(backe
         wait_until(lambda: runs)
         lose_answers(monkeypatch, lambda _: True)
     assert counts(backend) == (1, 0, 0, 0)
+
+
+@pytest.mark.slow
+@pytest.mark.varying
+async def test_a_task_waits_in_a_pause_and_a_stop_puts_it_back_without_an_attempt(
+    backend, monkeypatch
+):
+    monkeypatch.setattr(tasks_worker, "_STOP_SECONDS", 3600)
+
+    def stop_while_waiting():
+        result = pays.enqueue()
+        with working(backend) as worker:
+            wait_until(lambda: worker._pause_wait.calls)
+        result.refresh()
+        assert (result.status, result.attempts, counts(backend)) == ("READY", 0, (1, 0, 0, 0))
+        return result
+
+    def work_until_done(result):
+        with working(backend):
+            return reaches(result, "SUCCESSFUL").attempts
+
+    async with Node(CentShop) as node:
+        with Client(node) as client:
+            monkeypatch.setattr(THIS, "shop_clients", [client])
+            await node.call(CentShop.add, 0)
+            await begin_pause(node)
+            result = await asyncio.to_thread(stop_while_waiting)
+            second_worker = asyncio.create_task(asyncio.to_thread(work_until_done, result))
+            await until(lambda: len(runs) == 2, "the task runs again")
+            await end_pause(node)
+            assert (await second_worker, await node.call(CentShop.total)) == (1, 1)
 
 
 def test_each_alias_has_its_own_queues():

@@ -4,6 +4,7 @@ import pytest
 
 from harness.queues.queue_copy import QueueCopy
 from rafthttp import QueueFullError
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.features.queues import calls, records
 
 WAYS_TO_END = {
@@ -27,6 +28,25 @@ def test_only_a_requested_stop_excuses_a_loss(copy, is_stopping, dead):
         copy.update("x", wish=({}, 0), is_stopping=is_stopping)
         copy.lose("x")
     assert copy.dead() == dead
+
+
+@pytest.mark.parametrize(
+    ("events", "losses"),
+    [("pause lose", 0), ("pause renew resume lose", 0), ("pause resume renew lose", 1)],
+)
+def test_a_pause_excuses_the_loss_of_a_worker_that_was_not_heard_after_it(copy, events, losses):
+    steps = {
+        "pause": lambda: copy.run(ClusterState.begin_pause),
+        "resume": lambda: copy.run(ClusterState.end_pause, copy.state.pause_index),
+        "renew": lambda: copy.update("x"),
+        "lose": lambda: copy.lose("x"),
+    }
+    copy.start("x", 1)
+    for event in events.split():
+        steps[event]()
+        copy.restart()
+    (message,) = copy.state.message_queues["q"].waiting.values()
+    assert (message.attempts, message.losses) == (0, losses)
 
 
 def test_a_worker_that_ends_by_an_error_counts_for_what_has_begun(copy):

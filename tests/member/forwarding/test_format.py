@@ -194,3 +194,17 @@ def test_an_answer_cannot_name_a_class_that_only_workers_know() -> None:
     body = b"\x92\x01\x91\x95\x02\xabConfigError\xa2no\xa7unknown\xc0"
     (got,) = messages.decode_answers(body, 1)
     assert (type(got), got.outcome) == (errors.ForwardError, Outcome.UNKNOWN)
+
+
+def test_a_paused_error_is_an_overloaded_error_with_a_field_that_earlier_releases_ignore() -> None:
+    def encode(kind: type[errors.OverloadedError]) -> bytes:
+        return messages.encode_answers(
+            [errors.OverloadedError("full"), kind("paused", outcome=Outcome.UNKNOWN)]
+        )
+
+    body = encode(errors.PausedError)
+    assert msgpack.unpackb(body) == [*msgpack.unpackb(encode(errors.OverloadedError)), [1]]
+    assert [(type(error), error.outcome) for error in messages.decode_answers(body, 2)] == [
+        (errors.OverloadedError, Outcome.DEFINITE),
+        (errors.PausedError, Outcome.UNKNOWN),
+    ]

@@ -217,6 +217,41 @@ def test_a_harmful_task_ends_only_its_own_process(host, start_worker, how, cause
     wait_until(lambda: host.members() == site[0], "the task worker ends with its supervisor")
 
 
+PAYS = """
+@node.task(attempts=1, timeout=30)
+def pay(text: str) -> None:
+    print(f"pays in {os.getpid()}.")
+    with Client(node) as client:
+        client.call(Ledger.write, text)
+
+@node.task
+async def switch(to: str) -> None:
+    from harness.queues.paused_cluster import begin_pause, cluster_state_of, end_pause
+    await (begin_pause if to == "pause" else end_pause)(node)
+    held = [one for each in cluster_state_of(node).consumers.values() for one in each.held.values()]
+    print(f"has switched to {to}: {sum(one.attempts + one.losses for one in held)} counted.")
+
+"""
+SEND = "from rafthttp import Client; from shared import node; Client(node).enqueue({!r}, {!r})"
+
+
+def test_a_worker_that_stops_in_a_pause_puts_its_waiting_task_back_at_once(host, start_worker):
+    host.edit("shared.py", "RELEASE = ", PAYS + "RELEASE = ")
+    start_site(host)
+    worker = start_worker("--stop-timeout", "1h")
+    host.run("-c", SEND.format("switch", "pause"))
+    host.wait_for_output("has switched to pause")
+    host.run("-c", SEND.format("pay", "paid"))
+    host.wait_for_output("a worker waits until the pause ends")
+    assert worker.shut_down() == 0
+    start_worker()
+    host.wait_for_output("pays in", 2)
+    host.run("-c", SEND.format("switch", "resume"))
+    host.wait_for_output("has switched to resume: 0 counted.")
+    wait_for_text(host, "paid")
+    assert "Traceback" not in host.output()
+
+
 HANGS = """
 from rafthttp.node.member_process import task_worker
 task_worker.STUCK_SECONDS = 0

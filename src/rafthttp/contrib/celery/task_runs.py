@@ -1,4 +1,4 @@
-"""Let each task that a worker runs wait out an outage, until that worker must stop.
+"""Let each task that a worker runs wait out an outage or a pause, until that worker must stop.
 
 A warm shutdown waits for the running tasks, so without a quorum they must give up at some time.
 Such a task neither fails nor is acknowledged, and the cluster hands it out again.
@@ -158,5 +158,7 @@ class _StopLimit:
             return False
         _abandoned.set()
         fate = "will run again" if self._acks_late else "may stay unfinished; set task_acks_late"
-        _log.error("the worker stops without a cluster, so the task %r %s", self._task_id, fate)
+        _log.error(
+            "the worker stops in an outage or a pause, so the task %r %s", self._task_id, fate
+        )
         raise TaskAbandoned

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import json
 import logging
 import math
@@ -39,6 +40,7 @@ from rafthttp.raft.errors import (
     one_line,
 )
 from rafthttp.raft.support.log_limit import BURST_LINES, LogLimit
+from rafthttp.state.sessions.pause_wait import PauseWait, RunPutBack
 
 _log: Final = logging.getLogger("rafthttp.contrib.django")
 _log_limit: Final = LogLimit(lines_max=BURST_LINES)
@@ -90,6 +92,7 @@ class DjangoWorker:
         self._stop_requests: SimpleQueue[None] = SimpleQueue()
         """This queue wakes `run`. Unlike an `Event`, it is safe to use in a signal handler."""
         self._is_stopping = False
+        self._pause_wait = PauseWait()
         self._thread_error: BaseException | None = None
         self._consumer = ClientConsumer(
             backend.internals.cluster.client,
@@ -122,6 +125,7 @@ class DjangoWorker:
             self._is_stopping = True
             _log.error("the worker gives its tasks back, and ends: %s", failure)
         self._consumer.begin_stop()
+        self._pause_wait.stop()
         for _ in self._threads:
             self._deliveries.put(None)  # each None ends one thread
         for thread in self._threads:
@@ -156,13 +160,16 @@ class DjangoWorker:
     def _handle_delivery(self, delivery: Delivery) -> None:
         """Handle a delivery. Dead-letter one that is unusable, such as one that is no JSON."""
         try:
-            with running_task(self._make_outage_check()):
+            with running_task(self._make_outage_check(), pause_wait=self._pause_wait):
                 if delivery.is_report:
                     self._handle_dead_letter_report(delivery)
                 else:
                     self._handle_task(delivery)
         except _StoppedInOutageError:
             _log.warning("the worker stops without a cluster, so its task will run again")
+        except RunPutBack:
+            _log.info("the worker stops during a pause, so its task will run again")
+            self._consumer.requeue(delivery.number)
         except MemoryError:  # outside the task's code, so the message may be innocent
             raise
         except BaseException as error:  # noqa: BLE001 - the thread must go on
@@ -304,6 +311,7 @@ class DjangoWorker:
 
     def _run_attempt(self, delivery: Delivery, record: Record, span: tracing.Span) -> None:
         """Note an attempt in the task's result, call the task, and settle its delivery."""
+        waiting_record = copy.deepcopy(record)
         self._mark_running(record, delivery.number)
         if delivery.is_lost:  # the write may have waited out an outage
             self._consumer.requeue(delivery.number)
@@ -315,6 +323,9 @@ class DjangoWorker:
                 self._consumer.settle(delivery.number, "reported", error=failure)
             else:
                 self._consumer.ack(delivery.number)
+        except RunPutBack:  # the result must not show this run as an attempt
+            self._save_record(waiting_record | {"status": "READY", "delivery": delivery.number})
+            raise
         finally:
             close_old_connections()
 
@@ -340,7 +351,7 @@ class DjangoWorker:
         try:
             value = normalize_json(result.task.call(*context, *result.args, **result.kwargs))
             self._finish_task(record | {"status": "SUCCESSFUL", "value": value})
-        except _StoppedInOutageError:
+        except (_StoppedInOutageError, RunPutBack):
             raise
         except BaseException as error:  # noqa: BLE001 - even `sys.exit` ends only its own task
             span.note_failure(type(error))

@@ -14,6 +14,7 @@ import threading
 import traceback
 from abc import ABC, abstractmethod
 from collections.abc import Callable
+from contextlib import suppress
 from typing import ClassVar, Final
 
 from rafthttp.features.jobs.exits import exits_as_errors
@@ -25,6 +26,7 @@ from rafthttp.features.jobs.thread_shortage import (
     report_no_thread,
 )
 from rafthttp.raft.errors import describe_error, one_line
+from rafthttp.state.sessions.pause_wait import PauseWait, RunPutBack
 
 _log: Final = logging.getLogger("rafthttp.jobs")
 
@@ -37,6 +39,9 @@ SLEEP_SECONDS_MAX: Final = 60.0
 _THREAD_LOOK_SECONDS: Final = 0.05
 """Between two checks whether the threads that a function has left behind have returned."""
 
+_PAUSE_LOOK_SECONDS: Final = 0.25
+"""Between two checks whether an operator's pause has ended."""
+
 _ERROR_LENGTH_MAX: Final = 200
 """Characters of an error in the state. The log of the member has all of it."""
 
@@ -44,7 +49,10 @@ _ERROR_LENGTH_MAX: Final = 200
 class FunctionCall(ABC):
     """Calls a function of the application once, and cancels it after `timeout` seconds.
 
+    A call that meets an operator's pause gets that time again when the pause has ended.
+
     Attributes:
+        pause_wait: the function's own calls wait with it for the end of a pause.
         ending: how the function has ended; None before that, and if it was interrupted.
         error: what it raised.
         lacks_thread: whether it never began, for lack of a thread. It then has no `ending`.
@@ -54,7 +62,11 @@ class FunctionCall(ABC):
     _KIND: ClassVar[str]
     """Messages call the function a "job" or a "task"."""
 
-    def __init__(self, code: NamedFunction, timeout: float, thread_name: str) -> None:
+    def __init__(
+        self, code: NamedFunction, timeout: float, thread_name: str, pause_wait: PauseWait
+    ) -> None:
+        self.pause_wait = pause_wait
+        self._has_failed_in_pause = False
         self._code = code
         self._timeout = timeout
         self._thread_name = thread_name
@@ -68,6 +80,14 @@ class FunctionCall(ABC):
     @abstractmethod
     def has_threads(self) -> bool:
         """Whether a thread still works for this call."""
+
+    @property
+    def is_put_back(self) -> bool:
+        """Whether a pause has ended the function, which then has no `ending`.
+
+        Either its process stops, or the function has failed and the pause is over now.
+        """
+        return self.pause_wait.has_put_back or self._has_failed_in_pause
 
     def summarize_error(self) -> str | None:
         """Return how the call has failed, short enough for the replicated state."""
@@ -87,7 +107,11 @@ class FunctionCall(ABC):
 
     def _is_interrupted(self) -> bool:
         """Return whether the function was told to end, so that its result does not count."""
-        return self._is_cancelled
+        return self._is_cancelled or self.is_put_back
+
+    def _may_begin_again(self) -> bool:
+        """Return whether the function may be called again after a failure."""
+        return True
 
     async def _supervise(
         self, task: asyncio.Task[None], on_timeout: Callable[[], None] | None = None
@@ -100,6 +124,7 @@ class FunctionCall(ABC):
         try:
             await self._watch(task)
         except (Exception, asyncio.CancelledError):
+            self.pause_wait.stop()
             await self._end(task)
             raise
         if self.lacks_thread:
@@ -113,6 +138,20 @@ class FunctionCall(ABC):
             self.ending = "failed"
             self.error = asyncio.CancelledError()
         await self._end(task)
+        if self._has_failed_in_pause:
+            await self._wait_out_pause()
+
+    async def _wait_out_pause(self) -> None:
+        """Keep a function that has failed from running again before the pause ends."""
+        _log.warning(
+            "the %s %s failed during a pause: %s. That counts as no attempt, and it begins again"
+            " after the pause",
+            self._KIND,
+            self._code.name,
+            self.summarize_error(),
+        )
+        while self.pause_wait.is_paused() and not self.pause_wait.is_stopped:
+            await self.pause_wait.sleep(_PAUSE_LOOK_SECONDS)
 
     async def _call(self, *arguments: object) -> None:
         try:
@@ -132,8 +171,12 @@ class FunctionCall(ABC):
             self.lacks_thread = True
             report_no_thread(self._code.name, error)
             return
+        except RunPutBack:
+            return
         except BaseException as error:  # noqa: BLE001 - the function's failure, which is logged
             self.error = error
+            if not self._is_interrupted() and self._may_begin_again():
+                self._has_failed_in_pause = self.pause_wait.explains(error)
         if not self._is_interrupted():
             self.ending = "done" if self.error is None else "failed"
 
@@ -142,7 +185,9 @@ class FunctionCall(ABC):
 
         def call() -> object:
             began.set()
-            return self._code.function(*arguments)
+            with suppress(RunPutBack):  # `is_put_back` shows it, and it is no late error
+                return self._code.function(*arguments)
+            return None
 
         try:
             return await self._to_thread(call)
@@ -159,6 +204,19 @@ class FunctionCall(ABC):
         while self._is_busy(task) and seconds_left > 0:
             await self._wait(task, min(seconds_left, SLEEP_SECONDS_MAX))
             seconds_left = deadline - loop.time()
+            if seconds_left <= 0 and await self._outlast_pause(task):
+                seconds_left = self._timeout
+                deadline = loop.time() + seconds_left
+
+    async def _outlast_pause(self, task: asyncio.Task[None]) -> bool:
+        """Wait while a pause holds the call up. Return whether one has taken any of its time."""
+        pause_wait = self.pause_wait
+        if not (pause_wait.has_waited or pause_wait.holds_run):
+            return False
+        while self._is_busy(task) and pause_wait.holds_run:
+            await self._wait(task, _PAUSE_LOOK_SECONDS)
+        pause_wait.has_waited = False
+        return True
 
     async def _wait(self, task: asyncio.Task[None], seconds_max: float) -> None:
         """Wait until the call may no longer be busy."""

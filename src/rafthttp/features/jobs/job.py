@@ -83,6 +83,11 @@ class Job(NamedFunction):
         return self.schedule is not None and not isinstance(self.schedule, Once)
 
     @property
+    def is_repeated(self) -> bool:
+        """Whether the function is called again if it fails or is interrupted."""
+        return self.retry or self.schedule is None
+
+    @property
     def zone(self) -> tzinfo:
         """The time zone of the schedule."""
         return self.schedule.zone if isinstance(self.schedule, Cron) else UTC

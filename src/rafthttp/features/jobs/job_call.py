@@ -14,6 +14,8 @@ from rafthttp.features.jobs.call import FunctionCall
 from rafthttp.features.jobs.job import Job
 from rafthttp.features.locks.lock import Lock, thread_name_of
 from rafthttp.raft.errors import LockLostError
+from rafthttp.state.sessions.patience import through_pause
+from rafthttp.state.sessions.pause_wait import PauseWait
 from rafthttp.support.supervisor import BackgroundTasks
 
 _log: Final = logging.getLogger("rafthttp.jobs")
@@ -61,8 +63,9 @@ class JobCall(FunctionCall):
 
     _KIND = "job"
 
-    def __init__(self, job: Job, lock: Lock, due: datetime | None) -> None:
-        super().__init__(job, job.timeout, thread_name_of(lock))
+    def __init__(self, job: Job, lock: Lock, due: datetime | None, pause_wait: PauseWait) -> None:
+        super().__init__(job, job.timeout, thread_name_of(lock), pause_wait)
+        self._job = job
         self._lock = lock
         self._call_lock = _CallLock(lock)
         self._due = due
@@ -89,7 +92,8 @@ class JobCall(FunctionCall):
         if lock._hold is not None:
             lock._hold.lend()()  # the lock's block waits for this task
         arguments = (lock,) if self._due is None else (lock, self._due)
-        await self._call(*arguments)
+        with through_pause(self.pause_wait):
+            await self._call(*arguments)
 
     async def _to_thread(self, function: Callable[[], object]) -> object:
         return await self._call_lock.to_thread(function)
@@ -97,6 +101,9 @@ class JobCall(FunctionCall):
     def _is_interrupted(self) -> bool:
         # A thread sees the loss of its lock, and may return, before its block is cancelled.
         return super()._is_interrupted() or self._lock.cancelled
+
+    def _may_begin_again(self) -> bool:
+        return self._job.is_repeated
 
     async def _wait(self, task: asyncio.Task[None], seconds_max: float) -> None:
         await super()._wait(task, min(seconds_max, self._overrun_at - time.time()))

@@ -4,6 +4,8 @@ When a run is due, all members ask for the job's lock. The first one records in 
 attempt has begun, and later how it has ended; the others then find nothing to do. If the attempt
 has failed or its member has died, the next holder of the lock makes the next attempt. After a
 failure it first waits out the pause, with the lock, so the pause holds for the whole cluster.
+
+An operator's pause is another matter: it keeps some jobs from beginning (`_must_sit_out`).
 """
 
 from __future__ import annotations
@@ -30,6 +32,7 @@ from rafthttp.raft.errors import ConfigError, LockLostError, RaftError, one_line
 from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.support.log_limit import LogLimit
 from rafthttp.state.builtin_client import ClusterClient
+from rafthttp.state.sessions.pause_wait import PauseWait
 from rafthttp.support.supervisor import BackgroundTasks
 
 _log: Final = logging.getLogger("rafthttp.jobs")
@@ -104,6 +107,9 @@ class JobRunner:
                 await self._sleep(job.schedule.following(now) - time.time())
                 continue
             try:
+                if self._must_sit_out():
+                    await self._cluster.wait_until(lambda _: not self._must_sit_out())
+                    continue
                 async with AsyncExitStack() as stack:
                     block = self._shared.take_lock(job.lock_name, ttl=job.ttl)
                     with tracing.untraced():
@@ -121,6 +127,15 @@ class JobRunner:
             elif answer == "done" and job.schedule is not None:
                 # This copy may not know yet that the run has ended.
                 await self._sleep(job.schedule.following(now) - time.time())
+
+    def _must_sit_out(self) -> bool:
+        """Return whether an operator's pause keeps this member from beginning the job.
+
+        A release that is not active yet would misread the state. And a run that cannot begin again
+        would wait at its first command, until the deployment stops it for good.
+        """
+        fsm = self._cluster.fsm
+        return fsm.awaits_activation or (fsm.is_paused and not self.job.is_repeated)
 
     async def _sleep(self, seconds: float) -> None:
         """Sleep for at most these seconds, and less if a run is requested."""
@@ -166,12 +181,16 @@ class JobRunner:
         return self._cluster.state.may_attempt(self.job.lock_name, due, now, again=self.job.retry)
 
     async def _use(self, lock: Lock) -> str:
-        """Make an attempt if one is due. Return `Permit.answer`, or "failed"."""
+        """Make an attempt if one is due. Return `Permit.answer`, "failed" or "sits out"."""
         job, has_paused = self.job, False
         while True:
             if self._requested(time.time()) is not None:
                 # The last holder of the lock may have fulfilled the request.
                 await self._cluster.read_index(timeout=job.ttl)
+            elif self._cluster.fsm.rules.is_too_old:  # this copy may not have the pause yet
+                await self._cluster.read_index(timeout=job.ttl)
+            if self._must_sit_out():
+                return "sits out"
             due = None if job.schedule is None else self._due(time.time())
             if job.schedule is not None and due is None:
                 return "done"
@@ -210,7 +229,9 @@ class JobRunner:
         job, self._failures = self.job, permit.failures
         thread_tries = 0
         while True:
-            call, began = JobCall(job, lock, self._time_of(due, permit.zone)), time.monotonic()
+            pause_wait = PauseWait(lambda: self._cluster.fsm.is_paused)
+            call = JobCall(job, lock, self._time_of(due, permit.zone), pause_wait)
+            began = time.monotonic()
             with around_run(FunctionRun(job.name, call)):
                 try:
                     await call.run(self._shared.tasks)
@@ -219,10 +240,12 @@ class JobRunner:
                     raise
                 if call.lacks_thread:
                     thread_tries += 1
-                    if thread_tries >= _THREAD_TRIES_MAX and (job.retry or job.schedule is None):
+                    if thread_tries >= _THREAD_TRIES_MAX and job.is_repeated:
                         return False
                     continue
                 thread_tries = 0
+                if call.is_put_back and call.ending is None:
+                    return False
                 if job.schedule is None and time.monotonic() - began > STEADY_SECONDS:
                     self._failures = 0
                 pause = self._count(call, lock)
@@ -234,7 +257,7 @@ class JobRunner:
             if job.schedule is not None:
                 return True
             await asyncio.sleep(PAUSE_SECONDS)
-            if is_news:
+            if is_news or self._must_sit_out():
                 return True
 
     def _time_of(self, due: int | None, zone: str) -> datetime | None:
@@ -251,10 +274,9 @@ class JobRunner:
         if call.ending == "done":
             self._failures = 0
             return 0.0
-        is_repeated = job.retry or job.schedule is None
         pause, effect = 0.0, "This run is not tried again (retry=False)"
         if call.ending is None:
-            effect = "The next holder of its lock begins it again" if is_repeated else effect
+            effect = "The next holder of its lock begins it again" if job.is_repeated else effect
             has_failed = error is not None and not isinstance(error, asyncio.CancelledError)
             _log.log(
                 logging.WARNING if lock.lost or has_failed else logging.INFO,
@@ -266,7 +288,7 @@ class JobRunner:
             )
             return 0.0
         self._failures += 1
-        if is_repeated:
+        if job.is_repeated:
             pause = pause_after(self._failures)
             effect = f"It is tried again in {pause:g} s"
             if (

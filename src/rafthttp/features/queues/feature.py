@@ -15,6 +15,7 @@ from rafthttp.features.cache.feature import CacheFeature
 from rafthttp.features.feature import Counts, Family, Feature, Features
 from rafthttp.features.locks.feature import LockFeature
 from rafthttp.features.queues import operations, records, report
+from rafthttp.features.queues.arguments import QUEUE_PREFIX
 from rafthttp.features.queues.fullness import FullnessWatch
 from rafthttp.features.queues.listeners import Listeners
 from rafthttp.features.queues.operations import Count, Join, Listen, Peek, Receive, Update, Work
@@ -22,7 +23,7 @@ from rafthttp.features.queues.records import Figures, Message, Peeked
 from rafthttp.features.queues.refusals import time_refused_ns
 from rafthttp.features.queues.ring import ANSWER_BYTES, AT_ONCE, LAYER_PREFIX, BroadcastBatch
 from rafthttp.features.queues.state import ANY_TOPIC, QueueState
-from rafthttp.features.queues.subscription import ListenerLoop
+from rafthttp.features.queues.subscription import TOPIC_PREFIX, ListenerLoop
 from rafthttp.features.queues.unserved import UnservedWatch
 from rafthttp.raft.errors import VersionError
 from rafthttp.raft.raft import Raft
@@ -141,7 +142,18 @@ class QueueFeature(Feature):
         return await self._replicate_change(QueueState.change_queues, operation, seconds, number)
 
     async def _check_producer(self, operation: operations.Operation, seconds: float) -> None:
-        """Raise `VersionError` for a producer's operation that not all members know."""
+        """Refuse a producer's operation that others would not understand.
+
+        Raises:
+            VersionError: not all members know it.
+            PausedError: it has values of a release that awaits its activation. Processes of the
+                active release would take them for their own.
+        """
+        fsm = self._cluster.fsm
+        if fsm.rules.is_too_old and _has_values_of_application(operation):
+            await self._cluster.read_index(timeout=seconds)
+            if fsm.is_paused:
+                await self._cluster.calls.wait_for_release(seconds)
         if operations.needs_full_queues(operation):
             await self._check_version(records.FULL_QUEUES_SINCE, "a producer", seconds)
         if isinstance(operation, operations.Timely):
@@ -331,6 +343,15 @@ class QueueFeature(Feature):
     def metrics(self) -> Iterable[Family]:
         """Return the totals, and the figures of the queues."""
         return report.queue_metrics(self._state, time.time())
+
+
+def _has_values_of_application(operation: operations.Operation) -> bool:
+    """Return whether an operation comes from `enqueue` or `publish`, and not from an adapter."""
+    if isinstance(operation, operations.Timely):
+        return _has_values_of_application(operation.change)
+    if isinstance(operation, operations.Publish):
+        return operation.topic.startswith(TOPIC_PREFIX)
+    return isinstance(operation, operations.Put) and operation.queue.startswith(QUEUE_PREFIX)
 
 
 def _limit_wait(seconds: float) -> float:

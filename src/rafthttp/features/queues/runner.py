@@ -7,6 +7,7 @@ import logging
 import math
 import time
 from collections.abc import Mapping
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final, Literal, Protocol
 
@@ -24,6 +25,7 @@ from rafthttp.raft.errors import RaftError, ShutdownError, one_line
 from rafthttp.raft.support.log_limit import LogLimit
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.state.builtin_client import ClusterClient
+from rafthttp.state.sessions.pause_wait import PauseWait
 from rafthttp.support.generations import generation
 from rafthttp.support.supervisor import BackgroundTasks
 
@@ -83,7 +85,9 @@ class TaskRunner:
             self._consumer = QueueConsumer(
                 self._start_run, ttl=ttl, takes_traces=True, is_catching_up=self._is_catching_up
             )
-        self._runs: set[asyncio.Task[None]] = set()
+        self._runs: dict[asyncio.Task[None], PauseWait] = {}
+        self._awaiting_activation: asyncio.Task[None] | None = None
+        """This task takes messages again once this process's release is active."""
         self._timed_out_at: dict[int, float] = {}
         """For each run that outlasts its timeout, this maps its delivery to the timeout's time."""
         self._is_stopping = False
@@ -99,8 +103,10 @@ class TaskRunner:
 
         Then end the runs, and requeue the unfinished messages.
         """
-        limits = {queue: task.concurrency for queue, task in self._tasks_by_queue.items()}
-        self._consumer.set_prefetch(limits, min(sum(limits.values()), records.HELD_MAX))
+        if self._fsm.awaits_activation:
+            self._await_activation()
+        else:
+            self._take_messages()
         ask = partial(self._ask_or_notice_failure, ask)
         consuming = start_task(self._consumer.run(ask, self._tasks.owner))
         try:
@@ -114,6 +120,27 @@ class TaskRunner:
                 await self._stop_consuming(consuming)
             finally:
                 consuming.cancel()
+                if self._awaiting_activation is not None:
+                    self._awaiting_activation.cancel()
+
+    def _take_messages(self) -> None:
+        limits = {queue: task.concurrency for queue, task in self._tasks_by_queue.items()}
+        self._consumer.set_prefetch(limits, min(sum(limits.values()), records.HELD_MAX))
+
+    def _await_activation(self) -> None:
+        """Take no messages during a pause, until this process's release is active."""
+        self._consumer.set_prefetch((), 0)
+        if self._awaiting_activation is None or self._awaiting_activation.done():
+            self._awaiting_activation = self._tasks.start(
+                "takes tasks after the activation", self._take_messages_when_active()
+            )
+
+    async def _take_messages_when_active(self) -> None:
+        while self._fsm.awaits_activation:
+            with suppress(ShutdownError):  # a worker's copy has failed, and may be loaded again
+                await self._cluster.wait_until(lambda _: not self._fsm.awaits_activation)
+        if not self._is_stopping:
+            self._take_messages()
 
     def is_stuck(self, seconds: float) -> bool:
         """Return whether a run still goes on `seconds` after its timeout."""
@@ -171,11 +198,16 @@ class TaskRunner:
             await asyncio.wait([consuming], timeout=remaining_seconds + _LEAVE_SECONDS)
 
     async def _end_runs(self) -> None:
-        """Take no more messages, wait up to the stop timeout for the runs, and cancel the rest."""
+        """Take no more messages, wait up to the stop timeout for the runs, and cancel the rest.
+
+        A run that waits for the end of a pause ends at once, because the pause waits for this stop.
+        """
         if self._is_stop_requested:
             self._consumer.begin_stop()
         else:
             self._consumer.set_prefetch((), 0)
+        for pause_wait in self._runs.values():
+            pause_wait.stop()
         seconds = self._stop_seconds if self.has_healthy_runs else 0
         _, unfinished_runs = await asyncio.wait(self._runs, timeout=seconds)
         if unfinished_runs:
@@ -192,23 +224,31 @@ class TaskRunner:
         if self._is_stopping:
             self._consumer.requeue(delivery.number)
             return
+        if self._fsm.awaits_activation:
+            self._await_activation()
+            self._consumer.requeue(delivery.number)
+            return
         task = self._tasks_by_queue[delivery.queue]
+        pause_wait = PauseWait(lambda: self._fsm.is_paused)
         run = self._tasks.start(
-            f"runs the task {task.signature.name}", self._run_or_give_back(task, delivery)
+            f"runs the task {task.signature.name}",
+            self._run_or_give_back(task, delivery, pause_wait),
         )
-        self._runs.add(run)
-        run.add_done_callback(self._runs.discard)
+        self._runs[run] = pause_wait
+        run.add_done_callback(self._runs.pop)
         run.add_done_callback(lambda _: self._timed_out_at.pop(delivery.number, None))
 
-    async def _run_or_give_back(self, task: Task, delivery: Delivery) -> None:
+    async def _run_or_give_back(
+        self, task: Task, delivery: Delivery, pause_wait: PauseWait
+    ) -> None:
         """Run an attempt. An error outside the task's code must not leave its message held."""
         try:
-            await self._run_attempt(task, delivery)
+            await self._run_attempt(task, delivery, pause_wait)
         except Exception:
             self._consumer.settle(delivery.number, "lost", error=_WORKER_FAILED)
             raise
 
-    async def _run_attempt(self, task: Task, delivery: Delivery) -> None:
+    async def _run_attempt(self, task: Task, delivery: Delivery, pause_wait: PauseWait) -> None:
         """Call a task once with the arguments in a message, and settle the delivery.
 
         A message whose arguments do not fit is refused. If the wait for a thread of the task is
@@ -222,7 +262,7 @@ class TaskRunner:
         except Exception as error:  # noqa: BLE001 - also of the application's annotations
             self._refuse_message(task, delivery, error)
             return
-        call = TaskCall(task, arguments, delivery.number, self._jobs.wrapped)
+        call = TaskCall(task, arguments, delivery.number, self._jobs.wrapped, pause_wait)
         with around_run(FunctionRun(task.signature.name, call, delivery)):
             await self._call_and_settle(task, delivery, call)
 
@@ -238,7 +278,10 @@ class TaskRunner:
         try:
             retried_queue = delivery.queue if delivery.attempts else None
             with running_task(
-                is_attempt_over, command_gives_up=is_forked_child, retried_queue=retried_queue
+                is_attempt_over,
+                command_gives_up=is_forked_child,
+                retried_queue=retried_queue,
+                pause_wait=call.pause_wait,
             ):
                 await call.run(self._tasks, partial(self._count_failure, task, delivery, call))
         except asyncio.CancelledError:
@@ -258,7 +301,8 @@ class TaskRunner:
     def _settle_delivery(self, task: Task, delivery: Delivery, call: TaskCall) -> None:
         """Report to the cluster how a call has ended. An interrupted call has no `ending`.
 
-        If nobody requested that interruption, it counts against the message like a crash.
+        If nobody requested that interruption, it counts against the message like a crash, except
+        during a pause.
         """
         if call.ending == "done":
             self._consumer.ack(delivery.number)
@@ -266,6 +310,8 @@ class TaskRunner:
             self._count_failure(task, delivery, call)
         elif call.ending == "timed out" or self._is_stop_requested or call.lacks_thread:
             # A timeout was counted when it happened, and the other two are no failures.
+            self._consumer.requeue(delivery.number)
+        elif call.is_put_back or self._fsm.is_paused:
             self._consumer.requeue(delivery.number)
         else:
             self._consumer.settle(delivery.number, "lost", error=_WORKER_FAILED)

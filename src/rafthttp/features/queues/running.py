@@ -15,6 +15,7 @@ from typing import Final, TypedDict
 
 from rafthttp.features.queues.records import UNLIMITED
 from rafthttp.state.sessions.patience import patiently
+from rafthttp.state.sessions.pause_wait import PauseWait
 
 
 class Room(TypedDict, total=False):
@@ -39,19 +40,21 @@ def running_task(
     *,
     command_gives_up: Callable[[], bool] | None = None,
     retried_queue: str | None = None,
+    pause_wait: PauseWait | None = None,
 ) -> Generator[None]:
-    """Let the calls of a task wait out an outage, and have more room in full queues.
+    """Let the calls of a task wait out an outage or a pause, and have more room in full queues.
 
     Args:
         gives_up: This returns whether to stop waiting; see `patiently`.
         command_gives_up: This ends only the wait of commands and queries.
         retried_queue: This is the task's own queue, if an earlier attempt has failed. No message
             is exempt from its limit, or a task that enqueues itself and then fails would multiply.
+        pause_wait: The calls wait with this for the end of a pause.
     """
     outer = _RUN.get()
     _RUN.set(_TaskRun(retried_queue))
     try:
-        with patiently(gives_up, command_gives_up=command_gives_up):
+        with patiently(gives_up, command_gives_up=command_gives_up, pause_wait=pause_wait):
             yield
     finally:
         _RUN.set(outer)

@@ -526,13 +526,18 @@ class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
 
         Its messages are taken back. They skip consumers that went silent at about the same time,
         which may have died with the same host.
+
+        A deployment may kill any worker, and may end its pause before the worker's lease ends. So
+        a consumer that was not heard after a pause counts as stopped.
         """
         owner = self.claims[fence].name
         ttl = self.claims[fence].ttl
+        renewed_index = self.claims[fence].renewed
         super()._remove(fence)
         if consumer := self.consumer_of(owner, fence):
             # A worker of release 0.6 shows its stop only by wanting nothing.
             is_stopping = consumer.is_stopping if consumer.sends_updates else not consumer.queues
+            is_stopping = is_stopping or self.has_paused_since(renewed_index)
             names = self._set_prefetch(owner, {}, 0)
             recovered_queues = dict.fromkeys(self._recover_deliveries(consumer, is_stopping))
             half_lease_ns = round(ttl * 10**9 / 2)

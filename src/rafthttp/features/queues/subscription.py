@@ -18,7 +18,7 @@ from rafthttp.raft.support import green_threads
 from rafthttp.state.encoding.context import DecimalSettings
 from rafthttp.support.waiters import Waiters
 
-_TOPIC_PREFIX: Final = "app/"
+TOPIC_PREFIX: Final = "app/"
 """This prefix keeps the topics of an application apart from the topics of adapters."""
 _TOPIC_LENGTH_MAX: Final = 400
 """A topic of this length, with its prefix, stays within the limit for names."""
@@ -32,7 +32,7 @@ def build_publish_call(topic: str, value: object) -> calls.QueueCall[int]:
 
 
 def _qualify_topic(topic: str) -> str:
-    return _TOPIC_PREFIX + calls.check_name(topic, "the topic", _TOPIC_LENGTH_MAX)
+    return TOPIC_PREFIX + calls.check_name(topic, "the topic", _TOPIC_LENGTH_MAX)
 
 
 class ListenerLoop(NamedTuple):

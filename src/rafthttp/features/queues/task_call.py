@@ -13,6 +13,7 @@ from rafthttp.features.jobs.call import FunctionCall
 from rafthttp.features.jobs.job import NamedFunction, is_async
 from rafthttp.features.queues.arguments import TaskSignature
 from rafthttp.raft.support.tasks import post
+from rafthttp.state.sessions.pause_wait import PauseWait
 from rafthttp.support.supervisor import BackgroundTasks
 from rafthttp.support.thread_call import ThreadCall
 
@@ -39,6 +40,7 @@ class TaskCall(FunctionCall):
         arguments: The keyword-only ones come last.
         delivery_number: Tells this call's thread from the others.
         wrap: Adds what the process does around each job and task (`Jobs.wrapped`).
+        pause_wait: See `FunctionCall`.
     """
 
     _KIND = "task"
@@ -49,9 +51,10 @@ class TaskCall(FunctionCall):
         arguments: tuple[Any, ...],
         delivery_number: int,
         wrap: Callable[[NamedFunction], NamedFunction],
+        pause_wait: PauseWait,
     ) -> None:
         code = wrap(self._bind_arguments(task, arguments))
-        super().__init__(code, task.timeout, f"rafthttp task {delivery_number}")
+        super().__init__(code, task.timeout, f"rafthttp task {delivery_number}", pause_wait)
         self._is_thread_running = False
         self._has_thread_succeeded = False
         self._thread_ended = asyncio.Event()
@@ -72,7 +75,7 @@ class TaskCall(FunctionCall):
             if self._is_thread_running:
                 await self._thread_ended.wait()
         finally:
-            if self.ending is None and self._has_thread_succeeded:
+            if self.ending is None and self._has_thread_succeeded and not self.is_put_back:
                 self.ending = "done"
 
     def _bind_arguments(self, task: Task, arguments: tuple[Any, ...]) -> NamedFunction:

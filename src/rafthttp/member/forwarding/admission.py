@@ -21,7 +21,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 
-from rafthttp.raft.errors import Outcome, OverloadedError, RaftError, TimedOutError
+from rafthttp.raft.errors import Outcome, OverloadedError, PausedError, RaftError, TimedOutError
 from rafthttp.raft.support.timeouts import Timeouts
 
 SMALL_SIZE_BYTES: Final = 512
@@ -221,7 +221,8 @@ class AdmissionQueue:
         self.under_way_bytes -= size
         if now - self._served_at > _LATENCY_SECONDS_MAX:
             self._reset_estimates(now)
-        if isinstance(error, OverloadedError) and self._waiting:
+        is_overload = isinstance(error, OverloadedError) and not isinstance(error, PausedError)
+        if is_overload and self._waiting:
             self._note_overload(self._patience, now)
         self._give_turns()
 

@@ -35,6 +35,8 @@ from rafthttp.raft.errors import (
     ForwardError,
     MembershipError,
     Outcome,
+    OverloadedError,
+    PausedError,
     RaftError,
     RaftHttpError,
     UnknownLeaderError,
@@ -206,11 +208,17 @@ def decode_lease(body: bytes) -> tuple[Asker, int]:
 
 
 def encode_answers(answers: Sequence[object]) -> bytes:
-    """Encode one item for each answer. An exception is raised again for the caller."""
+    """Encode one item for each answer. An exception is raised again for the caller.
+
+    The item of a `PausedError` names its base class, which releases before 0.11 do not retry. A
+    third field, which they ignore, lists the positions of such items.
+    """
     packer = msgpack.Packer()
     items = b"".join([_encode_answer(packer, answer) for answer in answers])
-    head = packer.pack_array_header(2) + packer.pack(VERSION)
-    return head + packer.pack_array_header(len(answers)) + items
+    paused = [position for position, answer in enumerate(answers) if type(answer) is PausedError]
+    head = packer.pack_array_header(3 if paused else 2) + packer.pack(VERSION)
+    tail = packer.pack(paused) if paused else b""
+    return head + packer.pack_array_header(len(answers)) + items + tail
 
 
 def decode_answers(body: bytes, count: int) -> list[object]:
@@ -219,10 +227,22 @@ def decode_answers(body: bytes, count: int) -> list[object]:
     Raises:
         ForwardFormatError: the body cannot be read, or it does not have `count` answers.
     """
-    items: object = _unpack(body, fields_min=2)[1]
+    _, items, *later_fields = _unpack(body, fields_min=2)
     if not isinstance(items, list) or len(items) != count:
         raise ForwardFormatError(f"the body does not have {count} answers")
-    return [_decode_answer(item) for item in items]
+    answers = [_decode_answer(item) for item in items]
+    if later_fields and isinstance(later_fields[0], list):
+        _restore_paused_errors(answers, later_fields[0])
+    return answers
+
+
+def _restore_paused_errors(answers: list[object], positions: list[Any]) -> None:
+    paused = {position for position in positions if type(position) is int}
+    for position, answer in enumerate(answers):
+        if position in paused and isinstance(answer, OverloadedError):
+            answers[position] = PausedError(
+                str(answer), outcome=answer.outcome, leader=answer.leader
+            )
 
 
 def decode_index(leader: Leader, body: bytes) -> Index:

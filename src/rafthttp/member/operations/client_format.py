@@ -60,6 +60,8 @@ class Invoke(TaggedRequest, frozen=True):
         is_stale: whether a query may be answered from a copy that is behind. A member of an earlier
             release ignores it. A command with it gets 400.
         call_seconds: see `Use`.
+        was_paused: whether a pause has refused this command before. While the pause lasts, the
+            member refuses it again without writing an entry.
     """
 
     name: str
@@ -71,6 +73,7 @@ class Invoke(TaggedRequest, frozen=True):
     description: bytes
     is_stale: bool = False
     call_seconds: float | None = None
+    was_paused: bool = False
 
 
 ClientRequest: TypeAlias = Open | Call | Invoke | Use | PlainRequest

@@ -55,6 +55,10 @@ class FeatureState(StateMachine):
         """
         return []
 
+    def has_paused_since(self, index: int) -> bool:
+        """Return whether an operator's pause has lasted at any time after a log index."""
+        return False
+
     def uncompared_fields(self) -> frozenset[str]:
         """Return the fields in which equal copies may differ now. An override calls `super()`."""
         return frozenset()

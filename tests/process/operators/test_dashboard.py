@@ -435,6 +435,10 @@ def test_the_page_shows_jobs_and_locks_and_their_names_as_text(page: Page, tmp_p
         assert_fits(page, tmp_path, "delayed")
         expect(page.locator("img")).to_have_count(0)
 
+        expect(page.locator("body")).to_have_class("good")
+        overview["paused_since"] = overview["time"]
+        expect(page.locator("body")).to_have_class("warning")
+
 
 LOCAL_READS = """
 import asyncio

@@ -1,0 +1,109 @@
+"""Three real members take a change of type under load, with a pause and no code for the past."""
+
+import time
+from decimal import Decimal
+
+import pytest
+
+from harness.releases.clusters import DIFFERS, TypedCluster
+from harness.releases.library import FIRST_WITH_CONVERTERS, build
+from harness.waiting import wait_until
+
+pytestmark = [pytest.mark.wide, pytest.mark.process, pytest.mark.timeout(600)]
+
+EUROS = {"HAS_EUROS = False": "HAS_EUROS = True"}
+
+
+class TillCluster(TypedCluster):
+    """Members that run `applications/till.py`."""
+
+    def __init__(self, directory):
+        super().__init__(directory, module="till")
+
+    def release(self, library, member, step):
+        """Returns the exit code and the output of a command of `rafthttp release`."""
+        program = self.spawn(library, member, "rafthttp", "release", step)
+        wait_until(lambda: not program.running, f"`release {step}` ends")
+        return program.stop(), program.output()
+
+    def pause(self, library, member):
+        """Pauses as an operator does, who repeats the command after an election."""
+        wait_until(lambda: self.release(library, member, "pause")[0] == 0, "the pause")
+
+    def check_orders(self, member):
+        """Checks that a copy has exactly the acknowledged orders, in euros."""
+        state = self.read(member)
+        count = len(self.acknowledged)
+        assert self.acknowledged == list(range(1, count + 1)), "each order has run once"
+        assert state["count"] == count
+        prices = {
+            number: Decimal(order["Order"]["price"]["Decimal"])
+            for number, order in state["orders"]["dict"]
+        }
+        # 25 cents are a part of each price, and the command adds 50 for postage.
+        assert prices == {number: number + Decimal("0.75") for number in range(count)}
+
+
+def restart_together(till, today):
+    for member in till.members:
+        till.servers[member].stop()
+    till.start(today)
+
+
+def restart_one_by_one(till, today):
+    first, second, last = till.members
+    till.start(today, first)
+    till.lead(first)
+    assert till.read(last)["count"] == len(till.acknowledged), "an old member goes on reading"
+    till.kill(second)
+    till.start(today, second)
+    till.start(today, last)
+
+
+@pytest.mark.parametrize("restart", [restart_together, restart_one_by_one])
+def test_every_acknowledged_order_is_exact_after_a_paused_release(restart, today, tmp_path, capsys):
+    with TillCluster(tmp_path) as till:
+        first = till.members[0]
+        till.start(today)
+        with till.writing() as more_writes:
+            more_writes()
+            till.pause(today, first)
+            # An order from just before the pause gets its answer, if need be by a retry.
+            wait_until(lambda: till.read(first)["count"] == len(till.acknowledged), "all answers")
+            paused_since = till.request("GET", "/servers", first).json()["paused_since"]
+            till.edit(EUROS)
+            restart(till, today)
+            assert "Active: release 2 (" in till.command_line(today, first, "release", "wait")
+            seconds = time.time() - paused_since
+            more_writes()
+            till.wait_for_comparison()
+        for member in till.members:
+            till.check_orders(member)
+        assert till.log_lines(DIFFERS) == []
+    with capsys.disabled():
+        print(f"\n{restart.__name__}: {seconds:.1f} s from the pause to the end of `release wait`")
+
+
+def test_a_member_of_the_last_release_prevents_a_pause_and_is_named(today, tmp_path):
+    with TillCluster(tmp_path) as till:
+        first, second, last = till.members
+        till.start(build(FIRST_WITH_CONVERTERS))
+        till.start(today, first)
+        till.start(today, second)
+        for leader in (first, last):
+            till.lead(leader)
+
+            def refusal():
+                code, text = till.release(today, first, "pause")
+                assert code != 0, text
+                return text if "runs an earlier release of raft-http" in text else None
+
+            text = wait_until(refusal, "a refusal that is not about an election")
+            assert "is not paused" in text or "Nothing was paused" in text
+            assert "n3 runs" in text or f"{last} runs" in text
+            till.write()
+        till.start(today, last)
+        till.wait_for_upgrade()
+        till.pause(today, first)
+        assert "no longer paused" in till.command_line(today, first, "release", "resume")
+        till.write()

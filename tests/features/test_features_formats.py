@@ -55,16 +55,16 @@ def used_state(activation=None):
 
 
 def test_the_schema_has_its_digest_and_its_commands():
-    assert TypedFSM(StateMachine, ClusterState).digest.hex() == "5747a8e38cfeb48dbc0f297bf2ff9e7b"
-    names = """acquire activate begin begin_attempt change_cache change_queues compare
-        confirm_lease_members consume declare end end_attempt expire expire_all find_holders
-        mark_cache_reads poll_clocks release renew report_clock request_run rewind_cache share_cache
-        trim_cache unshare_cache withdraw"""
+    assert TypedFSM(StateMachine, ClusterState).digest.hex() == "720b37110b0dbce446b9bfd4568ea8b2"
+    names = """acquire activate begin begin_attempt begin_pause change_cache change_queues compare
+        confirm_lease_members consume declare end end_attempt end_pause expire expire_all
+        find_holders mark_cache_reads poll_clocks release renew report_clock request_run
+        rewind_cache share_cache trim_cache unshare_cache withdraw"""
     assert sorted(ClusterState._define().commands()) == [f"raft.{one}" for one in names.split()]
 
 
 def test_a_snapshot_has_its_bytes():
-    assert crc32(snapshot_of(used_state())) == 0xB6CAF177
+    assert crc32(snapshot_of(used_state())) == 0x0A1483F5
 
 
 def test_a_snapshot_of_version_6_is_restored():

@@ -11,7 +11,7 @@ from harness.server_simulator.releases.marks import MarkedStep, simulate_mark_se
 from harness.server_simulator.releases.marks.late_sources import SOURCES_WERE_LATE
 from harness.server_simulator.releases.marks.programs import CHANGES, FLAWS
 from harness.server_simulator.releases.marks.run import ALL_SKIPPED
-from harness.server_simulator.releases.marks.steps import MOMENTS, SCOPES, STRIKES
+from harness.server_simulator.releases.marks.steps import MOMENTS, PAUSE_MOMENTS, SCOPES, STRIKES
 from harness.simulate import main
 
 MARKED = ("index", "remove", "rename", "retype")
@@ -89,6 +89,22 @@ def test_callers_and_tasks_get_their_values_though_the_leader_dies_in_the_pause(
 
 
 @pytest.mark.wide
+@pytest.mark.parametrize("moment", ["pause", "resume", "trial", "write", "activation"])
+@pytest.mark.parametrize("strike", ["kill leader", "kill all"])
+def test_a_paused_release_outlasts_a_kill_at_each_step(strike, moment) -> None:
+    step = MarkedStep(("split", "unit"), "paused", "crash", strike=strike, moment=moment)
+    events = [f"strike: {strike}", "PausedError", "task waits through: unit"]
+    run_until_seen(lambda seed: simulate_marks(seed, [step]).seen, events)
+
+
+@pytest.mark.wide
+def test_a_pause_outlasts_a_failed_trial_and_its_backup_is_not_paused() -> None:
+    step = MarkedStep(MARKED, "paused", "stop", flaw="raises", is_slow=True, restores=True)
+    events = ["ready during a pause", "resume_release", "restore"]
+    run_until_seen(lambda seed: simulate_marks(seed, [step]).seen, events)
+
+
+@pytest.mark.wide
 def test_a_backup_goes_through_a_converter_and_a_later_migration() -> None:
     steps = [
         MarkedStep(("unit",), "together", "stop", cleans=True),
@@ -128,7 +144,7 @@ def test_many_seeds_meet_every_change_flaw_and_strike() -> None:
         "flaw": FLAWS,
         "scope": SCOPES,
         "strike": STRIKES,
-        "moment": MOMENTS,
+        "moment": MOMENTS + PAUSE_MOMENTS,
     }
     cases = [f"{kind}: {name}" for kind in names for name in names[kind]]
     assert missing(report, *cases, "servers: 1", "activation of several migrations") == []

@@ -40,16 +40,19 @@ def _join(first: str, last: str) -> str:
 
 def _fee_type(program: "Program") -> Any:
     if program.marks("unit"):
-        return Annotated[Decimal, Was(int, convert=_to_euros, back=_to_cents)]
+        back = _to_cents if program.has_back("unit") else None
+        return Annotated[Decimal, Was(int, convert=_to_euros, back=back)]
     return Decimal if program.has("unit") else int
 
 
 def _booking_class(program: "Program") -> Any:
+    join = _join if program.has_back("split") else None
+
     class Booking(pydantic.BaseModel):
         number: int
         fee: _fee_type(program)
         if program.marks("split"):
-            guest: Annotated[str, Removed(into=("first", "last"), convert=_split, back=_join)] = ""
+            guest: Annotated[str, Removed(into=("first", "last"), convert=_split, back=join)] = ""
         if program.has("split"):
             first: str = ""
             last: str = ""

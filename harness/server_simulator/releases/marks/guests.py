@@ -50,6 +50,7 @@ class _Caller(NamedTuple):
     def shape_under(self, version: int) -> frozenset[str]:
         """Return the shape of its values. Without a converter, it follows the active version."""
         program = self.program
+        version = max(version, program.oldest)
         is_move_pending = program.marks("move") and not program.has("move", version)
         return program.shape() - {"move"} if is_move_pending else program.shape()
 
@@ -152,12 +153,14 @@ class Guests:
         ledger.on_sent(call.request.number)
         call.open_attempts += 1
         call.spellings.add(repr(arguments))
+        began = shops.loop.now
         try:
             result = await caller.send(call.key, function, *arguments)
         except ResultUnavailableError as error:
             self._acknowledge(call.request)
             self._check_unavailable(attempt, error)
         except RaftError as error:
+            ledger.check_error(error, began)
             self._check_error(attempt, error)
         else:
             self._acknowledge(call.request)
@@ -225,7 +228,12 @@ class Guests:
         self._shops.seen["result unavailable"] += 1
         applied_under = ledger.version_of(attempt.call.request.number)
         oldest = min(applied_under, attempt.caller.program.version)
-        if not self._lacks_converter(attempt, ledger.program.between(oldest, ledger.version)):
+        changes = ledger.program.between(oldest, ledger.version)
+        lacks_back = attempt.caller.program.version < ledger.program.oldest and any(
+            not ledger.program.has_back(change)
+            for change in _CONCERNED_BY[attempt.call.request.kind] & changes
+        )
+        if not lacks_back and not self._lacks_converter(attempt, changes):
             raise InvariantError(f"false alarm: {_describe(attempt)}: {error}")
 
     def _lacks_converter(self, attempt: _Attempt, changes: Collection[str]) -> bool:

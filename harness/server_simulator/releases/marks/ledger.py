@@ -5,6 +5,7 @@ No release here changes what a command does, so none of the limits of `Ledger` a
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Callable
 from typing import Any, NamedTuple
@@ -18,6 +19,7 @@ from harness.server_simulator.releases.marks.model import (
 )
 from harness.server_simulator.releases.marks.programs import TRIED, Program
 from harness.server_simulator.releases.shop import Call
+from rafthttp import PausedError, RaftError
 from rafthttp.state.encoding.schema import PassedTrial
 from rafthttp.state.machine import Entry
 from rafthttp.state.replica.trial import TrialOrder
@@ -54,6 +56,8 @@ class MarksLedger(Ledger):
         requests: all that clients have made, by their numbers.
         trials: those since the last restore.
         is_held: whether the operator has a hold.
+        paused_until: calls that begin later must not be told of a pause.
+        paused_after: no command may be applied behind this log index, until the pause ends.
     """
 
     def __init__(self, now: Callable[[], float], seen: Counter[str]) -> None:
@@ -62,6 +66,8 @@ class MarksLedger(Ledger):
         self.requests: dict[int, Request] = {}
         self.trials: list[Trial] = []
         self.is_held = False
+        self.paused_until = -math.inf
+        self.paused_after = math.inf
         self._activations: dict[int, _Activation] = {0: _Activation(1, [])}
         """By their log indexes, in that order."""
 
@@ -102,8 +108,20 @@ class MarksLedger(Ledger):
         request = self.requests[number]
         if request.is_outdated(self.program, entry.version):
             self.fail(f"late calls: {server} applies {request} under version {entry.version}")
+        if entry.index > self.paused_after:
+            self.fail(f"pause: {server} applies {request} at {entry.index}")
         call = self.call_of(number)
         self.on_applied(server, call, entry, call.count)
+
+    def end_pause(self) -> None:
+        """Note that no pause is in force from now on."""
+        self.paused_after = math.inf
+        self.paused_until = min(self.paused_until, self._now())
+
+    def check_error(self, error: RaftError, began: float) -> None:
+        """Check that a call which began at some time is told of a pause only if there was one."""
+        if isinstance(error, PausedError) and began > self.paused_until:
+            self.fail(f"false alarm: a call at {began} has raised {error!r}")
 
     def on_activated(self, index: int, version: int, passed: PassedTrial | None) -> bool:
         """Check an activation that a process applies. Return whether it is the first to do so."""
@@ -118,6 +136,7 @@ class MarksLedger(Ledger):
         migrated = [one for one in self.program.migrations(version) if one > self.version]
         stamps = [(one, passed.entry_index) for one in migrated] if passed else []
         self._activations[index] = _Activation(version, stamps)
+        self.end_pause()
         self._seen["activation of several migrations"] += len(migrated) > 1
         return True
 

@@ -50,12 +50,14 @@ class Program:
         clean_version: the marks and migrations up to this version are deleted.
         flaw: of the last migration.
         has_bookings: whether it has `bookings`. A run that changes none is quicker without them.
+        oldest: the last version that was deployed during a pause. No `back` leads behind it.
     """
 
     changes: tuple[tuple[str, ...], ...] = ()
     clean_version: int = 1
     flaw: str = ""
     has_bookings: bool = False
+    oldest: int = 1
 
     @property
     def version(self) -> int:
@@ -89,6 +91,10 @@ class Program:
     def marks(self, change: str) -> bool:
         """Return whether the program has the marks of a change."""
         return change in self.between(self.clean_version, self.version)
+
+    def has_back(self, change: str) -> bool:
+        """Return whether the converter of a change has a way back."""
+        return not self.has(change, self.oldest)
 
     def migrations(self, last_version: int) -> list[int]:
         """Return the versions up to one that have, or have had, a migration."""
@@ -135,6 +141,7 @@ def shop_class(program: Program, server: str, on_applied: OnApplied) -> Any:
         "__annotations__": fields,
         "__module__": __name__,
         "version": program.version,
+        "oldest": program.oldest,
         "total": Decimal(0) if program.has("retype") else 0,
         program.name("add"): _order_command(program, order_class, on_applied),
     }

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import io
+import math
 import random
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
@@ -54,8 +55,10 @@ class MarksOperator(Operator):
         shops.backups[index] = file.getvalue()
         old = shops.all[0].release
         new = old.changed(step.changes)
+        if step.scope == "paused":
+            new = replace(new, oldest=new.version)
         shops.ledger.program = new
-        if step.flaw:
+        if step.flaw and step.scope != "paused":
             await self._fail_trial(step, old, replace(new, flaw=step.flaw))
         await self._release(step, old, new)
         await shops.reminders.drain()
@@ -163,6 +166,9 @@ class MarksOperator(Operator):
         shops.on_moment = strike.on_moment
         shops.is_slow = step.is_slow
         scope = "together" if step.scope == "together" else "rolling"
+        if step.scope == "paused":
+            await self._prepare_with_pause(step, old, new, strike)
+            scope = self._rng.choice(("together", "rolling"))
         if step.strands_call:
             await self._deploy_over_a_call(old, new)
         else:
@@ -172,11 +178,53 @@ class MarksOperator(Operator):
             await shops.wait(self._rng.uniform(0.5, 1.5))
             shops.ledger.is_held = False
             await self._administer(Administrator.activate_release)
-        await self._until_active(new)
+        await self._until_active(new, is_paused=step.scope == "paused")
         shops.on_moment = lambda _: None
         shops.is_slow = False
         await shops.until(lambda: not strike.is_under_way, "the strike has ended")
         await self._check_healed()
+
+    async def _prepare_with_pause(
+        self, step: MarkedStep, old: Program, new: Program, strike: Strike
+    ) -> None:
+        """Pause. A flawed release or a canary may come first, and be rolled back."""
+        shops = self.shops
+        await self._pause(strike)
+        if step.flaw:
+            shops.seen[f"flaw: {step.flaw}"] += 1
+            shops.on_moment = lambda _: None
+            await self._deploy_under_faults(step, "rolling", old, replace(new, flaw=step.flaw))
+            await self._until_leader_says(_FAILED)
+            shops.on_moment = strike.on_moment
+        elif step.moment != "resume" and self._rng.random() < 0.6:
+            return
+        elif len(shops.all) > 1:
+            await self._roll([self._rng.choice(shops.all)], new, Step((), "rolling", step.way))
+        await self._check_ready()
+        await self._deploy_under_faults(step, "rolling", new, old)
+        shops.ledger.paused_after = math.inf
+        await self._administer(Administrator.resume_release)
+        shops.ledger.end_pause()
+        await shops.until(lambda: not strike.is_under_way, "the strike has ended")
+        await self._check_healed()
+        await self._pause(strike)
+
+    async def _pause(self, strike: Strike) -> None:
+        shops = self.shops
+        shops.ledger.paused_until = math.inf
+        await self._administer(Administrator.pause_release)
+        shops.ledger.paused_after = shops.ledger.last_command_index
+        await shops.until(lambda: not strike.is_under_way, "the strike has ended")
+
+    async def _check_ready(self) -> None:
+        """Check that no member would stall a rolling restart."""
+        shops = self.shops
+        deadline = shops.loop.now + _SETTLE_SECONDS
+        while any(reasons := [await shops.why_not_ready(host) for host in shops.all]):
+            if shops.loop.now > deadline:
+                raise InvariantError(f"pause: not all members are ready: {reasons}")
+            await shops.wait(0.2)
+        shops.seen["ready during a pause"] += 1
 
     async def _administer(self, request: Any) -> None:
         shops = self.shops
@@ -195,7 +243,7 @@ class MarksOperator(Operator):
         if not await self.shops.wait(_SETTLE_SECONDS, lambda: words in self._leader_waits_for()):
             raise InvariantError(f"status: {self._leader_waits_for()!r} lacks {words!r}")
 
-    async def _until_active(self, program: Program) -> None:
+    async def _until_active(self, program: Program, *, is_paused: bool = False) -> None:
         """Wait for the activation, and request it if the leader says that it would take long."""
         shops = self.shops
 
@@ -205,7 +253,7 @@ class MarksOperator(Operator):
         await shops.wait(
             _SETTLE_SECONDS, lambda: is_active() or _TOO_SLOW in self._leader_waits_for()
         )
-        if shops.is_slow and _TOO_SLOW in self._leader_waits_for():
+        if shops.is_slow and not is_paused and _TOO_SLOW in self._leader_waits_for():
             shops.seen["too slow"] += 1
             await self._administer(Administrator.activate_release)
         elif _FAILED in self._leader_waits_for():
@@ -235,7 +283,7 @@ class MarksOperator(Operator):
     async def _restore_older(self, step: MarkedStep) -> None:
         """Restore any backup, with a release that has the marks which it needs."""
         shops = self.shops
-        newest = shops.all[0].release
+        newest = replace(shops.all[0].release, oldest=1)  # it can serve before its activation
         index, data = self._rng.choice(sorted(shops.backups.items()))
         version = shops.ledger.version_at(index)
         shops.seen["restore"] += 1

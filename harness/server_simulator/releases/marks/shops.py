@@ -19,7 +19,7 @@ from harness.server_simulator.releases.marks.model import Request, values_in
 from harness.server_simulator.releases.marks.programs import TRIED, Program, shop_class
 from harness.server_simulator.releases.marks.reminders import Reminders
 from harness.server_simulator.releases.shops import ShopHost, Shops
-from rafthttp import Node, Outcome, RaftError
+from rafthttp import Node, Outcome, PausedError, RaftError
 from rafthttp.member.releases.hold_file import HOLD_FILE
 from rafthttp.member.releases.migration_backups import MIGRATIONS
 from rafthttp.raft.errors import DeletedCommandError, VersionError
@@ -232,7 +232,7 @@ class MarkedShops(Shops):
         if kind != "order" and is_callable:
             request = Request(number, kind)
         else:
-            is_decimal = program.has("retype", max(version, program.clean_version))
+            is_decimal = program.has("retype", max(version, program.clean_version, program.oldest))
             price = (Decimal if is_decimal else int)(rng.randint(1, 99))
             fax = rng.choice(("", str(number))) if program.has_fax else ""
             request = Request(number, "order", rng.choice(_CUSTOMERS), price, fax)
@@ -255,6 +255,8 @@ class MarkedShops(Shops):
                     method, entry = fsm.encode(function, arguments, {})
                 except VersionError as error:
                     self._check_refusal(request, error)
+                except PausedError:  # by this copy alone, which may be behind
+                    self.seen["not encoded in a pause"] += 1
                 else:
                     read_answer = partial(fsm.result, method)
                     self._delayed.append(_DelayedCall(request, version, entry, read_answer))
@@ -280,10 +282,12 @@ class MarkedShops(Shops):
 
     async def _check_call(self, request: Request, send: Callable[[], Awaitable[Any]]) -> None:
         call = self.ledger.call_of(request.number)
+        began = self.loop.now
         try:
             result = await send()
         except RaftError as error:
             self.seen[type(error).__name__] += 1
+            self.ledger.check_error(error, began)
             if isinstance(error, VersionError):
                 self._check_refusal(request, error)
             if error.outcome is Outcome.DEFINITE:
@@ -310,6 +314,7 @@ class MarkedShops(Shops):
             try:
                 values = values_in(await node.read(), host.release)
             except RaftError as error:
+                self.ledger.check_error(error, began)
                 self._check_refused_read(error)
             else:
                 if fsm.rules.active:  # until then, the fields have the program's own defaults
@@ -319,9 +324,11 @@ class MarkedShops(Shops):
             await asyncio.sleep(self.rng.uniform(0.05, 0.3))
 
     def _check_shape(self, host: MarkedHost, index: int) -> None:
-        """Check that a sole member's release does not read the state before a due migration."""
+        """Check that no release reads the earlier state if it needs a pause, or is alone."""
         program = host.release
         version = self.ledger.version_at(index)
+        if version < program.oldest:
+            raise InvariantError(f"pause: {host.id} answers under version {version}")
         may_wait = len(self.all) > 1 or program.flaw or (host.data_dir / HOLD_FILE).exists()
         if TRIED & program.between(version, program.version) and not may_wait:
             raise InvariantError(f"held reads: {host.id} answers under version {version}")

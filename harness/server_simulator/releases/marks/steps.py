@@ -8,12 +8,14 @@ from typing import Final, NamedTuple
 from harness.server_simulator.releases.marks.programs import CHANGES, FLAWS, MIGRATED, RESHAPING
 from harness.server_simulator.releases.steps import WAYS
 
-SCOPES: Final = {"rolling": 4, "together": 2, "withdrawn": 2, "held": 3}
+SCOPES: Final = {"rolling": 4, "together": 2, "withdrawn": 2, "held": 3, "paused": 4}
 """How the servers get a release:
 
 - `rolling` and `together`: as in `releases.steps`.
 - `withdrawn`: canaries get it and go back. Then it is rolled out.
 - `held`: during a hold, all get it and may go back once. Then the operator activates it.
+- `paused`: it has no code for the earlier version, and all get it during a pause, together or one
+  by one. Before that, the operator may roll back and resume.
 """
 
 STRIKES: Final = (
@@ -32,6 +34,9 @@ STRIKES: Final = (
 MOMENTS: Final = ("first trial", "trial", "write", "activation")
 """The leader's trial begins, a follower's does, the leader writes the activation, or applies it."""
 
+PAUSE_MOMENTS: Final = ("pause", "resume")
+"""The first copy applies the beginning of a pause, or its end. Only the scope `paused` has them."""
+
 _ALONE_CHANCE: Final = 0.15
 _BOOKINGS_CHANCE: Final = 0.5
 
@@ -46,7 +51,7 @@ class MarkedStep(NamedTuple):
         flaw: of `programs.FLAWS`. A release with it is deployed first, and must stay inactive.
         is_slow: whether a trial takes longer than a call may.
         strike: of `STRIKES`.
-        moment: of `MOMENTS`, for the strike.
+        moment: of `MOMENTS` or `PAUSE_MOMENTS`, for the strike.
         cleans: whether a further release then deletes the marks.
         restores: whether the operator then restores one of the backups so far.
         strands_call: whether all stop while the leader's log ends with a call of the command that
@@ -88,14 +93,15 @@ def _draw_step(rng: random.Random, changes: list[str]) -> MarkedStep:
 
     has_migration = not MIGRATED.isdisjoint(changes)
     flaws = [flaw for flaw in FLAWS if flaw != "forgets" or "retype" in changes]
+    scope = draw(SCOPES)
     return MarkedStep(
         tuple(sorted(changes)),
-        draw(SCOPES),
+        scope,
         draw(WAYS),
         flaw=rng.choice(flaws) if has_migration and rng.random() < 0.4 else "",
         is_slow=has_migration and rng.random() < 0.15,
         strike=rng.choice(STRIKES) if rng.random() < 0.8 else "",
-        moment=rng.choice(MOMENTS),
+        moment=rng.choice(MOMENTS + PAUSE_MOMENTS if scope == "paused" else MOMENTS),
         cleans=rng.random() < 0.5,
         restores=rng.random() < 0.4,
     )

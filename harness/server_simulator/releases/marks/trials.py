@@ -30,9 +30,10 @@ from rafthttp.member.releases.trial_outcome import TrialOutcome, try_in_this_pro
 from rafthttp.member.releases.trials import Trials
 from rafthttp.raft.errors import ReplicaFailedError
 from rafthttp.raft.types import Log
+from rafthttp.state.builtin.versions import BEGIN_PAUSE, END_PAUSE
 from rafthttp.state.encoding import results
 from rafthttp.state.encoding.schema import trial_of
-from rafthttp.state.replica.active_rules import ActiveRules
+from rafthttp.state.replica.active_rules import ActiveRules, find_called
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.replica.refusals import LackingCommandError
 from rafthttp.state.replica.snapshots import Snapshot
@@ -46,6 +47,7 @@ def simulated_trials(shops: MarkedShops) -> Generator[None]:
     go_on_withheld = TypedFSM._go_on_withheld
     apply_other = TypedFSM._apply_other
     write_activation = Activator.write_activation
+    apply = TypedFSM.apply
 
     async def run_in_process(trials: Trials, order: TrialOrder, **_: bool) -> TrialOutcome:
         outcome = _try_on_copy(shops, trials, order)
@@ -68,6 +70,12 @@ def simulated_trials(shops: MarkedShops) -> Generator[None]:
         shops.seen["late call in the log"] += answer is results.LATE
         return answer
 
+    def reporting_pauses(fsm: TypedFSM[Any], log: Log) -> bytes:
+        answer = apply(fsm, log)
+        if name := find_called(log.data, (BEGIN_PAUSE, END_PAUSE)):
+            shops.on_moment("pause" if name == BEGIN_PAUSE else "resume")
+        return answer
+
     async def reporting_write(activator: Activator, *arguments: Any) -> None:
         shops.on_moment("write")
         await write_activation(activator, *arguments)
@@ -82,6 +90,7 @@ def simulated_trials(shops: MarkedShops) -> Generator[None]:
         patch(mock.patch.object(TypedFSM, "_activate", reporting_activate))
         patch(mock.patch.object(TypedFSM, "_go_on_withheld", counting_skip))
         patch(mock.patch.object(TypedFSM, "_apply_other", counting_late_calls))
+        patch(mock.patch.object(TypedFSM, "apply", reporting_pauses))
         patch(mock.patch.object(Activator, "write_activation", reporting_write))
         for kind in (ReleaseHold, MigrationBackups):
             patch(mock.patch.object(kind, "__init__", with_data_dir(kind.__init__)))

@@ -6,7 +6,7 @@ import asyncio
 import logging
 import random
 from collections.abc import Callable, Coroutine, Generator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any, TypeVar
 
 from harness.server_simulator.application import Host, Hosts
@@ -15,6 +15,7 @@ from harness.server_simulator.runs import simulated
 from harness.state.paused_shops import CentShop, EuroShop
 from rafthttp import Node, StateMachine
 from rafthttp.features.cluster_state import ClusterState
+from rafthttp.raft.errors import NothingNewToSnapshotError
 
 _T = TypeVar("_T")
 
@@ -91,7 +92,8 @@ class Shops:
         await self.on(0, begin_pause)
         for number in range(len(self.hosts.all)):
             await self.on(number, Node.read_index)
-            await self.on(number, lambda node: node.raft.snapshot())
+            with suppress(NothingNewToSnapshotError):  # it has taken one by itself
+                await self.on(number, lambda node: node.raft.snapshot())
 
     async def restart(
         self, *numbers: int, release: type[StateMachine] = EuroShop, is_killed: bool = False

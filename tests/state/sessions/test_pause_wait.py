@@ -11,6 +11,8 @@ from harness.servers.worker_nodes import WorkerNode
 from harness.state.paused_shops import CentShop
 from harness.waiting import TIMEOUT_SECONDS, until
 from rafthttp import AsyncClient, Client, Node, Outcome, PausedError, TimedOutError
+from rafthttp.state.replica.active_rules import is_of_application
+from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.sessions import patience
 from rafthttp.state.sessions.attempts import Effect, Pace
 from rafthttp.state.sessions.patience import find_patience, patiently, through_pause
@@ -28,6 +30,21 @@ class CountingWait(PauseWait):
 @pytest.fixture(autouse=True)
 def no_pauses(monkeypatch):
     monkeypatch.setattr(patience, "_PACE", Pace(1e-4, 1e-4, 0))
+
+
+@pytest.fixture
+def refused_entries(monkeypatch):
+    """The log indexes of the application's commands behind a pause."""
+    indexes = set()
+    apply = TypedFSM.apply
+
+    def note_and_apply(fsm, log):
+        if fsm.is_paused and is_of_application(log.data):
+            indexes.add(log.index)
+        return apply(fsm, log)
+
+    monkeypatch.setattr(TypedFSM, "apply", note_and_apply)
+    return indexes
 
 
 @pytest.fixture(
@@ -62,16 +79,17 @@ async def open_shop(caller):
             yield node, pay
 
 
-async def test_an_ordinary_call_fails_after_one_attempt_and_keeps_its_key_free(caller):
+async def test_an_ordinary_call_fails_after_one_attempt_and_keeps_its_key_free(
+    caller, refused_entries
+):
     async with open_shop(caller) as (node, pay):
         await pay(1, "applied")
         await begin_pause(node)
         for key in (None, "refused"):
-            before = await node.read_index()
             with pytest.raises(PausedError) as caught:
                 await pay(10, key)
             assert caught.value.outcome is Outcome.DEFINITE
-            assert await node.read_index() <= before + 1
+        assert len(refused_entries) == 2
         await pay(1, "applied")
         await end_pause(node)
         await pay(100, "refused")
@@ -81,18 +99,15 @@ async def test_an_ordinary_call_fails_after_one_attempt_and_keeps_its_key_free(c
 @pytest.mark.parametrize("key", [None, "key"])
 @pytest.mark.parametrize("block", [lambda wait: patiently(pause_wait=wait), through_pause])
 async def test_a_waiting_call_writes_no_entries_and_is_applied_once_after_the_pause(
-    caller, block, key
+    caller, block, key, refused_entries
 ):
     wait = CountingWait()
     async with open_shop(caller) as (node, pay):
         await begin_pause(node)
         with block(wait):
             paying = asyncio.ensure_future(pay(1, key))
-            await until(lambda: wait.sleeps, "the call waits")
-            index = await node.read_index()
-            sleeps = wait.sleeps
-            await until(lambda: wait.sleeps > sleeps + 3, "it has asked again")
-            assert (await node.read_index(), wait.holds_run) == (index, True)
+            await until(lambda: wait.sleeps > 3, "the call has asked again")
+            assert (len(refused_entries), wait.holds_run) == (1, True)
             await end_pause(node)
             await paying
         assert (await node.call(CentShop.total), wait.holds_run) == (1, False)

@@ -15,7 +15,7 @@ from harness.state.linked_copies import LinkedHost
 from harness.state.paused_shops import CentShop, EuroShop
 from harness.state.shop_releases import call, compare_often, crash, snapshot_index
 from harness.waiting import until
-from rafthttp import Node, PausedError, StateMachine, cli
+from rafthttp import Node, NotLeaderError, PausedError, ShutdownError, StateMachine, cli
 from rafthttp.http import new_secret
 from rafthttp.http.messages import ForwardResponse
 from rafthttp.member.copies.guard import CopyGuard
@@ -24,6 +24,7 @@ from rafthttp.member.copies.snapshot_times import SnapshotTimes
 from rafthttp.member.operations import pauses
 from rafthttp.member.releases import pause
 from rafthttp.member.releases.migration import Migrator
+from rafthttp.state.builtin.versions import Versions
 from rafthttp.state.replica.snapshots import Snapshot
 
 
@@ -47,10 +48,14 @@ def shop(tmp_path):
 
 @pytest.fixture
 def release(run):
-    """Runs a command of `rafthttp release`."""
+    """Runs a command of `rafthttp release`, again if an election has come between."""
 
     async def release(node, *words):
-        return await run(node, "release", *words)
+        for _ in range(20):
+            code, text = await run(node, "release", *words)
+            if "as far as" not in text.lower() and "may be paused" not in text:
+                break
+        return code, text
 
     return release
 
@@ -152,13 +157,35 @@ async def test_the_wait_for_a_slow_snapshot_begins_no_second_pause(
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("slow_snapshots")
-async def test_a_timeout_says_that_the_cluster_may_be_paused(shop, release):
+async def test_a_member_that_stops_during_the_wait_leaves_the_last_progress(
+    shop, release, monkeypatch
+):
+    answer = pauses.answer
+
+    async def answer_only_the_first(node, parts, request):
+        if request.op == pauses.RELEASE_PAUSE and request.body:
+            raise ShutdownError("it is stopping")
+        return await answer(node, parts, request)
+
+    monkeypatch.setattr(pauses, "answer", answer_only_the_first)
     async with shop(1) as nodes:
-        code, text = await release(nodes.running[0], "pause", "--timeout", "0.3")
-        assert code != 0
-        # On a very busy machine, not even the first answer arrives in time.
-        known = "the cluster is paused, but n1 has not completed its snapshot"
-        assert known in text or "may be paused" in text or "Nothing was paused" in text, text
+        code, text = await release(nodes.running[0], "pause")
+        assert code == 4, text
+        assert "the cluster is paused, but n1 has not completed its snapshot" in text
+
+
+@pytest.mark.slow
+async def test_a_leader_that_is_deposed_after_the_pause_reports_no_refusal(shop, run, monkeypatch):
+    async def lead_until_paused(raft):
+        if pause_index(node):
+            raise NotLeaderError("it was deposed")
+
+    monkeypatch.setattr(pauses, "_confirm_leadership", lead_until_paused)
+    async with shop(1) as nodes:
+        node = nodes.running[0]
+        code, text = await run(node, "release", "pause")
+        assert code == 4, text
+        assert "the cluster is paused as far as n1 knows, but it was deposed" in text
 
 
 @pytest.mark.slow
@@ -166,8 +193,7 @@ async def test_a_member_that_has_crashed_before_its_snapshot_takes_it_by_itself(
     shop, slow_snapshots
 ):
     async with shop(3) as nodes:
-        await until(lambda: all(node.leader for node in nodes.running.values()), "a leader")
-        index = await nodes.running[nodes.leader]._runner.parts().agreement.pause.begin()
+        index = await nodes.running[0].call(Versions.begin_pause)
         await crash(nodes, 2)
         slow_snapshots.set()
         node = await nodes.start(2)
@@ -216,6 +242,7 @@ async def test_a_silent_member_prevents_a_pause_but_not_its_end(shop, release):
         assert await call(node, "add", 100) == 3
 
 
+@pytest.mark.slow
 async def test_a_withheld_copy_prevents_a_pause(shop, release, monkeypatch):
     async with shop(1) as nodes:
         monkeypatch.setattr(CopyGuard, "condition", CopyCondition.DIFFERS)
@@ -225,6 +252,7 @@ async def test_a_withheld_copy_prevents_a_pause(shop, release, monkeypatch):
         assert not pause_index(nodes.running[0])
 
 
+@pytest.mark.slow
 async def test_a_member_that_does_not_know_the_operation_prevents_a_pause(
     shop, release, monkeypatch
 ):
@@ -241,7 +269,7 @@ async def test_a_member_that_does_not_know_the_operation_prevents_a_pause(
         assert not pause_index(node)
 
 
-@pytest.mark.slow
+@pytest.mark.wide
 async def test_resume_waits_for_the_rollback_of_each_member(shop, release):
     async with shop(3) as nodes:
         await release(nodes.running[0], "pause")
@@ -249,12 +277,16 @@ async def test_resume_waits_for_the_rollback_of_each_member(shop, release):
         code, text = await release(node, "resume")
         assert code == 1, text
         assert "still paused, because the release on n2, n3 lacks" in text
+        code, text = await release(node, "pause")
+        assert code == 0, text
+        assert "A release that is not active already runs on n2, n3" in text
         await deploy(nodes, CentShop, 1, 2)
         assert (await release(node, "resume"))[0] == 0
         assert await call(nodes.running[2], "add", 100) == 2
         assert await call(nodes.running[1], "total") == 1000
 
 
+@pytest.mark.slow
 async def test_resume_waits_for_a_worker_that_lacks_the_active_rules(shop, release):
     async with shop(1) as nodes:
         node = nodes.running[0]
@@ -320,6 +352,7 @@ async def test_an_activation_ends_a_hold_and_a_pause_together(shop, release):
         assert await call(node, "total") == Decimal(10)
 
 
+@pytest.mark.slow
 async def test_the_leader_reminds_of_a_pause(shop, release, monkeypatch, caplog):
     monkeypatch.setattr(pause, "_USUAL_SECONDS", 0.0)
     caplog.set_level(logging.WARNING)
@@ -354,6 +387,7 @@ async def test_status_wait_and_a_metric_show_a_pause(shop, run, release):
         assert paused_gauge(node) == 0
 
 
+@pytest.mark.slow
 async def test_members_without_an_application_are_not_paused(tmp_path, release):
     async with TypedNodes(tmp_path, StateMachine, size=1) as nodes:
         code, text = await release(nodes.running[0], "pause")
@@ -378,7 +412,7 @@ async def test_a_member_knows_the_oldest_version_of_its_workers():
         await (await host.add(CentShop)).call(CentShop.add, 900)
         fsm = node._typed.fsm
         assert fsm.oldest_of_copies() == 1
-        await node._runner.parts().agreement.pause.begin()
+        await node.call(Versions.begin_pause)
         worker = await host.add(EuroShop)
         await until(lambda: fsm.oldest_of_copies() == 2, "the new worker has attached")
         await worker.link.close()

@@ -90,3 +90,36 @@ def test_the_watchdog_lets_a_long_migration_end(tmp_path):
 
         assert host.read() == ["ANN"]
         assert "was killed" not in host.output()
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_reloads_under_a_pause_bring_a_release_without_code_for_the_past(tmp_path, size):
+    def rafthttp(host, *words):
+        return host.run("-m", "rafthttp", *words)
+
+    def release(host, step):
+        return rafthttp(host, "release", step, "--url", host.address)
+
+    def reload(host):
+        done = rafthttp(host, "reload", str(host.master))
+        assert (done.returncode, done.stdout) == (0, "reloaded\n"), done.stderr
+
+    with Hosts(tmp_path, supervised(gunicorn(workers=1)), size=size, starts=False) as hosts:
+        for host in hosts:
+            (host.code / "manage.py").unlink()
+            host.start()
+        for host in hosts:
+            host.wait_ready()
+        first, *_ = hosts
+        first.write("ann")
+        wait_until(lambda: release(first, "pause").returncode == 0, "the pause")
+        assert first.try_call("write", "bob").status == 503
+
+        for host in hosts:
+            edit(host, MIGRATING | {"    version = 2\n": "    version = oldest = 2\n"})
+            reload(host)
+
+        done = release(first, "wait")
+        assert done.returncode == 0, done.stderr
+        first.write("cy")
+        assert [host.read() for host in hosts] == [["ANN", "cy"]] * size

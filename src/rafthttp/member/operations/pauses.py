@@ -154,7 +154,11 @@ async def _wait_for_snapshots(raft: Raft, pause: ReleasePause, index: Index) -> 
         if not working or pause.index != index or clock() >= deadline:
             break
         await asyncio.sleep(_POLL_SECONDS)
-    await _confirm_leadership(raft)
+    try:
+        await _confirm_leadership(raft)
+    except RaftError as error:  # a refusal would say that this command has changed nothing
+        text = f"the cluster is paused as far as {raft.id} knows, but {error}. Repeat this command"
+        return ForwardResponse(504, text.encode())
     if pause.index != index:
         now = "Another pause has begun since" if pause.index else "The cluster is not paused"
         raise _RefusedError(
@@ -168,9 +172,8 @@ async def _wait_for_snapshots(raft: Raft, pause: ReleasePause, index: Index) -> 
         " release resume`"
     )
     if working:
-        return ForwardResponse(
-            HTTPStatus.ACCEPTED.value, msgspec.json.encode(PauseProgress(index, text))
-        )
+        progress = msgspec.json.encode(PauseProgress(index, text))
+        return ForwardResponse(HTTPStatus.ACCEPTED.value, progress)
     return ForwardResponse(504, text.encode())
 
 
@@ -215,7 +218,7 @@ async def _resume(agreement: Agreement) -> ForwardResponse:
 
 def _check_active_rules(reports: _Reports, active_version: int) -> None:
     """Refuse to resume while a copy could not apply the next command."""
-    lacking = []
+    lacking: list[str] = []
     for name, report in reports.items():
         if report.oldest > active_version:
             lacking.append(name)

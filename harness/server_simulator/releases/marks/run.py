@@ -199,6 +199,7 @@ class MarksOperator(Operator):
         elif step.moment != "resume" and self._rng.random() < 0.6:
             return
         elif len(shops.all) > 1:
+            shops.may_lack_voters = step.way in ("empty", "mixed")
             await self._roll([self._rng.choice(shops.all)], new, Step((), "rolling", step.way))
         await self._check_ready()
         await self._deploy_under_faults(step, "rolling", new, old)

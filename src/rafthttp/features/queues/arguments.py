@@ -24,6 +24,7 @@ from rafthttp.features.queues import calls
 from rafthttp.features.queues.earlier_arguments import EarlierArguments, EarlierTypeError
 from rafthttp.features.queues.operations import Cancel, Put
 from rafthttp.features.queues.parts import check_parts, drop_shared_defaults, parts_in
+from rafthttp.features.queues.retyped_parts import check_noted_types, note_earlier_types
 from rafthttp.features.queues.running import claim_room
 from rafthttp.raft.support.durations import Duration
 from rafthttp.state.encoding.context import DecimalSettings
@@ -152,6 +153,7 @@ class TaskSignature:
         arguments = method.given(args, kwargs)
         if earlier:
             earlier.convert(arguments)
+        check_noted_types(parts, method, self._types, arguments)
         method.write(arguments, method.table, has_limits=source != _SOURCE_CHECKED)
         return astuple(method.bind(**arguments))
 
@@ -316,6 +318,8 @@ def _build_moves_back(classes: tuple[type, ...]) -> Conversions:
                 places.setdefault(kind, []).append(name)
             elif marks.is_removed and marks.conversion:
                 _warn_of_old_subscribers(f"{known.name}.{name} {NO_BACK}")
+            elif marks.earlier_names and known.form == "object" and name in known.defaults:
+                _warn_of_old_subscribers(f"{known.name}.{name} is renamed, so they get its default")
     return Conversions([types], places, None, keeps_filled=True)
 
 
@@ -413,4 +417,5 @@ def _encode_body(
         parts = parts_in([arg_trees, kwarg_trees], table)
     if parts and writer.referred:
         drop_shared_defaults(parts, [*args, *kwargs.values()], table)
+    note_earlier_types(parts, table)
     return pack([source, arg_trees, kwarg_trees, parts])

@@ -18,7 +18,8 @@ from rafthttp.state.values.table import ClassTable, enum_key
 
 Parts: TypeAlias = dict[str, dict[str, str]]
 """This maps each class's name to its used parts. A field that differs from its default maps to "",
-a member of an enum to its value, and an item of a named tuple to its position."""
+a member of an enum to its value, and an item of a named tuple to its position. A retyped field of
+pydantic maps to its earlier type (`retyped_parts`)."""
 
 
 def parts_in(trees: list[Any], table: ClassTable) -> Parts:

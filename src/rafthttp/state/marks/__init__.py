@@ -4,7 +4,7 @@
 2. A part with the mark `Removed` is in the program, but not in its description. It works until the
    activation, which drops its values. Afterwards readers skip it, and a write to it raises.
 3. A part with the mark `Was` has the earlier type until the activation, also in the objects that
-   commands build. Afterwards, every copy refuses a late call with that type.
+   commands and queries build. Afterwards, every copy refuses a late call with that type.
 4. An activation that migrates, drops or retypes is first tried on copies of the state. It counts
    only at the log index for which it was tried. Every copy then migrates in place.
 5. No migration is skipped or run twice: the description records those that have run, and a program
@@ -16,4 +16,5 @@
 `comparison` pairs a program's parts with the active ones, and `fit` judges the result.
 `moves` decides what has moved. `conversions` converts values, and `shapes` does so for calls.
 `versions` knows which migrations have run, and `older` recognizes a program older than its data.
+`constructors` imitates the active release, and `gaps` warns where that cannot be done.
 """

@@ -18,6 +18,7 @@ from rafthttp.state.values.annotations.earlier import (
     possible_defaults,
 )
 from rafthttp.state.values.annotations.kinds import changes_type
+from rafthttp.state.values.annotations.marks import Was
 
 PartsByClass: TypeAlias = dict[type, dict[str, EarlierPart]]
 
@@ -42,7 +43,7 @@ def find_all_parts(fit: Fit, shapes: Shapes | None) -> PartsByClass:
     parts = find_described_parts(fit)
     pending_places = frozenset[Place]() if shapes is None else shapes.pending
     pending_marks = [
-        fit.marks_of(owner)[name].was
+        (name, fit.marks_of(owner)[name].was)
         for owner, names in fit.earlier_defaults.items()
         for name in names
     ]
@@ -51,15 +52,24 @@ def find_all_parts(fit: Fit, shapes: Shapes | None) -> PartsByClass:
             continue
         for name, marks in known.marks.items():
             part = Typed(known.kind.fields[name], known.defaults.get(name, NO_DEFAULT), marks)
-            is_pending = Place(kind, name) in pending_places or marks.was in pending_marks
-            if marks.was is None or marks.is_removed or not is_pending:
+            if marks.was is None or marks.is_removed:
                 continue
-            if changes_type(part.kind) or names_default(part):
+            if marks.conversion is not None:
+                is_pending = Place(kind, name) in pending_places
+            else:
+                is_pending = any(_is_same_mark(name, marks.was, *other) for other in pending_marks)
+            if is_pending and (changes_type(part.kind) or names_default(part)):
                 annotation = earlier_annotation(part.kind.annotation)
                 default = possible_defaults(part)[0]
                 earlier = EarlierPart(annotation, default, changes_type(part.kind))
                 parts.setdefault(kind, {})[name] = earlier
     return parts
+
+
+def _is_same_mark(name: str, mark: Was, other_name: str, other: Was | None) -> bool:
+    """Return whether two parts have a mark from one alias or base class, or spell it alike."""
+    is_alike = other is not None and name == other_name and mark.earlier_type == other.earlier_type
+    return mark is other or is_alike
 
 
 def adapt_to_queries(fit: Fit, parts: PartsByClass) -> PartsByClass:

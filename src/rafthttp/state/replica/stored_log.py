@@ -23,6 +23,7 @@ from rafthttp.state.builtin.versions import BEGIN_PAUSE, END_PAUSE, PREFIX, may_
 from rafthttp.state.encoding.methods import MAGIC, NAME_AT, PLAIN, head_of
 from rafthttp.state.encoding.schema import Schemas, schemas_in, trial_of
 from rafthttp.state.encoding.varying import VaryingDefaults
+from rafthttp.state.marks.gaps import warn_of_gaps
 from rafthttp.state.marks.moves import explain_removals
 from rafthttp.state.replica.active_rules import ACTIVATION_HEAD, ActiveRules, find_called
 from rafthttp.state.replica.fsm import TypedFSM
@@ -213,12 +214,16 @@ def find_stranded(fsm: TypedFSM[Any], *, is_brief: bool) -> list[str]:
 
 
 def list_warnings(rules: ActiveRules) -> list[str]:
-    """Name the migrations that were edited after they ran, and the removals that are undeclared."""
+    """Name edited migrations, undeclared removals, and the changes that need a pause."""
     warnings = []
     for own in rules.of.values():
         if own.fit is not None:
             warnings += own.fit.versions.warn_of_edits()
             warnings += explain_removals(own.fit)
+            if own.why_too_old is None and own.why_unfit is None and own.differ:
+                warnings += warn_of_gaps(
+                    own.fit, own.shapes, has_earlier_dumps=own.has_earlier_dumps
+                )
     return warnings
 
 

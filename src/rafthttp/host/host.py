@@ -124,6 +124,7 @@ class Host:
         self._has_own_stores = has_own_stores
         self._reported_module_count = 0
         self._has_started_up: bool | None = None
+        self._start_up_failure: str | None = None
         self._refusal: str | None = None
         self._places_to_tidy: set[MemberPlace] = set()
         self._seen_reservations: dict[MemberPlace, Reservation] = {}
@@ -403,6 +404,17 @@ class Host:
     def announce_start_up(self, *, has_copy: bool, is_complete: bool) -> None:
         """Announce that a lifespan's start-up, which may run a migration, begins or is complete."""
         self._has_started_up = is_complete
+        self._start_up_failure = None
+        self.announce(has_copy=has_copy)
+
+    @property
+    def is_starting_up(self) -> bool:
+        """Whether a lifespan's start-up has begun, and has neither completed nor failed."""
+        return self._has_started_up is False and self._start_up_failure is None
+
+    def announce_failure(self, cause: str, *, has_copy: bool) -> None:
+        """Announce why a lifespan's start-up has failed, so that a reload need not wait for it."""
+        self._start_up_failure = cause
         self.announce(has_copy=has_copy)
 
     def _start_attach_thread(self) -> None:
@@ -552,6 +564,7 @@ class Host:
             self.origin.born,
             self.origin.file.encode(errors="backslashreplace").decode(),
             has_started_up=self._has_started_up,
+            start_up_failure=self._start_up_failure,
         )
         if is_guest:
             return msgspec.structs.replace(hello, born=0.0, master=None, modules=(), loaded=0.0)

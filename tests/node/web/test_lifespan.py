@@ -1,8 +1,11 @@
 """The messages of an ASGI lifespan, when the node or the application fails."""
 
-import pytest
+from contextlib import asynccontextmanager
 
-from rafthttp import Node, StateMachine
+import pytest
+from starlette.applications import Starlette
+
+from rafthttp import Node, PausedError, StateMachine
 
 
 class Empty(StateMachine):
@@ -80,6 +83,19 @@ async def test_the_node_runs_between_the_two_messages(app, messages, error):
     node = Node(Empty)
     assert await lifespan_of(node, app) == (messages, error)
     assert node.handler is None
+
+
+@pytest.mark.parametrize("is_at_start", [True, False])
+async def test_the_log_says_once_what_to_do_if_a_pause_fails_the_startup(is_at_start, caplog):
+    @asynccontextmanager
+    async def lifespan(_app):
+        if not is_at_start:
+            yield
+        raise PausedError("paused")
+
+    _, error = await lifespan_of(Node(Empty), Starlette(lifespan=lifespan))
+    assert error == "paused"
+    assert caplog.text.count("Catch PausedError there") == (1 if is_at_start else 0)
 
 
 async def test_a_node_that_cannot_start_fails_the_startup(tmp_path):

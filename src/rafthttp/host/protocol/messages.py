@@ -55,6 +55,7 @@ class Hello(msgspec.Struct, frozen=True):
         is_supervised: whether it is a member process of `rafthttp member`.
         takes_column: whether it knows `Welcome.column`, and has a use for one.
         has_started_up: whether its application's lifespan has started up; None before that begins.
+        start_up_failure: why that has failed, if another worker would fail, too.
     """
 
     pid: int
@@ -71,6 +72,7 @@ class Hello(msgspec.Struct, frozen=True):
     is_supervised: bool = False
     takes_column: bool = False
     has_started_up: bool | None = None
+    start_up_failure: str | None = None
 
     @property
     def is_guest(self) -> bool:
@@ -198,6 +200,7 @@ class ProcessReport(msgspec.Struct, frozen=True):
         is_retiring: whether a task worker needs a successor, because a task hangs in it.
         member_changes: see `WorkerParts`. A task worker of release 0.7 does not count them.
         warning: what a member has found when it tried its code, for `rafthttp reload`.
+        worker_failure: the `Hello.start_up_failure` of a worker that has started since the reload.
     """
 
     directory: bytes | None = None
@@ -220,3 +223,4 @@ class ProcessReport(msgspec.Struct, frozen=True):
     is_retiring: bool = False
     member_changes: int = 0
     warning: str | None = None
+    worker_failure: str | None = None

@@ -36,6 +36,7 @@ class FirstUse:
 
     Attributes:
         delays_jobs: whether the member's jobs and tasks must wait.
+        worker_failure: why a new worker could not start up, if it has said so.
     """
 
     def __init__(self, node: ServedNode, own: Hello, supervision: Supervision) -> None:
@@ -54,6 +55,7 @@ class FirstUse:
         self._is_used_by_worker = False
         self._has_booted = False
         self.delays_jobs = False
+        self.worker_failure: str | None = None
 
     @property
     def is_booting(self) -> bool:
@@ -74,6 +76,8 @@ class FirstUse:
 
     def note_notice(self, hello: Hello) -> None:
         """Note a `NOTICE`. A WSGI worker attaches only at a request, which may come much later."""
+        if hello.start_up_failure is not None and self._is_new_worker(hello):
+            self.worker_failure = hello.start_up_failure
         if hello.has_started_up:
             self.note_attached(hello)
         elif hello.has_started_up is False:

@@ -301,7 +301,9 @@ class SupervisedMember(HostMember):
                 self._jobs_in_workers = hello.has_copy
             self._first_use.note_notice(hello)
             if hello.master is not None:
-                self._control.send_report(has_notice=True)
+                self._control.send_report(
+                    has_notice=True, worker_failure=self._first_use.worker_failure
+                )
             others = [notice for notice in self._notices if notice.modules != hello.modules]
             self._notices = [*others[-_NOTICES_MAX:], hello]
             self._noticed_at = time.monotonic()

@@ -363,8 +363,10 @@ class _MemberSupervisor:
         seconds = _NEW_WORKER_SECONDS + self._keeper.extra_stop_seconds
         with suppress(TimeoutError):
             async with asyncio.timeout(seconds):
-                await self._keeper.wait_for_workers(release)
-                return None
+                failure = await self._keeper.wait_for_workers(release)
+                if failure is None:
+                    return None
+                return f"the member has the new code, but a new worker has failed: {failure}"
         return (
             "the member has the new code, but the server has not given it to its workers within"
             f" {seconds:g} s. See the server's log. With --preload, restart"

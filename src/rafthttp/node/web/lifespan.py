@@ -7,19 +7,32 @@ between, as they may need what the application opens.
 from __future__ import annotations
 
 import logging
-from collections.abc import AsyncGenerator, Callable, MutableMapping
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, nullcontext
+from collections.abc import AsyncGenerator, Callable, Generator, MutableMapping
+from contextlib import (
+    AbstractAsyncContextManager,
+    AsyncExitStack,
+    asynccontextmanager,
+    contextmanager,
+    nullcontext,
+)
 from functools import partial
-from typing import Any, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from rafthttp.http.incoming.asgi import Application, Receive, Scope, Send
 from rafthttp.node.runner import Runner
 from rafthttp.node.served import ServedNode
 from rafthttp.node.web.access_log import without_routine_requests
 from rafthttp.node.web.first_request import FirstRequest
+from rafthttp.raft.errors import PausedError
 from rafthttp.support.tracebacks import format_failure
 
 _log = logging.getLogger("rafthttp.node")
+
+_FAILED_IN_PAUSE: Final = (
+    "the application's startup (lifespan) uses the state, which a pause refuses. Catch PausedError"
+    " there. If it only reads, you can instead restart all members and their web servers together:"
+    " a new release becomes active only once the old processes have ended"
+)
 
 _Context: TypeAlias = AbstractAsyncContextManager[Any]
 _Message: TypeAlias = MutableMapping[str, Any]
@@ -47,8 +60,22 @@ class Lifespan:
         self, app_lifespan: Callable[[Any], _Context], app: Any
     ) -> AsyncGenerator[Any]:
         """Enter the lifespan function of a Starlette router, and yield its state."""
-        async with self._run_node(None) as jobs, app_lifespan(app) as state, jobs:
-            yield state
+        async with self._run_node(None) as jobs:
+            with self._reporting_pause():
+                async with app_lifespan(app) as state, jobs:
+                    yield state
+
+    @contextmanager
+    def _reporting_pause(self) -> Generator[None]:
+        """Tell the operator if a pause fails the start-up, because trying again may not help."""
+        try:
+            yield
+        except PausedError:
+            host = self._node._host
+            if host.is_starting_up:
+                _log.error("%s", _FAILED_IN_PAUSE)
+                host.announce_failure(_FAILED_IN_PAUSE, has_copy=self._runner.mount_has_copy)
+            raise
 
     async def serve(self, app: Application, scope: Scope, receive: Receive, send: Send) -> None:
         """Serve a connection of the type `lifespan`, also if `app` refuses it, as Django does."""
@@ -81,7 +108,8 @@ class Lifespan:
                 jobs = await node_stack.enter_async_context(self._run_node(receive))
                 await node_stack.enter_async_context(jobs_stack)
                 try:
-                    await app(scope, receive_next, send_next)
+                    with self._reporting_pause():
+                        await app(scope, receive_next, send_next)
                 except Exception as error:
                     if sent_types:
                         raise

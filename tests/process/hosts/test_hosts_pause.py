@@ -1,0 +1,228 @@
+"""Real web servers take a change of type through a pause, by `rafthttp reload`."""
+
+import json
+
+import pytest
+
+from harness.hosts import FASTAPI, Hosts, gunicorn, supervised, uvicorn
+from harness.hosts.load import PUT, Load
+from harness.servers.error_ids import details, fields
+from harness.waiting import wait_until
+
+pytestmark = [pytest.mark.wide, pytest.mark.timeout(600)]
+
+ASGI = supervised(gunicorn(app=FASTAPI, workers=2))
+UVICORN = supervised(uvicorn("--timeout-worker-healthcheck", "120", workers=2))
+WSGI = supervised(gunicorn(workers=1))
+
+PRICES = """\
+    prices: list[Price]
+
+    @command
+    def sell(self, price: Price) -> None:
+        self.prices.append(price)
+
+    @query
+    def sold(self) -> list[str]:
+        return [str(price) for price in self.prices]
+"""
+IN_EUROS = """\
+from decimal import Decimal
+from typing import Annotated
+
+def to_euros(cents: int) -> Decimal:
+    return Decimal(cents) / 100
+
+Price = Annotated[Decimal, rafthttp.Was(int, convert=to_euros)]
+"""
+EUROS = {
+    "Price = int\n": IN_EUROS,
+    "    prices: list": "    version = oldest = 2\n    prices: list",
+}
+CACHE_ROUTES = {
+    "fastapi_app.py": """
+@app.post("/visits")
+async def visits():
+    return await node.cache.incr("visits")
+""",
+    "flask_app.py": """
+@app.post("/visits")
+def visits():
+    return jsonify(threaded.client.cache.incr("visits"))
+""",
+}
+READING_LIFESPAN = """\
+from contextlib import asynccontextmanager
+
+@asynccontextmanager
+async def lifespan(_app):
+    print(f"boots with {(await node.read()).prices}")
+    yield
+
+app = node.mount(FastAPI(lifespan=lifespan))
+"""
+
+
+def prepare(host):
+    """Gives a host the release that counts in cents, and a view that uses the cache."""
+    (host.code / "manage.py").unlink()
+    host.edit("shared.py", "class Ledger(", "Price = int\n\n\nclass Ledger(")
+    host.edit("shared.py", "    # more methods\n", PRICES)
+    for name, route in CACHE_ROUTES.items():
+        host.edit(name, '\n@app.get("/count")', f'{route}\n@app.get("/count")')
+
+
+def read_at_boot(host):
+    host.edit("fastapi_app.py", "app = node.mount(FastAPI())\n", READING_LIFESPAN)
+
+
+def edit_to_euros(host):
+    for old, new in EUROS.items():
+        host.edit("shared.py", old, new)
+
+
+def edit_to_cents(host):
+    for old, new in EUROS.items():
+        host.edit("shared.py", new, old)
+
+
+def release(host, step):
+    return host.run("-m", "rafthttp", "release", step, "--url", host.address)
+
+
+def pause(host):
+    """Pauses as an operator does, who repeats the command after an election."""
+    wait_until(lambda: release(host, "pause").returncode == 0, "the pause")
+
+
+def reload(host):
+    """Reloads a host, and waits until only workers with its present code serve."""
+    old_workers = {*host.workers()}
+    done = host.run("-m", "rafthttp", "reload", str(host.master))
+    assert (done.returncode, done.stdout) == (0, "reloaded\n"), done.stderr
+    wait_until(lambda: old_workers.isdisjoint(host.processes()), "the old workers have ended")
+    host.wait_for_workers()
+    host.wait_ready()
+
+
+def sold(host):
+    """Returns the prices. A read may be refused, as in an election."""
+    return wait_until(lambda: (reply := host.try_call("sold")).status == 200 and reply).value()
+
+
+def assert_paused(host, *call):
+    """Checks that the pause refuses a call, and no timeout."""
+    reply = host.try_call(*call)
+    assert reply.status == 503, reply
+    assert json.loads(reply.text) == fields(reply.text, "definite")
+    assert "PausedError" in details(reply.text, host.output()), host.output()
+
+
+@pytest.mark.parametrize("server", [ASGI, WSGI], ids=["asgi", "wsgi"])
+def test_three_hosts_reload_one_by_one_and_none_shows_cents_as_euros(tmp_path, server):
+    with Hosts(tmp_path, server, starts=False, is_patient=True) as hosts:
+        for host in hosts:
+            prepare(host)
+        hosts.start()
+        first, second, last = hosts
+        first.call("sell", 450)
+        last.call("sell", 1999)
+        pause(first)
+
+        for visits, host in enumerate([first, second], 1):
+            assert_paused(host, "sell", 1)
+            edit_to_euros(host)
+            reload(host)
+            assert_paused(host, "sell", "0.01")
+            assert_paused(host, "sold")
+            assert host.request("GET", "/count").status == 503
+            assert host.request("POST", "/visits").value() == visits
+            assert sold(last) == ["450", "1999"]
+        edit_to_euros(last)
+        reload(last)
+
+        done = release(first, "wait")
+        assert done.returncode == 0, done.stderr
+        second.call("sell", "0.25")
+        assert [sold(host) for host in hosts] == [["4.5", "19.99", "0.25"]] * 3
+        assert last.request("POST", "/visits").value() == 3
+
+
+def test_a_lifespan_that_reads_says_that_it_needs_a_restart_and_gets_euros_then(tmp_path):
+    with Hosts(tmp_path, UVICORN, size=1, starts=False, is_patient=True) as (host,):
+        prepare(host)
+        read_at_boot(host)
+        host.start()
+        host.wait_ready()
+        host.wait_for_workers()
+        host.call("sell", 450)
+        pause(host)
+        edit_to_euros(host)
+
+        # uvicorn ends an old worker only once a new one has booted.
+        refused = host.run("-m", "rafthttp", "reload", str(host.master))
+        assert refused.returncode == 1
+        assert "restart all members and their web servers together" in refused.stderr
+        assert sold(host) == ["450"]
+        host.stop()
+        host.start()
+        host.wait_for_workers()
+
+        done = release(host, "wait")
+        assert done.returncode == 0, done.stderr
+        assert "boots with [Decimal('4.5')]" in host.output()
+        assert "boots with [450]" not in host.output()
+        host.call("sell", "0.25")
+        assert sold(host) == ["4.5", "0.25"]
+
+
+def test_a_single_host_rolls_back_after_a_failed_trial(tmp_path):
+    with Hosts(tmp_path, ASGI, size=1, starts=False, is_patient=True) as (host,):
+        prepare(host)
+        host.start()
+        host.wait_ready()
+        host.call("sell", 450)
+        pause(host)
+        edit_to_euros(host)
+        host.edit("shared.py", "/ 100", "/ 0")
+        reload(host)
+        failed = release(host, "wait")
+        assert failed.returncode != 0
+        assert "DivisionByZero" in failed.stderr
+        assert_paused(host, "sold")
+        assert release(host, "resume").returncode != 0
+
+        host.edit("shared.py", "/ 0", "/ 100")
+        edit_to_cents(host)
+        reload(host)
+        assert_paused(host, "sell", 1)
+        done = release(host, "resume")
+
+        assert done.returncode == 0, done.stderr
+        host.call("sell", 25)
+        assert sold(host) == ["450", "25"]
+
+
+def test_a_reload_that_lacks_its_pause_names_it_and_loses_no_write(tmp_path):
+    with Hosts(tmp_path, WSGI, starts=False, is_patient=True) as hosts:
+        for host in hosts:
+            prepare(host)
+        hosts.start()
+        leader = hosts.leader()
+        host = hosts.others(leader)[0]
+        leader.call("sell", 450)
+        with Load([leader]) as load:
+            edit_to_euros(host)
+            done = host.run("-m", "rafthttp", "reload", str(host.master))
+            # It succeeds if no command has come since the snapshot. The next one ends the member.
+            assert done.returncode == 0 or "`rafthttp release pause`" in done.stderr, done.stderr
+            host.wait_for_output("run `rafthttp release pause`")
+            load.wait_for_more()
+        host.stop()
+        edit_to_cents(host)
+        host.start()
+        host.wait_ready()
+
+        written = {one.value for one in load.calls if one.name == PUT and one.reply.status == 200}
+        assert sold(host) == ["450"]
+        assert written <= {*host.read()}

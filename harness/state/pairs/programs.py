@@ -161,7 +161,8 @@ def _write_use(cell, name):
     """Return the body of `use`. Its `same` is the value of the order, and `other` another."""
     kind = CLASSES[cell.kind]
     place = f"order[{name!r}]" if cell.kind == "typed dictionary" else f"order.{name}"
-    keywords = "" if CHANGES[cell.change].is_about_default else f"{name}={place}"
+    value = f"get(order, {name!r})"
+    keywords = "" if CHANGES[cell.change].is_about_default else f"{name}={value}"
     match cell.use:
         case "build":
             return f"return Order(tag='order', {keywords})"
@@ -175,7 +176,7 @@ def _write_use(cell, name):
         case "assign" | "copy":
             return f"values = dict({name}=other)\nreturn copy.deepcopy({kind.copy})"
         case "compare":
-            return f"return {place} == same"
+            return f"return {value} == same"
     return f"return {kind.dump}"
 
 

@@ -16,11 +16,19 @@ MENDED = [
     Cell("pydantic model", "only returned", "str to date", "assign", "query", "old"),
     Cell("pydantic model", "only returned", "int to Decimal", "build", "command", "new"),
     Cell("pydantic model", "stored", "str to enum", "dump", "command", "old"),
-    Cell("pydantic dataclass", "stored", "int to Decimal", "dump", "command", "new"),
-    Cell("pydantic dataclass", "in a union", "items of a list", "parse", "query", "new"),
-    Cell("pydantic dataclass", "only returned", "type beside None", "copy", "query", "new"),
     Cell("dataclass", "only returned", "default", "build", "query", "old"),
     Cell("named tuple", "stored", "type and default", "build", "query", "old"),
+]
+
+OF_PYDANTIC_DATACLASSES = [
+    Cell("pydantic dataclass", "stored", "int to Decimal", "dump", "command", "new"),
+    Cell("pydantic dataclass", "in a union", "items of a list", "parse", "query", "new"),
+    Cell("pydantic dataclass", "only returned", "type beside None", "build", "query", "new"),
+]
+
+ASSIGNING = [
+    Cell("pydantic dataclass", "stored", "int to Decimal", "assign", "command", "new"),
+    Cell("pydantic model", "stored", "type by a migration", "assign", "query", "old"),
 ]
 
 WARNED = {
@@ -77,6 +85,22 @@ def test_all_pairs_of_choices_are_right_or_refused_or_warned_of(part):
 @pytest.mark.parametrize("cell", MENDED, ids=str)
 def test_a_cell_that_a_switch_covers_is_right_without_a_warning(cell):
     assert judge(cell) == ("", "", ())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("cell", OF_PYDANTIC_DATACLASSES, ids=str)
+def test_a_pydantic_dataclass_is_right_even_where_an_early_pydantic_causes_a_warning(cell):
+    verdict = judge(cell)
+
+    assert verdict.difference == verdict.refusal == ""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("cell", ASSIGNING, ids=str)
+def test_a_validated_assignment_is_right_or_warned_of(cell):
+    verdict = judge(cell)
+
+    assert bool(verdict.difference) == bool(verdict.warnings), verdict
 
 
 @pytest.mark.slow

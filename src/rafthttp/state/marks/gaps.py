@@ -21,14 +21,18 @@ from rafthttp.state.marks.fit import Fit
 from rafthttp.state.marks.mentions import READING_ALL, find_mentions
 from rafthttp.state.marks.pending_parts import find_all_parts
 from rafthttp.state.marks.shapes import Shapes
-from rafthttp.state.values.annotations.declared import is_validated
+from rafthttp.state.values.annotations.declared import is_validated, pydantic_config
 from rafthttp.state.values.annotations.kinds import changes_type
 from rafthttp.state.values.annotations.marks import NO_MARKS
+from rafthttp.state.values.records import is_model
 
 _DUMPING: Final = READING_ALL - {"getattr", "attrgetter"} | {"repr"}
 _DUMPING_BY_PYDANTIC: Final = {"model_dump", "model_dump_json", "dump_python", "dump_json"}
 _PARSING_BY_PYDANTIC: Final = {"validate_python", "validate_json", "model_validate"}
 _PARSING_BY_MSGSPEC: Final = {"convert", "decode"}
+
+_SWITCHED_ASSIGNMENT_SINCE: Final = (2, 12)
+"""Before this version of pydantic, a dataclass validates an assignment past its switch."""
 
 _ADVICE: Final = (
     "To be safe, set `oldest` to this release's `version`, and deploy it after"
@@ -93,6 +97,7 @@ class _GapSearch:
                     yield _Finding(Gap.BY_MSGSPEC if is_struct else Gap.BY_ATTRS, label)
                 if part.is_retyped:
                     yield from self._find_in_libraries(kind, name, label)
+                    yield from self._find_in_pydantic(kind, name, label)
         yield from self._find_in_names()
 
     def _find_in_types(self, shapes: Shapes, place: Place) -> Iterator[_Finding]:
@@ -113,7 +118,7 @@ class _GapSearch:
             yield _Finding(Gap.WHOLE_NUMBER, label)
 
     def _find_in_libraries(self, kind: type, name: str, label: str) -> Iterator[_Finding]:
-        """Yield the ways in which the library of a class gives an attribute its new type."""
+        """Yield the ways in which msgspec and attrs give an attribute its new type."""
         if issubclass(kind, msgspec.Struct) and (
             methods := self._find_methods(_PARSING_BY_MSGSPEC)
         ):
@@ -121,6 +126,12 @@ class _GapSearch:
         for attribute in getattr(kind, "__attrs_attrs__", ()):
             if attribute.name == name and (attribute.converter or attribute.validator):
                 yield _Finding(Gap.BY_ATTRS, label)
+
+    def _find_in_pydantic(self, kind: type, name: str, label: str) -> Iterator[_Finding]:
+        """Do the same for pydantic, which may also build and dump the objects of other classes."""
+        checks_assignment = is_validated(kind) and pydantic_config(kind).get("validate_assignment")
+        if checks_assignment and not is_model(kind) and _has_early_dataclasses():
+            yield _Finding(Gap.BY_PYDANTIC, label)
         if issubclass(kind, dict) and _has_anonymous_dictionaries():
             yield _Finding(Gap.BY_PYDANTIC, label)
         if not self._has_earlier_dumps:
@@ -131,6 +142,7 @@ class _GapSearch:
         if self._classes[kind].marks[name].conversion is None:
             uses = _PARSING_BY_PYDANTIC | _DUMPING_BY_PYDANTIC
             uses |= {kind.__name__} if is_validated(kind) else set()
+            uses |= {name} if checks_assignment else set()
             if methods := self._find_methods(uses, has_commands=False):
                 yield _Finding(Gap.NO_CONVERTER, label, methods)
 
@@ -182,6 +194,11 @@ class _GapSearch:
             for name, method in definition.methods.items()
             if method.is_query or name in self._fit.active.commands
         }
+
+
+def _has_early_dataclasses() -> bool:
+    major, minor, *_ = sys.modules["pydantic"].VERSION.split(".")
+    return (int(major), int(minor)) < _SWITCHED_ASSIGNMENT_SINCE
 
 
 def _has_anonymous_dictionaries() -> bool:

@@ -1,6 +1,7 @@
 """Real web servers take a change of type through a pause, by `rafthttp reload`."""
 
 import json
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -61,6 +62,7 @@ async def lifespan(_app):
 
 app = node.mount(FastAPI(lifespan=lifespan))
 """
+BLOCKED_BOOT = 'import threading; print("the boot is blocked"); threading.Event().wait()\n'
 
 
 def prepare(host):
@@ -118,7 +120,7 @@ def assert_paused(host, *call):
     assert "PausedError" in details(reply.text, host.output()), host.output()
 
 
-@pytest.mark.parametrize("server", [ASGI, WSGI], ids=["asgi", "wsgi"])
+@pytest.mark.parametrize("server", [UVICORN, WSGI], ids=["asgi", "wsgi"])
 def test_three_hosts_reload_one_by_one_and_none_shows_cents_as_euros(tmp_path, server):
     with Hosts(tmp_path, server, starts=False, is_patient=True) as hosts:
         for host in hosts:
@@ -226,3 +228,26 @@ def test_a_reload_that_lacks_its_pause_names_it_and_loses_no_write(tmp_path):
         written = {one.value for one in load.calls if one.name == PUT and one.reply.status == 200}
         assert sold(host) == ["450"]
         assert written <= {*host.read()}
+
+
+def test_a_reload_names_the_pause_if_its_member_stops_while_the_workers_boot(tmp_path):
+    server = supervised(gunicorn("--timeout", "0", workers=1), listens=True)
+    with Hosts(tmp_path, server, starts=False, is_patient=True) as hosts:
+        for host in hosts:
+            prepare(host)
+        hosts.start()
+        old, new, _ = hosts
+        new.wait_for_workers()
+        hosts.lead(old)
+        edit_to_euros(new)
+        new.edit("flask_app.py", "import threaded\n", BLOCKED_BOOT + "import threaded\n")
+
+        with ThreadPoolExecutor() as pool:
+            reloading = pool.submit(new.run, "-m", "rafthttp", "reload", str(new.master))
+            new.wait_for_output("the boot is blocked")
+            old.call("sell", 450)
+            failed = reloading.result()
+        new.crash()
+
+        assert failed.returncode == 1
+        assert "run `rafthttp release pause`" in failed.stderr

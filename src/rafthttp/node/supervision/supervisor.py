@@ -366,7 +366,7 @@ class _MemberSupervisor:
                 failure = await self._keeper.wait_for_workers(release)
                 if failure is None:
                     return None
-                return f"the member has the new code, but a new worker has failed: {failure}"
+                return f"the member has the new code, but {failure}"
         return (
             "the member has the new code, but the server has not given it to its workers within"
             f" {seconds:g} s. See the server's log. With --preload, restart"

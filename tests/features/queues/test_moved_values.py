@@ -254,6 +254,21 @@ def test_a_task_keeps_a_value_that_has_maybe_moved_and_is_never_refused(make):
         assert read(members, task_of(clean), body) == (clean(price=1),)
 
 
+@pytest.mark.parametrize("make", ORDER_MAKERS.values(), ids=ORDER_MAKERS)
+def test_a_task_can_pass_a_value_that_has_maybe_moved_to_a_command(make, caplog):
+    first = make(int, name=str)
+    second = make(int, name=Annotated[str, Removed])
+    members = with_waiting_task(first, first(price=1, name="Ann"))
+    shop = migrated_by_steps(second, lambda order: order)
+    members.deploy(shop)
+    members.activate()
+    (order,) = read(members, task_of(second), last_body(members))
+    members.call(shop.store, order)
+    assert "removed Order.name, which is dropped" in caplog.text
+    assert order == second(price=1, name="Ann")
+    assert members.first.state.value == second(price=1)
+
+
 def test_a_mark_that_says_dropped_later_ends_the_doubt():
     first = make_dataclass(int, name=str)
     second = make_dataclass(int, name=Annotated[str, Removed])

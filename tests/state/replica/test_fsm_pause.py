@@ -2,12 +2,13 @@
 
 from decimal import Decimal
 from types import SimpleNamespace
+from typing import Annotated
 
 import pytest
 
 from harness.state.paused_shops import CentShop, EuroShop
 from harness.state.typed_members import Members
-from rafthttp import Log, PausedError, ReplicaFailedError
+from rafthttp import Log, PausedError, Removed, ReplicaFailedError, StateMachine
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.raft.runtime.commands.fsm_calls import Raised, RefusedCommand, apply_entries
 from rafthttp.raft.types import LogType
@@ -80,6 +81,22 @@ def test_a_program_without_the_active_rules_serves_nothing_until_its_activation_
     assert not members.first.fsm.is_paused
     members.call(EuroShop.add, Decimal(1))
     assert members.call(EuroShop.total) == Decimal("5.50")
+
+
+def test_in_a_pause_the_trial_fails_if_nothing_moves_a_value_where_its_mark_says():
+    class Old(StateMachine):
+        cents: int = 0
+
+    class New(StateMachine):
+        version = oldest = 2
+        cents: Annotated[int, Removed(into="mills")] = 0
+        mills: int = 0
+
+    members = Members(Old)
+    members.call(ClusterState.begin_pause)
+    members.deploy(New)
+    (fault,) = members.try_activation().faults
+    assert "New.cents has Removed(into=...), but its values would be lost" in fault
 
 
 @pytest.mark.parametrize(

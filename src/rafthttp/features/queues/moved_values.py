@@ -34,7 +34,7 @@ class MovedValues:
         self.table.rows = dict(fit.table.rows)
         owners = fit.active.moved.keys() | fit.active.maybe_moved.keys()
         for owner in owners & fit.parts.keys() & fit.active.classes.keys():
-            marked = self._find_maybe_moved(owner)
+            marked = fit.find_maybe_moved(owner)
             for stored_name in fit.active.moved.get(owner, ()):
                 name = fit.last_name(owner, stored_name)
                 if name in fit.parts[owner].removed:
@@ -42,16 +42,6 @@ class MovedValues:
                 else:
                     self._unmarked.setdefault(owner, []).append(stored_name)
             self._keep(fit.table.classes[owner], marked)
-
-    def _find_maybe_moved(self, owner: str) -> dict[str, str]:
-        """Return the names of those that have their mark, unless that now says `dropped=True`."""
-        fit = self._fit
-        found = {}
-        for stored_name in fit.active.maybe_moved.get(owner, ()):
-            name = fit.last_name(owner, stored_name)
-            if name in fit.parts[owner].removed and fit.marks_of(owner)[name].into != ():
-                found[stored_name] = name
-        return found
 
     def _keep(self, kind: type, names: dict[str, str]) -> None:
         table = self.table

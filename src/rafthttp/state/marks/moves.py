@@ -64,7 +64,7 @@ def _judge_stored(
     fit: Comparison, owner: str, name: str, mentions: dict[str, set[str]], classes: list[type]
 ) -> Removal:
     marks = fit.marks_of(owner)[name]
-    if marks.into and marks.conversion is None and not mentions:
+    if _lacks_converter(fit, owner, name):
         reason = "but it has no convert=, and no migration is due. Its stored values are dropped"
         return Removal(owner, name, True, reason)
     if marks.into is not None:
@@ -85,6 +85,21 @@ def _judge_stored(
         )
         return Removal(owner, name, False, reason, is_maybe_moved=True)
     return Removal(owner, name, False, "because no migration names it")
+
+
+def _lacks_converter(fit: Comparison, owner: str, name: str) -> bool:
+    marks = fit.marks_of(owner)[name]
+    return bool(marks.into) and marks.conversion is None and not fit.migrations
+
+
+def find_forgotten_converters(fit: Comparison) -> list[str]:
+    """Return a fault for each stored part that says where it moves, although nothing moves it."""
+    return [
+        f"{fit.name_part(removal.owner, removal.name)} has Removed(into=...), but its values would"
+        " be lost: give the mark a convert=, or move them in a @migration"
+        for removal in judge_removals(fit)
+        if not removal.owner.endswith("()") and _lacks_converter(fit, removal.owner, removal.name)
+    ]
 
 
 def _judge_argument(fit: Comparison, owner: str, name: str, stored: list[Removal]) -> Removal:

@@ -2,16 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sized
+import copy
+import logging
+from collections.abc import Iterator, Mapping, Sized
 from typing import Any, Final
 
+from rafthttp.state.encoding.methods import Method
 from rafthttp.state.marks.fit import Fit
+from rafthttp.state.values.annotations.kinds import Kind
 from rafthttp.state.values.annotations.names import FIELDS
 from rafthttp.state.values.annotations.search import ObjectSearch, Roots, rename_keys
 from rafthttp.state.values.checksums import filled_entries, grows_by_reads
 from rafthttp.state.values.packing import SCALARS, RefusedError
-from rafthttp.state.values.resets import resettable, without_removed
+from rafthttp.state.values.resets import NewAttributes, resettable, without_removed
 from rafthttp.state.values.writer import dump
+
+_log: Final = logging.getLogger("rafthttp.node")
 
 _LACKING: Final = object()
 
@@ -30,6 +36,11 @@ class RemovedParts:
         self.fields = sorted(fit.parts[FIELDS].removed)
         self.attributes = fit.table.removed_parts
         self.search = fit.search_for(self.attributes)
+        self._maybe_moved = {
+            fit.table.classes[owner]: frozenset(fit.find_maybe_moved(owner).values())
+            for owner in fit.active.maybe_moved.keys() & fit.parts.keys()
+        }
+        self._warned: set[str] = set()
 
     def __bool__(self) -> bool:
         return bool(self.fields or self.attributes)
@@ -62,6 +73,33 @@ class RemovedParts:
         for kind, holder in self.search.find(roots):
             yield from self.find_filled(self.search, kind, holder)
 
+    def drop_maybe_moved(self, method: Method, arguments: dict[str, Any]) -> None:
+        """Replace arguments that have maybe moved attributes by copies without those, and warn.
+
+        A task gets such a value although it may be dropped, and can pass it on to a command.
+        """
+        classes = self._fit.definition.types.classes
+        places = {
+            f"{classes[kind].name}.{name}"
+            for kind, names in self._maybe_moved.items()
+            for name in names
+        }
+        filled = places and places.intersection(self.find_in(method.roots(arguments)))
+        if not filled:
+            return
+        arguments.update(copy.deepcopy(arguments))
+        kinds = {name: method.arguments[name].kind for name in arguments}
+        self._drop_attributes(self._maybe_moved, kinds, arguments)
+        for place in sorted(filled - self._warned):
+            self._warned.add(place)
+            _log.warning(
+                "%s has got a value in the removed %s, which is dropped. If a migration has moved"
+                " that attribute, the caller must move it, too. Say in Removed(into=...) or"
+                " Removed(dropped=True) what becomes of it",
+                method.label,
+                place,
+            )
+
     def _is_same(self, value: Any, default: Any) -> bool:
         if value is default and type(value) in SCALARS:
             return True
@@ -82,19 +120,25 @@ class RemovedParts:
             How many items dictionaries have lost, because their keys differed only in such parts.
         """
         fit = self._fit
-        lost_count = 0
         for name in self.fields:
             values[name] = fit.definition.initial_value(name)
-        if attributes := resettable(fit.table, self.attributes):
-            present = [values[name] for name in fit.fields]
+        kinds = {name: fit.definition.fields[name].kind for name in fit.fields}
+        return self._drop_attributes(self.attributes, kinds, values)
+
+    def _drop_attributes(
+        self, removed: NewAttributes, kinds: Mapping[str, Kind], values: dict[str, Any]
+    ) -> int:
+        """Do the same as `drop` for some attributes, in the values that `kinds` names."""
+        fit = self._fit
+        lost_count = 0
+        if attributes := resettable(fit.table, removed):
+            present = [values[name] for name in kinds]
             replaced, lost_count = without_removed(fit.table, attributes, present)
-            values.update(zip(fit.fields, replaced, strict=True))
+            values.update(zip(kinds, replaced, strict=True))
         keys = {
-            kind: dict.fromkeys(names)
-            for kind, names in self.attributes.items()
-            if issubclass(kind, dict)
+            kind: dict.fromkeys(names) for kind, names in removed.items() if issubclass(kind, dict)
         }
         if keys:
-            roots = [(fit.definition.fields[name].kind, values[name]) for name in fit.fields]
+            roots = [(kind, values[name]) for name, kind in kinds.items()]
             rename_keys(fit.search_for(keys), roots, lambda kind, _: keys.get(kind, {}))
         return lost_count

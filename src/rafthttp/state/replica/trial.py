@@ -17,6 +17,7 @@ from rafthttp.raft.errors import describe_error
 from rafthttp.raft.types import Log, LogType
 from rafthttp.state.encoding.schema import PassedTrial
 from rafthttp.state.marks.fit import Fit
+from rafthttp.state.marks.moves import find_forgotten_converters
 from rafthttp.state.marks.retyped import RetypedParts, only
 from rafthttp.state.replica.capture import FieldError
 from rafthttp.state.replica.fsm import TypedFSM
@@ -83,6 +84,9 @@ def try_activation(
     before = fsm.rules.of[prefix].fit
     if before is not None and before.order_fault is not None:
         return TrialResult([before.order_fault])
+    # Without a pause, the start only warns, because earlier programs rely on that.
+    if before is not None and fsm.is_paused and (forgotten := find_forgotten_converters(before)):
+        return TrialResult(forgotten)
     index = max(order.index, fsm.history.index) + 1
     activation = fsm.rules.activation(PassedTrial(order.index, order.time_ns, index))
     fsm.replay = None

@@ -57,7 +57,7 @@ from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.raft.transport.network import NetworkTransport
 from rafthttp.raft.types import Index, ServerAddress, ServerID
 from rafthttp.state.machine import NoState
-from rafthttp.state.replica.refusals import advise_new_beginning
+from rafthttp.state.replica.refusals import NOT_PAUSED, advise_new_beginning
 from rafthttp.state.replica.replay import CHECKPOINTS, Stored
 from rafthttp.state.replica.stored_log import (
     LogLandmark,
@@ -508,6 +508,8 @@ def _check_program(raft: Raft, typed: TypedState, stored: _StoredAtStart) -> Non
     has_others = len(raft.get_configuration().configuration.servers) > 1
     if has_others and (warning := rules.warn_of_lacking()) is not None:
         _log.warning("%s: %s", raft.id, warning)
+    if has_others and rules.is_too_old and rules.needs_trial and not typed.fsm.is_paused:
+        _log.warning("%s: %s", raft.id, NOT_PAUSED)
     for fault in find_stranded(typed.fsm, is_brief=True) + list_warnings(rules):
         _log.warning("%s: %s", raft.id, fault)
 

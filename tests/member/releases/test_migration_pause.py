@@ -102,6 +102,14 @@ async def test_old_and_new_members_run_side_by_side_until_the_activation(tmp_pat
         assert await patiently(worker.call, EuroShop.total) == Decimal("5.50")
 
 
+@pytest.mark.slow
+async def test_a_start_without_the_pause_names_it(tmp_path, caplog):
+    async with TypedNodes(tmp_path, CentShop, 2) as nodes:
+        await patiently(nodes.running[0].call_once, "first", CentShop.add, 450)
+        await deploy(nodes, EuroShop, 0)
+    assert "begin with `rafthttp release pause`" in caplog.text
+
+
 @pytest.mark.wide
 async def test_a_failed_trial_leaves_the_pause_and_the_way_back(tmp_path):
     async with TypedNodes(tmp_path, CentShop) as nodes:

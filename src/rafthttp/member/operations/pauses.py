@@ -100,8 +100,8 @@ async def _begin_pause(agreement: Agreement) -> Index:
     if not any(report.release.program for report in reports.values()):
         raise _RefusedError(
             409,
-            "the cluster is not paused, because its members run no StateMachine. The cache, locks"
-            " and queues need no pause",
+            "the cluster is not paused, because its members run no StateMachine. Only an"
+            " application's commands need a pause",
         )
     if not pause.can_begin:
         raise _RefusedError(

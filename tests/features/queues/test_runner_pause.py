@@ -114,6 +114,21 @@ def test_a_task_that_fails_by_a_pause_runs_again_only_after_it(shops, runs, work
     shops.loop.run(main())
 
 
+def test_an_error_after_the_pause_counts_although_the_task_has_waited(shops, runs):
+    async def work(*call):
+        await Node.call(*call)
+        raise ValueError("no receipt")
+
+    async def main():
+        shops.work = work
+        await begin_waiting_task(shops, runs)
+        await shops.on(0, end_pause)
+        await shops.hosts.until(lambda: shops.state.dead_letters, "its only attempt has failed")
+        assert (len(runs), await shops.total()) == (1, 900)
+
+    shops.loop.run(main())
+
+
 def test_another_error_counts_in_a_pause_too(shops, runs):
     async def work(*_):
         raise ValueError("no such account")

@@ -6,6 +6,7 @@ import logging
 import shutil
 from contextlib import asynccontextmanager
 from decimal import Decimal
+from types import SimpleNamespace
 
 import pytest
 
@@ -23,6 +24,7 @@ from rafthttp.member.copies.reports import CopyCondition
 from rafthttp.member.copies.snapshot_times import SnapshotTimes
 from rafthttp.member.operations import pauses
 from rafthttp.member.releases import pause
+from rafthttp.member.releases.hold import TRIAL_HAS_FAILED, ReleaseReport
 from rafthttp.member.releases.migration import Migrator
 from rafthttp.state.builtin.versions import Versions
 from rafthttp.state.replica.snapshots import Snapshot
@@ -333,6 +335,24 @@ async def test_no_pause_begins_that_an_unfinished_deployment_would_end_at_once(s
         assert code == 3, text
         assert "its activation would end the pause at once" in text
         assert not pause_index(node)
+
+
+@pytest.mark.parametrize(
+    ("leader", "is_due"),
+    [
+        (ReleaseReport(is_waiting=True), True),
+        (ReleaseReport(is_waiting=True, waits_for=TRIAL_HAS_FAILED), False),
+        (ReleaseReport(is_waiting=True, is_held=True), False),
+        (ReleaseReport(is_waiting=True, digest="another release"), False),
+    ],
+    ids=["deployed", "failed trial", "held", "partly deployed"],
+)
+def test_a_release_that_will_not_become_active_by_itself_prevents_no_pause(leader, is_due):
+    reports = {
+        "n1": SimpleNamespace(release=leader),
+        "n2": SimpleNamespace(release=ReleaseReport(is_waiting=True)),
+    }
+    assert pauses._is_activation_due(reports) is is_due
 
 
 @pytest.mark.slow

@@ -7,7 +7,7 @@ import pytest
 
 from harness.state.paused_shops import CentShop, EuroShop
 from harness.waiting import TIMEOUT_SECONDS
-from rafthttp import Node, PausedError, Server
+from rafthttp import Node, PausedError, Server, migration
 from rafthttp.features.cluster_state import ClusterState
 from rafthttp.raft import MemorySnapshotStore, MemoryStore, restore_backup
 
@@ -43,3 +43,15 @@ async def test_the_first_command_of_the_earlier_release_is_applied(tmp_path):
 async def test_the_new_release_converts_the_backup_before_it_reads(tmp_path):
     async with await restore_paused(tmp_path, EuroShop) as node:
         assert await node.call(EuroShop.total) == Decimal("4.50")
+
+
+@pytest.mark.slow
+async def test_a_release_that_cannot_convert_the_backup_stays_paused(tmp_path):
+    class Failing(EuroShop):
+        @migration(version=2)
+        def fail(self) -> None:
+            raise ValueError
+
+    async with await restore_paused(tmp_path, Failing) as node:
+        with pytest.raises(PausedError):  # it would take 450 cents for euros
+            await node.read()

@@ -108,6 +108,24 @@ async def test_a_retry_may_pass_a_renamed_argument_and_the_default_of_a_new_one(
             await call(cluster, "key", desk.append, "Ann", stars=1)
 
 
+async def test_a_retry_outlasts_another_order_of_the_parameters():
+    class Old(StateMachine):
+        @command
+        def add(self, name: str, price: int) -> int:
+            return self.entry.index
+
+    class New(StateMachine):
+        @command
+        def add(self, price: int, name: str, stars: float = 0) -> int:
+            return self.entry.index
+
+    cluster = Refusing(Old, Old)
+    index = await cluster.node("key", Old.add, "Ann", 450)
+    cluster.deploy(New)
+    cluster.activate()
+    assert await cluster.node("key", New.add, 450, "Ann", stars=0) == index
+
+
 class Tier(Enum):
     GOLD = "gold"
 

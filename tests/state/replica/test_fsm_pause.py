@@ -110,6 +110,8 @@ def test_in_a_pause_the_trial_fails_if_nothing_moves_a_value_where_its_mark_says
         ("pause add end add pause add", False),
         ("pause end pause add", True),
         ("pause end pause stale_end add", True),
+        ("pause add activate", True),
+        ("pause activate add", False),
     ],
 )
 def test_a_start_without_the_active_rules_needs_a_pause_before_each_command(tail, may_start):
@@ -119,6 +121,8 @@ def test_a_start_without_the_active_rules_needs_a_pause_before_each_command(tail
     for word in tail.split():
         if word == "pause":
             pauses.append(members.call(ClusterState.begin_pause))
+        elif word == "activate":
+            members.activate()
         elif word.endswith("end"):
             members.call(ClusterState.end_pause, pauses[0 if word == "stale_end" else -1])
         elif members.first.fsm.is_paused:

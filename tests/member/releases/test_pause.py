@@ -361,7 +361,7 @@ async def test_an_activation_ends_a_hold_and_a_pause_together(shop, release):
         await release(nodes.running[0], "hold")
         code, text = await release(nodes.running[0], "pause")
         assert code == 0, text
-        assert "`rafthttp release activate` ends hold and pause" in text
+        assert "the new one needs `rafthttp release activate`" in text
         node = await deploy(nodes, EuroShop)
         with pytest.raises(PausedError):
             await call(node, "total")
@@ -370,6 +370,15 @@ async def test_an_activation_ends_a_hold_and_a_pause_together(shop, release):
         assert "Nothing is held" in text
         assert await call(node, "add", Decimal(1)) == 2
         assert await call(node, "total") == Decimal(10)
+
+
+@pytest.mark.slow
+async def test_the_end_of_a_hold_without_a_new_release_says_that_the_pause_goes_on(shop, release):
+    async with shop(1) as nodes:
+        await release(nodes.running[0], "hold")
+        await release(nodes.running[0], "pause")
+        code, text = await release(nodes.running[0], "activate")
+        assert (code, "still paused. To go on, run `rafthttp release resume`" in text) == (0, True)
 
 
 @pytest.mark.slow

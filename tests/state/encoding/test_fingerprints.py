@@ -210,6 +210,36 @@ async def test_a_pending_default_does_not_make_two_values_equal():
         await cluster.node("key", new.add, New("core"))
 
 
+@pytest.mark.parametrize("place", ["argument", "attribute"])
+async def test_an_active_default_does_not_look_like_the_one_before_it(place):
+    def desk_with(annotation, default, class_version):
+        @dataclass
+        class Ticket:
+            team: annotation = default
+
+        class Desk(StateMachine):
+            version = class_version
+
+            @command
+            def argument(self, team: annotation = default) -> None: ...
+
+            @command
+            def attribute(self, ticket: Ticket) -> None: ...
+
+        return Desk, getattr(Desk, place), Ticket if place == "attribute" else str
+
+    old, function, build = desk_with(str, "front", 1)
+    cluster = Refusing(old, old)
+    await cluster.node("key", function, build("front"))
+    for annotation in (Annotated[str, Was(str, default="front")], str):
+        new, function, build = desk_with(annotation, "core", 2)
+        cluster.deploy(new)
+        cluster.activate()
+        await cluster.node("key", function, build("front"))
+        with pytest.raises(RequestReusedError):
+            await cluster.node("key", function, build("core"))
+
+
 class Point:
     def __init__(self, text):
         self.text = text.text if isinstance(text, Point) else text

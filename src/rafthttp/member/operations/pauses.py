@@ -1,7 +1,7 @@
 """Answer `rafthttp release pause` and `rafthttp release resume`, with lines for the operator.
 
-Only the leader answers. Every text says whether the cluster is paused. A request that is refused
-(409, 503) has changed nothing. After the status 504 the operator repeats the command.
+The leader decides, and says whether the cluster is paused. A request that is refused (409, 503)
+leaves no pause of its own in force. After the status 504 the operator repeats the command.
 """
 
 from __future__ import annotations
@@ -189,7 +189,7 @@ def _describe_pause(reports: _Reports) -> list[str]:
             " active, that ends the pause"
         )
     if any(report.release.is_held for report in reports.values()):
-        lines.append("The active release is held. `rafthttp release activate` ends hold and pause")
+        lines.append("The active release is held, so the new one needs `rafthttp release activate`")
     return lines
 
 

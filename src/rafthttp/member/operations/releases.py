@@ -132,7 +132,7 @@ async def _activate_release(
             )
         await agreement.activator.write_activation(activation, term, _SEARCH_SECONDS)
         summary = _describe_activation(filled)
-    return await _end_hold(raft, hold, summary)
+    return await _end_hold(raft, agreement, summary)
 
 
 async def _migrate(
@@ -154,7 +154,7 @@ async def _migrate(
     if backup is not None:
         summary += f". The state from before is the backup {backup} on {raft.id}"
     async with agreement.deciding:
-        return await _end_hold(raft, agreement.hold, summary)
+        return await _end_hold(raft, agreement, summary)
 
 
 def _describe_activation(filled: Collection[str]) -> str:
@@ -162,12 +162,15 @@ def _describe_activation(filled: Collection[str]) -> str:
     return f"The new release is active{reset}"
 
 
-async def _end_hold(raft: Raft, hold: ReleaseHold, summary: str) -> ForwardResponse:
-    _, failures = await hold.ask(raft.get_configuration().configuration, Step.END)
+async def _end_hold(raft: Raft, agreement: Agreement, summary: str) -> ForwardResponse:
+    _, failures = await agreement.hold.ask(raft.get_configuration().configuration, Step.END)
     if failures:
         text = f"{summary}, but the hold may remain: {', '.join(failures)}. Repeat this command"
         return ForwardResponse(504, text.encode())
-    return ForwardResponse(200, json.dumps([f"{summary}. Nothing is held"]).encode())
+    lines = [f"{summary}. Nothing is held"]
+    if agreement.pause.index:
+        lines.append("The cluster is still paused. To go on, run `rafthttp release resume`")
+    return ForwardResponse(200, json.dumps(lines).encode())
 
 
 def _check_members(obstacles: Collection[str]) -> None:

@@ -18,7 +18,8 @@ async def end_restored_pause(raft: Raft, fsm: TypedFSM[Any]) -> None:
     """As the leader, end the pause if it began in the cluster that has written a backup.
 
     The log of a restored cluster begins at the time of the restore, in microseconds
-    (`restore_backup`). No log reaches the time of its own pause by counting entries.
+    (`restore_backup`). No log reaches the time of its own pause by counting entries. If the clock
+    of the restoring host was behind that time, the pause lasts until `rafthttp release resume`.
 
     A program that lacks the active rules stays paused until its activation, because it would take
     the earlier values for its own.

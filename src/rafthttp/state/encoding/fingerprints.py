@@ -2,7 +2,8 @@
 
 It is taken from the log entry and the active description, and not from the caller's classes. So it
 has stored names, which no release changes. It leaves out each argument and attribute that has its
-active default, so a release may add or remove such a part.
+default, so a release may add or remove such a part. That is the part's first default, because
+otherwise the earlier and the present one would look alike.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from typing import Any
 from rafthttp.state.encoding.methods import PLAIN, WALKED, Method
 from rafthttp.state.encoding.schema import Description
 from rafthttp.state.values.annotations.descriptions import Fields
+from rafthttp.state.values.annotations.names import owner_of_command
 from rafthttp.state.values.checksums import Checksums, Opened, opened
 from rafthttp.state.values.custom import CUSTOM
 from rafthttp.state.values.packing import UnreadableError, unpack, walk_dictionaries
@@ -47,7 +49,9 @@ def stable_fingerprint(
             return 0
         checksums.note_cycles(arguments)
     named = [(name, arguments[name]) for name in sorted(arguments) if name not in varying]
-    given = checksums.without_defaults(named, active.commands[method.name])
+    given = checksums.without_defaults(
+        named, owner_of_command(method.name), active.commands[method.name]
+    )
     return checksums.of([method.name, given])
 
 
@@ -57,6 +61,7 @@ class _StableChecksums(Checksums):
     def __init__(self, table: ClassTable, active: Description) -> None:
         super().__init__(table)
         self._classes = active.classes
+        self._first_defaults = active.first_defaults
         self._whole = Checksums(table)
         self._cyclic: set[int] = set()
 
@@ -64,14 +69,18 @@ class _StableChecksums(Checksums):
         """Prepare for arguments that may have cycles."""
         self._cyclic = self._whole.find_cyclic(arguments)
 
-    def without_defaults(self, parts: Iterable[tuple[str, Any]], fields: Fields) -> dict[str, Any]:
+    def without_defaults(
+        self, parts: Iterable[tuple[str, Any]], owner: str, fields: Fields
+    ) -> dict[str, Any]:
         """Return the parts that differ from their defaults, by their stored names."""
-        return {name: value for name, value in parts if not self._is_default(name, value, fields)}
+        return {
+            name: value for name, value in parts if not self._is_default(name, value, owner, fields)
+        }
 
-    def _is_default(self, name: str, value: Any, fields: Fields) -> bool:
+    def _is_default(self, name: str, value: Any, owner: str, fields: Fields) -> bool:
         if name not in fields:
             return name == EXTRA and not value
-        default = fields[name].default
+        default = self._first_defaults.get(owner, {}).get(name, fields[name].default)
         # The checksum of a cycle is not kept, so each object in it would read all others again.
         if default is None or id(value) in self._cyclic:
             return False
@@ -81,14 +90,15 @@ class _StableChecksums(Checksums):
         table = self._table
         kind = type(value)
         label, keys, items = opened(table, value)
-        described = self._classes.get(table.names.get(kind, ""))
+        owner = table.names.get(kind, "")
+        described = self._classes.get(owner)
         if described is not None and kind in table.records:
             _, names, _ = label
-            parts = self.without_defaults(zip(names, items, strict=True), described.fields)
+            parts = self.without_defaults(zip(names, items, strict=True), owner, described.fields)
         elif described is not None and described.form == "tuple":
             positions = zip(described.values, items, strict=False)
             kept = [(name, item) for name, item in positions if name in described.fields]
-            parts = self.without_defaults(kept, described.fields)
+            parts = self.without_defaults(kept, owner, described.fields)
         else:
             return label, keys, items
-        return table.names[kind], parts.keys(), parts.values()
+        return owner, parts.keys(), parts.values()

@@ -44,7 +44,7 @@ class PauseWait:
 
     @property
     def holds_run(self) -> bool:
-        """Whether the run may be held up now: by its own call, or by another run that waits."""
+        """Whether its own call waits, or there is a pause, in which it may wait for another run."""
         return bool(self.calls) or self.is_paused()
 
     def explains(self, error: BaseException) -> bool:

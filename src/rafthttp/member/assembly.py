@@ -57,7 +57,7 @@ from rafthttp.raft.storage.system import IS_WINDOWS
 from rafthttp.raft.transport.network import NetworkTransport
 from rafthttp.raft.types import Index, ServerAddress, ServerID
 from rafthttp.state.machine import NoState
-from rafthttp.state.replica.refusals import NOT_PAUSED, advise_new_beginning
+from rafthttp.state.replica.refusals import advise_new_beginning
 from rafthttp.state.replica.replay import CHECKPOINTS, Stored
 from rafthttp.state.replica.stored_log import (
     LogLandmark,
@@ -66,6 +66,7 @@ from rafthttp.state.replica.stored_log import (
     find_stranded,
     list_warnings,
     refuse_format_0,
+    warn_of_half_a_pause,
 )
 from rafthttp.state.sessions.first_log import convert_first_log
 from rafthttp.state.sessions.fsm import SessionFSM
@@ -508,8 +509,8 @@ def _check_program(raft: Raft, typed: TypedState, stored: _StoredAtStart) -> Non
     has_others = len(raft.get_configuration().configuration.servers) > 1
     if has_others and (warning := rules.warn_of_lacking()) is not None:
         _log.warning("%s: %s", raft.id, warning)
-    if has_others and rules.is_too_old and rules.needs_trial and not typed.fsm.is_paused:
-        _log.warning("%s: %s", raft.id, NOT_PAUSED)
+    if has_others and (warning := warn_of_half_a_pause(rules, is_paused=typed.fsm.is_paused)):
+        _log.warning("%s: %s", raft.id, warning)
     for fault in find_stranded(typed.fsm, is_brief=True) + list_warnings(rules):
         _log.warning("%s: %s", raft.id, fault)
 

@@ -110,6 +110,18 @@ async def test_a_start_without_the_pause_names_it(tmp_path, caplog):
     assert "begin with `rafthttp release pause`" in caplog.text
 
 
+@pytest.mark.slow
+async def test_a_start_in_a_pause_warns_if_oldest_is_not_raised(tmp_path, caplog):
+    class Forgetful(EuroShop):
+        oldest = 1
+
+    async with TypedNodes(tmp_path, CentShop, 2) as nodes:
+        await pause_with_an_order(nodes.running[0])
+        await until_paused(nodes)
+        await deploy(nodes, Forgetful, 0)
+    assert "raise `oldest` to its `version`" in caplog.text
+
+
 @pytest.mark.wide
 async def test_a_failed_trial_leaves_the_pause_and_the_way_back(tmp_path):
     async with TypedNodes(tmp_path, CentShop) as nodes:

@@ -15,7 +15,10 @@ def find_conversion_faults(fit: Comparison, version: int) -> Iterator[str]:
         for name in sorted(names):
             place = fit.name_part(owner, name)
             if version == fit.active.version:
-                yield f"{place} has convert=, so the class needs `version = {version + 1}`"
+                yield (
+                    f"{place} has convert=, so the class needs `version = {version + 1}`. With"
+                    f" `rafthttp release pause`, write `version = oldest = {version + 1}`"
+                )
             for target in fit.marks_of(owner)[name].into or ():
                 if target in fit.parts[owner].matched:
                     yield (

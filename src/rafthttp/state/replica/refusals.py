@@ -18,12 +18,6 @@ CANNOT_GO_ON: Final = "this program cannot go on with the state of its cluster"
 
 KEEP_COMMAND: Final = "keep a command for one release, with @command(removed=True)"
 
-NOT_PAUSED: Final = (
-    "this release has no code for the active version (`oldest`), and the cluster is not paused."
-    " Unless all members start together, its reads take the earlier values for its own, and it"
-    " stops at the next command. To deploy it one by one, begin with `rafthttp release pause`"
-)
-
 
 class LackingCommandError(ReplicaFailedError):
     """The log has a call of an active command that this program has deleted."""

@@ -227,6 +227,23 @@ def list_warnings(rules: ActiveRules) -> list[str]:
     return warnings
 
 
+def warn_of_half_a_pause(rules: ActiveRules, *, is_paused: bool) -> str | None:
+    """Warn of a release that converts values with only one of a pause and a raised `oldest`."""
+    if not rules.needs_trial or rules.is_too_old is is_paused:
+        return None
+    if is_paused:
+        return (
+            "the cluster is paused, but the `oldest` of this release allows the active version. So"
+            " its reads and tasks see the earlier values until the activation. Unless it has code"
+            " for those, raise `oldest` to its `version`"
+        )
+    return (
+        "this release has no code for the active version (`oldest`), and the cluster is not paused."
+        " Unless all members start together, its reads take the earlier values for its own, and it"
+        " stops at the next command. To deploy it one by one, begin with `rafthttp release pause`"
+    )
+
+
 def _check_new_defaults(rules: Rules) -> None:
     """Refuse defaults that no later process would have, unless the data have them already."""
     varying = VaryingDefaults()

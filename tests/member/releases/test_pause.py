@@ -379,6 +379,9 @@ async def test_the_end_of_a_hold_without_a_new_release_says_that_the_pause_goes_
         await release(nodes.running[0], "pause")
         code, text = await release(nodes.running[0], "activate")
         assert (code, "still paused. To go on, run `rafthttp release resume`" in text) == (0, True)
+        await release(nodes.running[0], "hold")
+        code, text = await release(nodes.running[0], "resume")
+        assert (code, "is still held" in text) == (0, True)
 
 
 @pytest.mark.slow

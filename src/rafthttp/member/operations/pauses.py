@@ -213,7 +213,10 @@ async def _resume(agreement: Agreement) -> ForwardResponse:
         _check_active_rules(reports, agreement.hold.report().active_version)
         await pause.end(index)
     advice = "Start it with a release that has the rules of the active one"
-    return _respond(["The cluster is no longer paused", *(f"{one}. {advice}" for one in failures)])
+    lines = ["The cluster is no longer paused", *(f"{one}. {advice}" for one in failures)]
+    if any(report.release.is_held for report in reports.values()):
+        lines.append("The active release is still held, until `rafthttp release activate`")
+    return _respond(lines)
 
 
 def _check_active_rules(reports: _Reports, active_version: int) -> None:
@@ -229,7 +232,7 @@ def _check_active_rules(reports: _Reports, active_version: int) -> None:
             409,
             f"the cluster is still paused, because the release on {', '.join(lacking)} lacks the"
             f" rules of the active version {active_version} (`oldest`). Roll it back first. Or"
-            " start it on all members, and its activation ends the pause",
+            " let its activation end the pause: `rafthttp release wait` says what that waits for",
         )
 
 

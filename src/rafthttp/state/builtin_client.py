@@ -11,6 +11,7 @@ from rafthttp.state.calls import StateCalls
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.replica.rules import OR_HELD
 from rafthttp.state.sessions.attempts import urgently
+from rafthttp.state.sessions.pause_wait import PauseWait
 
 _P = ParamSpec("_P")
 _R = TypeVar("_R")
@@ -45,6 +46,11 @@ class ClusterClient(Generic[_State_co]):
     def applied_index(self) -> int:
         """The log index of the last command that this process's copy has."""
         return self.fsm.history.index
+
+    def new_pause_wait(self) -> PauseWait:
+        """Return the `PauseWait` for a run that begins now."""
+        fsm = self.fsm
+        return PauseWait(lambda: fsm.is_paused, lambda: fsm.cluster.resumed_index)
 
     def is_active(self, command: Callable[..., Any]) -> bool:
         """Return whether this copy shows that every member knows a command of the library."""

@@ -94,6 +94,12 @@ def pays():
         shop_clients[0].call(CentShop.add, 1)
 
 
+async def pays_in_a_group():
+    runs.append("pays")
+    async with asyncio.TaskGroup() as group:
+        group.create_task(asyncio.to_thread(shop_clients[0].call, CentShop.add, 1))
+
+
 def plain():
     runs.append("plain")
 
@@ -108,7 +114,7 @@ def backend(monkeypatch):
     aliases = {"default": default, "open": default | {"QUEUES": []}}
     monkeypatch.setitem(vars(task_backends), "settings", aliases)
     functions = (echo, doubled, fails_once, misbehaves, held, sends, serves, serves_on_loop, pays)
-    for function in functions:
+    for function in (*functions, pays_in_a_group):
         task = base.task(takes_context=function is fails_once)(function)
         monkeypatch.setattr(THIS, function.__name__, task)
     runs.clear()
@@ -500,13 +506,14 @@ def test_a_worker_that_stops_during_an_outage_leaves_its_task_in_the_queue(backe
 
 @pytest.mark.slow
 @pytest.mark.varying
+@pytest.mark.parametrize("task_name", ["pays", "pays_in_a_group"])
 async def test_a_task_waits_in_a_pause_and_a_stop_puts_it_back_without_an_attempt(
-    backend, monkeypatch
+    backend, monkeypatch, task_name
 ):
     monkeypatch.setattr(tasks_worker, "_STOP_SECONDS", 3600)
 
     def stop_while_waiting():
-        result = pays.enqueue()
+        result = getattr(THIS, task_name).enqueue()
         with working(backend) as worker:
             wait_until(lambda: worker._pause_wait.calls)
         result.refresh()

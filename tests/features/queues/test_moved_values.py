@@ -292,3 +292,11 @@ def test_a_value_that_has_maybe_moved_may_have_a_class_that_nothing_else_uses():
     members.deploy(migrated_by_steps(second, lambda order: order))
     members.activate()
     assert read(members, task_of(second), last_body(members)) == (second(1, Address("Leeds")),)
+
+
+def test_a_reader_may_lack_a_retyped_attribute_that_has_its_default():
+    make_model = ORDER_MAKERS["model"]
+    with_tip = make_model(int, tip=Annotated[bytes | str, Was(int, convert=str)])
+    without_tip = make_model(int)
+    body = write_broadcast(with_tip(price=1))
+    assert build_value_reader(without_tip)(body) == without_tip(price=1)

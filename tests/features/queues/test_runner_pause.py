@@ -114,6 +114,28 @@ def test_a_task_that_fails_by_a_pause_runs_again_only_after_it(shops, runs, work
     shops.loop.run(main())
 
 
+@pytest.mark.parametrize("lock_seconds", [None, 0.1])
+def test_a_task_that_waits_for_the_lock_of_a_paused_one_loses_no_attempt(shops, runs, lock_seconds):
+    async def work(node, command, amount):
+        async with node.lock("account", timeout=lock_seconds if len(runs) == 2 else None):
+            await node.call(command, amount)
+            await asyncio.sleep(0.3)
+
+    def queue():
+        return shops.state.message_queues["task/pay"]
+
+    async def main():
+        shops.work = work
+        await begin_waiting_task(shops, runs)
+        await shops.on(0, lambda node: node.enqueue("pay", 100))
+        await asyncio.sleep(0.6)  # the pause ends before the second task's second has passed
+        await shops.on(0, end_pause)
+        await shops.hosts.until(lambda: queue().done + queue().failures >= 2, "both have ended")
+        assert (queue().failures, await shops.total()) == (0, 1000)
+
+    shops.loop.run(main())
+
+
 def test_an_error_after_the_pause_counts_although_the_task_has_waited(shops, runs):
     async def work(*call):
         await Node.call(*call)

@@ -142,3 +142,14 @@ def test_helpers_constants_and_libraries_leave_no_doubt(migrate):
 def test_a_special_method_of_a_stored_class_runs_without_its_name():
     assert may_call_unsearched(lambda guest: f"{guest}", [Printed])
     assert not may_call_unsearched(lambda guest: f"{guest}", [Address])
+
+
+def test_a_class_whose_module_is_no_text_can_be_searched():
+    class Contract:  # as the interfaces of zope
+        __module__ = property(lambda _: "contracts")
+
+        def check(self, guest):
+            move(guest)
+
+    contract = Contract()
+    assert may_call_unsearched(lambda guest: contract.check(guest), SHOP_CLASSES)

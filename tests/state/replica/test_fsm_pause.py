@@ -28,7 +28,9 @@ def test_a_pause_refuses_later_commands_until_its_end_and_outlasts_a_restart():
     index = members.call(ClusterState.begin_pause)
     assert members.call(ClusterState.begin_pause) == index
     members.deploy(CentShop)
-    with pytest.raises(RefusedCommand, match="paused for a release, and nothing was done"):
+    with pytest.raises(
+        RefusedCommand, match="paused for a release, and this attempt has done nothing"
+    ):
         members.call(CentShop.add, 100)
     assert members.call(CentShop.total) == 450
     members.call(ClusterState.end_pause, index)

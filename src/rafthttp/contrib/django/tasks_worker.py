@@ -353,7 +353,10 @@ class DjangoWorker:
             self._finish_task(record | {"status": "SUCCESSFUL", "value": value})
         except (_StoppedInOutageError, RunPutBack):
             raise
-        except BaseException as error:  # noqa: BLE001 - even `sys.exit` ends only its own task
+        except BaseException as error:  # even `sys.exit` ends only its own task
+            for stop in (_StoppedInOutageError, RunPutBack):
+                if isinstance(error, BaseExceptionGroup) and error.subgroup(stop):
+                    raise stop from error  # the task has made its call in a `TaskGroup`
             span.note_failure(type(error))
             # Django logs the exception that is being handled, so the task must finish in here.
             self._finish_task(_make_failed_record(record, error))

@@ -211,11 +211,11 @@ class FunctionCall(ABC):
     async def _outlast_pause(self, task: asyncio.Task[None]) -> bool:
         """Wait while a pause holds the call up. Return whether one has taken any of its time."""
         pause_wait = self.pause_wait
-        if not (pause_wait.has_waited or pause_wait.holds_run):
+        if not pause_wait.has_lost_time:
             return False
         while self._is_busy(task) and pause_wait.holds_run:
             await self._wait(task, _PAUSE_LOOK_SECONDS)
-        pause_wait.has_waited = False
+        pause_wait.restart_time()
         return True
 
     async def _wait(self, task: asyncio.Task[None], seconds_max: float) -> None:

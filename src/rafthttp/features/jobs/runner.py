@@ -32,7 +32,6 @@ from rafthttp.raft.errors import ConfigError, LockLostError, RaftError, one_line
 from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.support.log_limit import LogLimit
 from rafthttp.state.builtin_client import ClusterClient
-from rafthttp.state.sessions.pause_wait import PauseWait
 from rafthttp.support.supervisor import BackgroundTasks
 
 _log: Final = logging.getLogger("rafthttp.jobs")
@@ -229,7 +228,7 @@ class JobRunner:
         job, self._failures = self.job, permit.failures
         thread_tries = 0
         while True:
-            pause_wait = PauseWait(lambda: self._cluster.fsm.is_paused)
+            pause_wait = self._cluster.new_pause_wait()
             call = JobCall(job, lock, self._time_of(due, permit.zone), pause_wait)
             began = time.monotonic()
             with around_run(FunctionRun(job.name, call)):

@@ -24,9 +24,13 @@ from rafthttp.state.values.table import ClassTable
 
 
 def note_earlier_types(parts: Parts, table: ClassTable) -> None:
-    """Give each retyped attribute of a message's pydantic classes its earlier type as meaning."""
+    """Give each retyped attribute that a message uses its earlier type as meaning.
+
+    An attribute with its default stays unlisted, so that a reader may lack it.
+    """
     for class_name, used in parts.items():
-        used.update(_find_earlier_types(table.classes[class_name]))
+        earlier_types = _find_earlier_types(table.classes[class_name])
+        used.update({name: earlier_types[name] for name in used.keys() & earlier_types.keys()})
 
 
 def check_noted_types(

@@ -229,7 +229,7 @@ class TaskRunner:
             self._consumer.requeue(delivery.number)
             return
         task = self._tasks_by_queue[delivery.queue]
-        pause_wait = PauseWait(lambda: self._fsm.is_paused)
+        pause_wait = self._cluster.new_pause_wait()
         run = self._tasks.start(
             f"runs the task {task.signature.name}",
             self._run_or_give_back(task, delivery, pause_wait),

@@ -77,8 +77,9 @@ def oldest_refusal(cause: str) -> str:
 def paused_error() -> PausedError:
     """Return the error for a command or a read that a pause refuses."""
     return PausedError(
-        "the application is paused for a release, and nothing was done. Try again soon. The pause"
-        " ends when the new release is active, or with `rafthttp release resume`"
+        "the application is paused for a release, and this attempt has done nothing. Try again"
+        " soon, with the same idempotency key if the call has one. The pause ends when the new"
+        " release is active, or with `rafthttp release resume`"
     )
 
 

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 
-from rafthttp.raft.errors import PausedError
+from rafthttp.raft.errors import PausedError, TimedOutError
 from rafthttp.support.waiters import Waiters
 
 
@@ -26,16 +26,24 @@ class PauseWait:
 
     Args:
         is_paused: returns whether this process's copy shows a pause. Any thread may call it.
+        resumed_index: returns where that copy shows the end of the last pause.
 
     Attributes:
         calls: each call is in this set from its first wait for the pause until it ends.
-        has_waited: whether a call has waited since the runner last cleared this.
+        has_waited: whether a call has waited since `restart_time`.
         is_stopped: whether the process stops, so that no call may wait.
         has_put_back: whether a call has raised `RunPutBack`.
     """
 
-    def __init__(self, is_paused: Callable[[], bool] = lambda: False) -> None:
+    def __init__(
+        self,
+        is_paused: Callable[[], bool] = lambda: False,
+        resumed_index: Callable[[], int] = lambda: 0,
+    ) -> None:
         self.is_paused = is_paused
+        self._resumed_index = resumed_index
+        self._first_resumed_index = resumed_index()
+        self._timed_resumed_index = self._first_resumed_index
         self.calls: set[object] = set()
         self.has_waited = False
         self.is_stopped = False
@@ -47,10 +55,27 @@ class PauseWait:
         """Whether its own call waits, or there is a pause, in which it may wait for another run."""
         return bool(self.calls) or self.is_paused()
 
+    @property
+    def has_lost_time(self) -> bool:
+        """Whether a pause may have taken any of the run's time since `restart_time`."""
+        has_resumed = self._resumed_index() != self._timed_resumed_index
+        return self.has_waited or self.holds_run or has_resumed
+
+    def restart_time(self) -> None:
+        """Note that the run gets its whole time again."""
+        self.has_waited = False
+        self._timed_resumed_index = self._resumed_index()
+
     def explains(self, error: BaseException) -> bool:
-        """Return whether a pause that still lasts is the likely cause of a run's error."""
-        is_refusal = isinstance(error, PausedError) or isinstance(error.__cause__, PausedError)
-        return (is_refusal or self.has_waited) and self.is_paused()
+        """Return whether a pause is the likely cause of a run's error.
+
+        That includes any timeout, because the run may have waited for the lock of a paused one.
+        But once a command has waited and gone through, another run would repeat it.
+        """
+        if self.is_paused():
+            return self.has_waited or _is_refusal_or_timeout(error)
+        has_resumed = self._resumed_index() != self._first_resumed_index
+        return has_resumed and not self.has_waited and _is_refusal_or_timeout(error)
 
     def stop(self) -> None:
         """Let each call that waits, now or later, raise `RunPutBack`."""
@@ -70,3 +95,10 @@ class PauseWait:
         with suppress(TimeoutError):
             async with asyncio.timeout(seconds):
                 await self._stopping.until(lambda: self.is_stopped)
+
+
+def _is_refusal_or_timeout(error: BaseException) -> bool:
+    kinds = (PausedError, TimedOutError, TimeoutError)
+    if isinstance(error, BaseExceptionGroup):
+        return any(map(_is_refusal_or_timeout, error.exceptions))
+    return isinstance(error, kinds) or isinstance(error.__cause__, kinds)

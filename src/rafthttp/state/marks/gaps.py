@@ -18,7 +18,7 @@ import msgspec
 from rafthttp.state.encoding.part_places import Place, type_tags
 from rafthttp.state.marks.constructors import keeps_new_default
 from rafthttp.state.marks.fit import Fit
-from rafthttp.state.marks.mentions import READING_ALL, find_mentions
+from rafthttp.state.marks.mentions import READING_ALL, MentionSearch
 from rafthttp.state.marks.pending_parts import find_all_parts
 from rafthttp.state.marks.shapes import Shapes
 from rafthttp.state.values.annotations.declared import is_validated, pydantic_config
@@ -188,9 +188,9 @@ class _GapSearch:
     @cached_property
     def _mentions(self) -> dict[str, set[str]]:
         definition = self._fit.definition
-        classes = [definition.machine, *self._classes]
+        search = MentionSearch([definition.machine, *self._classes])
         return {
-            name: find_mentions(method.function, classes)
+            name: search.find_names(method.function)
             for name, method in definition.methods.items()
             if method.is_query or name in self._fit.active.commands
         }

@@ -84,7 +84,8 @@ def test_a_default_changes_at_the_activation():
 
 
 @pytest.mark.parametrize(
-    ("number", "earlier", "advice"), [(1, "EUR", "raise `version`"), (2, "CHF", "the earlier one")]
+    ("number", "earlier", "advice"),
+    [(1, "EUR", "raise `version`"), (2, "CHF", "its mark the earlier default")],
 )
 def test_a_new_default_needs_a_higher_version_and_the_right_mark(number, earlier, advice):
     with pytest.raises(ReplicaFailedError, match=advice):

@@ -244,12 +244,9 @@ class Point:
     def __init__(self, text):
         self.text = text.text if isinstance(text, Point) else text
 
-    def __str__(self):
-        return self.text
-
 
 async def test_values_that_only_pydantic_can_write_are_told_apart():
-    custom = Annotated[Point, PlainValidator(Point), PlainSerializer(str)]
+    custom = Annotated[Point, PlainValidator(Point), PlainSerializer(lambda point: point.text)]
     first = ORDER_MAKERS["model"](custom)
     second = ORDER_MAKERS["model"](custom, note=str)
     old = desk_of(first)

@@ -38,6 +38,41 @@ def test_a_child_that_lives_on_hides_no_end(tmp_path):
     assert output == "True\nFalse b''\n"
 
 
+ODD_FILES = """
+import itertools, os, socket, sys
+from rafthttp.raft.support.forks import keep_from_children
+
+class Unfindable:
+    hashes = itertools.count()
+    def __hash__(self): return next(self.hashes)
+    def fileno(self): return -1
+
+class Broken:
+    def fileno(self): raise AttributeError
+
+errors = []
+sys.unraisablehook = lambda report: errors.append(report.exc_type.__name__)
+kind = {"unfindable": Unfindable, "broken": Broken}[sys.argv[1]]
+lifeline, member = socket.socketpair()
+kept = [keep_from_children(one) for one in (kind(), lifeline, kind())]
+if os.fork() == 0:
+    try:
+        lifeline.send(b"child")
+    except OSError:
+        print("disconnected", *errors, flush=True)
+    os._exit(0)
+os.wait()
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("kind", "reported"), [("unfindable", []), ("broken", ["AttributeError"])])
+def test_one_odd_entry_leaves_a_child_no_other_connection(kind, reported):
+    command = [sys.executable, "-c", ODD_FILES, kind]
+    output = Program.check_output(command, text=True, timeout=TIMEOUT_SECONDS)
+    assert output.split() == ["disconnected", *reported]
+
+
 PORTS = """
 import asyncio, importlib, os, socket, sys
 from rafthttp import Node

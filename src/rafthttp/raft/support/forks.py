@@ -12,7 +12,7 @@ import socket
 import threading
 import weakref
 from collections.abc import Generator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from typing import Final, Protocol, TypeVar
 
 
@@ -54,14 +54,19 @@ def _disconnect_in_child() -> None:
     if not _parent_only_files or threading.get_ident() in _spawning_threads:
         return
     # The objects will close their descriptors, so these numbers must not be given out again.
-    with socket.socket(socket.AF_UNIX) as unconnected:
+    # The stack makes every call, even if one raises.
+    with socket.socket(socket.AF_UNIX) as unconnected, ExitStack() as stack:
         for opened, find_loop in list(_parent_only_files.items()):
             loop = None if find_loop is None else find_loop()
             if loop is not None and not loop.is_running():
                 continue
-            del _parent_only_files[opened]
-            with suppress(OSError, ValueError):  # it is closed
-                os.dup2(unconnected.fileno(), opened.fileno(), inheritable=False)
+            _parent_only_files.pop(opened, None)  # its entry may have gone since it was listed
+            stack.callback(_disconnect, opened, unconnected)
+
+
+def _disconnect(opened: _OpenFile, unconnected: socket.socket) -> None:
+    with suppress(OSError, ValueError):  # it is closed
+        os.dup2(unconnected.fileno(), opened.fileno(), inheritable=False)
 
 
 if hasattr(os, "register_at_fork"):

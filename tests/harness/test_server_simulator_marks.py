@@ -91,6 +91,7 @@ def test_callers_and_tasks_get_their_values_though_the_leader_dies_in_the_pause(
 @pytest.mark.wide
 @pytest.mark.parametrize("moment", ["pause", "resume", "trial", "write", "activation"])
 @pytest.mark.parametrize("strike", ["kill leader", "kill all"])
+@pytest.mark.timeout(900)  # several seeds
 def test_a_paused_release_outlasts_a_kill_at_each_step(strike, moment) -> None:
     step = MarkedStep(("split", "unit"), "paused", "crash", strike=strike, moment=moment)
     events = [f"strike: {strike}", "PausedError", "task waits through: unit"]

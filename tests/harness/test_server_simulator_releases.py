@@ -45,7 +45,7 @@ def test_another_limit_changes_no_acknowledged_order(step: Step) -> None:
 @pytest.mark.parametrize(
     "seeds",
     [
-        pytest.param(range(12), marks=pytest.mark.slow),
+        pytest.param(range(12), marks=[pytest.mark.slow, pytest.mark.timeout(900)]),
         pytest.param(range(12, 500), marks=pytest.mark.soak),
     ],
     ids=str,
@@ -82,6 +82,7 @@ def test_every_copy_that_answers_has_every_acknowledged_effect(seeds: range) -> 
     ],
     ids=["ways out", "hidden", "careless", "kept"],
 )
+@pytest.mark.timeout(900)  # several seeds
 def test_the_cluster_heals_after_each_limit_and_way_out(step: Step, cases: set[str]) -> None:
     run_until_seen(lambda seed: simulate_releases(seed, [step]).seen, cases)
 

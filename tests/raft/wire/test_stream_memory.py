@@ -92,6 +92,7 @@ _LARGE_REQUESTS: dict[str, Callable[[int], bytes]] = {
 
 
 @pytest.mark.wide
+@pytest.mark.timeout(900)  # it traces every allocation of up to 200,000 pieces
 @settings(deadline=None, max_examples=60)
 @given(
     st.sampled_from(sorted(_LARGE_REQUESTS)),

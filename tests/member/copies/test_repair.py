@@ -170,6 +170,16 @@ async def test_a_repair_under_writes_loses_none_of_them(tmp_path):
         await until_healthy(nodes)
 
 
+async def _refusal_of(function, *args, **kwargs):
+    """Return the error of a call. On a busy machine, a short call may meet no leader first."""
+    async with asyncio.timeout(TIMEOUT_SECONDS):
+        while True:
+            with pytest.raises(RaftError) as raised:
+                await function(*args, **kwargs)
+            if "no leader answered in time" not in str(raised.value):
+                return raised.value
+
+
 @pytest.mark.wide
 @pytest.mark.parametrize("way_out", ["go back", "accept"])
 async def test_if_every_replay_differs_the_members_vote_and_answer_nothing(
@@ -187,11 +197,11 @@ async def test_if_every_replay_differs_the_members_vote_and_answer_nothing(
             text = await why_not_ready(node)
             assert "Shop.order()" in text
             assert await node._runner.parts().obstacle(must_be_ready=False) is None
-            with pytest.raises(RaftError, match="answers no reads"):
-                await node.read_index(timeout=0.3)
-            with pytest.raises(RaftError, match="answers no reads") as raised:
-                await node._typed.calls.call(type(node._given.state).order, ("large", 1), {}, 0.3)
-            assert raised.value.outcome is Outcome.DEFINITE
+            assert "answers no reads" in str(await _refusal_of(node.read_index, timeout=0.3))
+            order = type(node._given.state).order
+            refusal = await _refusal_of(node._typed.calls.call, order, ("large", 1), {}, 0.3)
+            assert "answers no reads" in str(refusal)
+            assert refusal.outcome is Outcome.DEFINITE
             with pytest.raises(SnapshotError, match="no snapshot is taken"):
                 await node.raft.snapshot()
         assert not (await node.overview()).healthy

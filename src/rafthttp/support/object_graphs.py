@@ -5,7 +5,7 @@ from __future__ import annotations
 import gc
 import threading
 from collections import OrderedDict, deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from itertools import chain, compress, repeat
 from operator import eq, length_hint
@@ -100,9 +100,15 @@ def _take_unshared(values: list[Any]) -> list[Any]:
         values[:] = [one for one in values if type(one) not in SCALARS]
     distinct = dict(zip(map(id, values), values, strict=True))
     values.clear()
-    distinct[0] = object()  # its reference count is that of an unshared object
-    counts = list(map(getrefcount, distinct.values()))
-    return list(compress(distinct.values(), map(eq, counts, repeat(counts.pop()))))
+    return list(compress(distinct.values(), are_unshared(distinct)))
+
+
+def are_unshared(by_id: dict[int, Any]) -> Iterator[bool]:
+    """Return for each object of a dictionary whether nothing else refers to it."""
+    by_id[0] = object()  # its reference count is that of an unshared object
+    counts = list(map(getrefcount, by_id.values()))
+    del by_id[0]
+    return map(eq, counts, repeat(counts.pop()))
 
 
 def _of_classes(values: list[Any], bases: tuple[type, ...]) -> Iterable[Any]:

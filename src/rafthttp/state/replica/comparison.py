@@ -22,7 +22,7 @@ from __future__ import annotations
 import math
 import sys
 import time
-from collections import OrderedDict, defaultdict, deque
+from collections import OrderedDict, deque
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from itertools import islice
@@ -30,6 +30,7 @@ from typing import Any, Final, TypeAlias
 
 from rafthttp.state.builtin.feature_state import FeatureState
 from rafthttp.state.replica.active_rules import ActiveRules
+from rafthttp.state.replica.met_objects import MetObjects, Unread, ValuePath
 from rafthttp.state.replica.rules import Rules
 from rafthttp.state.values.checksums import (
     FILLED_MAX,
@@ -48,7 +49,6 @@ from rafthttp.support.object_graphs import discard
 COMPARE: Final = "raft.compare"
 
 Part: TypeAlias = list[int]
-_Path: TypeAlias = tuple[int, ...]
 
 WORK_MAX = 4000
 """Work for one entry, where a scalar counts as 1. Not `Final`, so that tests can lower it."""
@@ -60,9 +60,6 @@ _ITEM_VALUES_MAX: Final = 24
 """A copy reads so many values in an item, and cuts off the rest."""
 _TEXT_PIECE: Final = 256
 """Longer text is a sequence of pieces of this length."""
-_TEXTS: Final = (str, bytes)
-_FINGERPRINT_LENGTH: Final = 64 << 10
-"""So much of a text is hashed, to tell it from a freed one that had its id."""
 _WINDOW_MIN: Final = 2048
 """A copy takes at least so many items from a dictionary after it has skipped to a position."""
 _ORDERED_REACH = 10_000
@@ -141,7 +138,7 @@ class _OrderedKeys:
 class _TooFarError(Exception):
     """The leader must not name a position in the container with this path."""
 
-    def __init__(self, path: _Path) -> None:
+    def __init__(self, path: ValuePath) -> None:
         self.path = path
 
 
@@ -153,7 +150,7 @@ class _Container:
         window: the positions that were last skipped to.
     """
 
-    def __init__(self, table: ClassTable, path: _Path, value: Any, content: Opened) -> None:
+    def __init__(self, table: ClassTable, path: ValuePath, value: Any, content: Opened) -> None:
         self.table, self.path = table, path
         self.label, self.keys, self.items = content
         self.size = len(self.items)
@@ -207,8 +204,8 @@ class _PartReader:
 
     Args:
         rules: of the copy to read.
-        covered: on the leader, the objects whose keys and items were all read or cut off. The
-            reader adds to them. They have no effect on `found` or `work`.
+        met: on the leader, the objects of the sweep so far. The reader adds those that it
+            covers. They have no effect on `found` or `work`.
 
     Attributes:
         found: the labels, lengths and scalars that were read.
@@ -218,12 +215,12 @@ class _PartReader:
         cut_off: on the leader, the new objects that did not fit, with their paths.
     """
 
-    def __init__(self, rules: ActiveRules, covered: _Objects | None = None) -> None:
+    def __init__(self, rules: ActiveRules, met: MetObjects | None = None) -> None:
         self.found: list[Any] = []
         self.work = 0
         self.work_max = sys.maxsize
-        self.cut_off: list[tuple[Any, _Path]] = []
-        self._covered = covered
+        self.cut_off: list[tuple[Any, ValuePath]] = []
+        self._met = met
         self._skip_work = 0
         self._opened: dict[tuple[int, int], tuple[Any, Opened]] = {}
         """Saves time only: an object counts as the same work each time."""
@@ -267,7 +264,7 @@ class _PartReader:
         """Return the key and the item at a position, or None for each that does not exist."""
         if not 0 <= position < container.size:
             return None, None
-        if self._covered is not None and container.is_too_far(position):
+        if self._met is not None and container.is_too_far(position):
             raise _TooFarError(container.path)
         if position not in container.window:
             if container.keys is None and not isinstance(container.items, deque):
@@ -298,9 +295,9 @@ class _PartReader:
             self.found.append(root)
             return
         table, found, left = container.table, self.found, _ITEM_VALUES_MAX
-        covered = self._covered
+        met = self._met
         # A row has no path if the leader has already dealt with everything below it.
-        rows: list[tuple[_Path | None, bool, int, Collection[Any]]] = [
+        rows: list[tuple[ValuePath | None, bool, int, Collection[Any]]] = [
             (container.path, False, step, [root])
         ]
         for path, are_keys, first, row in rows:
@@ -320,45 +317,18 @@ class _PartReader:
                 if not count:
                     continue
                 inner = None
-                if covered is not None and path is not None and value not in covered:
+                if met is not None and path is not None and not met.is_covered(value):
                     inner = (*path, ~position if are_keys else position)
                     if count > left:
                         self.cut_off.append((value, inner))
                     else:
-                        covered.add(value)
+                        met.cover(value, inner)
                 if count > left:
                     continue
                 left -= count
                 if keys is not None:
                     rows.append((inner, True, 0, keys))
                 rows.append((inner, False, 0, items))
-
-
-class _Objects:
-    """A set of objects by identity. It has many small tables: a large one pauses when it grows."""
-
-    def __init__(self) -> None:
-        self._tables = defaultdict[int, dict[int, Any]](dict)
-        self._fingerprints = defaultdict[int, dict[int, int]](dict)
-
-    def add(self, value: Any) -> None:
-        """Add an object, and keep it alive so that no other object gets its id.
-
-        A text is not kept alive: commands may replace a whole cache during one sweep.
-        """
-        if type(value) in _TEXTS:
-            self._fingerprints[id(value) >> 18][id(value)] = _fingerprint(value)
-        else:
-            self._tables[id(value) >> 18][id(value)] = value
-
-    def __contains__(self, value: Any) -> bool:
-        if type(value) in _TEXTS:
-            return self._fingerprints[id(value) >> 18].get(id(value)) == _fingerprint(value)
-        return id(value) in self._tables[id(value) >> 18]
-
-
-def _fingerprint(text: str | bytes) -> int:
-    return hash((len(text), text[:_FINGERPRINT_LENGTH]))
 
 
 def _uncompared_positions(rules: ActiveRules, number: int) -> Collection[int]:
@@ -379,13 +349,13 @@ class StateDivider:
     """
 
     def __init__(self, rules: ActiveRules) -> None:
-        self._waiting: deque[tuple[Any, _Path, int]] = deque(
-            (None, (number,), sys.maxsize) for number in range(len(rules.of))
-        )
-        """What is not done: the object (None if begun or a text), its path, the end of the rest."""
-        self._met = _Objects()
-        """Objects that are or were in `_waiting`."""
-        self._covered = _Objects()
+        self._waiting = deque(Unread((number,)) for number in range(len(rules.of)))
+        libraries = {
+            number
+            for number, one in enumerate(rules.of.values())
+            if isinstance(one.machine, FeatureState)
+        }
+        self._met = MetObjects(libraries)
 
     def next_parts(self, rules: ActiveRules, seconds: float = math.inf) -> list[Part]:
         """Return the parts for the next entry, or none at the end.
@@ -395,24 +365,28 @@ class StateDivider:
             seconds: how long a copy should read for the entry, because equal work is slower for
                 some classes. The time to skip to the first item comes on top.
         """
+        self._met.forget_removed()
         parts: list[Part] = []
         began = time.perf_counter()
         end = math.inf
-        reader, waiting, skipped = _PartReader(rules, self._covered), self._waiting, 0
+        reader = _PartReader(rules, self._met)
+        waiting = self._waiting
+        skipped = 0
         while waiting and reader.work < reader.work_max and time.perf_counter() < end:
-            value, (number, *path), stop = waiting[0]
-            if value in self._covered:
+            unread = waiting[0]
+            number, *path = unread.path
+            if unread.is_needless:
                 waiting.popleft()
                 skipped += 1
                 if skipped > _STEP_OBJECTS:
                     return parts or [[number, 0, 0]]
                 continue
             try:
-                container = reader.follow(number, path, stop)
+                container = reader.follow(number, path, unread.stop)
             except _TooFarError as error:
                 waiting.popleft()
-                if error.path == (number, *path):  # otherwise the object has moved out of reach
-                    waiting.appendleft((None, error.path, _ORDERED_REACH))
+                if error.path == unread.path:  # otherwise the object has moved out of reach
+                    waiting.appendleft(Unread(error.path, _ORDERED_REACH))
                 if parts or reader.work >= WORK_MAX:
                     return parts or [[number, 0, 0]]
                 continue
@@ -421,8 +395,8 @@ class StateDivider:
             if not parts:
                 now = time.perf_counter()
                 end = now + max(seconds, (now - began) / _SKIP_SHARE)
-            waiting.popleft()
-            stop = min(stop, container.size)
+            self._met.begin(waiting.popleft())
+            stop = min(unread.stop, container.size)
             left_out = () if path else _uncompared_positions(rules, number)
             while stop - 1 in left_out:
                 stop -= 1
@@ -434,7 +408,7 @@ class StateDivider:
                     break
             parts.append([number, start, stop, *path])
             if start:
-                waiting.appendleft((None, container.path, start))
+                waiting.appendleft(Unread(container.path, start))
             self._queue(reader.cut_off)
             reader.cut_off.clear()
         return parts
@@ -444,12 +418,12 @@ class StateDivider:
 
         The tables of a large state are large, and so may be a container that a command has dropped.
         """
-        garbage = [self._waiting, self._met, self._covered]
-        self._waiting, self._met, self._covered = deque(), _Objects(), _Objects()
+        garbage = [self._waiting, self._met]
+        self._waiting = deque()
+        self._met = MetObjects(())
         discard(garbage)
 
-    def _queue(self, cut_off: list[tuple[Any, _Path]]) -> None:
+    def _queue(self, cut_off: list[tuple[Any, ValuePath]]) -> None:
         for value, path in cut_off:
-            if value not in self._met and len(path) <= _PATH_MAX:
-                self._met.add(value)
-                self._waiting.append((None if type(value) in _TEXTS else value, path, sys.maxsize))
+            if len(path) <= _PATH_MAX and (unread := self._met.cut_off(value, path)):
+                self._waiting.append(unread)

@@ -34,6 +34,7 @@ class CacheModel:
         self.evictions = 0
         self._size_max = size_max
         self._holds = holds
+        self._small_share = size_max * (1 / 2 if holds == "sessions" else 3 / 4)
         self._ages: dict[str, int] = {}
 
     def advance(self, now: float) -> None:
@@ -49,7 +50,7 @@ class CacheModel:
         if size_of(alive) > self._size_max:
             raise EntryTooLargeError("too large")
         kept = {key: item for key, item in self.items.items() if key not in items}
-        spared = min(_small_size(kept | alive), self._size_max * 3 / 4)
+        spared = min(_small_size(kept | alive), self._small_share)
         if (
             self._holds != "results"
             and size_of(alive) - _small_size(alive) > self._size_max - spared
@@ -89,7 +90,7 @@ class CacheModel:
         if self._holds == "values":
             ages = {group: self._ages[oldest[group]] for group in large}
             large = [group for group in large if ages[group] >= max(ages.values()) / 2]
-        has_many_small = _small_size({**self.items, **coming}) > self._size_max * 3 / 4
+        has_many_small = _small_size({**self.items, **coming}) > self._small_share
         choice = (small or large) if has_many_small else (large or small)
         return oldest[max(choice, key=lambda group: (size_of(groups[group]), group))]
 

@@ -4,8 +4,13 @@ import pytest
 
 from harness.cache.copies import Copies, contents
 from rafthttp.features.cache import operations
-from rafthttp.features.cache.policies import SESSIONS, SIZE
-from rafthttp.features.cache.records import BY_AGE_SINCE, BY_SIZE_SINCE, FAIR_SESSIONS_SINCE
+from rafthttp.features.cache.policies import EVEN_SESSIONS, SIZE
+from rafthttp.features.cache.records import (
+    BY_AGE_SINCE,
+    BY_SIZE_SINCE,
+    EVEN_SESSIONS_SINCE,
+    FAIR_SESSIONS_SINCE,
+)
 from rafthttp.features.cache.state import CacheState
 from rafthttp.features.cluster_state import ClusterState
 
@@ -64,14 +69,38 @@ def test_a_small_session_takes_room_from_large_ones_that_take_the_most(of_users,
 
 @pytest.mark.parametrize("rewrites", [0, 10])
 @pytest.mark.parametrize(("of_users", "of_robot"), PLACES)
-def test_large_sessions_evict_no_small_ones(of_users, of_robot, rewrites):
+def test_large_sessions_evict_no_small_ones_within_their_half(of_users, of_robot, rewrites):
     copies = Copies()
-    users = write(copies, of_users, "user", 60, SMALL, 60)
+    users = write(copies, of_users, "user", 56 - rewrites, SMALL, 60)  # each counts 267 bytes
     rewritten = dict.fromkeys(write(copies, of_robot, "own", rewrites, SMALL), bytes(SMALL))
     for number in range(30):
         cache = copies.cache.namespace(of_robot, size_max=LIMIT)
         cache.set_many({f"robot{number}": bytes(LARGE), **rewritten})
-    assert count_kept(copies, of_users, users) == 60
+    assert count_kept(copies, of_users, users) == len(users)
+
+
+@pytest.mark.parametrize(
+    ("version", "kept"),
+    [(EVEN_SESSIONS_SINCE, LIMIT // 2 // 1507), (EVEN_SESSIONS_SINCE - 1, LIMIT // 4 // 1507 + 1)],
+)
+@pytest.mark.parametrize(("of_users", "of_crawler"), PLACES)
+def test_users_take_half_of_the_room_from_a_crawler_that_has_gone(
+    monkeypatch, of_users, of_crawler, version, kept
+):
+    """Each user counts 1507 bytes. The last may evict a small session beyond the share."""
+    monkeypatch.setattr(ClusterState, "version", version)
+    copies = Copies()
+    write(copies, of_crawler, "visit", 120, SMALL, 40)
+    users = write(copies, of_users, "user", 9, LARGE)
+    assert count_kept(copies, of_users, users) == kept
+
+
+@pytest.mark.parametrize("name", ["django/counters", "django:1/counters", "limits", "pages"])
+def test_small_keys_of_other_namespaces_keep_three_quarters(name):
+    copies = Copies()
+    counters = write(copies, name, "counter", 83, SMALL, 40)  # each counts 270 bytes
+    write(copies, name, "large", 20, LARGE)
+    assert count_kept(copies, name, counters) == 83
 
 
 @pytest.mark.parametrize(
@@ -105,7 +134,14 @@ def test_entries_before_the_activation_keep_their_rule(monkeypatch, of_users, of
 @pytest.mark.slow
 @pytest.mark.varying
 @pytest.mark.parametrize(
-    "version", [BY_SIZE_SINCE - 1, BY_AGE_SINCE - 1, BY_AGE_SINCE, FAIR_SESSIONS_SINCE - 1]
+    "version",
+    [
+        BY_SIZE_SINCE - 1,
+        BY_AGE_SINCE - 1,
+        BY_AGE_SINCE,
+        FAIR_SESSIONS_SINCE - 1,
+        EVEN_SESSIONS_SINCE - 1,
+    ],
 )
 @pytest.mark.parametrize("name", ["django/sessions", "django:1/sessions"])
 def test_the_activation_evicts_nothing_and_covers_existing_namespaces(monkeypatch, name, version):
@@ -116,7 +152,7 @@ def test_the_activation_evicts_nothing_and_covers_existing_namespaces(monkeypatc
     before = list(copies.state.namespaces[name].records.items())
     copies.upgrade()
     assert list(copies.state.namespaces[name].records.items()) == before
-    assert copies.state.namespaces[name].policy == SESSIONS
+    assert copies.state.namespaces[name].policy == EVEN_SESSIONS
     assert copies.state.counts_reads(name)
     users = write(copies, name, "user", 4, LARGE)
     copies.members[1] = copies.members[1].restarted()

@@ -81,8 +81,8 @@ class Cache:
         """Return the cache with the keys of another namespace. Nothing is sent.
 
         Beyond its limit, a namespace evicts keys that were not written or read for long. Values of
-        up to 512 bytes keep three quarters of it. Only Django's namespaces for each
-        `KEY_PREFIX` share a limit; no other evicts the keys of another.
+        up to 512 bytes keep three quarters of it, or half if they are sessions. Only Django's
+        namespaces for each `KEY_PREFIX` share a limit; no other evicts the keys of another.
 
         Args:
             name: text of up to 200 characters. Namespaces do not nest.

@@ -8,7 +8,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Final
 
-from rafthttp.features.cache.policies import AGE, FIFO, SESSIONS
+from rafthttp.features.cache.policies import AGE, EVEN_SESSIONS, FIFO, OF_SESSIONS
 from rafthttp.features.cache.records import (
     NEVER,
     SIZE_BYTES_DEFAULT,
@@ -29,7 +29,6 @@ from rafthttp.features.cache.sizes import (
     list_oldest,
     peek_oldest,
     small_bytes,
-    small_share,
 )
 from rafthttp.raft.errors import EntryTooLargeError
 from rafthttp.state.expiring import Deadlines
@@ -137,7 +136,7 @@ class Namespace:
         )
         # After a limit was lowered, one command does not remove the whole excess: see `trim`.
         room = max(self.size_bytes_max, self.size_bytes) - size
-        is_fair = self.policy == SESSIONS and self.size_bytes > room
+        is_fair = self.policy in OF_SESSIONS and self.size_bytes > room
         small_growth = self._small_growth(items, now_ns) if is_fair else 0
         records = self.records
         for key, _, _ in items:
@@ -215,6 +214,11 @@ class Namespace:
         largest = self.classes.get(max(self.classes, default=0))
         return largest is not None and room * len(largest.keys) < largest.size_bytes
 
+    def small_share(self) -> int:
+        """Return how many bytes of small keys no large value displaces."""
+        parts = 2 if self.policy == EVEN_SESSIONS else 4
+        return self.size_bytes_max - self.size_bytes_max // parts
+
     def _large_size(self, items: list[tuple[str, bytes, int]], now_ns: int) -> int:
         """Return what the large keys of a write count, unless small ones would have to yield."""
         if not self.is_by_size:
@@ -230,10 +234,10 @@ class Namespace:
                     small += cost
             if (record := self.records.get(key)) and class_of(len(record)) < FIRST_LARGE:
                 small -= cost_of(key, len(record) - VALUE_AT)
-        if size <= self.size_bytes_max - small_share(self.size_bytes_max):
+        if size <= self.size_bytes_max - self.small_share():
             return size
         small += small_bytes(self.sizes())
-        if size > (room := self.size_bytes_max - min(small, small_share(self.size_bytes_max))):
+        if size > (room := self.size_bytes_max - min(small, self.small_share())):
             raise EntryTooLargeError(
                 f"the large values count as {size} bytes, and beside its small keys their"
                 f" namespace has room for {room}; nothing was changed. Raise its size_max"
@@ -319,7 +323,7 @@ class Namespace:
             self.evict(self.oldest_of(0), now_ns)
             return
         sizes = self.sizes()
-        is_large = small_bytes(sizes) + coming_small_bytes <= small_share(self.size_bytes_max)
+        is_large = small_bytes(sizes) + coming_small_bytes <= self.small_share()
         numbers = fullest_first(sizes, is_large) or fullest_first(sizes, not is_large)
         number = numbers[0]
         if self.policy == AGE and number >= FIRST_LARGE and len(numbers) > 1:

@@ -15,6 +15,10 @@ SIZE: Final = "size"
 SESSIONS: Final = "sessions"
 """As `SIZE`, but small keys take their room from small ones, if those take the most.
 Under `FAIR_SESSIONS_SINCE`, it replaces `SIZE` where a namespace `has_only_sessions`."""
+EVEN_SESSIONS: Final = "even sessions"
+"""As `SESSIONS`, but small keys keep only half of the limit from large ones, because they may be
+those of a crawler that has gone. Under `EVEN_SESSIONS_SINCE`, it replaces `SESSIONS`."""
+OF_SESSIONS: Final = (SESSIONS, EVEN_SESSIONS)
 FIFO: Final = "fifo"
 """The key that was written longest ago goes, whatever its size and its reads."""
 

@@ -12,13 +12,12 @@ from collections.abc import Container
 from typing import Final
 
 from rafthttp.features.cache.namespace import Namespace
-from rafthttp.features.cache.policies import AGE, SESSIONS
+from rafthttp.features.cache.policies import AGE, OF_SESSIONS
 from rafthttp.features.cache.sizes import (
     FIRST_LARGE,
     fairly_fullest_first,
     fullest_first,
     small_bytes,
-    small_share,
 )
 
 _PREFIXED: Final = "django:"
@@ -44,7 +43,7 @@ def highest_full_limit(spaces: list[Namespace]) -> int:
 
 def fair_bytes(space: Namespace) -> int:
     """Return what the small keys count in a pool's namespace of sessions, and 0 in any other."""
-    return small_bytes(space.sizes()) if space.pool and space.policy == SESSIONS else 0
+    return small_bytes(space.sizes()) if space.pool and space.policy in OF_SESSIONS else 0
 
 
 def make_room(
@@ -124,7 +123,7 @@ def _evict_from_age(
             freed, size = freed + cost, size - cost
         return size
 
-    small_excess = small_bytes(sizes) - small_share(writer.size_bytes_max)
+    small_excess = small_bytes(sizes) - writer.small_share()
     goals: dict[bool | None, int] = {None: excess}
     if spares_small:
         goals = {False: min(excess, small_excess), True: excess}

@@ -50,6 +50,8 @@ BY_AGE_SINCE: Final = 13
 """From this version on, each namespace has an eviction policy, and reads count."""
 FAIR_SESSIONS_SINCE: Final = 15
 """From this version on, namespaces of sessions have the policy `SESSIONS`."""
+EVEN_SESSIONS_SINCE: Final = 17
+"""From this version on, they have the policy `EVEN_SESSIONS`."""
 LEAP_NS: Final = 2 * 10**9
 """How far the clock of one leader can move the time in the log ahead (`clock.py`)."""
 CLOCKS_MIN: Final = 3

@@ -2,8 +2,8 @@
 
 Each class has values of up to twice the size of the one before. The fullest class loses its oldest
 key, so a flood of values displaces its own kind. Small keys, such as counters, lockouts and
-one-time codes, yield only while they take more than three quarters of the limit. With the policy
-`SESSIONS`, they also yield to other small keys while they take more than any large class.
+one-time codes, yield only while they take more than `Namespace.small_share`. Among sessions, they
+also yield to other small keys while they take more than any large class.
 
 Under `BY_AGE_SINCE`, a key above class 0 has a *stamp*: how many bytes had been written to its
 namespace or pool at its last write or reported read. Its *age* is the bytes that were written
@@ -104,11 +104,6 @@ def peek_oldest(oldest: dict[str, None]) -> str:
 def class_of(record_size: int) -> int:
     """Return the size class of a record."""
     return max((record_size - VALUE_AT - 2) >> 7, 0).bit_length()
-
-
-def small_share(limit: int) -> int:
-    """Return how many bytes of small keys no large value displaces."""
-    return limit - limit // 4
 
 
 def small_bytes(sizes: dict[int, int]) -> int:

@@ -8,11 +8,21 @@ from typing import Protocol
 
 from rafthttp.features.cache import operations, pools
 from rafthttp.features.cache.namespace import ON_EVICTION, Namespace
-from rafthttp.features.cache.policies import AGE, FIFO, SESSIONS, SIZE, has_only_sessions, policy_of
+from rafthttp.features.cache.policies import (
+    AGE,
+    EVEN_SESSIONS,
+    FIFO,
+    OF_SESSIONS,
+    SESSIONS,
+    SIZE,
+    has_only_sessions,
+    policy_of,
+)
 from rafthttp.features.cache.records import (
     BY_AGE_SINCE,
     BY_SIZE_SINCE,
     CLOCKS_MIN,
+    EVEN_SESSIONS_SINCE,
     FAIR_SESSIONS_SINCE,
     LEAP_NS,
     NAMESPACES_MAX,
@@ -41,6 +51,12 @@ def _recognize_sessions(name: str, space: Namespace) -> None:
     """Go on with the rule of `FAIR_SESSIONS_SINCE`. This looks at no key, and removes none."""
     if space.policy == SIZE and has_only_sessions(name):
         space.policy = SESSIONS
+
+
+def _even_out_sessions(space: Namespace) -> None:
+    """Go on with the rule of `EVEN_SESSIONS_SINCE`. This looks at no key, and removes none."""
+    if space.policy == SESSIONS:
+        space.policy = EVEN_SESSIONS
 
 
 class CacheState(Expiring, FeatureState):
@@ -75,6 +91,9 @@ class CacheState(Expiring, FeatureState):
         if earlier_version < FAIR_SESSIONS_SINCE <= self._active_version:
             for name, space in self.namespaces.items():
                 _recognize_sessions(name, space)
+        if earlier_version < EVEN_SESSIONS_SINCE <= self._active_version:
+            for space in self.namespaces.values():
+                _even_out_sessions(space)
 
     def _adopt_policy(self, name: str, space: Namespace) -> None:
         space.adopt_policy(policy_of(name))
@@ -200,7 +219,10 @@ class CacheState(Expiring, FeatureState):
             self._adopt_policy(change.namespace, space)
             if self.entry.version >= FAIR_SESSIONS_SINCE:
                 _recognize_sessions(change.namespace, space)
-        if type(change) is operations.Hit and space.policy in (AGE, SESSIONS) and not space.pool:
+            if self.entry.version >= EVEN_SESSIONS_SINCE:
+                _even_out_sessions(space)
+        is_hit = type(change) is operations.Hit
+        if is_hit and space.policy in (AGE, *OF_SESSIONS) and not space.pool:
             space.policy = SIZE  # rate limits may have a namespace of any name
         if space.pool:
             space.written_bytes = self._written_bytes(space)
@@ -217,7 +239,7 @@ class CacheState(Expiring, FeatureState):
     def counts_reads(self, name: str) -> bool:
         """Return whether a namespace or its pool is nearly full, and reads can save its keys."""
         space = self.namespaces.get(name)
-        if space is None or space.policy not in (AGE, SIZE, SESSIONS):
+        if space is None or space.policy not in (AGE, SIZE, *OF_SESSIONS):
             return False
         return space.is_nearly_full(self.pool_bytes.get(space.pool, space.size_bytes))
 

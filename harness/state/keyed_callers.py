@@ -35,7 +35,7 @@ class Cluster(Members):
         self.calls = StateCalls(fsm, self.replicate, self.read_index, 60)
         self.calls._serving_rules = fsm.rules
         features = SimpleNamespace(by_request={})
-        self.endpoint = ClientEndpoint(None, fsm, self.calls, features, lambda: True)
+        self.endpoint = ClientEndpoint(None, fsm, self.calls, features, lambda: True, None)
 
     async def read_index(self, timeout=None):
         """Run the next step of `meanwhile`."""

@@ -102,6 +102,10 @@ class Feature:
         """Answer a read from this copy at once, or return None to leave it to `answer`."""
         return None
 
+    def is_urgent(self, operation: Any, /) -> bool:
+        """Return whether `answer` sends a change `urgently`, although it may be large."""
+        return False
+
     # -- between a worker and its member
 
     async def serve(self, sock: socket.socket) -> None:

@@ -161,6 +161,7 @@ class CacheFeature(Feature):
         least_ns, seconds = await self.clock.for_change(seconds)
         args = least_ns, operations.encode(operation)
         method, entry = self._fsm.encode(CacheState.change_cache, args, {})
+        del args  # many writes may wait here, so none keeps a needless copy
         applied = await self._calls.replicate(entry, seconds, number, None)
         answer, index = split_index(indexed := self._fsm.result(method, applied))
         keys = None if isinstance(operation, Clear) else operations.keys_of(operation)

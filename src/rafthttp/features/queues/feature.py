@@ -141,6 +141,10 @@ class QueueFeature(Feature):
                     )
         return await self._replicate_change(QueueState.change_queues, operation, seconds, number)
 
+    def is_urgent(self, operation: operations.Operation) -> bool:
+        """Return whether it is a consumer's change (`Feature.is_urgent`)."""
+        return isinstance(operation, Join | Work | Update)
+
     async def _check_producer(self, operation: operations.Operation, seconds: float) -> None:
         """Refuse a producer's operation that others would not understand.
 

@@ -38,7 +38,7 @@ from rafthttp.raft.errors import (
 )
 from rafthttp.raft.raft import Raft, reads_of
 from rafthttp.raft.types import Asker, Index, Leader, ServerAddress, ServerID, State
-from rafthttp.state.sessions.attempts import IS_URGENT, Effect
+from rafthttp.state.sessions.attempts import IS_URGENT, Effect, urgently
 from rafthttp.state.sessions.client import ClientSession
 from rafthttp.state.sessions.envelope import Payload, SessionRequest, plain
 from rafthttp.state.sessions.patience import Patience
@@ -144,6 +144,33 @@ class BaseRequests(ABC):
             self.failures[error.outcome] += 1
             raise
         return result
+
+    async def apply_in_turn(
+        self, size: int, carry_out: Callable[[float], Awaitable[Any]], timeout: float
+    ) -> Any:
+        """Admit a command of about this size before it is encoded, so that it waits without copies.
+
+        `carry_out` gets the seconds that are left. It encodes the command and calls `apply`, which
+        does not admit it again.
+
+        Raises:
+            OverloadedError, TimedOutError: definite, unless `carry_out` has raised it.
+        """
+        had_turn = False
+
+        async def take_turn(_: None, seconds: float) -> Any:
+            nonlocal had_turn
+            had_turn = True
+            with urgently():
+                return await carry_out(seconds)
+
+        try:
+            return await self._admission.run(size, take_turn, None, timeout)
+        except RaftError as error:
+            if not had_turn:  # or else `apply` counts it
+                self.commands += 1
+                self.failures[error.outcome] += 1
+            raise
 
     async def apply_patiently(
         self, send: Callable[[SessionRequest], Awaitable[bytes]], patience: Patience

@@ -35,7 +35,7 @@ FINAL_ERRORS: Final = (
 """Errors that another attempt would not change, at whichever member."""
 
 IS_URGENT: Final = ContextVar("rafthttp_is_urgent", default=False)
-"""Whether the present call keeps a lock or a job going. It then needs no admission at its node."""
+"""Whether the present call skips admission: it keeps a lock or a job going, or has its turn."""
 
 
 @contextmanager

@@ -95,6 +95,14 @@ def test_a_burst_that_fits_into_its_timeout_is_served(rate, latency, count, time
     assert list(link.ends) == ["stored"]
 
 
+def test_a_fast_cluster_is_kept_busy_with_few_large_commands_under_way():
+    link = Link(400, size=1 << 20)
+    virtual_loop().run(link.burst(400))
+    assert max(link.ends.pop("stored")) < 1.05
+    assert not link.ends
+    assert link.longest * link.rate < 20, "so many MiB were under way"
+
+
 def test_of_a_burst_that_is_too_large_only_the_end_is_refused():
     link = Link(8)
     virtual_loop().run(link.burst(200))

@@ -38,6 +38,12 @@ SIZE_BYTES_MIN: Final = 1 << 10
 _SAMPLE_SECONDS: Final = 0.25
 """The shortest time for which a rate is measured, and what the window adds to the latency."""
 
+_ROUND_TRIPS_MAX: Final = 4
+_SPARE_BYTES_MAX: Final = 8 << 20
+"""A window has at most what is served in so many round trips, and so much more. A command under way
+is held several times, so a fast cluster would else need far more memory than a slow one. With fewer
+round trips, a disk that flushes many commands together would be idle."""
+
 _RATE_DECAY: Final = 0.9
 """What each sample leaves of the best rate so far, so that an election is no overload."""
 
@@ -213,7 +219,8 @@ class AdmissionQueue:
             if not self._was_full:  # a burst begins, and a fast cluster shows its rate at once
                 seconds = max(now - min(began, self._sample_began), _SAMPLE_SECONDS / 16)
                 served_bytes *= max(_SAMPLE_SECONDS / seconds, 1)
-            self._window_bytes = max(self._window_bytes, served_bytes)
+            window = self._limit_window(served_bytes, served_bytes / _SAMPLE_SECONDS)
+            self._window_bytes = max(self._window_bytes, window)
             self._give_turns()
 
     def fail(self, size: int, now: float, error: BaseException) -> None:
@@ -235,6 +242,7 @@ class AdmissionQueue:
         self._is_settled = self._was_full and has_queued and not may_grow
         self._bytes_a_second = max(rate, _RATE_DECAY * self._bytes_a_second)
         window = rate * (_SAMPLE_SECONDS + self._latency_min * (1 if has_queued else 2))
+        window = self._limit_window(window, rate)
         self._window_bytes = window if self._was_full else max(window, _FIRST_WINDOW_BYTES)
         self._sample_bytes = 0
         self._sample_began = now
@@ -244,6 +252,10 @@ class AdmissionQueue:
             ahead_bytes = self.waiting_bytes - last.size
             if self._is_overloaded(now) or self._is_too_late(last, ahead_bytes, now):
                 self._shed_load(now)
+
+    def _limit_window(self, window_bytes: float, bytes_a_second: float) -> float:
+        round_trip_bytes = self._latency_min * bytes_a_second
+        return min(window_bytes, _ROUND_TRIPS_MAX * round_trip_bytes + _SPARE_BYTES_MAX)
 
     def _has_room(self, size: int) -> bool:
         """Two commands of any size fit, so that one is sent while the other is written."""

@@ -19,7 +19,7 @@ empty line. The commands of a block without that line run without output. `#` be
     crash a [n]                                    the first n of its waiting writes succeed
     wipe a   readmit a from=3/2                    it lost its disk; index and term of an entry
     propose a [n]   read a N   notify a   config a +b | ?b | -b    (voter, nonvoter, removed)
-    transfer a [b]   cancel-transfer a   reload a heartbeat=500ms election=1s   fall-silent a 6s
+    transfer a [b]   cancel-transfer a   reload a heartbeat=500ms election=1s   fall-silent a 6s [b]
     compact a INDEX [trailing=N]   restore a INDEX (a backup)   closed a at b   cut a->b
     frame b from=a term=2 prev=3/1 [terms=2,2] [commit=3]          an AppendEntries request
     vote b from=a term=3 log=4/2 [transfer]   prevote ...   timeout-now b from=a
@@ -351,7 +351,8 @@ class Dialogue:
 
     def _do_fall_silent(self, args: list[str], _: dict[str, str]) -> None:
         member = self._member(args[0])
-        member.live.clients.fall_silent(_nanoseconds(args[1]), self.net.now_ns)
+        bystanders = frozenset(self._member(name).id for name in args[2:])
+        member.live.clients.fall_silent(_nanoseconds(args[1]), bystanders, self.net.now_ns)
         self.net.settle(member)
 
     def _do_reload(self, args: list[str], options: dict[str, str]) -> None:

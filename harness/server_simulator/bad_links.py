@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from itertools import permutations
+from itertools import permutations, product
 from typing import Any, Final
 from unittest import mock
 
@@ -44,8 +44,8 @@ class LinkedHosts(SickHosts):
     leader: SickHost
     others: list[SickHost]
 
-    def __init__(self, loop: VirtualLoop, rng: random.Random) -> None:
-        super().__init__(loop, rng, is_blocking=True)
+    def __init__(self, loop: VirtualLoop, rng: random.Random, count: int | None = None) -> None:
+        super().__init__(loop, rng, is_blocking=True, count=count)
         self.count = 0
         self.pause_seconds = 0.0
         self._first_term = 0
@@ -71,6 +71,11 @@ class LinkedHosts(SickHosts):
         for source, target in permutations(self.all, 2):
             if source in hosts or target in hosts:
                 self.network.narrow.add((source.host, target.host))
+
+    def prefer(self, *hosts: SickHost) -> None:
+        """Let all other servers lead last, from their next start."""
+        for host in self.all:
+            host.config = replace(host.config, leads_last=host not in hosts)
 
     def stop_dials(self, host: SickHost) -> None:
         """Reset the connections of a server, and let it open no new ones."""
@@ -251,6 +256,48 @@ async def _one_leads_last(hosts: LinkedHosts) -> None:
     if hosts.leading() is distant:
         raise InvariantError("leads last: it does not hand back")
     hosts.check_elections(2)
+
+
+async def _two_share_a_tunnel(hosts: LinkedHosts, *, has_tls: bool) -> None:
+    """The leader's neighbour has the longer log, and would campaign first."""
+    near = hosts.all[:2]
+    distant = hosts.all[2:]
+    hosts.prefer(*near)
+    await hosts.begin(7 if has_tls else 1)
+    hosts.network.has_large_handshakes = has_tls
+    for one, other in product(near, distant):
+        hosts.network.narrow |= {(one.host, other.host), (other.host, one.host)}
+    hosts.send(hosts.leader, _LARGE)
+    await hosts.wait(14, lambda: hosts.leading() in distant)
+    await hosts.write(distant[0], 2, _LARGE)
+    hosts.check_elections(2)  # the votes may split
+
+
+async def _preferred_voter_flaps(hosts: LinkedHosts) -> None:
+    near = hosts.all[0]
+    hosts.prefer(near)
+    await hosts.begin()
+    for _ in range(2):
+        hosts.cut_off(near)
+        await hosts.wait(6)
+        hosts.cut_off()
+        await hosts.wait(4)
+        if hosts.leading() is near:
+            raise InvariantError("leads last: it hands back to a voter that has only just returned")
+    hosts.check_elections(2)  # the votes may split
+
+
+async def _preferred_voter_restarts(hosts: LinkedHosts) -> None:
+    """A voter that hands over before it stops has no bad link, so it soon leads again."""
+    near = hosts.all[0]
+    hosts.prefer(near)
+    await hosts.begin()
+    await hosts.lead(hosts.others[0])
+    near.crash()
+    await hosts.wait(4)
+    near.start()
+    if not await hosts.wait(5, lambda: hosts.leading() is near):
+        raise InvariantError("leads last: it does not hand back")
 
 
 # -- giving way would not help
@@ -475,6 +522,10 @@ SITUATIONS: Final[dict[str, Callable[[LinkedHosts], Awaitable[None]]]] = {
     "leader is lost at 300 ms": partial(_distant_leader_is_lost, 0.3),
     "streams open slowly": _streams_open_slowly,
     "one leads last": _one_leads_last,
+    "two share a tunnel": partial(_two_share_a_tunnel, has_tls=False),
+    "two share a tunnel, with TLS": partial(_two_share_a_tunnel, has_tls=True),
+    "preferred voter flaps": _preferred_voter_flaps,
+    "preferred voter restarts": _preferred_voter_restarts,
     "all lead last": _all_lead_last,
     "preferred voter cannot dial": _preferred_voter_cannot_dial,
     "large calls are lost elsewhere": _calls_are_lost_elsewhere,
@@ -497,6 +548,13 @@ SITUATIONS: Final[dict[str, Callable[[LinkedHosts], Awaitable[None]]]] = {
     "all lose large packets, with TLS": partial(_all_lose_large_packets, has_tls=True),
     "earlier followers": _earlier_followers,
 }
+_SERVER_COUNTS: Final = {
+    "two share a tunnel": 5,
+    "two share a tunnel, with TLS": 5,
+    "preferred voter flaps": 3,
+    "preferred voter restarts": 3,
+}
+"""The other situations draw three or five."""
 
 
 async def _run(hosts: LinkedHosts, situation: str) -> float:
@@ -525,4 +583,5 @@ def simulate_bad_links(seed: int, situation: str) -> float:
         simulated(rng, f"bad_links.simulate_bad_links({seed}, {situation!r})") as loop,
         mock.patch.object(discovery, "ANSWER_SECONDS", answer_seconds),
     ):
-        return loop.run(_run(LinkedHosts(loop, rng), situation))
+        hosts = LinkedHosts(loop, rng, _SERVER_COUNTS.get(situation))
+        return loop.run(_run(hosts, situation))

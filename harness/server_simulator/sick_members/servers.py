@@ -69,8 +69,10 @@ class SickHosts(DefaultHosts):
     host_class = SickHost
     all: list[SickHost]
 
-    def __init__(self, loop: VirtualLoop, rng: random.Random, *, is_blocking: bool) -> None:
-        super().__init__(loop, rng, self._new_node, self._use, rng.choice((3, 3, 5)))
+    def __init__(
+        self, loop: VirtualLoop, rng: random.Random, *, is_blocking: bool, count: int | None = None
+    ) -> None:
+        super().__init__(loop, rng, self._new_node, self._use, count or rng.choice((3, 3, 5)))
         self.is_blocking = is_blocking
 
     def _new_node(self, host: Any) -> Node:

@@ -17,6 +17,7 @@ from typing import Final
 from rafthttp.http.incoming.calls import CallServer
 from rafthttp.member.hand_over import settle_calls
 from rafthttp.member.links.dial_watch import DialWatch
+from rafthttp.member.links.lost_leaders import LostLeaders
 from rafthttp.member.links.trials import LinkTrials, Trial
 from rafthttp.member.links.watch import CHECK_SECONDS, LinkFault, LinkWatch, find_heard_voters
 from rafthttp.member.membership.health import ClusterHealth
@@ -48,9 +49,10 @@ _ASK_SECONDS: Final = 0.1
 _DISTANT_ASK_SECONDS: Final = 2.0
 """A member that leads last waits this long for reports."""
 
-_GUESS_INTERVAL_SECONDS: Final = 3600.0
-"""If no voter can tell whether it would do better, all may have the fault. A member then gives way
-only once in this time, so that leadership does not circle."""
+_GUESS_PAUSE_SECONDS_MIN: Final = 60.0
+_GUESS_PAUSE_SECONDS_MAX: Final = 3600.0
+"""If no voter can tell whether it would do better, all may have the fault. So that leadership does
+not circle, the pause after each such guess doubles. It starts anew after this long without need."""
 
 _RECOVERY_SECONDS: Final = 5.0
 """After an overload, a web server gets this long to accept connections again. While the port stays
@@ -96,7 +98,9 @@ class Succession:
         self._leads_since = 0.0
         self._may_hand_over_at = -math.inf
         self._may_guess_at = -math.inf
+        self._guess_pause_seconds = _GUESS_PAUSE_SECONDS_MIN
         self._may_give_way_at = -math.inf
+        self._lost_leaders = LostLeaders(raft)
         self._calm_seconds = math.inf
         self._log_limit = LogLimit(HAND_OVER_INTERVAL_SECONDS)
 
@@ -113,6 +117,7 @@ class Succession:
         while True:
             await asyncio.sleep(SAMPLE_SECONDS)
             self._count_calm_time()
+            self._lost_leaders.sample()
             if self._raft.state is State.LEADER:
                 self._rank()
                 await self._hand_over_if_behind()
@@ -200,12 +205,12 @@ class Succession:
         await self._transfer(successor, HAND_OVER_INTERVAL_SECONDS)
 
     async def _hand_over_if_last(self) -> None:
-        """Hand over to any voter that can serve, if this member leads last."""
+        """Hand over to any steady voter that can serve, if this member leads last."""
         raft = self._raft
         if not leads_last(raft) or self._clock() < self._may_hand_over_at:
             return
-        leading_last = self._monitor.find_leading_last()
-        if all(voter.id in leading_last for voter in self._rank()):
+        passed_over = {*self._monitor.find_leading_last(), *self._lost_leaders.ids}
+        if all(voter.id in passed_over for voter in self._rank()):
             return
         # An answer also shows that the voter's port is open, and that large packets pass.
         answers = await self._monitor.ask_voters(_DISTANT_ASK_SECONDS)
@@ -213,7 +218,7 @@ class Succession:
             answer = answers.get(voter.id)
             if not answer or not answer.may_vote or (answer.report and answer.report.leads_last):
                 continue
-            if await self._may_win(voter):
+            if voter.id not in self._lost_leaders.ids and await self._may_win(voter):
                 text = "%s transfers its leadership to %s, because it is set to lead last"
                 _log.info(text, raft.id, voter.id)
                 await self._transfer(voter, LAG_SECONDS)
@@ -269,13 +274,29 @@ class Succession:
                 self._note_giving_way()
         else:
             _log.warning("%s lets the others elect a leader, because %s", raft.id, fault.text)
-            config = raft.reloadable_config()
-            timeouts = config.heartbeat_timeout + config.election_timeout
-            fall_silent(raft, _SILENT_TIMEOUTS * timeouts)
             self._may_hand_over_at = now + HAND_OVER_INTERVAL_SECONDS
             self._note_giving_way()
             if fault.successors is None:
-                self._may_guess_at = now + _GUESS_INTERVAL_SECONDS
+                self._note_guess()
+            await self._fall_silent(fault.bystanders)
+
+    async def _fall_silent(self, bystanders: frozenset[ServerID]) -> None:
+        """Begin a silence. Wait while only bystanders are heard, because trials would mislead."""
+        raft = self._raft
+        term = raft.current_term
+        config = raft.reloadable_config()
+        seconds = _SILENT_TIMEOUTS * (config.heartbeat_timeout + config.election_timeout)
+        fall_silent(raft, seconds, bystanders)
+        end = self._clock() + seconds
+        while bystanders and raft.current_term == term and self._clock() < end:  # noqa: ASYNC110 - no event
+            await asyncio.sleep(CHECK_SECONDS)
+
+    def _note_guess(self) -> None:
+        now = self._clock()
+        if now > self._may_guess_at + _GUESS_PAUSE_SECONDS_MAX:
+            self._guess_pause_seconds = _GUESS_PAUSE_SECONDS_MIN
+        self._may_guess_at = now + self._guess_pause_seconds
+        self._guess_pause_seconds = min(2 * self._guess_pause_seconds, _GUESS_PAUSE_SECONDS_MAX)
 
     def _note_giving_way(self) -> None:
         next_at = self._may_give_way_at + HAND_OVER_INTERVAL_SECONDS

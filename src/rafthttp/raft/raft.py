@@ -815,10 +815,10 @@ def deliveries_of(raft: Raft) -> Mapping[ServerID, int]:
     return raft._driver._outbound.deliveries()
 
 
-def fall_silent(raft: Raft, seconds: float) -> None:
-    """Let the others elect a leader within this time. It is for this package only."""
+def fall_silent(raft: Raft, seconds: float, bystanders: frozenset[ServerID]) -> None:
+    """Let the others elect a leader (`Leadership.fall_silent`). It is for this package only."""
     driver = raft._driver
-    driver.core.clients.fall_silent(int(seconds * 1e9), driver.now_ns())
+    driver.core.clients.fall_silent(int(seconds * 1e9), bystanders, driver.now_ns())
     driver.wake()
 
 

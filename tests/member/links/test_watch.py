@@ -17,6 +17,7 @@ async def test_a_voter_in_go_does_not_delay_the_last_witness_of_a_closed_port(mo
     raft = Mock(id="n1", commit_index=0)
     raft.reloadable_config().heartbeat_timeout = 1
     raft.get_configuration().configuration.quorum_size = 3
+    raft.get_configuration().configuration.voters = [raft, *voters]
 
     async def ask_all(members, trial, _seconds):
         reached = frozenset(trial.targets) - {"n1"}

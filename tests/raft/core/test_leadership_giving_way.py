@@ -1,5 +1,7 @@
 """A leader that falls silent, a new one that waits for its streams, and candidates that yield."""
 
+import re
+
 from harness.cores.dialogue import Dialogue
 
 LEASES = "cluster a b c lease=on fast_failover=off\nstart\ntimeout a\n"
@@ -47,3 +49,25 @@ def test_a_server_that_leads_last_campaigns_only_after_the_others_have_had_their
     run(dialogue, "cluster a b c leads_last=c\nstart")
     assert "pre-vote" not in run(dialogue, "sleep 2900ms c")
     assert "c  leader" in run(dialogue, "sleep 2100ms c\nsettle")
+
+
+FIVE = "cluster a b c d e lease=on fast_failover=off\nstart\ntimeout a\nsettle\n"
+
+
+def test_a_bystander_of_a_silence_does_not_campaign_and_gives_the_leader_no_lease():
+    dialogue = Dialogue()
+    run(dialogue, FIVE + "sleep 200ms\nsettle\nfall-silent a 6s b")
+    output = run(
+        dialogue, "sleep 100ms\nsettle\n" * 9 + "read a 1\n" + "sleep 100ms\nsettle\n" * 40
+    )
+    assert "read 1 at" not in output
+    assert "b  candidate" not in output
+    assert re.search("[cde]  leader, term 3", output)
+    assert "a  follower, term 3" in output
+
+
+def test_a_bystander_may_vote_in_the_second_half_of_a_silence():
+    dialogue = Dialogue()
+    run(dialogue, LEASES + "settle\nfall-silent a 3s b")
+    assert "leader, term 3" not in run(dialogue, "sleep 100ms\nsettle\n" * 30)
+    assert re.search("[bc]  leader, term 3", run(dialogue, "sleep 100ms\nsettle\n" * 29))

@@ -45,12 +45,14 @@ class LinkFault(NamedTuple):
     Attributes:
         text: This names the fault and its likely cause.
         can_transfer: Whether a successor can get the leader's whole log.
-        successors: These voters reach a quorum without the leader. None if no voter can tell.
+        successors: These voters reach a quorum. None if a voter may do so, but cannot tell.
+        bystanders: These voters may share the fault, and an election seems not to need their votes.
     """
 
     text: str
     can_transfer: bool
     successors: Collection[ServerID] | None
+    bystanders: frozenset[ServerID] = frozenset()
 
 
 class LinkWatch:
@@ -125,6 +127,11 @@ class LinkWatch:
     def _quorum_size(self) -> int:
         return self._raft.get_configuration().configuration.quorum_size
 
+    @property
+    def _voter_ids(self) -> tuple[ServerID, ...]:
+        """All voters: one that this leader does not hear may be part of a successor's quorum."""
+        return tuple(voter.id for voter in self._raft.get_configuration().configuration.voters)
+
     def _find_uncalling(self) -> list[Server]:
         """Return the voters that answer heartbeats, but whose pings do not arrive."""
         now = self._clock()
@@ -170,8 +177,7 @@ class LinkWatch:
             if len(witnesses) < len(answers):
                 self._try_port_at = self._clock() + _UNABLE_REPEAT_SECONDS
             return None
-        targets = (raft.id, *(voter.id for voter in find_heard_voters(raft)))
-        trial = Trial(targets, _choose_patience(answers, self._scale))
+        trial = Trial(self._voter_ids, _choose_patience(answers, self._scale))
         reached = await self._ask_witnesses(witnesses, trial)
         # If this process has only stood still, the pings have arrived by now.
         cut_off = [
@@ -199,8 +205,10 @@ class LinkWatch:
         seconds = _choose_patience(answers, answer_seconds)
         own_trial = Trial(tuple(member.id for member in answers), seconds, is_large=True)
         voters = find_heard_voters(raft)
-        trial = Trial(tuple(voter.id for voter in voters), seconds, is_large=True)
-        witnesses = [member for member in _find_witnesses(answers) if member in voters]
+        trial = Trial(self._voter_ids, seconds, is_large=True)
+        witnesses = [
+            voter for voter in voters if voter not in stalled or voter in _find_witnesses(answers)
+        ]
         passed, reached = await asyncio.gather(
             self._trials.find_reached(own_trial), self._ask_witnesses(witnesses, trial)
         )
@@ -215,9 +223,9 @@ class LinkWatch:
             f"the entries of {raft.id} do not reach {', '.join(member.id for member in starved)},"
             " although heartbeats do. Large packets are probably lost: check the MTU between them"
         )
-        is_unknown = not reached and len(voters) >= self._quorum_size
-        successors = None if is_unknown else self._find_successors(reached)
-        return LinkFault(text, can_transfer=False, successors=successors)
+        heard = {voter.id for voter in voters}
+        supplied = heard - {member.id for member in (*stalled, *self._find_stalled())}
+        return self._plan_succession(text, heard, supplied, reached)
 
     async def _try_calls(self) -> LinkFault | None:
         raft = self._raft
@@ -228,7 +236,7 @@ class LinkWatch:
         if len(witnesses) < self._quorum_size:
             return None
         seconds = _choose_patience(answers, _STALLED_SECONDS * self._scale)
-        large_trial = Trial((raft.id, *(voter.id for voter in voters)), seconds, is_large=True)
+        large_trial = Trial(self._voter_ids, seconds, is_large=True)
         small_trial = Trial((raft.id,), seconds / _PATIENCE_FACTOR)
         reached, reached_by_small = await asyncio.gather(
             self._ask_witnesses(witnesses, large_trial), self._ask_witnesses(witnesses, small_trial)
@@ -256,6 +264,40 @@ class LinkWatch:
             for witness, answer in answers.items()
             if answer.reached is not None
         }
+
+    # -- successors
+
+    def _plan_succession(
+        self,
+        text: str,
+        heard: set[ServerID],
+        supplied: set[ServerID],
+        reached: Mapping[ServerID, frozenset[ServerID]],
+    ) -> LinkFault:
+        """Decide who should follow a leader whose entries reach only the `supplied` voters."""
+        # These have the whole log, so they also get the vote of this leader.
+        heirs = [
+            voter
+            for voter, targets in reached.items()
+            if voter in supplied and len(targets) + 1 >= self._quorum_size
+        ]
+        if heirs:
+            return LinkFault(text, can_transfer=True, successors=heirs)
+        others = set(self._voter_ids) - {self._raft.id}
+        if successors := self._find_successors(reached):
+            bystanders = heard.difference(successors)
+            if all(
+                len(reached[one] & others - bystanders) + 1 < self._quorum_size
+                for one in successors
+            ):
+                bystanders = bystanders.difference(*(reached[one] for one in successors))
+            return LinkFault(text, False, successors, frozenset(bystanders))
+        untried = heard.union(*reached.values()) & others - reached.keys()
+        if not untried or len(others) < self._quorum_size:
+            return LinkFault(text, can_transfer=False, successors=[])
+        # A supplied voter would win with its longer log, although it may be behind the same tunnel.
+        are_spare = len(others - supplied) >= self._quorum_size
+        return LinkFault(text, False, None, frozenset(supplied if are_spare else ()))
 
     def _find_successors(self, reached: Mapping[ServerID, frozenset[ServerID]]) -> list[ServerID]:
         return [

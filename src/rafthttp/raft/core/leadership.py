@@ -41,6 +41,8 @@ class Leadership:
         "asked_few",
         "beat_due",
         "beat_ns",
+        "bystanders",
+        "bystanders_until_ns",
         "commit_due",
         "escapes_disk",
         "first_index",
@@ -82,7 +84,9 @@ class Leadership:
         """Check-quorum counts no silence before this time. A new leader must first open streams,
         which takes several round trips. No lease for reads depends on it."""
         self.silent_until_ns = 0
-        """This leader sends nothing before this time (`fall_silent`)."""
+        """Before this time, this leader sends only heartbeats to `bystanders` (`fall_silent`)."""
+        self.bystanders: frozenset[ServerID] = frozenset()
+        self.bystanders_until_ns = 0
         self.notify_ns: int | None = None
         self.notify_due = False
         self.commit_due = False
@@ -211,6 +215,8 @@ class Leadership:
         """Put everything that is due for the peers into the `Ready`."""
         server = self._server
         if server.now_ns < self.silent_until_ns:
+            if self.beat_due and server.now_ns < self.bystanders_until_ns:
+                self._heartbeat_bystanders(out)
             return
         last_index, commit_index = server.log.last_index, server.commit_index
         inflight_max = server.config.inflight_appends_max
@@ -339,10 +345,7 @@ class Leadership:
             peers = [peer for peer in reads.fastest() if peer in self.peers]
         else:
             peers = list(self.peers)
-            self.beat_due = False
-            self.beat_ns = server.now_ns + server.random_timeout_ns(
-                server.config.heartbeat_timeout_ns // 10
-            )
+            self._schedule_beat()
         reads.number += 1
         if reads.wants_round() and self.has_committed:
             reads.begin(server.commit_index)
@@ -350,10 +353,26 @@ class Leadership:
         for peer in peers:
             out.heartbeats.append(Heartbeat(peer, server.term, reads.number, server.now_ns))
 
+    def _heartbeat_bystanders(self, out: Ready) -> None:
+        """Send heartbeats during a silence. They begin no round, so they confirm no new read."""
+        server = self._server
+        self._schedule_beat()
+        for peer in self.peers:
+            if peer in self.bystanders:
+                out.heartbeats.append(Heartbeat(peer, server.term, 0, server.now_ns))
+
+    def _schedule_beat(self) -> None:
+        server = self._server
+        self.beat_due = False
+        self.beat_ns = server.now_ns + server.random_timeout_ns(
+            server.config.heartbeat_timeout_ns // 10
+        )
+
     def _next_beat_ns(self) -> int:
-        """Return when all peers get the next heartbeat."""
-        if self._server.now_ns < self.silent_until_ns:
-            return self.silent_until_ns
+        """Return when all peers get the next heartbeat, or the bystanders of a silence."""
+        now = self._server.now_ns
+        if now < self.silent_until_ns:
+            return self.beat_ns if now < self.bystanders_until_ns else self.silent_until_ns
         if self.asked_few and self.reads.confirming:
             return min(self.beat_ns, self.round_late_ns)
         return self.beat_ns
@@ -468,14 +487,20 @@ class Leadership:
         self.transfer_target = None
         self._server.out.transfer_ended = False
 
-    def fall_silent(self, time_ns: int) -> None:
+    def fall_silent(self, time_ns: int, bystanders: frozenset[ServerID]) -> None:
         """Send nothing for a while, so that the others elect a leader if they can.
 
         This server steps down when it hears of their term. Until then it cannot win with its longer
         log, because it does not campaign. If they elect nobody, it leads on in its term, on the
         streams that it has. To Raft and to all leases, this is only a loss of messages.
+
+        `bystanders` are voters that should not win. They still get heartbeats for `time_ns`, so
+        they neither campaign nor vote. Their votes may be needed after all, so the same time
+        without any message follows.
         """
-        self.silent_until_ns = self._server.now_ns + time_ns
+        self.bystanders = bystanders
+        self.bystanders_until_ns = self._server.now_ns + (time_ns if bystanders else 0)
+        self.silent_until_ns = self.bystanders_until_ns + time_ns
         self._trusted_until_ns = self.silent_until_ns + self._server.config.election_timeout_ns
         self.lease_ns = self._lease_end_ns()
 

@@ -129,8 +129,15 @@ class Outbound:
                 )
 
     def deliveries(self) -> dict[ServerID, int]:
-        """Return `PeerSender.delivered_bytes` for each server that entries are on their way to."""
+        """Return a count for each server that entries are on their way to. It stops if they do.
+
+        A snapshot counts only while commits wait too, because its receiver may restore it for long.
+        """
         counts = {peer: sender.delivered_bytes for peer, sender in self._senders.items()}
+        commit_index = self._core.commit_index
+        if commit_index < self._core.last_index:
+            for peer, progress in self._snapshots.progress.items():
+                counts[peer] = progress.done + commit_index
         return {peer: count for peer, count in counts.items() if count is not None}
 
     def execute(self, ready: Ready) -> None:

@@ -1,4 +1,4 @@
-"""A store whose writes fail or hang on demand, as those of a faulty disk do."""
+"""A store whose calls fail or hang on demand, as those of a faulty disk do."""
 
 from __future__ import annotations
 
@@ -19,12 +19,14 @@ class FaultyStore:
     Attributes:
         inner: the wrapped store.
         flushes: the number of writes that reached `inner`.
+        unreadable: the error for each entry that cannot be read, until it is replaced.
     """
 
     def __init__(self, inner: LogStore, *, blocking: bool = True) -> None:
         """Set what `blocking` returns; only a blocking store may hang."""
         self.inner = inner
         self.flushes = 0
+        self.unreadable: dict[Index, Exception] = {}
         self._blocking = blocking
         self._failure: tuple[int, Exception, bool] | None = None
         self._poison: Exception | None = None
@@ -100,12 +102,19 @@ class FaultyStore:
     def get_records(self, first: Index, last: Index, size_bytes_max: int) -> list[bytes]:
         """See `LogStore`."""
         self._check_alive()
-        return self.inner.get_records(first, last, size_bytes_max)
+        records = self.inner.get_records(first, last, size_bytes_max)
+        for index, error in self.unreadable.items():
+            if first <= index < first + len(records):
+                raise error.with_traceback(None)
+        return records
 
     def write(self, writes: Sequence[LogWrite]) -> None:
         """See `LogStore`."""
         error = self._before_write()
         self.inner.write(writes)
+        for write in writes:
+            if (first := write.truncate_from) is not None:
+                self.unreadable = {at: why for at, why in self.unreadable.items() if at < first}
         self._after_write(error)
 
     def delete_prefix(self, last: Index) -> None:

@@ -308,6 +308,14 @@ class DirectoryInUseError(DataDirectoryError):
     """Another process has locked the data directory."""
 
 
+REPLACE_DATA: Final = (
+    "If the other members have a leader while this one is stopped, move its data aside and start"
+    " it: it joins again. Otherwise keep all data, which may have the only copy of an acknowledged"
+    ' write, and follow "Most members are damaged" in the guide to troubleshooting'
+)
+"""What to do about a server whose data are damaged."""
+
+
 class CorruptLogError(StorageError):
     """The log on disk is damaged: a checksum is wrong, or entries are missing."""
 

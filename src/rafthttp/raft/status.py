@@ -70,6 +70,7 @@ def stats(
     """Return the figures of `Raft.stats`."""
     core, snapshots = driver.core, driver.snapshots
     thread = driver.applier.thread
+    unreadable = driver.log_reader.unreadable
     return {
         "state": state.value,
         "state_reason": driver.notifier.role_reason,
@@ -79,6 +80,8 @@ def stats(
         "last_snapshot_index": snapshots.last_index,
         "last_snapshot_term": snapshots.last_term,
         "snapshot_error": snapshots.error,
+        "log_error": None if unreadable is None else unreadable.error,
+        "log_error_index": None if unreadable is None else unreadable.entry_index,
         "commit_index": core.commit_index,
         "applied_index": driver.applier.applied,
         "fsm_pending": core.commit_index - driver.applier.applied,

@@ -93,6 +93,7 @@ class Progress:
     """
 
     __slots__ = (
+        "acknowledged",
         "batch_ns",
         "batch_ns_max",
         "commit_shown",
@@ -116,6 +117,8 @@ class Progress:
         self.peer = peer
         self.state = ProgressState.PROBE
         self.match: Index = 0
+        self.acknowledged: Index = 0
+        """As `match`, but without snapshots: a peer may acknowledge one before it counts there."""
         self.next = next_index
         self.epoch = epoch
         self.inflight = 0
@@ -140,10 +143,24 @@ class Progress:
         self.failures = 0
         if last > self.match:
             self.match = last
+        if last > self.acknowledged:
+            self.acknowledged = last
         if self.state is not ProgressState.REPLICATE:
             self.state = ProgressState.REPLICATE
             self.search = None
             self.next = self.match + 1
+
+    def take_loss(self, prev: Index, last_log: Index) -> Index:
+        """Return `acknowledged`, once, if a refusal shows that the peer has lost it; else 0.
+
+        An intact peer may refuse a place that it has acknowledged. It then names a `last_log` at or
+        above that place, because it has compacted it or is busy. Or it names 0, to get a snapshot.
+        """
+        if not 0 < last_log < prev <= self.acknowledged:
+            return 0
+        lost_to = self.acknowledged
+        self.acknowledged = 0
+        return lost_to
 
     def refused(self, prev: Index, last_log: Index, base: Index, epoch: int) -> None:
         """Look further down, because the peer refused a request after `prev`."""

@@ -31,21 +31,24 @@ class Responses:
         no_retry_backoff: bool,
         now_ns: int,
         lowest_probe: Index = 0,
-    ) -> None:
+    ) -> Index:
         """Handle the response to `send`, one of `Ready.sends`.
 
         A peer that lacks the entry at `lowest_probe` gets a snapshot, as if the log began there.
+
+        Returns:
+            The last entry that the peer had acknowledged, if it has lost that entry; else 0.
         """
         leadership = self._role.hear_response(send.peer, term, send.term, now_ns)
         if leadership is None:
-            return
+            return 0
         progress = leadership.peers.get(send.peer)
         if progress is None:
-            return
+            return 0
         if term == self._server.term:
             progress.contact_ns = now_ns
         if progress.epoch != send.epoch:
-            return
+            return 0
         if success:
             if send.last > progress.match:
                 progress.is_batched = send.last <= self._server.commit_index
@@ -53,18 +56,20 @@ class Responses:
                     leadership.holders.acknowledged(send.peer, send.last)
             progress.accepted(send.last)
             leadership.commit_due = True
-            return
+            return 0
+        lost_to = progress.take_loss(send.prev_index, last_log) if term == send.term else 0
         epoch = leadership.next_epoch()
         # Entries from index 1 on fit any log: a peer that refuses them needs a snapshot.
         fits_any_log = send.prev_index == 0 and send.last > 0
         if not no_retry_backoff and not fits_any_log and progress.unwilling(epoch, now_ns):
-            return
+            return lost_to
         base = max(self._server.log.base_index, lowest_probe)
         progress.refused(send.prev_index, last_log, base, epoch)
         if no_retry_backoff:
             progress.failures = 0
         else:
             progress.back_off(now_ns, at_once=False)
+        return lost_to
 
     def on_append_entries_failed(self, peer: ServerID, epoch: int, now_ns: int) -> None:
         """A replication stream closed; `epoch` is that of the last `Send` on it."""

@@ -22,6 +22,7 @@ from rafthttp.raft.core.consensus import Consensus
 from rafthttp.raft.core.messages import Persist
 from rafthttp.raft.core.ready import InitialState, Ready
 from rafthttp.raft.errors import (
+    REPLACE_DATA,
     AbortedByRestoreError,
     LeadershipLostError,
     LeadershipTransferError,
@@ -43,6 +44,7 @@ from rafthttp.raft.runtime.core_config import core_config, watch_interval_ns
 from rafthttp.raft.runtime.first_state import MARKED_INDEX, FirstState
 from rafthttp.raft.runtime.log.cache import BLOCKING_UNAPPLIED_BYTES_MAX, LogCache
 from rafthttp.raft.runtime.log.disk import DiskQueue, InlineDiskQueue, ThreadDiskQueue
+from rafthttp.raft.runtime.log.reader import LogReader
 from rafthttp.raft.runtime.log.writes import LogWriteEncoder, StoredCommit
 from rafthttp.raft.runtime.peers.inbound import Inbound
 from rafthttp.raft.runtime.peers.outbound import Outbound
@@ -121,12 +123,12 @@ class Driver:
             config.pending_applies_max, config.pending_bytes_max, config.entry_size_bytes_max
         )
         self.cache = LogCache(state.last_index)
-        self._log_store = log_store
         self.disk: DiskQueue = (
             ThreadDiskQueue(log_store, self._on_durable, self.on_write_failed)
             if log_store.blocking
             else InlineDiskQueue(log_store, self.on_write_failed)
         )
+        self.log_reader = LogReader(config.local_id, self.core, log_store, self.disk)
         self._durable_index: Index = state.last_index
         self.stored_commit = StoredCommit(self.core, log_store, self.disk, self.on_write_failed)
         self.stored_commit.with_configurations = is_on_disk
@@ -492,7 +494,7 @@ class Driver:
 
     async def read(self, first: Index, last: Index, size_bytes_max: int) -> list[bytes]:
         """Read records from `first` to at most `last` from disk, and at least one."""
-        return await self.disk.call(self._log_store.get_records, first, last, size_bytes_max)
+        return await self.log_reader.read(first, last, size_bytes_max)
 
     # -- shutdown
 
@@ -500,14 +502,21 @@ class Driver:
         """Stop the server after an internal error."""
         if self.closed:
             return
+        unreadable = self.log_reader.unreadable
+        if unreadable is not None and unreadable.entry_index == self.applier.applied + 1:
+            advice = f"It cannot read entry {unreadable.entry_index} of its log. {REPLACE_DATA}."
+        elif self.applier.has_failed:
+            advice = (
+                "If a log entry is the cause, every member that applies it stops, also after a"
+                " restart. Remove the cause and restart the server."
+            )
+        else:
+            advice = "The other members go on. Remove the cause and restart the server."
         _log.critical(
-            "%s stops after an error that it cannot recover from: %s. %s Remove the cause and"
-            " restart the server.",
+            "%s stops after an error that it cannot recover from: %s. %s",
             self.config.local_id,
             describe_failure(error),
-            "If a log entry is the cause, every member that applies it stops, also after a restart."
-            if self.applier.has_failed
-            else "The other members go on.",
+            advice,
             exc_info=error,
         )
         self._on_failed(error)
@@ -515,6 +524,7 @@ class Driver:
     async def close(self) -> None:
         """Stop the server, and close its transport and stores. Call it once."""
         self.closed = True
+        self.log_reader.closed = True
         self.notifier.end(self.core.term)
         self._alarm.cancel()
         self._collections.close()

@@ -179,7 +179,7 @@ class Outbound:
         if send.peer in self._reachability.failing:
             self._reachability.append_answered(self._senders[send.peer].server)
         plausible = self._is_plausible(send.peer, response.term)
-        self._core.responses.on_append_entries(
+        lost_to = self._core.responses.on_append_entries(
             send,
             response.term if plausible else 0,
             response.success and plausible,
@@ -188,6 +188,9 @@ class Outbound:
             self._owner.now_ns(),
             0 if response.success else self._new_members.lowest_probe(send.peer),
         )
+        if lost_to:
+            server = self._senders[send.peer].server
+            self._reachability.lost_entries(server, response.last_log + 1, lost_to)
         self._owner.wake()
 
     def on_heartbeat_response(self, heartbeat: Heartbeat, response: AppendEntriesResponse) -> None:
@@ -208,6 +211,15 @@ class Outbound:
         """Handle a replication stream that closed (`PeerEvents`)."""
         self._reachability.append_failed(self._senders[peer].server, error)
         self._core.responses.on_append_entries_failed(peer, epoch, self._owner.now_ns())
+        self._owner.wake()
+
+    def on_read_failed(self, send: Send) -> None:
+        """Handle an entry that is damaged, or was deleted while it was read (`PeerEvents`)."""
+        index = send.prev_index + 1
+        if index < self._core.first_index:
+            self._core.snapshots.on_needed(send.peer, send.epoch)
+        else:
+            self._snapshots.replace_entry(send.peer, send.epoch, index)
         self._owner.wake()
 
     def _is_plausible(self, peer: ServerID, term: Term) -> bool:

@@ -11,7 +11,7 @@ from rafthttp.raft.errors import PeerUnreachableError, RaftHttpError, RemoteErro
 from rafthttp.raft.observer import FailedHeartbeatObservation, ResumedHeartbeatObservation
 from rafthttp.raft.runtime.reporting.notifier import Notifier, event
 from rafthttp.raft.support.log_limit import REMINDER_SECONDS, LogLimit
-from rafthttp.raft.types import Server, ServerID, id_and_address
+from rafthttp.raft.types import Index, Server, ServerID, id_and_address
 
 _log = logging.getLogger("rafthttp.raft")
 
@@ -48,6 +48,7 @@ class Reachability:
         self.failing: dict[ServerID, float] = {}
         self._refusing: set[ServerID] = set()  # those in `failing` that were logged
         self._vote_log_limit = LogLimit(REMINDER_SECONDS)
+        self._loss_log_limit = LogLimit()
 
     def heartbeat_failed(self, server: Server, error: Exception) -> None:
         """A member did not answer a heartbeat, or refused it."""
@@ -117,6 +118,19 @@ class Reachability:
         if server.id in self._refusing:
             self._refusing.discard(server.id)
             _log.info("%s accepts log entries again.", id_and_address(server))
+
+    def lost_entries(self, server: Server, first: Index, last: Index) -> None:
+        """A member lacks entries that it has acknowledged to this leader."""
+        if self._loss_log_limit.allow(server.id):
+            _log.warning(
+                "%s has lost entries that it had acknowledged (%d to %d). The leader sends them"
+                " again. Check whether its machine or its data was rolled back, or whether its disk"
+                " ignores flushes: either can lose acknowledged writes.",
+                id_and_address(server),
+                first,
+                last,
+                extra=event("peer_lost_entries", peer=server.id, first=first, last=last),
+            )
 
     def vote_failed(self, server: Server, error: Exception) -> None:
         """A vote request was not answered, or with an error.

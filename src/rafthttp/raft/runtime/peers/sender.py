@@ -49,6 +49,10 @@ class PeerEvents(Protocol):
         """The replication stream closed. Unanswered messages are lost."""
         ...
 
+    def on_read_failed(self, send: Send) -> None:
+        """The first entry of `send` could not be read. The messages of its epoch are dropped."""
+        ...
+
     def on_heartbeat_failed(self, peer: ServerID, error: Exception) -> None:
         """The heartbeat stream closed, could not be opened, or is silent."""
         ...
@@ -175,8 +179,8 @@ class PeerSender:
         The core does not know the sizes of entries that are older than this process, so it requests
         64 of them at a time. In one message they could exceed what the receiver accepts.
         """
+        send = self._outbox[0]
         try:
-            send = self._outbox[0]
             upto = min(send.last, self._cache.first - 1)
             records = await self._read(send.prev_index + 1, upto, _READ_BYTES)
             last = send.prev_index + len(records)
@@ -188,12 +192,10 @@ class PeerSender:
             else:
                 self._outbox.popleft()
             self._send(send, records, is_part=is_part)
-        except Exception as error:  # noqa: BLE001 - reported; a store may raise anything
-            # The records are damaged or were just deleted. The core checks again what the server
-            # needs.
-            self._outbox.clear()
+        except Exception:  # noqa: BLE001 - `LogReader` reports it; a store may raise anything
+            self._outbox = deque(later for later in self._outbox if later.epoch != send.epoch)
             if not self._closed:
-                self._events.on_append_failed(self.server.id, self.epoch, error)
+                self._events.on_read_failed(send)
         finally:
             if self._reading is asyncio.current_task():
                 self._reading = None

@@ -29,12 +29,13 @@ from rafthttp.raft.runtime.snapshots.copying import TransferProgress
 from rafthttp.raft.runtime.snapshots.new_members import NewMembers, warn_of_replay
 from rafthttp.raft.runtime.snapshots.owner import SnapshotOwner
 from rafthttp.raft.runtime.snapshots.take import Snapshots
+from rafthttp.raft.runtime.snapshots.unreadable import UnreadableEntries
 from rafthttp.raft.runtime.worker import Worker, forget
 from rafthttp.raft.storage.protocols import SnapshotMeta
 from rafthttp.raft.storage.snapshots import open_checking
 from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.transport.protocols import Transport
-from rafthttp.raft.types import Server, ServerID
+from rafthttp.raft.types import Index, Server, ServerID
 from rafthttp.raft.wire.configuration import encode_configuration
 from rafthttp.raft.wire.records import InstallSnapshotRequest, InstallSnapshotResponse, RPCHeader
 
@@ -136,6 +137,14 @@ class SnapshotSender:
         self._next_fresh = 0.0
         self._failed_ns: dict[ServerID, int] = {}
         """When the last transfer to a member has failed."""
+        self._unreadable = UnreadableEntries(snapshots, owner)
+        self._needed: dict[ServerID, Index] = {}
+        """The entry that the next snapshot for a member must cover (`replace_entry`)."""
+
+    def replace_entry(self, peer: ServerID, epoch: int, index: Index) -> None:
+        """Send a member a snapshot in place of an entry that this server cannot read."""
+        self._needed[peer] = index
+        self._core.snapshots.on_needed(peer, epoch)
 
     def send(self, server: Server, ask: SendSnapshot) -> None:
         """Start to send a snapshot. The core gets the result in any case."""
@@ -146,6 +155,7 @@ class SnapshotSender:
     def keep(self, wanted: dict[ServerID, Server]) -> None:
         """Stop sending to servers that are no longer in `wanted`, or have another address there."""
         self.new_members.keep(wanted)
+        self._needed = {peer: index for peer, index in self._needed.items() if peer in wanted}
         for peer, sending in list(self._tasks.items()):
             now = wanted.get(peer)
             if now is None or now.address != sending.server.address:
@@ -194,13 +204,19 @@ class SnapshotSender:
         worker = self._workers.start("rafthttp-send")
         response: InstallSnapshotResponse | None = None
         meta = None
+        needed = self._needed.pop(peer, None)
         try:
+            if needed is None or not await self._unreadable.cover(peer, needed, worker):
+                await self._prepare(peer)
             meta, response = await self._transfer(server, ask, worker)
         except (RaftHttpError, OSError) as error:
-            _log.warning(
-                "No snapshot could be sent to %s: %s. The leader tries again.", peer, error
-            )
-            self.new_members.failed(peer, error)
+            if needed is not None:
+                self._unreadable.failed(peer, needed, error)
+            else:
+                _log.warning(
+                    "No snapshot could be sent to %s: %s. The leader tries again.", peer, error
+                )
+                self.new_members.failed(peer, error)
         except Exception as error:  # noqa: BLE001 - the top of a task; an application's store may raise anything
             _log.exception(
                 "No snapshot could be sent to %s because of an unexpected error. The leader tries"
@@ -245,13 +261,16 @@ class SnapshotSender:
                 self._core.snapshots.on_send_failed(peer, ask.epoch, self._owner.now_ns())
             self._owner.wake()
 
+    async def _prepare(self, peer: ServerID) -> None:
+        """Take the first snapshot, or a fresh one, if the member is to get such a one."""
+        if self.new_members.lacks_snapshot:
+            await self.new_members.wait_for_snapshot(peer)
+        elif self.new_members.is_fresh():
+            await self._refresh(peer)
+
     async def _transfer(
         self, server: Server, ask: SendSnapshot, worker: Worker
     ) -> tuple[SnapshotMeta, InstallSnapshotResponse]:
-        if self.new_members.lacks_snapshot:
-            await self.new_members.wait_for_snapshot(server.id)
-        elif self.new_members.is_fresh():
-            await self._refresh(server.id)
         if (withheld := self._owner.applier.withheld) is not None:
             raise StorageError(withheld)
         meta, file = await self._open_newest(server.id, worker)

@@ -9,6 +9,7 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
+from queue import SimpleQueue
 from typing import Any, Final, TypeVar
 
 from rafthttp.raft.support import green_threads
@@ -23,8 +24,12 @@ _LEAP_SECONDS_MAX: Final = 86_400.0
 """Each frozen block begins with a leap of decades, which must not add up over many tests."""
 
 
-def new_thread_loop() -> asyncio.AbstractEventLoop:
-    """Return a loop that goes on after a fork, under gevent, and after the main thread's end."""
+def new_thread_loop(*, is_isolated: bool = False) -> asyncio.AbstractEventLoop:
+    """Return a loop that goes on after a fork, under gevent, and after the main thread's end.
+
+    Args:
+        is_isolated: whether its blocking calls get an `_IsolatedExecutor`.
+    """
     # A forked child shares an epoll object with its parent. When the child drops its copies of the
     # connections, the parent would get no more events for them. `poll` has no shared state.
     selector: selectors.BaseSelector
@@ -33,7 +38,7 @@ def new_thread_loop() -> asyncio.AbstractEventLoop:
     else:
         selector = selectors.DefaultSelector()
     loop = _Loop(selector)
-    loop.set_default_executor(_Executor())
+    loop.set_default_executor(_IsolatedExecutor() if is_isolated else _Executor())
     return loop
 
 
@@ -76,10 +81,47 @@ class _Executor(ThreadPoolExecutor):
                     future.set_exception(error)
 
         try:
-            super().submit(run)
+            self._begin(run)
         except RuntimeError:  # Python closes all executors when the main thread ends
             try:
                 run_on_thread(run, "rafthttp-call")
             except RuntimeError:  # Python 3.12 may start no thread then
                 run()
         return future
+
+    def _begin(self, run: Callable[[], None]) -> None:
+        super().submit(run)
+
+
+class _IsolatedExecutor(_Executor):
+    """Runs the rare blocking calls of a loop that must not wait for the application's threads.
+
+    Python's executors all share one lock, and hold it while they start a thread. In a busy process,
+    their `submit` can wait seconds for that lock. A client would renew nothing meanwhile.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._calls: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
+        self._idle_threads = threading.Semaphore(0)
+        self._joins: list[Callable[[], object]] = []
+        """Each waits for the end of one thread."""
+
+    def _begin(self, run: Callable[[], None]) -> None:
+        if not self._idle_threads.acquire(blocking=False):
+            self._joins.append(run_on_thread(self._run_calls, "rafthttp-call"))
+        self._calls.put(run)
+
+    def _run_calls(self) -> None:
+        while (run := self._calls.get()) is not None:
+            run()
+            del run  # an idle thread keeps no result
+            self._idle_threads.release()
+
+    def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
+        super().shutdown(wait, cancel_futures=cancel_futures)
+        for _ in self._joins:
+            self._calls.put(None)
+        if wait:
+            for join in self._joins:
+                join()

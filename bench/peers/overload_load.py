@@ -96,7 +96,8 @@ class Load:
                         await self._writer.cache.set("small", 1)
                     except RaftError:
                         found["small_failed"] += 1
-                    found["small_max_s"] = max(found["small_max_s"], time.monotonic() - began)
+                    finally:  # a lost lock cancels the write, which may be the slowest
+                        found["small_max_s"] = max(found["small_max_s"], time.monotonic() - began)
                     await asyncio.sleep(0.2)
         except (LockLostError, RaftError):
             found["locks_lost"] += 1

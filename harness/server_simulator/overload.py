@@ -1,7 +1,7 @@
 """Simulate more commands than slow links or slow disks carry, with the default timeouts and limits.
 
 The *best rate* is what a link or a disk carries. All along, each server holds a lock and sends
-small commands. Three scenarios check these invariants:
+small commands. Four scenarios check these invariants:
 
 | scenario | name | rule |
 |---|---|---|
@@ -12,11 +12,13 @@ small commands. Three scenarios check these invariants:
 | `flood` | answers | The rest gets a definite `OverloadedError`. |
 | `flood` | prompt | After its onset, 99 % of the rest have their answer within a second. |
 | `flood` | pending | The log has no more uncommitted bytes than half a timeout stores. |
-| `burst`, `flood` | small | Each small command is stored within `_SMALL_SECONDS_MAX`. |
-| `burst`, `flood` | lock, term | No lock is lost, and no new term begins. |
+| all but `faults` | small | Each small command is stored within `_SMALL_SECONDS_MAX`. |
+| all but `faults` | lock, term | No lock is lost, and no new term begins. |
 | `flood`, `faults` | normal | Soon afterwards, each server stores a large command quickly. |
 
-`faults` is a flood during crashes, partitions and changes of the leader.
+`faults` is a flood during crashes, partitions and changes of the leader. In `backlog`, large
+commands keep the disks so busy that a small one takes over a quarter of a ttl. There, a client of
+each server holds a lock, too.
 """
 
 from __future__ import annotations
@@ -31,11 +33,16 @@ from typing import Final, NamedTuple
 
 from harness.invariants import InvariantError
 from harness.server_simulator.application import CALL_SECONDS, DefaultHosts, Host, Hosts
-from harness.server_simulator.loop import VirtualLoop
+from harness.server_simulator.loop import Process, VirtualLoop
 from harness.server_simulator.runs import simulated
 from harness.server_simulator.work import Work
 from harness.simulator.faults import Faults
 from rafthttp import Node, Outcome, OverloadedError, RaftError, StateMachine, command
+from rafthttp.client.features.locks import LocksOfClient
+from rafthttp.client.sender import Sender
+from rafthttp.client.settings import ClientSettings
+from rafthttp.features.locks.hold import LockHold
+from rafthttp.http.outgoing.dial import dial_tcp
 
 _TTL_SECONDS: Final = 4.0
 _BURST_SECONDS: Final = 0.6 * CALL_SECONDS
@@ -49,6 +56,8 @@ _STEP_SECONDS: Final = 0.05
 _SMALL_SECONDS_MAX: Final = 3.0
 _CALM_SECONDS: Final = 2.0
 _NORMAL_SECONDS_MAX: Final = 1.0
+_BACKLOG_WRITE_SECONDS: Final = 0.9
+"""How long a disk needs for one large command. A small one waits for up to two of them."""
 _FAULTS: Final = Faults(
     crash_rate=0.2, pause_rate=0.2, partition_rate=0.3, reset_rate=0.5, transfer_rate=0.3
 )
@@ -276,6 +285,31 @@ class _Run(Floods):
         await self._check_undisturbed()
         self._broken += check_flood(calls, self._best_rate)
 
+    async def backlog(self) -> None:
+        """Send one large command after the other to slow disks, while clients hold locks."""
+        hosts = self.hosts
+        leader = await hosts.until(hosts.leading, "a server leads")
+        clients = Process("clients", "10.0.1.1")
+        has_ended = asyncio.Event()
+        holds = [LockHold(f"client of {host.id}", _TTL_SECONDS, None) for host in hosts.all]
+        holders = [
+            self._loop.create_task(_hold(host, hold, has_ended), context=clients.context.copy())
+            for host, hold in zip(hosts.all, holds, strict=True)
+        ]
+        await hosts.until(lambda: all(hold.lease for hold in holds), "the clients have their locks")
+        for host in hosts.all:
+            host.disk.bytes_a_second = self._load.size_bytes / _BACKLOG_WRITE_SECONDS
+        began = self._loop.now
+        while self._loop.now < began + 2 * _TTL_SECONDS:
+            self._send(leader, self._padding)
+            await asyncio.sleep(_BACKLOG_WRITE_SECONDS)
+        self._lost_locks += [f"lock: {hold.label} was lost" for hold in holds if hold.is_lost()]
+        has_ended.set()
+        await asyncio.gather(*holders)
+        await self._answered(self._calls)
+        await self._check_undisturbed()
+        hosts.seen["slow small"] = sum(call.seconds > _TTL_SECONDS / 4 for call in self._small)
+
     async def faults(self) -> None:
         """Send too much, while other things go wrong."""
         faults = self.hosts.inject(_FAULTS, pause_seconds_min=self.hosts.timeout / 2)
@@ -291,12 +325,26 @@ class _Run(Floods):
         await self.check_end()
 
 
+async def _hold(first: Host, hold: LockHold, has_ended: asyncio.Event) -> None:
+    """Hold a lock with a client that asks this server first."""
+    members = sorted(first.members, key=lambda address: address != first.address)
+    settings = ClientSettings(members, None, None, "/raft", None, CALL_SECONDS, dial=dial_tcp())
+    sender = Sender(settings)
+    locks = LocksOfClient(sender)
+    locks.start()
+    hold.enter()
+    await locks.keeper.take(hold)
+    await has_ended.wait()
+    locks.abandon()
+    await sender.close()
+
+
 def simulate_overload(seed: int, scenario: str, load: Load | None = None) -> Counter[str]:
     """Run one seed, and return how often each answer and fault happened.
 
     Args:
         seed: decides everything that is random.
-        scenario: `burst`, `flood` or `faults`.
+        scenario: `burst`, `flood`, `backlog` or `faults`.
         load: by default the seed chooses.
 
     Raises:

@@ -18,6 +18,7 @@ from harness.server_simulator.overload import (
     simulate_overload,
 )
 from rafthttp import Node, Outcome, OverloadedError, TimedOutError
+from rafthttp.client.renewal import Renewal
 from rafthttp.features.locks import leases
 from rafthttp.state.sessions.attempts import IS_URGENT
 
@@ -56,6 +57,17 @@ def test_a_flood_is_refused_and_other_work_goes_on(load):
 @pytest.mark.parametrize("load", LOADS, ids=name_of)
 def test_a_burst_that_fits_its_timeout_is_stored(load):
     assert simulate_overload(0, "burst", load)["stored"] > 90
+
+
+@pytest.mark.wide
+def test_nodes_and_clients_keep_their_locks_while_each_write_is_slow():
+    assert simulate_overload(0, "backlog", LARGE_ON_DISKS)["slow small"]
+
+
+@pytest.mark.wide
+def test_a_client_that_gives_up_each_slow_renewal_is_found(monkeypatch):
+    monkeypatch.setattr(Renewal, "_attempt", lambda self, *args: self._send_once(*args))
+    assert broken_rules("backlog", LARGE_ON_DISKS) == {"lock"}
 
 
 @pytest.mark.wide

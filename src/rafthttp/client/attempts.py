@@ -39,7 +39,7 @@ REFUSALS: Final = (NOT_DONE, 401, 403)
 PACE: Final = Pace(pause_first=0.13, pause_max=0.13, attempt_min=0.05)
 """A client pauses after it has tried all members, for about as long as a fast failover takes."""
 
-_MEMBER_SHARE: Final = 0.8
+MEMBER_SHARE: Final = 0.8
 """The member gives up after this part of an attempt, so that its reason reaches the client."""
 
 _TOO_LATE: Final = "no member carried the request out in time"
@@ -114,8 +114,8 @@ def body_of(request: ClientRequest, seconds: float, limit: AttemptLimit | None =
     """Encode a request for an attempt that may take so long, unless `limit` prolongs it."""
     if limit is not None and limit.check_member is not None and isinstance(request, Use | Invoke):
         call_seconds = min(max(limit.call_seconds, seconds), SECONDS_MAX)
-        request = msgspec.structs.replace(request, call_seconds=_MEMBER_SHARE * call_seconds)
-    return _encode((_MEMBER_SHARE * seconds, request))
+        request = msgspec.structs.replace(request, call_seconds=MEMBER_SHARE * call_seconds)
+    return _encode((MEMBER_SHARE * seconds, request))
 
 
 def refusal_of(address: ServerAddress, code: int, body: bytes) -> ForwardError:

@@ -8,6 +8,8 @@
 4. `_send_while_flowing` lets an attempt go on while it makes progress.
 5. `_send_in_known_form` finds the form that the member can read, and `_send_once` sends it.
 
+The attempts of a renewal overlap (`renewal.py`).
+
 The client never looks for the leader. Any member forwards a call, and holds it during an election
 (`member/forwarding`). So in a failover, a follower retries at the new leader itself. The client
 tries the next member only if its own fails or runs out of time.
@@ -47,6 +49,7 @@ from rafthttp.client.mismatches import warn_of_mismatch
 from rafthttp.client.order import LOCAL, MemberOrder, NoMemberError
 from rafthttp.client.pool import Pool
 from rafthttp.client.remote import Access, RemoteMember
+from rafthttp.client.renewal import Attempt, Renewal
 from rafthttp.client.routes import Routes
 from rafthttp.client.session import SharedNumbering
 from rafthttp.client.settings import ClientSettings, ListedMembers
@@ -95,6 +98,7 @@ class _PendingCall:
         failed: The caller's own attempt, until `_send_within_timeout` has taken it over.
         has_caller: False for the client's background work.
         on_receiving: See `AttemptLimit`.
+        is_renewal: Whether it renews a lease (`renewal.py`).
     """
 
     call: Sendable
@@ -103,6 +107,7 @@ class _PendingCall:
     failed: FailedAttempt | None = None
     has_caller: bool = True
     on_receiving: Callable[[int], object] | None = None
+    is_renewal: bool = False
 
     @property
     def effect(self) -> Effect:
@@ -298,11 +303,18 @@ class Sender:
         call: Sendable,
         patience: Patience,
         on_receiving: Callable[[int], object] | None = None,
+        *,
+        is_renewal: bool = False,
     ) -> Any:
         """Do the same as `send_call` without admission, for a call that keeps work going."""
         deadline = time.monotonic() + self.timeout
         pending = _PendingCall(
-            call, patience, deadline, has_caller=False, on_receiving=on_receiving
+            call,
+            patience,
+            deadline,
+            has_caller=False,
+            on_receiving=on_receiving,
+            is_renewal=is_renewal,
         )
         return await self._send_numbered(pending)
 
@@ -389,6 +401,8 @@ class Sender:
             caller_expects_answer=pending.has_caller,
         )
         attempt = partial(self._send_while_flowing, pending, rounds)
+        if pending.is_renewal and not is_large_command(pending.call):  # copies would share a link
+            return await self._renew(attempt, self.first_attempt_seconds, rounds)
         order, starvation = self._rules_for(pending.call)
         place = BudgetPlace(self._repetition_budget)
         try:
@@ -430,13 +444,35 @@ class Sender:
             patience=patience,
             caller_expects_answer=not (request.is_renewal or waits_at_member),
         )
+
+        async def attempt(address: ServerAddress, attempt_seconds: float) -> Any:
+            return await self._send_once(address, request, attempt_seconds)
+
+        first_seconds = min(_ATTEMPT_SECONDS, attempt_seconds_max, self.timeout / 2)
+        if request.is_renewal:
+            return await self._renew(attempt, first_seconds, rounds)
         return await self._try_each_member(
-            lambda address, attempt_seconds: self._send_once(address, request, attempt_seconds),
-            min(_ATTEMPT_SECONDS, attempt_seconds_max, self.timeout / 2),
-            rounds,
-            self._order,
-            None if request.is_renewal else self._starvation,
+            attempt, first_seconds, rounds, self._order, self._starvation
         )
+
+    async def _renew(self, attempt: Attempt, attempt_seconds: float, rounds: Rounds) -> Any:
+        """Do the same as `_try_each_member`, and accept a slow answer of an earlier member."""
+        order = self._order
+        slow_seconds_max = min(self.timeout, SECONDS_MAX)
+        renewal = Renewal(
+            attempt, rounds.deadline, slow_seconds_max, order.prefer, self._connect_anew
+        )
+        return await renewal.run(
+            lambda overlapping: self._try_each_member(
+                overlapping, attempt_seconds, rounds, order, starvation=None
+            )
+        )
+
+    def _connect_anew(self, address: ServerAddress) -> None:
+        """Let the next attempt at a silent member begin with a greeting and a new connection."""
+        self.contacts.forget(address)
+        if address != LOCAL:
+            self._members[address].close_idle()
 
     def _rules_for(self, call: Sendable) -> tuple[MemberOrder, Starvation | None]:
         """Return the order of the members, and what may refuse the call."""
@@ -446,7 +482,7 @@ class Sender:
 
     async def _try_each_member(
         self,
-        attempt: Callable[[ServerAddress, float], Awaitable[Any]],
+        attempt: Attempt,
         attempt_seconds: float,
         rounds: Rounds,
         order: MemberOrder,
@@ -456,7 +492,7 @@ class Sender:
     ) -> Any:
         """Make attempts, at first each for `attempt_seconds`, and return the first answer.
 
-        Requests without a `place`, such as those of locks, are repeated outside the budget.
+        Requests without a `place`, such as renewals, are repeated outside the budget.
         """
         loop = asyncio.get_running_loop()
         own_host = self.own_host
@@ -646,7 +682,8 @@ class Sender:
         seconds += getattr(request, "wait", 0)
         if self.local is not None and address == LOCAL:
             route: Route = self.local.attempt
-        elif isinstance(request, PlainRequest):  # a knock of `Starvation` must pass the web server
+        elif isinstance(request, PlainRequest) and not request.is_renewal:
+            # A knock of `Starvation` must pass the web server, and a wait would occupy a stream.
             route = self._members[address].request
         else:
             route = self._members[address].attempt

@@ -62,7 +62,7 @@ class Use(TaggedRequest, frozen=True):
 class PlainRequest(TaggedRequest, frozen=True):
     """A request of a feature that needs no session, because a repetition changes nothing.
 
-    It takes no call stream. If it has a field `wait`, a member may take so many seconds more.
+    Only a renewal takes a call stream. With a field `wait`, a member may take so many seconds more.
     """
 
 

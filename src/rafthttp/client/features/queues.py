@@ -15,6 +15,7 @@ from rafthttp.client.sender import Sender
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.consumer import Delivery, QueueConsumer
 from rafthttp.features.queues.listeners import Listeners, TopicListener
+from rafthttp.features.queues.operations import Update, Work
 from rafthttp.features.queues.subscription import ListenerLoop
 from rafthttp.raft.errors import Outcome, ShutdownError, TimedOutError
 from rafthttp.raft.support.durations import Duration
@@ -40,8 +41,11 @@ class QueuesOfClient:
 
     async def ask(self, call: calls.QueueCall[Any]) -> Any:
         """Carry out a call as background work, for which no worker of a web server waits."""
-        send = self._sender.send_in_background
-        return call.result(await send(SendableUse(call), call.patience, call.on_receiving))
+        is_renewal = isinstance(call.operation, Update | Work)
+        answer = await self._sender.send_in_background(
+            SendableUse(call), call.patience, call.on_receiving, is_renewal=is_renewal
+        )
+        return call.result(answer)
 
     def start(self) -> None:
         """Start nothing until there is a consumer or a listener."""

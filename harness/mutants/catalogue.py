@@ -11,6 +11,7 @@ from harness.mutants import (
     found_by_explorer,
     found_by_tests,
     host_leases,
+    links,
     marks,
     membership,
     mirror,
@@ -63,6 +64,7 @@ MUTANTS: Final = (
     ),
     *(Mutant(plant.__name__, plant, expected_on_disk=found) for plant, found in on_disk.BUGS),
     *(Mutant(plant.__name__, plant, expected_of_clients=found) for plant, found in clients.BUGS),
+    *(Mutant(plant.__name__, plant, expected_of_links=found) for plant, found in links.BUGS),
     *(
         Mutant(plant.__name__, plant, expected_site=found)
         for plant, found in (*site.BUGS, *tasks.BUGS)

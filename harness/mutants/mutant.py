@@ -6,6 +6,7 @@ from collections.abc import Callable, Generator
 from contextlib import contextmanager
 from typing import Any, NamedTuple
 
+from harness.server_simulator.random_links.plan import Plan as LinkPlan
 from harness.server_simulator.releases import Step
 from harness.server_simulator.releases.marks import MarkedStep
 from harness.server_simulator.site import Plan
@@ -82,6 +83,13 @@ class ExpectedOfClients(NamedTuple):
     steps: tuple[str, ...]
 
 
+class ExpectedOfLinks(NamedTuple):
+    """The invariant that random faults of links must break, and which seeds' plans to try."""
+
+    invariant: str
+    suits: Callable[[LinkPlan], bool]
+
+
 class Mutant(NamedTuple):
     """One bug. The docstring of `plant` says which rule it breaks.
 
@@ -103,6 +111,7 @@ class Mutant(NamedTuple):
         lease_seed: the seed from which on `LeaseCluster` must soon find a stale read.
         expected_on_disk: what `harness.server_simulator.on_disk` must report.
         expected_of_clients: what `harness.server_simulator.two_clusters` must report.
+        expected_of_links: what `harness.server_simulator.random_links` must report.
     """
 
     name: str
@@ -120,6 +129,7 @@ class Mutant(NamedTuple):
     lease_seed: int | None = None
     expected_on_disk: ExpectedOnDisk | None = None
     expected_of_clients: ExpectedOfClients | None = None
+    expected_of_links: ExpectedOfLinks | None = None
 
     @property
     def rule(self) -> str:

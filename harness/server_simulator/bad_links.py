@@ -27,7 +27,7 @@ from rafthttp.http.messages import ForwardResponse
 from rafthttp.member.membership import discovery
 from rafthttp.raft.raft import copy_control
 
-_LARGE: Final = b"0".ljust(3000)
+LARGE_COMMAND: Final = b"0".ljust(3000)
 
 
 class LinkedHosts(SickHosts):
@@ -165,8 +165,8 @@ async def _port_closes(how: str, hosts: LinkedHosts) -> None:
 async def _large_packets_are_lost(hosts: LinkedHosts) -> None:
     await hosts.begin()
     hosts.narrow(hosts.leader)
-    hosts.send(hosts.leader, _LARGE)
-    await hosts.write(hosts.others[0], 12, _LARGE)
+    hosts.send(hosts.leader, LARGE_COMMAND)
+    await hosts.write(hosts.others[0], 12, LARGE_COMMAND)
     await hosts.wait(16)
     await hosts.check_blame(hosts.leader, "MTU")
     hosts.check_elections(2)  # the votes may split
@@ -176,7 +176,7 @@ async def _large_calls_are_lost(hosts: LinkedHosts) -> None:
     """No large command reaches the leader, so none of its entries gets stuck."""
     await hosts.begin()
     hosts.narrow(hosts.leader)
-    await hosts.write(hosts.others[0], 12, _LARGE)
+    await hosts.write(hosts.others[0], 12, LARGE_COMMAND)
     hosts.check_elections(1)
 
 
@@ -213,8 +213,8 @@ async def _lost_without_witnesses(hosts: LinkedHosts, *, has_tls: bool) -> None:
         for host in hosts.others:
             _act_as_earlier_release(host)
     hosts.narrow(hosts.leader)
-    hosts.send(hosts.leader, _LARGE)
-    await hosts.write(hosts.others[0], 12, _LARGE)
+    hosts.send(hosts.leader, LARGE_COMMAND)
+    await hosts.write(hosts.others[0], 12, LARGE_COMMAND)
     await hosts.wait(8)
     hosts.check_elections(2)
 
@@ -267,9 +267,9 @@ async def _two_share_a_tunnel(hosts: LinkedHosts, *, has_tls: bool) -> None:
     hosts.network.has_large_handshakes = has_tls
     for one, other in product(near, distant):
         hosts.network.narrow |= {(one.host, other.host), (other.host, one.host)}
-    hosts.send(hosts.leader, _LARGE)
+    hosts.send(hosts.leader, LARGE_COMMAND)
     await hosts.wait(14, lambda: hosts.leading() in distant)
-    await hosts.write(distant[0], 2, _LARGE)
+    await hosts.write(distant[0], 2, LARGE_COMMAND)
     hosts.check_elections(2)  # the votes may split
 
 
@@ -334,7 +334,7 @@ async def _calls_are_lost_elsewhere(hosts: LinkedHosts) -> None:
     await hosts.begin()
     for faulty in (hosts.others[:1], hosts.all):
         hosts.narrow(*faulty)
-        hosts.send(hosts.others[0], _LARGE, 8)
+        hosts.send(hosts.others[0], LARGE_COMMAND, 8)
         await hosts.wait(8)
     hosts.check_elections(0)
 
@@ -353,8 +353,8 @@ async def _slow_disks(hosts: LinkedHosts) -> None:
         host.disk.hung_until = hosts.loop.now + 9
         hosts.network.close_port(host.host, "hangs")  # all workers wait for their writes
     for host in hosts.others:
-        hosts.send(host, _LARGE)
-    await hosts.write(hosts.leader, 12, _LARGE)
+        hosts.send(host, LARGE_COMMAND)
+    await hosts.write(hosts.leader, 12, LARGE_COMMAND)
     hosts.check_elections(0)
 
 
@@ -409,7 +409,7 @@ async def _proxy_reloads(hosts: LinkedHosts) -> None:
 async def _follower_loses_large_packets(hosts: LinkedHosts) -> None:
     await hosts.begin()
     hosts.narrow(hosts.others[0])
-    await hosts.write(hosts.leader, 1, _LARGE)
+    await hosts.write(hosts.leader, 1, LARGE_COMMAND)
     await hosts.wait(15)
     await hosts.check_blame(hosts.others[0], "MTU")
     hosts.check_elections(0)
@@ -452,7 +452,7 @@ async def _large_calls_and_handshakes_are_lost(hosts: LinkedHosts) -> None:
     hosts.network.has_large_handshakes = True
     hosts.narrow(hosts.leader)
     follower = hosts.others[0]
-    hosts.send(follower, _LARGE, 20)
+    hosts.send(follower, LARGE_COMMAND, 20)
     await hosts.wait(35)
     cause = f"MTU on the host of {hosts.leader.id}"
     await hosts.check_status(f"{hosts.leader.id} is not healthy", follower, cause, asked=follower)
@@ -476,7 +476,7 @@ async def _no_other_can_win(hosts: LinkedHosts) -> None:
     await hosts.wait(6)
     await hosts.write(hosts.leader, 1)
     hosts.narrow(hosts.leader)
-    hosts.send(hosts.leader, _LARGE)
+    hosts.send(hosts.leader, LARGE_COMMAND)
     await hosts.wait(12)
     hosts.check_elections(0)
 
@@ -494,7 +494,7 @@ async def _all_lose_large_packets(hosts: LinkedHosts, *, has_tls: bool) -> None:
     await hosts.begin(7)
     hosts.network.has_large_handshakes = has_tls
     hosts.narrow(*hosts.all)
-    hosts.send(hosts.leader, _LARGE)
+    hosts.send(hosts.leader, LARGE_COMMAND)
     await hosts.wait(25)
     hosts.check_elections(0)
     if not all(host.node and host.node.leader for host in hosts.all):

@@ -20,8 +20,6 @@ from typing import Any, Final, cast
 from harness.server_simulator.health import SLOW_SECONDS, Health
 from harness.server_simulator.loop import Process, VirtualLoop
 
-# How often an unanswered connection attempt is repeated.
-_RETRY_SECONDS: Final = 0.02
 # A broken connection is reopened within this time, pauses after failed dials included.
 _BROKEN_SECONDS: Final = 0.5
 # A half-open connection is noticed only by a timeout.
@@ -342,8 +340,10 @@ class VirtualNetwork:
         clogged: pairs (from, to) of hosts between which nothing arrives until the given time.
         powered_off: hosts that answer nothing, not even with a reset.
         closed_ports: how the port of each of these hosts is closed; see `close_port`.
+        closed_to: how a port is closed to only one host, by pair (from, to); see `close_port_to`.
         cannot_dial: hosts whose own dials are refused, as by a firewall for outgoing connections.
         narrow: pairs (from, to) of hosts between which large packets are lost.
+        dial_retry_seconds: an unanswered dial is repeated after this time.
         handshake_round_trips: a new connection takes this many more, as for TLS.
         has_large_handshakes: whether no connection can be opened over a narrow link, as with TLS.
         distances: the least time that a piece takes, by pair (from, to) of hosts.
@@ -368,8 +368,10 @@ class VirtualNetwork:
         self.powered_off: set[str] = set()
         self.distances: dict[tuple[str, str], float] = {}
         self.closed_ports: dict[str, str] = {}
+        self.closed_to: dict[tuple[str, str], str] = {}
         self.cannot_dial: set[str] = set()
         self.narrow: set[tuple[str, str]] = set()
+        self.dial_retry_seconds = 0.02
         self.handshake_round_trips = 0
         self.has_large_handshakes = False
         self.bytes_a_second = math.inf
@@ -422,8 +424,11 @@ class VirtualNetwork:
 
     def holds(self, end: VirtualTransport) -> bool:
         """Whether nothing that this end sends arrives now."""
-        listener = end.local if end.is_accepted else end.remote
-        return self.is_held(end.local, end.remote) or self.closed_ports.get(listener) == "drops"
+        dial = (end.remote, end.local) if end.is_accepted else (end.local, end.remote)
+        return self.is_held(end.local, end.remote) or self._how_closed(*dial) == "drops"
+
+    def _how_closed(self, source: str, target: str) -> str | None:
+        return self.closed_ports.get(target) or self.closed_to.get((source, target))
 
     def answers(self, host: str) -> bool:
         """Whether the host has power."""
@@ -475,9 +480,18 @@ class VirtualNetwork:
             for end in [end for end in self.ends if end.is_accepted and end.local == host]:
                 self.reset(end)
 
+    def close_port_to(self, source: str, target: str, how: str) -> None:
+        """Close the port of `target` as `close_port` does, but only to the dials of `source`."""
+        self.closed_to[source, target] = how
+        if how == "refuses":
+            for end in self.live_ends(source, target):
+                if not end.is_accepted:
+                    self.reset(end)
+
     def mend_ports_and_packets(self) -> None:
         """Open all ports, and let large packets pass."""
         self.closed_ports.clear()
+        self.closed_to.clear()
         self.cannot_dial.clear()
         self.narrow.clear()
         self.check()
@@ -541,14 +555,14 @@ class VirtualNetwork:
             self.is_held(process.host, host)
             or self.is_held(host, process.host)
             or not self.answers(host)
-            or self.closed_ports.get(host) in ("drops", "hangs")
+            or self._how_closed(process.host, host) in ("drops", "hangs")
             or (self.has_large_handshakes and (host, process.host) in self.narrow)
         ):
             self.seen["hung_dial"] += 1
-            await asyncio.sleep(_RETRY_SECONDS)
+            await asyncio.sleep(self.dial_retry_seconds)
         for _ in range(self.handshake_round_trips):
             await asyncio.sleep(self.latency(host, process.host) + self.latency(process.host, host))
-        server = None if host in self.closed_ports else self.servers.get(key)
+        server = None if self._how_closed(process.host, host) else self.servers.get(key)
         refused = self.refuse_chance > 0 and self._rng.random() < self.refuse_chance
         if server is None or refused or process.host in self.cannot_dial:
             self.seen["refused_dial"] += 1

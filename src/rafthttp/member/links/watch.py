@@ -76,6 +76,8 @@ class LinkWatch:
         self._asked_about_port: set[Server] = set()
         """Pings cease one by one, so a further voter may be the witness that a trial has lacked."""
         self._try_entries_at = 0.0
+        self._tried_stalled: set[Server] = set()
+        """Streams stall one by one, and anew after each timeout. Each gets its trial at once."""
         self._try_calls_at = 0.0
         self._calls_fault: str | None = None
         self._port_fault: str | None = None
@@ -91,7 +93,10 @@ class LinkWatch:
         """Return a fault that trials have just confirmed. Call this every `CHECK_SECONDS`."""
         if self._raft.commit_index > self._stuck_index:
             self._entries_fault = None
-        if self._find_stalled() and self._clock() >= self._try_entries_at:
+        stalled = set(self._find_stalled())
+        self._tried_stalled &= stalled
+        if stalled and (self._clock() >= self._try_entries_at or stalled - self._tried_stalled):
+            self._tried_stalled = stalled
             fault = await self._try_entries()
             self._try_entries_at = self._clock() + _REPEAT_SECONDS
             if fault is not None:
@@ -99,7 +104,7 @@ class LinkWatch:
                 self._stuck_index = self._raft.commit_index
             return fault
         uncalling = set(self._find_uncalling())
-        if len(uncalling) < self._quorum_size:
+        if len(uncalling) < self._count_needed_witnesses():
             self._port_fault = None
             self._asked_about_port.clear()
         elif self._clock() >= self._try_port_at or uncalling - self._asked_about_port:
@@ -131,6 +136,11 @@ class LinkWatch:
     def _voter_ids(self) -> tuple[ServerID, ...]:
         """All voters: one that this leader does not hear may be part of a successor's quorum."""
         return tuple(voter.id for voter in self._raft.get_configuration().configuration.voters)
+
+    def _count_needed_witnesses(self) -> int:
+        """Return how many voters make a quorum with those that do not even answer heartbeats."""
+        unheard_count = len(self._voter_ids) - 1 - len(find_heard_voters(self._raft))
+        return max(1, self._quorum_size - unheard_count)
 
     def _find_uncalling(self) -> list[Server]:
         """Return the voters that answer heartbeats, but whose pings do not arrive."""
@@ -173,7 +183,7 @@ class LinkWatch:
         answer_seconds = _ANSWER_SECONDS * self._scale
         answers = await self._trials.ask_all(self._find_uncalling(), Trial(), answer_seconds)
         witnesses = _find_witnesses(answers)
-        if len(witnesses) < self._quorum_size:
+        if len(witnesses) < self._count_needed_witnesses():
             if len(witnesses) < len(answers):
                 self._try_port_at = self._clock() + _UNABLE_REPEAT_SECONDS
             return None
@@ -185,13 +195,15 @@ class LinkWatch:
             for voter in self._find_uncalling()
             if voter.id in reached and raft.id not in reached[voter.id]
         ]
-        if len(cut_off) < self._quorum_size:
+        successors = self._find_successors(reached)
+        # Without a successor, a minority may only lack the means to connect to anybody.
+        if len(cut_off) < (self._count_needed_witnesses() if successors else self._quorum_size):
             return None
         text = (
             f"{', '.join(cut_off)} cannot connect to {raft.id}. Check the proxy, the web server and"
             f" the firewall on the host of {raft.id}"
         )
-        return LinkFault(text, can_transfer=True, successors=self._find_successors(reached))
+        return LinkFault(text, can_transfer=True, successors=successors)
 
     async def _try_entries(self) -> LinkFault | None:
         raft = self._raft

@@ -90,14 +90,14 @@ class PeerSender:
 
     @property
     def delivered_bytes(self) -> int | None:
-        """How many bytes the open stream has delivered, if entries are on their way; else None.
+        """How many bytes the stream has delivered, if entries are on their way; else None.
 
-        Entries that only wait for the server's disk have arrived.
+        Entries that only wait for the server's disk have arrived. A stream may also fail to open.
         """
         if not self._inflight or not isinstance(self._append, Pipeline):
             return None
         oldest, _, _ = self._inflight[0]
-        return None if oldest.last <= self._last_log else self._append.sent_bytes
+        return None if oldest.last <= self._last_log else self._append.sent_bytes or 0
 
     def send(self, send: Send) -> None:
         """Send one AppendEntries, after all earlier ones."""

@@ -135,7 +135,7 @@ class UnreadableEntries:
         elif len(heard) >= core.configuration.quorum_size:
             action = "lets the others elect a leader"
             seconds = _SILENT_TIMEOUTS * (config.heartbeat_timeout + config.election_timeout)
-            core.clients.fall_silent(int(seconds * 1e9), self._owner.now_ns())
+            core.clients.fall_silent(int(seconds * 1e9), frozenset(), self._owner.now_ns())
         else:
             return
         _log.warning("%s %s, because it cannot read entry %d", config.local_id, action, index)

@@ -136,6 +136,9 @@ wide-compiled:
 
 wide-site: test-site
 
+wide-models: $(QUICK_TOOLS)
+	$(BIN)/python -m pytest tests/harness/check_models.py --timeout 900 $(RUN_OPTIONS) --dist worksteal $(TESTS)
+
 wide-parts: $(addprefix count-,$(WIDE_PARTS))  ## list the wide parts, with their numbers of tests
 
 count-versions count-compiled: ALSO := varying

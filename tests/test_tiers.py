@@ -19,7 +19,7 @@ from harness.suite.markers import read_journeys
 
 ROOT = Path(__file__).parents[1]
 TEST_FILES = set(ROOT.glob("tests/**/test_*.py"))
-NO_SUBJECTS = {"mutants", "versions", "compiled", "site"}
+NO_SUBJECTS = {"mutants", "versions", "compiled", "site", "models"}
 
 
 def dry_run(*arguments):
@@ -153,7 +153,17 @@ def test_the_journeys_upgrade_from_the_previous_release():
     assert set(re.findall(r"\d+\.\d+", " ".join(upgrades))) == {NUMBERS[RELEASES[-1]]}
 
 
-@pytest.mark.parametrize(("tier", "workflow"), [("wide", "ci.yml"), ("soak", "soak.yml")])
-def test_a_workflow_has_a_job_for_each_part(tier, workflow):
-    text = (ROOT / ".github/workflows" / workflow).read_text("utf-8")
-    assert re.findall(rf"- {tier} ([\w-]+)\n", text) == parts_of(tier)
+@pytest.mark.parametrize(
+    ("tier", "workflows"), [("wide", ["ci.yml", "models.yml"]), ("soak", ["soak.yml"])]
+)
+def test_a_workflow_has_a_job_for_each_part(tier, workflows):
+    text = "".join((ROOT / ".github/workflows" / name).read_text("utf-8") for name in workflows)
+    assert re.findall(rf"(?:-|arguments:) {tier} ([\w-]+)\n", text) == parts_of(tier)
+
+
+def test_each_path_that_starts_the_check_of_the_models_exists():
+    text = (ROOT / ".github/workflows/models.yml").read_text("utf-8")
+    on_push, on_pull_request = re.findall(r"paths:\n((?: +- .+\n)+)", text)
+    assert on_push == on_pull_request
+    for pattern in re.findall(r"- (.+)", on_push):
+        assert list(ROOT.glob(pattern.removesuffix("/**"))), pattern

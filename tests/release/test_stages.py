@@ -101,6 +101,12 @@ def test_a_part_runs_alone_after_its_installation(tier, ci_run):
     assert done.returncode == 1
 
 
+@pytest.mark.parametrize("part", ["models", "site"])
+def test_only_the_models_need_spin(part, ci_run):
+    _, calls = ci_run("wide", part)
+    assert any("apt-get" in call and " spin" in call for call in calls) == (part == "models")
+
+
 @pytest.mark.parametrize(
     ("fault", "failed"),
     [

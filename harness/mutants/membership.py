@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from harness.mutants.mutant import Patch
+from rafthttp.raft.core import election, requests, role
 from rafthttp.raft.core.consensus import Consensus
 from rafthttp.raft.core.leadership import Leadership
 from rafthttp.raft.core.membership import ConfigurationHistory
@@ -74,6 +75,21 @@ def votes_at_once(patch: Patch) -> None:
     patch.set(ServerState, "may_vote", may_vote)
 
 
+def campaigns_at_once(patch: Patch) -> None:
+    """ADR 8: a readmitted server campaigns before its log contains its own removal."""
+
+    def may_campaign(server: ServerState) -> bool:
+        votes_from = server.votes_from
+        server.votes_from = LogPosition(0, 0)
+        try:
+            return election.may_campaign(server)
+        finally:
+            server.votes_from = votes_from
+
+    patch.set(role, "may_campaign", may_campaign)
+    patch.set(requests, "may_campaign", may_campaign)
+
+
 def votes_only_when_caught_up(patch: Patch) -> None:
     """ADR 8: a readmitted server refuses even candidates that have its removal."""
 
@@ -95,6 +111,7 @@ def hears_deposed_leaders(patch: Patch) -> None:
 
 BUGS: Final = (
     (votes_at_once, "lost_state", False),
+    (campaigns_at_once, "lost_state_old_configuration", False),
     (votes_only_when_caught_up, "lost_state_needed", False),
     (hears_deposed_leaders, "lost_state_deposed", False),
     (early_configuration, "concurrent_removals", True),

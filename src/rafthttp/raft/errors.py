@@ -46,6 +46,7 @@ RaftHttpError
 │   ├── PeerUnreachableError         no connection, or no reply in time
 │   ├── RemoteError                  the other server replied with an error
 │   └── ProtocolError                the other server sent invalid data
+│       ├── LogConflictError         a leader contradicts a committed entry
 │       └── FrameTooLargeError       a message exceeds a limit; see `option`
 └── HttpError                        the HTTP endpoint
     ├── HandshakeError               the upgrade to a Raft stream failed
@@ -309,9 +310,10 @@ class DirectoryInUseError(DataDirectoryError):
 
 
 REPLACE_DATA: Final = (
-    "If the other members have a leader while this one is stopped, move its data aside and start"
-    " it: it joins again. Otherwise keep all data, which may have the only copy of an acknowledged"
-    ' write, and follow "Most members are damaged" in the guide to troubleshooting'
+    "If the other members have a leader while this one is stopped, remove it from the cluster, move"
+    " its data aside and let it join again. Otherwise keep all data, which may have the only copy"
+    ' of an acknowledged write, and follow "Most members are damaged" in the guide to'
+    " troubleshooting"
 )
 """What to do about a server whose data are damaged."""
 
@@ -373,6 +375,10 @@ class RemoteError(TransportError):
 
 class ProtocolError(TransportError):
     """The other server sent data that no correct server sends. Its connection is closed."""
+
+
+class LogConflictError(ProtocolError):
+    """A leader contradicts a committed entry: servers have lost data, or have another cluster's."""
 
 
 class FrameTooLargeError(ProtocolError):

@@ -5,6 +5,7 @@ import random
 import pytest
 
 from rafthttp import Configuration, Server, Suffrage
+from rafthttp.member.membership.health import ClusterHealth, ServerHealth
 from rafthttp.member.monitoring.overview import PollResult, make_overview
 from rafthttp.member.monitoring.own_report import ServerReport
 from rafthttp.member.monitoring.verdicts import find_obstacle, judge_member, rank_successors
@@ -122,3 +123,42 @@ def test_a_leader_that_leads_on_with_a_fault_of_its_links_is_blamed_but_serves()
     assert overview.headline == "a is not healthy"
     assert overview.servers[0].reason == "b, c cannot connect to a"
     assert overview.servers[0].can_serve
+
+
+DAMAGED = {"log_error": "a wrong checksum", "log_error_index": 73, "last_index": 90}
+
+
+def test_a_member_with_a_damaged_log_is_shown_but_serves_and_is_the_last_successor():
+    overview = overview_of({"a": {}, "b": DAMAGED, "c": {}})
+    assert overview.headline == "b is not healthy"
+    assert "cannot read entry 73 of its own log: a wrong checksum" in overview.servers[1].reason
+    assert "3 of 3 voters ready; 1 may fail" in overview.detail
+    reports = {"b": report_of("b", **DAMAGED), "c": report_of("c")}
+    assert find_obstacle(reports["b"], Suffrage.VOTER) is None
+    verdicts = {
+        name: judge_member(Server(name, f"{name}:1"), report, "a", None)
+        for name, report in reports.items()
+    }
+    assert rank_successors(verdicts, reports) == {"b": 1, "c": 0}
+
+
+@pytest.mark.parametrize(
+    ("last_index", "silent_seconds", "has_report", "reason"),
+    [
+        (72, 0.1, True, "waits for entry 73, which the leader a cannot read"),
+        (72, 0.1, False, "waits for entry 73, which the leader a cannot read"),
+        (73, 0.1, True, "Check the link from a"),
+        (72, 5.0, False, "has not replied to the leader for 5.0 s"),
+    ],
+)
+def test_a_follower_is_not_blamed_for_an_entry_that_its_leader_cannot_read(
+    last_index, silent_seconds, has_report, reason
+):
+    contact = ServerHealth(
+        "c", "c:1", Suffrage.VOTER, False, silent_seconds, 90 - last_index, None, 0.0
+    )
+    report = report_of("c", last_index=last_index, stalled_seconds=10.0) if has_report else None
+    health = ClusterHealth(False, 0, (contact,))
+    verdict = judge_member(Server("c", "c:1"), report, "a", health, report_of("a", **DAMAGED))
+    assert reason in verdict.reason
+    assert not verdict.can_serve

@@ -67,7 +67,8 @@ def refusal(data_dir: Path) -> str:
         SqliteStore.open(data_dir, N1).close()
     text = str(caught.value)
     assert "\n" not in text
-    assert f"move {data_dir} aside" in text
+    assert str(data_dir) in text
+    assert "Otherwise keep all data" in text
     return text
 
 

@@ -190,12 +190,14 @@ def make_overview(
     term, leader = _find_leader(reports)
     health = heard[leader].health if leader is not None and leader in reports else None
     contacts = {} if health is None else {server.id: server for server in health.servers}
+    leader_report = None if leader is None else reports.get(leader)
     verdicts: dict[ServerID, Verdict] = {}
     for server in configuration:
         if (error := heard[server.id].error) is not None:
             verdicts[server.id] = judge_unanswered(server, error, health)
         else:
-            verdicts[server.id] = judge_member(server, reports.get(server.id), leader, health)
+            report = reports.get(server.id)
+            verdicts[server.id] = judge_member(server, report, leader, health, leader_report)
     serving = find_serving_voters(configuration, verdicts)
     servers: list[ServerOverview] = []
     for server in configuration:

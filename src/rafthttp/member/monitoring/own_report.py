@@ -71,6 +71,8 @@ class ServerReport(Struct, frozen=True):
             A follower has it if it can connect to no member.
         leads_last: Whether the server leads only while no other can.
         link_remark: This says what to check if the server reaches others, but not its leader.
+        log_error: This says why the server could not read an entry that is still in its log.
+        log_error_index: That entry has this index.
     """
 
     id: str
@@ -105,6 +107,8 @@ class ServerReport(Struct, frozen=True):
     link_fault: str | None = None
     leads_last: bool = False
     link_remark: str | None = None
+    log_error: str | None = None
+    log_error_index: int | None = None
 
     @property
     def reached_index(self) -> Index:

@@ -82,7 +82,8 @@ def describe_stall(report: ServerReport) -> str | None:
         return None
     return (
         f"lacks committed entries, and has received none for {report.stalled_seconds:.0f} s. Check"
-        f" the link from {report.leader}: it may be too slow, or lose large packets (MTU)"
+        f" the link from {report.leader}: it may be too slow, or lose large packets (MTU). Or"
+        " that leader cannot read its log, which `rafthttp status` shows"
     )
 
 
@@ -100,6 +101,7 @@ def judge_member(
     report: ServerReport | None,
     leader: str | None,
     health: ClusterHealth | None,
+    leader_report: ServerReport | None = None,
 ) -> Verdict:
     """Judge a member by its current report, if it sends any, and by its leader's view of all."""
     is_explained = report is not None and report.withheld is not None
@@ -116,11 +118,12 @@ def judge_member(
     if problem is None and server.suffrage is Suffrage.STAGING:
         problem = _NO_VOTE
     if problem is not None:
-        return Verdict.unfit(problem)
+        return Verdict.unfit(_describe_starvation(report, contact, leader_report) or problem)
     if report is None:
         is_heard = True if contact is not None or server.id == leader else None
         return Verdict(is_heard, is_heard, "sends no reports: a member in Go, or another release")
-    if (warning := report.conflict or report.link_fault or _describe_backlog(report)) is not None:
+    warning = report.conflict or _describe_damage(report) or report.link_fault
+    if (warning := warning or _describe_backlog(report)) is not None:
         return Verdict(can_serve=True, is_healthy=False, reason=warning)
     remark = report.snapshot_error and f"its last snapshot failed: {report.snapshot_error}"
     return Verdict(can_serve=True, is_healthy=True, reason=report.link_remark or remark)
@@ -183,6 +186,7 @@ def rank_successors(
         drawbacks[member] = (
             not verdict.can_serve,
             member in leading_last,
+            report is not None and report.log_error is not None,
             delay if delay >= _USUAL_DELAY_SECONDS else 0.0,
             is_overtaken,
         )
@@ -221,6 +225,35 @@ def _find_reported_problem(report: ServerReport, leader: str | None) -> str | No
         text = f"still takes {report.leader} for the leader, in term {report.term}"
         return report.conflict or text
     return None if obstacle is None else report.conflict or obstacle.text
+
+
+def _describe_damage(report: ServerReport) -> str | None:
+    if report.log_error is None:
+        return None
+    return (
+        f"cannot read entry {report.log_error_index} of its own log: {report.log_error}. Check its"
+        " disk, and replace its data once the others can do without it"
+    )
+
+
+def _describe_starvation(
+    report: ServerReport | None, contact: ServerHealth | None, leader_report: ServerReport | None
+) -> str | None:
+    """Say that a member is only behind because it needs an entry that its leader cannot read."""
+    if leader_report is None or leader_report.log_error_index is None or contact is None:
+        return None
+    if contact.last_contact is None or contact.last_contact >= _SILENT_SECONDS:
+        return None
+    index = leader_report.log_error_index
+    if report is None:
+        last_index = leader_report.last_index - (contact.lag or 0)
+    elif report.failure or report.withheld or report.obstacle or report.snapshot_receiving_size:
+        return None
+    else:
+        last_index = report.last_index
+    if last_index >= index:
+        return None
+    return f"waits for entry {index}, which the leader {leader_report.id} cannot read from its log"
 
 
 def _describe_lag(report: ServerReport) -> str | None:

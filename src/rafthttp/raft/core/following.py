@@ -11,7 +11,7 @@ from rafthttp.raft.core.commitment import follower_commit
 from rafthttp.raft.core.messages import RpcId
 from rafthttp.raft.core.server import ServerState
 from rafthttp.raft.core.termruns import TermRuns
-from rafthttp.raft.errors import ProtocolError
+from rafthttp.raft.errors import LogConflictError, ProtocolError
 from rafthttp.raft.types import Configuration, Index, Term
 
 
@@ -40,11 +40,11 @@ def check_frame(
     if prev_index > 0 and prev_index <= server.commit_index:
         known = server.log.term_at(prev_index)
         if known is not None and known != prev_term:
-            raise ProtocolError(f"the leader contradicts committed entry {prev_index}")
+            raise LogConflictError(f"the leader contradicts committed entry {prev_index}")
     first = max(prev_index + 1, server.log.base_index)
     for index in range(first, min(prev_index + len(terms), server.commit_index) + 1):
         if server.log.term_at(index) != terms[index - prev_index - 1]:
-            raise ProtocolError(f"the leader contradicts committed entry {index}")
+            raise LogConflictError(f"the leader contradicts committed entry {index}")
 
 
 def lies_below(

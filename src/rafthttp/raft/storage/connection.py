@@ -16,7 +16,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any, Final
 
-from rafthttp.raft.errors import CorruptLogError, DataDirectoryError, StorageError
+from rafthttp.raft.errors import REPLACE_DATA, CorruptLogError, DataDirectoryError, StorageError
 from rafthttp.raft.storage.private_files import open_file
 from rafthttp.raft.storage.reserve import is_out_of_space
 from rafthttp.raft.storage.system import after_fork
@@ -54,8 +54,7 @@ def connect(path: Path) -> sqlite3.Connection:
     if wal.exists() and wal.stat().st_size and not (path.exists() and path.stat().st_size):
         raise DataDirectoryError(
             f"data directory {path.parent}: {path.name} is missing, but {wal.name} is there."
-            " Put it back, or remove this node from the cluster, move the directory aside, and let"
-            " the node join again"
+            f" Put it back if you can. {REPLACE_DATA}"
         )
     # sqlite would open a read-only file, and fail at the first write with a worse message. It gives
     # its write-ahead log the mode of the database.
@@ -146,7 +145,7 @@ def open_error(path: Path, error: sqlite3.Error | OSError) -> StorageError:
         )
     code = getattr(error, "sqlite_errorcode", 0) & 0xFF
     if code == sqlite3.SQLITE_CORRUPT:
-        return CorruptLogError(f"{path} is damaged: {error}")
+        return CorruptLogError(f"{path} is damaged: {error}. {REPLACE_DATA}")
     if code == sqlite3.SQLITE_NOTADB:
         return DataDirectoryError(f"data directory {path.parent}: {path.name} is not a database")
     if code == sqlite3.SQLITE_BUSY:

@@ -91,7 +91,5 @@ def lost_writes(path: Path, seen: CommitMark, here: CommitMark) -> CorruptLogErr
     if seen.last_index > here.last_index:
         gone = f"entries {here.last_index + 1} to {seen.last_index}"
     return CorruptLogError(
-        f"{path} has lost acknowledged writes ({gone}). Remove this node from the cluster, move"
-        f" {path.parent} aside, and let the node join again. Do not restore an older copy of the"
-        " file"
+        f"{path} has lost acknowledged writes ({gone}). Do not restore an older copy of the file"
     )

@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final, NamedTuple, Protocol
 
-from rafthttp.raft.errors import PeerUnreachableError, ProtocolError
+from rafthttp.raft.errors import LogConflictError, PeerUnreachableError, ProtocolError
 from rafthttp.raft.support.log_limit import LogLimit
 from rafthttp.raft.transport.protocols import RpcHandler, Stream
 from rafthttp.raft.transport.snapshot_body import SnapshotBody
@@ -39,6 +39,12 @@ OUTSTANDING_MAX: Final = 128
 
 # This payload closes the stream in place of an answer.
 _NO_ANSWER: Final = b""
+
+_CHECK_SETTINGS: Final = "compare the header and the TLS settings of both sides"
+_CHECK_DATA: Final = (
+    "members have lost data, as by the rollback of a machine, or have the data of another cluster."
+    " Keep this server's data: they may have acknowledged writes that the leader lacks"
+)
 
 
 class InboundOwner(Protocol):
@@ -237,9 +243,10 @@ class InboundStream:
             self._log_limit.warn(
                 _log,
                 "Closing the connection from %s, which sent an invalid message: %s. If that is a"
-                " member, compare the header and the TLS settings of both sides.",
+                " member, %s.",
                 self._stream.peer,
                 error,
+                _CHECK_DATA if isinstance(error, LogConflictError) else _CHECK_SETTINGS,
             )
             self.abort()
         except Exception:  # noqa: BLE001 - a receiver must not raise; the stream is closed

@@ -16,7 +16,7 @@ from rafthttp.testing.cluster import fast_config
 OWN, LEADER = Server("n1", "a:1"), Server("n2", "a:2")
 
 
-async def test_a_leader_that_contradicts_a_committed_entry_loses_only_its_stream():
+async def test_a_leader_that_contradicts_a_committed_entry_loses_only_its_stream(caplog):
     network, store = InmemNetwork(), MemoryStore()
     transport = InmemTransport(network, OWN.address)
     raft = await Raft.start(fast_config(OWN.id), Recorder(), store, None, transport)
@@ -27,6 +27,8 @@ async def test_a_leader_that_contradicts_a_committed_entry_loses_only_its_stream
         with pytest.raises(TransportError):
             await leader.append(0, 0, [b"other", b"b"])
         assert store.last_index() == 1
+        assert "members have lost data" in caplog.text
+        assert "TLS" not in caplog.text
         assert (await leader.append(1, 5, [b"b"])).success
         assert raft.failure is None
     finally:

@@ -15,6 +15,7 @@ import msgpack
 from rafthttp.raft.core.messages import HardState
 from rafthttp.raft.core.ready import InitialState
 from rafthttp.raft.errors import (
+    REPLACE_DATA,
     CantBootstrapError,
     CorruptLogError,
     NoUsableSnapshotError,
@@ -266,8 +267,7 @@ def _initial_state(log_store: LogStore, snapshot: SnapshotMeta | None) -> Initia
     if first > index + 1:
         raise CorruptLogError(
             f"entries are missing: the log begins at {first}, and the newest usable snapshot ends"
-            f" at {index}. Restore the directory of the snapshots, or remove this server from the"
-            " cluster, move its data aside and let it join again"
+            f" at {index}. Restore the directory of the snapshots if you can. {REPLACE_DATA}"
         )
     # The term before the first entry is only known if the snapshot ends there. Otherwise the first
     # entry itself is the base.
@@ -342,10 +342,7 @@ def restore_newest(
         else:
             return meta
     if failures:
-        advice = (
-            "If they are damaged and other servers have the state, remove this server from the"
-            " cluster, move its data aside and let it join again"
-        )
+        advice = f"They may be damaged. {REPLACE_DATA}"
         if first_index == 1 and last_index >= listed[0].index:
             advice += (
                 ". Or, as the log is whole, move the snapshots aside: the next start then replays"
@@ -389,8 +386,7 @@ def _replaces_log(log_store: LogStore, snapshot: SnapshotMeta) -> bool:
         raise CorruptLogError(
             f"the log continues a snapshot (index {received.index}, term {received.term}) that is"
             " missing or damaged. The newest usable snapshot is a restored backup that the cluster"
-            " went on without. Restore the directory of the snapshots, or remove this server from"
-            " the cluster, move its data aside and let it join again"
+            f" went on without. Restore the directory of the snapshots if you can. {REPLACE_DATA}"
         )
     return True
 

@@ -69,7 +69,7 @@ def test_the_advice_for_two_damaged_members_needs_no_quorum_and_names_any_loss(
     if is_n1_behind:
         n1.kill()
     write(cluster, LATE)
-    for node in cluster.nodes:
+    for node in (n3, n2, n1):  # in this order, n3 gets no entry that a running n1 misses
         node.kill()
     for node, key in ((n2, LATE[0]), (n3, LATE[1])):
         if file == "raft.db":

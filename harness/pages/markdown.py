@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import re
 from pathlib import Path
 from textwrap import dedent
@@ -87,6 +88,15 @@ def assert_shows(sample: str, output: str, *, numbers_vary: bool = True) -> None
         found = re.compile(pattern).search(output, position)
         assert found, f"the page shows\n{line}\nbut the output is\n{output}"
         position = found.end()
+
+
+def assert_event_is_documented(record: logging.LogRecord) -> None:
+    """Check a record's level, values and text against its row in the reference of log events."""
+    text = (ROOT / "docs/reference/metrics-and-logs.md").read_text("utf-8")
+    (row,) = re.findall(rf"^\| `{vars(record)['event']}` \|(.*)\|$", text, re.MULTILINE)
+    level, names, example = (cell.strip(" `") for cell in row.split("|"))
+    assert (level, names) == (record.levelname, ", ".join(vars(record)["values"]))
+    assert_shows(example, record.getMessage())
 
 
 def _pattern(part: str, numbers_vary: bool) -> str:

@@ -3,6 +3,7 @@
 import pytest
 
 from harness.clocks.virtual_time import in_virtual_time
+from harness.pages.markdown import assert_event_is_documented
 from harness.raft.memory_cluster import MemoryCluster
 from rafthttp.raft.core.replication import Progress
 from rafthttp.raft.types import LogWrite
@@ -25,7 +26,10 @@ async def test_a_follower_that_returns_with_an_earlier_log_is_reported_once(lost
         await leader.apply(b"missed")
         await cluster.start(follower)
         await cluster.converged()
-    losses = [record.values for record in caplog.records if "has lost entries" in record.message]
+    records = [record for record in caplog.records if "has lost entries" in record.message]
+    for record in records:
+        assert_event_is_documented(record)
+    losses = [record.values for record in records]
     assert losses == ([{"peer": follower, "first": first, "last": last}] if lost_count else [])
 
 

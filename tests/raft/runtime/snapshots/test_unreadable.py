@@ -8,6 +8,7 @@ import pytest
 
 from harness.clocks.virtual_time import in_virtual_time
 from harness.faults.faulty_store import FaultyStore
+from harness.pages.markdown import assert_event_is_documented
 from harness.raft.memory_cluster import MemoryCluster, Recorder
 from harness.waiting import until
 from rafthttp.raft.errors import CorruptLogError, StorageError
@@ -90,7 +91,9 @@ async def test_the_only_follower_gets_one_snapshot_and_is_not_blamed(error, has_
         assert leader.stats()["log_error_index"] == index
         assert str(error) in leader.stats()["log_error"]
         assert cluster.rafts["n3"].stats()["log_error"] is None
-    assert count(caplog, f"n1 cannot read entry {index} of its own log") == 1
+    (record,) = (record for record in caplog.records if "of its own log" in record.message)
+    assert record.message.startswith(f"n1 cannot read entry {index} ")
+    assert_event_is_documented(record)
     assert count(caplog, "Took snapshot") == count(caplog, "Sending the snapshot") == 1
     assert count(caplog, "does not accept") == 0
 

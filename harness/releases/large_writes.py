@@ -35,7 +35,7 @@ class Uploads(StateMachine):
 
 
 node = Node(Uploads, timeout=120)
-"""A member refuses a backlog that outlasts its timeout, as 10 s would be on a busy machine."""
+"""Its timeout is that of the clients, which is long enough for a busy machine."""
 
 WRITES: Final[dict[str, Callable[[Client, bytes], object]]] = {
     "set": lambda client, value: client.cache.set("page", value, 300),

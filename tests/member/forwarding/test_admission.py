@@ -7,6 +7,7 @@ import pytest
 
 from harness.server_simulator.loop import virtual_loop
 from harness.suite.sizes import some_quick
+from rafthttp.http.outgoing.attempt_limit import AttemptLimit
 from rafthttp.member.forwarding.admission import CommandAdmission
 from rafthttp.raft.errors import Outcome, OverloadedError, RaftError, TimedOutError
 
@@ -101,6 +102,27 @@ def test_a_fast_cluster_is_kept_busy_with_few_large_commands_under_way():
     assert max(link.ends.pop("stored")) < 1.05
     assert not link.ends
     assert link.longest * link.rate < 20, "so many MiB were under way"
+
+
+def test_a_burst_of_short_attempts_is_served_if_it_fits_into_their_calls():
+    link = Link(4)
+
+    async def call():
+        deadline = now() + 30
+        with AttemptLimit(30, now):
+            while now() < deadline:
+                began = now()
+                try:
+                    await link.admissions[0].run(SIZE, lambda *_: link.send(30), None, 1.6)
+                    break
+                except TimedOutError:
+                    assert now() - began < 1, "each attempt still ends in its own time"
+
+    async def main():
+        await asyncio.gather(*(call() for _ in range(80)))
+
+    virtual_loop().run(main())
+    assert link.sent == 80, "that takes 20 s, twice the member's own timeout"
 
 
 def test_of_a_burst_that_is_too_large_only_the_end_is_refused():

@@ -21,6 +21,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 
+from rafthttp.http.outgoing.attempt_limit import find_limit
 from rafthttp.raft.errors import Outcome, OverloadedError, PausedError, RaftError, TimedOutError
 from rafthttp.raft.support.timeouts import Timeouts
 
@@ -172,7 +173,8 @@ class AdmissionQueue:
         loop = asyncio.get_running_loop()
         now = loop.time()
         patience = _patience(timeout)
-        waiter = _Waiter(size, now, max(patience, self._patience))
+        call_patience = _patience(find_limit().call_seconds)  # a client sends it with a large call
+        waiter = _Waiter(size, now, max(patience, call_patience, self._patience))
         if not self._waiting:
             self._was_full = False
             self._is_settled = False

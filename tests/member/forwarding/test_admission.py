@@ -107,7 +107,8 @@ def test_a_fast_cluster_is_kept_busy_with_few_large_commands_under_way():
 def test_a_burst_of_short_attempts_is_served_if_it_fits_into_their_calls():
     link = Link(4)
 
-    async def call():
+    async def call(number):
+        await asyncio.sleep(number / 100)
         deadline = now() + 30
         with AttemptLimit(30, now):
             while now() < deadline:
@@ -119,7 +120,7 @@ def test_a_burst_of_short_attempts_is_served_if_it_fits_into_their_calls():
                     assert now() - began < 1, "each attempt still ends in its own time"
 
     async def main():
-        await asyncio.gather(*(call() for _ in range(80)))
+        await asyncio.gather(*map(call, range(80)))
 
     virtual_loop().run(main())
     assert link.sent == 80, "that takes 20 s, twice the member's own timeout"

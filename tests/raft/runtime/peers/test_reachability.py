@@ -33,6 +33,23 @@ async def test_a_follower_that_returns_with_an_earlier_log_is_reported_once(lost
     assert losses == ([{"peer": follower, "first": first, "last": last}] if lost_count else [])
 
 
+@in_virtual_time
+async def test_a_follower_that_is_removed_wiped_and_added_again_is_not_reported(caplog):
+    async with MemoryCluster() as cluster:
+        leader = await cluster.leader()
+        follower = next(name for name in cluster.ids if name != leader.id)
+        await leader.apply(b"acknowledged")
+        await cluster.converged()
+        await cluster.stop(follower)
+        await leader.remove_server(follower)
+        del cluster.stores[follower], cluster.snapshots[follower]
+        await cluster.start(follower)
+        await leader.add_voter(follower, cluster.address(follower))
+        await cluster.converged()
+        assert cluster.fsms[follower].data == [b"acknowledged"]
+    assert "has lost entries" not in caplog.text
+
+
 def acknowledged_up_to(last):
     progress = Progress("n2", last + 1, 1, 0)
     progress.accepted(last)

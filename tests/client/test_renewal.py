@@ -146,8 +146,11 @@ async def test_a_slow_answer_counts_from_when_the_renewal_was_sent():
 @in_virtual_time
 async def test_a_slow_member_keeps_its_connections_and_its_place():
     async with members_with(1.5, 1.5, 1.5) as members:
-        assert await members.renew() is True
+        renewal = asyncio.create_task(members.renew())
+        await asyncio.sleep(1.4)
         assert members.asked == [FIRST, SECOND]
+        assert members.sender.list_members()[0] == FIRST  # other calls need no new connection
+        assert await renewal is True
         assert members.sender.list_members()[0] == FIRST
         assert not members.closed
         assert not members.under_way

@@ -87,15 +87,18 @@ class MemberOrder:
             return address
         return None
 
-    def round(self, after: ServerAddress | None = None) -> Iterator[ServerAddress]:
+    def round(
+        self, after: ServerAddress | None = None, *, moves_on: bool = True
+    ) -> Iterator[ServerAddress]:
         """Yield each member once. Asking for the next one means that this one has failed.
 
         Args:
             after: a member that has failed just before, and is left out.
+            moves_on: whether other calls, too, then begin with the next member.
         """
-        return (address for address in self._round() if address != after)
+        return (address for address in self._round(moves_on=moves_on) if address != after)
 
-    def _round(self) -> Iterator[ServerAddress]:
+    def _round(self, *, moves_on: bool) -> Iterator[ServerAddress]:
         local = self._local
         is_absent = self._trusts_absence and local is not None and local.is_absent
         is_last = self.avoids_local or is_absent
@@ -106,7 +109,8 @@ class MemberOrder:
         for position in (number % count for number in range(first, first + count)):
             if local is None or local.admits(self._addresses[position]):
                 yield self._addresses[position]
-                self._preferred = (position + 1) % count
+                if moves_on:
+                    self._preferred = (position + 1) % count
         if is_last:
             yield LOCAL
 

@@ -464,7 +464,7 @@ class Sender:
         )
         return await renewal.run(
             lambda overlapping: self._try_each_member(
-                overlapping, attempt_seconds, rounds, order, starvation=None
+                overlapping, attempt_seconds, rounds, order, starvation=None, moves_on=False
             )
         )
 
@@ -489,14 +489,18 @@ class Sender:
         starvation: Starvation | None,
         failed: FailedAttempt | None = None,
         place: BudgetPlace | None = None,
+        *,
+        moves_on: bool = True,
     ) -> Any:
         """Make attempts, at first each for `attempt_seconds`, and return the first answer.
 
         Requests without a `place`, such as renewals, are repeated outside the budget.
+        Without `moves_on`, other calls keep their member until another one has answered.
         """
         loop = asyncio.get_running_loop()
         own_host = self.own_host
-        members = self._round(order, after=None if failed is None else failed.address)
+        new_round = partial(self._round, order, moves_on=moves_on)
+        members = new_round(after=None if failed is None else failed.address)
         note_failure = partial(self._note_failure, rounds, order, starvation)
         if failed is not None:
             note_failure(failed.address, failed.error)
@@ -512,7 +516,7 @@ class Sender:
                 await asyncio.sleep(rounds.next_pause(loop.time()))
                 if place is not None:
                     await place.take(rounds.deadline)
-                members = self._round(order)
+                members = new_round()
                 continue
             seconds = min(attempt_seconds, seconds_left)
             try:
@@ -542,11 +546,11 @@ class Sender:
         raise rounds.make_error()
 
     def _round(
-        self, order: MemberOrder, after: ServerAddress | None = None
+        self, order: MemberOrder, after: ServerAddress | None = None, *, moves_on: bool
     ) -> Iterator[ServerAddress]:
         """Yield the members of one round, which ends early if the client changes its cluster."""
         moves = self.cluster.moves
-        for address in order.round(after):
+        for address in order.round(after, moves_on=moves_on):
             yield address
             if self.cluster.moves != moves:
                 return

@@ -237,7 +237,7 @@ class Succession:
 
     async def _watch_links_in_term(self, term: int) -> None:
         raft = self._raft
-        watch = LinkWatch(raft, self._trials, self._call_streams.called_at)
+        watch = LinkWatch(raft, self._trials, self._call_streams.called_at, self._rank)
         while True:
             fault = await watch.check()
             if raft.state is not State.LEADER or raft.current_term != term:

@@ -1,8 +1,10 @@
-"""When a leader lets the voters try its port, in virtual time."""
+"""When a leader lets the voters try its links, and how it then gives way, in virtual time."""
 
 import asyncio
 import math
 from unittest.mock import Mock
+
+import pytest
 
 from harness.clocks.virtual_time import in_virtual_time
 from rafthttp.member.links import watch
@@ -14,10 +16,7 @@ async def test_a_voter_in_go_does_not_delay_the_last_witness_of_a_closed_port(mo
     voters = [Mock(id=name) for name in ("go", "n3", "n4", "n5")]
     monkeypatch.setattr(watch, "find_heard_voters", lambda _: voters)
     monkeypatch.setattr(watch.LinkWatch, "_find_stalled", lambda _: [])
-    raft = Mock(id="n1", commit_index=0)
-    raft.reloadable_config().heartbeat_timeout = 1
-    raft.get_configuration().configuration.quorum_size = 3
-    raft.get_configuration().configuration.voters = [raft, *voters]
+    raft = mock_leader(voters)
 
     async def ask_all(members, trial, _seconds):
         reached = frozenset(trial.targets) - {"n1"}
@@ -27,9 +26,31 @@ async def test_a_voter_in_go_does_not_delay_the_last_witness_of_a_closed_port(mo
 
     last_pings = {"n5": asyncio.get_running_loop().time() + 0.4}
     trials = Mock(ask_all=ask_all, stuck_call_at=-math.inf)
-    links = watch.LinkWatch(raft, trials, lambda voter: last_pings.get(voter, -math.inf))
+    links = watch.LinkWatch(raft, trials, lambda voter: last_pings.get(voter, -math.inf), list)
     assert await links.check() is None
     await asyncio.sleep(1.5)  # three voters seem cut off, but only two can confirm it
     assert await links.check() is None
     await asyncio.sleep(0.25)
     assert (await links.check()).text.startswith("n3, n4, n5 cannot connect to n1")
+
+
+def mock_leader(voters):
+    """Return n1, which leads these four other voters."""
+    raft = Mock(id="n1", commit_index=0)
+    raft.reloadable_config().heartbeat_timeout = 1
+    raft.get_configuration().configuration.quorum_size = 3
+    raft.get_configuration().configuration.voters = [raft, *voters]
+    return raft
+
+
+@pytest.mark.parametrize("can_serve", [True, False])
+@in_virtual_time
+async def test_a_leader_falls_silent_if_the_only_voter_with_its_entries_cannot_serve(can_serve):
+    voters = [Mock(id=name) for name in ("n2", "n3", "n4", "n5")]
+    serving = voters if can_serve else voters[1:]
+    links = watch.LinkWatch(mock_leader(voters), Mock(), Mock(), lambda: serving)
+    others = frozenset(voter.id for voter in voters)
+    reached = {voter: others - {voter} for voter in others}
+    fault = links._plan_succession("a fault", set(others), {"n2"}, reached)
+    assert fault.can_transfer == can_serve
+    assert set(fault.successors) == ({"n2"} if can_serve else others)

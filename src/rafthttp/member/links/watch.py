@@ -59,14 +59,20 @@ class LinkWatch:
     """Watches the links of one leadership.
 
     `called_at` returns when a call of a member was last in progress on an open stream.
+    `find_serving` returns the voters that a leader may hand over to.
     """
 
     def __init__(
-        self, raft: Raft, trials: LinkTrials, called_at: Callable[[ServerID], float]
+        self,
+        raft: Raft,
+        trials: LinkTrials,
+        called_at: Callable[[ServerID], float],
+        find_serving: Callable[[], Collection[Server]],
     ) -> None:
         self._raft = raft
         self._trials = trials
         self._called_at = called_at
+        self._find_serving = find_serving
         self._clock = asyncio.get_running_loop().time
         self._term = raft.current_term
         self._last_calls: dict[ServerID, float] = {}
@@ -289,9 +295,10 @@ class LinkWatch:
         """Decide who should follow a leader whose entries reach only the `supplied` voters."""
         # These have the whole log, so they also get the vote of this leader.
         heirs = [
-            voter
-            for voter, targets in reached.items()
-            if voter in supplied and len(targets) + 1 >= self._quorum_size
+            voter.id
+            for voter in self._find_serving()
+            if voter.id in supplied & reached.keys()
+            and len(reached[voter.id]) + 1 >= self._quorum_size
         ]
         if heirs:
             return LinkFault(text, can_transfer=True, successors=heirs)

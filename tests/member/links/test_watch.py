@@ -54,3 +54,20 @@ async def test_a_leader_falls_silent_if_the_only_voter_with_its_entries_cannot_s
     fault = links._plan_succession("a fault", set(others), {"n2"}, reached)
     assert fault.can_transfer == can_serve
     assert set(fault.successors) == ({"n2"} if can_serve else others)
+
+
+@pytest.mark.parametrize(("waiting", "can_transfer"), [("down", True), ("n2", False)])
+@in_virtual_time
+async def test_only_entries_for_a_heard_member_prevent_a_transfer_after_lost_calls(
+    waiting, can_transfer, monkeypatch
+):
+    voters = [Mock(id=name) for name in ("n2", "n3", "n4", "down")]
+    monkeypatch.setattr(watch, "_is_heard", lambda _, member: member not in ("n1", "down"))
+    monkeypatch.setattr(watch, "deliveries_of", lambda _: {waiting: 0})
+
+    async def ask_all(members, trial, _seconds):
+        lost = {"n1", "down"} if trial.is_large else {"down"}
+        return {member: TrialAnswer(0, frozenset(trial.targets) - lost) for member in members}
+
+    links = watch.LinkWatch(mock_leader(voters), Mock(ask_all=ask_all), Mock(), list)
+    assert (await links._try_calls()).can_transfer == can_transfer

@@ -270,7 +270,8 @@ class LinkWatch:
             f"large requests of {', '.join(cut_off)} do not reach {raft.id}, although small ones"
             " do. Large packets are probably lost: check the MTU between them"
         )
-        can_transfer = not deliveries_of(raft)  # entries may have got stuck meanwhile
+        # Entries may have got stuck meanwhile. Those for a member that is down always are.
+        can_transfer = not any(_is_heard(raft, member) for member in deliveries_of(raft))
         return LinkFault(text, can_transfer, self._find_successors(reached))
 
     async def _ask_witnesses(

@@ -310,7 +310,7 @@ class DirectoryInUseError(DataDirectoryError):
 
 
 REPLACE_DATA: Final = (
-    "If the other members have a leader while this one is stopped, remove it from the cluster, move"
+    "If the other members commit writes while this one is stopped, remove it from the cluster, move"
     " its data aside and let it join again. Otherwise keep all data, which may have the only copy"
     ' of an acknowledged write, and follow "Most members are damaged" in the guide to'
     " troubleshooting"

@@ -196,6 +196,9 @@ async def test_an_uncommitted_entry_is_kept_until_the_others_can_decide_about_it
         await restart_with_damaged_tail(cluster)
         await until(lambda: count(caplog, "the entry is not applied yet"))
         assert cluster.rafts["n1"].state is State.LEADER, "n2 might have acknowledged the entry"
+        # So a leader does not show that the data of n2 are dispensable. Only a commit does.
+        assert cluster.rafts["n1"].commit_index < cluster.rafts["n1"].last_index
+        assert count(caplog, "If the other members commit writes") == 1
         await cluster.start("n2")
         await until(lambda: cluster.rafts["n1"].state is State.FOLLOWER)
         await (await cluster.leader()).barrier()

@@ -23,6 +23,9 @@ _LEAP_SECONDS_MIN: Final = 0.05
 _LEAP_SECONDS_MAX: Final = 86_400.0
 """Each frozen block begins with a leap of decades, which must not add up over many tests."""
 
+_ISOLATED_THREADS_MAX: Final = 32
+"""An application's `dial` may look up names on them. Each hangs while no name server answers."""
+
 
 def new_thread_loop(*, is_isolated: bool = False) -> asyncio.AbstractEventLoop:
     """Return a loop that goes on after a fork, under gevent, and after the main thread's end.
@@ -108,7 +111,8 @@ class _IsolatedExecutor(_Executor):
         """Each waits for the end of one thread."""
 
     def _begin(self, run: Callable[[], None]) -> None:
-        if not self._idle_threads.acquire(blocking=False):
+        has_idle_thread = self._idle_threads.acquire(blocking=False)
+        if not has_idle_thread and len(self._joins) < _ISOLATED_THREADS_MAX:
             self._joins.append(run_on_thread(self._run_calls, "rafthttp-call"))
         self._calls.put(run)
 

@@ -9,7 +9,7 @@ from msgspec import msgpack
 
 from harness.servers.streaming_clients import Tally
 from harness.waiting import until
-from rafthttp import Node, Outcome, RaftError
+from rafthttp import EntryTooLargeError, Node, Outcome, RaftError
 from rafthttp.client.feature_call import SendableUse
 from rafthttp.client.invocation import Invocation
 from rafthttp.features.cache.requests import CacheRequests
@@ -211,3 +211,14 @@ async def test_a_write_that_never_gets_its_turn_fails_definitely_and_is_counted(
         member.commits.set()
         await asyncio.gather(*writes)
         assert await member.node.call(Tally.get) == 2
+
+
+async def test_a_write_that_is_too_large_is_refused_without_waiting_for_a_turn(monkeypatch):
+    make_call = CLIENT_CALLS["call"]
+    async with held_back(monkeypatch) as member:
+        writes = await member.fill_window(lambda: member.send(make_call()))
+        member.node._runner.parts().requests._command_size_bytes_max = SIZE
+        with pytest.raises(EntryTooLargeError):
+            await member.send(make_call(), seconds=0.002)
+        member.commits.set()
+        await asyncio.gather(*writes)

@@ -156,6 +156,8 @@ class BaseRequests(ABC):
         Raises:
             OverloadedError, TimedOutError: definite, unless `carry_out` has raised it.
         """
+        if size > self._command_size_bytes_max:  # a wait would hide why `apply` refuses it
+            return await carry_out(timeout)
         had_turn = False
 
         async def take_turn(_: None, seconds: float) -> Any:

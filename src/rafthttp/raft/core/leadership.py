@@ -488,7 +488,7 @@ class Leadership:
         self._server.out.transfer_ended = False
 
     def fall_silent(self, time_ns: int, bystanders: frozenset[ServerID]) -> None:
-        """Send nothing for a while, so that the others elect a leader if they can.
+        """Fall silent for a while, so that the others elect a leader if they can.
 
         This server steps down when it hears of their term. Until then it cannot win with its longer
         log, because it does not campaign. If they elect nobody, it leads on in its term, on the

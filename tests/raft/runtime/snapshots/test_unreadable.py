@@ -11,7 +11,7 @@ from harness.faults.faulty_store import FaultyStore
 from harness.pages.markdown import assert_event_is_documented
 from harness.raft.memory_cluster import MemoryCluster, Recorder
 from harness.waiting import until
-from rafthttp.raft.errors import CorruptLogError, StorageError
+from rafthttp.raft.errors import CorruptLogError, RemoteError, StorageError
 from rafthttp.raft.raft import copy_control
 from rafthttp.raft.storage.memory import MemoryStore
 from rafthttp.raft.types import State
@@ -96,6 +96,22 @@ async def test_the_only_follower_gets_one_snapshot_and_is_not_blamed(error, has_
     assert_event_is_documented(record)
     assert count(caplog, "Took snapshot") == count(caplog, "Sending the snapshot") == 1
     assert count(caplog, "does not accept") == 0
+
+
+@in_virtual_time
+async def test_a_follower_that_cannot_take_the_snapshot_causes_no_election(monkeypatch, caplog):
+    async def refuse(*_):
+        raise RemoteError("no space")
+
+    async with faulty_cluster() as cluster:
+        damage(cluster, "n1", await miss_commands(cluster, ["n3"]))
+        leader = cluster.rafts["n1"]
+        term = leader.current_term
+        monkeypatch.setattr(leader._driver._outbound._transport, "install_snapshot", refuse)
+        await cluster.start("n3")
+        await asyncio.sleep(10)
+        assert (leader.state, leader.current_term) == (State.LEADER, term)
+    assert count(caplog, "No snapshot could be sent to n3: no space")
 
 
 @in_virtual_time

@@ -180,6 +180,7 @@ class PeerSender:
         64 of them at a time. In one message they could exceed what the receiver accepts.
         """
         send = self._outbox[0]
+        records: list[bytes] | None = None
         try:
             upto = min(send.last, self._cache.first - 1)
             records = await self._read(send.prev_index + 1, upto, _READ_BYTES)
@@ -192,10 +193,15 @@ class PeerSender:
             else:
                 self._outbox.popleft()
             self._send(send, records, is_part=is_part)
-        except Exception:  # noqa: BLE001 - `LogReader` reports it; a store may raise anything
-            self._outbox = deque(later for later in self._outbox if later.epoch != send.epoch)
-            if not self._closed:
+        except Exception as error:  # noqa: BLE001 - reported; a store may raise anything
+            if self._closed:
+                return
+            if records is None:  # `LogReader` has logged the cause
+                self._outbox = deque(later for later in self._outbox if later.epoch != send.epoch)
                 self._events.on_read_failed(send)
+            else:
+                self._outbox.clear()
+                self._events.on_append_failed(self.server.id, self.epoch, error)
         finally:
             if self._reading is asyncio.current_task():
                 self._reading = None

@@ -210,7 +210,7 @@ class SnapshotSender:
                 await self._prepare(peer)
             meta, response = await self._transfer(server, ask, worker)
         except (RaftHttpError, OSError) as error:
-            if needed is not None:
+            if needed is not None and not isinstance(error, TransportError):
                 self._unreadable.failed(peer, needed, error)
             else:
                 _log.warning(

@@ -13,7 +13,7 @@ import pytest
 from harness.relays.server import RelayServer, connect, relay
 from harness.servers.in_process import address_of, loopback_listener
 from harness.servers.streaming_clients import Tally
-from harness.waiting import TIMEOUT_SECONDS, until
+from harness.waiting import TIMEOUT_SECONDS
 from rafthttp import AsyncClient, Client, LockLostError, Node, Outcome
 from rafthttp.client import internals
 from rafthttp.client.known_cluster import KnownCluster, LastCluster, OtherClusterError
@@ -72,10 +72,15 @@ async def test_no_call_goes_to_another_cluster_while_the_own_one_answers(calls, 
         for _ in range(calls):  # many calls open a stream
             await client.call(Tally.add)
         await listed[0].lead_to(direct[1])
-        assert await client.call(Tally.add) == calls + 1
-        await until(lambda: "a member of another cluster at " + listed[0].address in caplog.text)
-        assert await client.call(Tally.get) == calls + 1
-        assert (own.state.value, other.state.value) == (calls + 1, 0)
+        order = client.internals.get_background().sender._order
+        async with asyncio.timeout(TIMEOUT_SECONDS):
+            while "a member of another cluster at " + listed[0].address not in caplog.text:
+                # If its stream breaks during a call, the client stays at the second address.
+                order.prefer(listed[0].address)
+                calls += 1
+                assert await client.call(Tally.add) == calls
+        assert await client.call(Tally.get) == calls
+        assert (own.state.value, other.state.value) == (calls, 0)
         assert not changes(caplog)
 
 

@@ -1,4 +1,4 @@
-"""The memory and the disk of a site whose stores are all full, and are turned over ten times.
+"""The memory and the disk of a site whose stores are all full, and are turned over twenty times.
 
     python -m bench.figures.aged_costs [--quick]
 
@@ -72,9 +72,10 @@ async def _age(members: Sequence[Member], turnovers: int) -> dict[str, str]:
     _check_full(members[0])
     written_bytes = max(process.io_counters().write_bytes for process in processes)
     factor = written_bytes / stores.sent_bytes
-    series = " / ".join(f"{size_bytes >> 20:,}" for size_bytes in memory_bytes[1::2])
+    shown_bytes = memory_bytes[3::4] or memory_bytes[-1:]  # a quick run has no fourth
+    series = " / ".join(f"{size_bytes >> 20:,}" for size_bytes in shown_bytes)
     return rows | {
-        "memory after every second turnover": f"{series} MiB",
+        "memory after every fourth turnover": f"{series} MiB",
         "memory at its peak": mib(max(_read_peak_bytes(process.pid) for process in processes)),
         "largest data directory after a turnover": mib(max(disk_bytes)),
         "stored by the client in all": mib(stores.sent_bytes),
@@ -87,7 +88,7 @@ def measure(quick: bool, directory: Path | None) -> Figure:
     sites: dict[str, dict[str, str]] = {}
     for count in [1] if quick else SITES:
         with run_members(count, directory) as members:
-            sites[SITES[count]] = asyncio.run(_age(members, 2 if quick else 10))
+            sites[SITES[count]] = asyncio.run(_age(members, 2 if quick else 20))
     lines = [Line(f"{site}: {what}", text) for site in sites for what, text in sites[site].items()]
     table = [["a member of an aged site", *sites]]
     table += ([what, *(rows[what] for rows in sites.values())] for what in sites[SITES[1]])

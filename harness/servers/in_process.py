@@ -22,6 +22,12 @@ class _Server(UvicornServer):
     def capture_signals(self) -> Generator[None, None, None]:
         yield
 
+    async def serve(self, sockets: list[socket.socket] | None = None) -> None:
+        try:
+            await super().serve(sockets)
+        except SystemExit as error:  # it would end the event loop, and so fail the next test too
+            raise RuntimeError("the application did not start") from error
+
 
 def loopback_listener() -> socket.socket:
     """Listen on a free port. Connections wait until a server uses the socket."""

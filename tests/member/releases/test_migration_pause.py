@@ -106,6 +106,7 @@ async def test_old_and_new_members_run_side_by_side_until_the_activation(tmp_pat
 async def test_a_start_without_the_pause_names_it(tmp_path, caplog):
     async with TypedNodes(tmp_path, CentShop, 2) as nodes:
         await patiently(nodes.running[0].call_once, "first", CentShop.add, 450)
+        await patiently(nodes.running[0].read)  # so its last snapshot covers the old command
         await deploy(nodes, EuroShop, 0)
     assert "begin with `rafthttp release pause`" in caplog.text
 

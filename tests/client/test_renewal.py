@@ -19,7 +19,7 @@ from rafthttp.client.features.queues import QueuesOfClient
 from rafthttp.client.sender import Sender
 from rafthttp.client.settings import ClientSettings
 from rafthttp.features.locks.hold import LockHold
-from rafthttp.features.locks.requests import Acquire, Renew, RenewAll
+from rafthttp.features.locks.requests import Acquire, Release, Renew, RenewAll
 from rafthttp.features.queues.calls import QueueCall
 from rafthttp.features.queues.operations import Update, answer_with
 from rafthttp.http import Listener
@@ -95,6 +95,21 @@ async def test_a_lock_is_kept_while_each_write_takes_half_of_its_ttl(count):
         hold = await take_lock(members)
         await asyncio.sleep(5 * TTL)
         assert not hold.is_lost()
+
+
+@in_virtual_time
+async def test_a_renewal_needs_hardly_more_turns_of_a_busy_event_loop_than_a_small_write():
+    async def count_turns(request):
+        answer = asyncio.create_task(members.sender.send(request, TTL, TTL / 4))
+        turns = 0
+        while not answer.done():
+            await asyncio.sleep(0)
+            turns += 1
+        return turns
+
+    async with members_with(0) as members:
+        # An attempt's own task takes one turn to begin, and two to wake the renewal.
+        assert await count_turns(Renew(7)) <= await count_turns(Release("a", "request")) + 3
 
 
 @in_virtual_time

@@ -54,25 +54,50 @@ class Renewal:
         self._loop = asyncio.get_running_loop()
         self._attempts: dict[ServerAddress, asyncio.Task[Any]] = {}
         """The attempts that have not failed, in the order in which they began."""
-        self._answered_by: asyncio.Future[ServerAddress] = self._loop.create_future()
+        self._answered_by: ServerAddress | None = None
+        """The member whose slow answer ends the renewal."""
+        self._interruption = asyncio.timeout(None)
+        """Expires with that answer."""
 
     async def run(self, try_each_member: Callable[[Attempt], Coroutine[Any, Any, Any]]) -> Any:
-        """Return the first answer to any of the attempts that `try_each_member` makes."""
-        rounds = start_task(try_each_member(self._attempt))
+        """Return the first answer to any of the attempts that `try_each_member` makes.
+
+        In a busy process, each turn of the event loop can take a tenth of a second. So the rounds
+        get no task of their own, and only attempts that are still under way are awaited.
+        """
         try:
-            await asyncio.wait([rounds, self._answered_by], return_when=asyncio.FIRST_COMPLETED)
+            return await self._find_answer(try_each_member)
+        except RaftError:
             self._report_silent_members()
-            if not self._answered_by.done():
-                return rounds.result()
-            address = self._answered_by.result()
-            answer = self._attempts[address].result()
-            self._on_answer(address)
-            return answer
+            raise
         finally:
-            tasks = [rounds, *self._attempts.values()]
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
+            await self._end_attempts()
+
+    async def _find_answer(
+        self, try_each_member: Callable[[Attempt], Coroutine[Any, Any, Any]]
+    ) -> Any:
+        try:
+            async with self._interruption:
+                answer = await try_each_member(self._attempt)
+        except (TimeoutError, RaftError):
+            if self._answered_by is None:
+                raise
+        self._report_silent_members()
+        if self._answered_by is not None:
+            answer = self._attempts[self._answered_by].result()
+            self._on_answer(self._answered_by)
+        return answer
+
+    async def _end_attempts(self) -> None:
+        under_way = []
+        for attempt in self._attempts.values():
+            if attempt.cancel():
+                under_way.append(attempt)
+            elif not attempt.cancelled():
+                attempt.exception()  # or asyncio would log it
+        self._attempts.clear()
+        if under_way:
+            await asyncio.gather(*under_way, return_exceptions=True)
 
     async def _attempt(self, address: ServerAddress, seconds: float) -> Any:
         """Fail in time for the next member, but go on waiting for this one."""
@@ -92,15 +117,16 @@ class Renewal:
         raise ForwardError(f"no answer within {seconds:.3g} s", outcome=Outcome.UNKNOWN)
 
     def _end_slow_attempt(self, address: ServerAddress, attempt: asyncio.Task[Any]) -> None:
-        if attempt.cancelled():
+        if attempt.cancelled() or address not in self._attempts:  # the renewal has ended
             return
         error = attempt.exception()
         if isinstance(error, RaftError):
             del self._attempts[address]
             if isinstance(error, ForwardError):
                 self._on_silence(address)
-        elif not self._answered_by.done():
-            self._answered_by.set_result(address)
+        elif self._answered_by is None:
+            self._answered_by = address
+            self._interruption.reschedule(self._loop.time())
 
     def _report_silent_members(self) -> None:
         """Report the members that were asked before the one that has answered, or all."""

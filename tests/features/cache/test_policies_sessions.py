@@ -131,6 +131,14 @@ def test_entries_before_the_activation_keep_their_rule(monkeypatch, of_users, of
     assert count_kept(copies, of_users, users) == 5  # a quarter of the limit
 
 
+def test_entries_of_the_version_before_even_sessions_still_spare_users(monkeypatch):
+    monkeypatch.setattr(ClusterState, "version", EVEN_SESSIONS_SINCE - 1)
+    copies = Copies()
+    users = write(copies, "sessions", "user", 9, LARGE)
+    write(copies, "sessions", "visit", 120, SMALL, 40)
+    assert count_kept(copies, "sessions", users) == 9
+
+
 @pytest.mark.slow
 @pytest.mark.varying
 @pytest.mark.parametrize(

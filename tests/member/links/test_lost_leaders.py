@@ -34,3 +34,19 @@ async def test_a_lost_leader_is_forgotten_once_it_has_answered_for_a_minute(monk
     heard.append(former)
     assert await ids_after(59) == ["n1"]
     assert await ids_after(2) == []
+
+
+@in_virtual_time
+async def test_a_leader_that_has_handed_over_is_not_lost_when_its_successor_steps_down():
+    raft = Mock(state=State.FOLLOWER, leader_with_id=lambda: Mock(id="n1"), last_contact=0.1)
+    raft.reloadable_config().heartbeat_timeout = 1
+    raft.get_configuration().configuration.voters = []
+    lost = lost_leaders.LostLeaders(raft)
+    lost.sample()
+    raft.state = State.LEADER
+    lost.sample()
+    raft.state = State.FOLLOWER
+    raft.leader_with_id = lambda: None
+    raft.last_contact = 2
+    lost.sample()
+    assert not lost.ids

@@ -3,6 +3,7 @@
 import asyncio
 import tracemalloc
 from contextlib import asynccontextmanager
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from msgspec import msgpack
@@ -21,6 +22,7 @@ from rafthttp.kv.keys import Keys
 from rafthttp.kv.state import KeyValues
 from rafthttp.member.forwarding.format import decode_answers, encode_commands
 from rafthttp.member.forwarding.proposer import Proposer
+from rafthttp.member.operations.clients import ClientEndpoint
 from rafthttp.state.sessions.envelope import numbered
 
 pytestmark = pytest.mark.slow
@@ -222,3 +224,24 @@ async def test_a_write_that_is_too_large_is_refused_without_waiting_for_a_turn(m
             await member.send(make_call(), seconds=0.002)
         member.commits.set()
         await asyncio.gather(*writes)
+
+
+@pytest.mark.parametrize(
+    ("needs_trial", "is_too_old", "turns"), [(False, False, 1), (True, False, 0), (False, True, 0)]
+)
+async def test_a_write_takes_no_turn_while_it_may_have_to_wait_for_an_activation(
+    needs_trial, is_too_old, turns
+):
+    call = CLIENT_CALLS["set"]()
+    async with Node(Tally, timeout=60) as node:
+        call.request_id = (await node.open_session()).begin()
+    use = call.request(is_described=True)
+    fsm = Mock(rules=Mock(needs_trial=needs_trial, is_too_old=is_too_old))
+    feature = Mock(is_urgent=lambda _: False, answer=AsyncMock(return_value=bytes(16)))
+    requests = Mock(apply_in_turn=AsyncMock(return_value=b""))
+    features = Mock(by_request={type(use): feature})
+    endpoint = ClientEndpoint(node, fsm, Mock(), features, bool, lambda: requests)
+    body = msgpack.encode((60.0, use))
+    await endpoint.answer(ForwardRequest("call", Headers(()), body, Principal("a"), "a"))
+    assert requests.apply_in_turn.await_count == turns
+    assert feature.answer.await_count == 1 - turns

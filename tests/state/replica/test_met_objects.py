@@ -105,3 +105,12 @@ def test_an_object_that_is_covered_by_another_path_is_not_read_again():
     assert not met.is_covered(shared)
     met.cover(shared, (0, 3))
     assert unread.is_needless
+
+
+def test_a_container_needs_no_other_path_once_the_sweep_has_reached_it():
+    met = MetObjects(())
+    shared = [1, 2]
+    unread = met.cut_off(shared, (0, 1))
+    assert not met.is_covered(shared)
+    met.begin(unread)
+    assert met.is_covered(shared)

@@ -3,11 +3,13 @@
 import json
 import re
 import shutil
+from contextlib import closing
 
 import pytest
 
 from harness.servers.processes import run_cli
 from harness.waiting import wait_until
+from rafthttp.raft.storage.mark import MarkFile
 
 pytestmark = pytest.mark.process
 
@@ -20,13 +22,22 @@ def value_of(key):
     return f"the value of {key}".encode()
 
 
+def has_stored(node, index):
+    with closing(MarkFile(node.data_dir)) as file:
+        mark = file.read()
+    return mark is not None and mark.last_index >= index
+
+
 def write(cluster, keys):
-    """Write keys, and wait until every running member has them."""
+    """Write keys, and wait until every running member has them, on its disk too."""
     for key in keys:
         answer = cluster.http.put(f"{cluster['n2'].url}/kv/{key}", content=value_of(key))
         assert answer.status_code == 204
     urls = [f"{node.url}/kv/{keys[-1]}?consistency=stale" for node in cluster.running]
     wait_until(lambda: all(cluster.http.get(url).is_success for url in urls), "all have the keys")
+    # A member applies what the others have committed, also while its own disk lags.
+    index = wait_until(lambda: cluster.status(cluster["n2"]))["last_index"]
+    wait_until(lambda: all(has_stored(node, index) for node in cluster.running), "all have stored")
 
 
 def flip_bit(node, key, file="raft.db"):

@@ -2,6 +2,8 @@
 
 import re
 
+import pytest
+
 from harness.cores.dialogue import Dialogue
 
 LEASES = "cluster a b c lease=on fast_failover=off\nstart\ntimeout a\n"
@@ -49,6 +51,18 @@ def test_a_server_that_leads_last_campaigns_only_after_the_others_have_had_their
     run(dialogue, "cluster a b c leads_last=c\nstart")
     assert "pre-vote" not in run(dialogue, "sleep 2900ms c")
     assert "c  leader" in run(dialogue, "sleep 2100ms c\nsettle")
+
+
+@pytest.mark.parametrize(("winner", "others", "waits"), [("b", "a c", True), ("a", "b c", False)])
+def test_a_server_that_leads_last_waits_no_more_once_the_missed_leader_has_won_again(
+    winner, others, waits
+):
+    dialogue = Dialogue()
+    run(dialogue, "cluster a b c leads_last=c fast_failover=off\nstart\ntimeout a\nsettle")
+    assert "pre-vote" not in run(dialogue, "sleep 2100ms c")  # it misses a, and waits
+    run(dialogue, "crash a\nstart a\ncrash b\nstart b")
+    assert f"{winner}  leader, term 3" in run(dialogue, f"timeout {winner} {others}\nsettle")
+    assert ("pre-vote" not in run(dialogue, "sleep 2100ms c")) is waits
 
 
 FIVE = "cluster a b c d e lease=on fast_failover=off\nstart\ntimeout a\nsettle\n"

@@ -8,7 +8,8 @@ A cheap sign raises a suspicion, and trials confirm it. `Succession` decides wha
 | lost entries | no byte of the entries reaches a quorum | a large request does not, either |
 | lost calls | a member says that its large call is stuck | only a quorum's small requests arrive |
 
-In each case, the other voters also try whether they reach each other.
+In each case, the other voters also try whether they reach each other. Voters that do not even
+answer heartbeats count towards the quorum of the first row.
 """
 
 from __future__ import annotations

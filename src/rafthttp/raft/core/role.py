@@ -35,6 +35,9 @@ class RoleChanges:
 
     __slots__ = (
         "_epoch",
+        "_has_waited_in_vain",
+        "_lost_leader",
+        "_lost_term",
         "_started_ns",
         "_yielded_term",
         "campaign",
@@ -55,6 +58,11 @@ class RoleChanges:
         self._epoch = 0
         self._started_ns = server.now_ns
         self._yielded_term: Term = 0
+        self._lost_leader: ServerID | None = None
+        """The leader of `_lost_term` that this server has missed, unless another has led since."""
+        self._lost_term: Term = 0
+        self._has_waited_in_vain = False
+        """Whether that leader has won an election since this server first missed it."""
         self.pauses = Pauses(server.now_ns, 10 * server.config.heartbeat_timeout_ns)
         self.reason: Reason | None = None
         self.waiting_since_ns = server.now_ns
@@ -75,6 +83,7 @@ class RoleChanges:
         server = self.server
         if term > server.term or server.state is not State.FOLLOWER or server.leader != leader:
             self.become_follower(term, leader, RoleCause.OTHER_LEADER, leader)
+            self._note_leader(leader)
         self.failover.cancel()
         self.failover.retries = 0
         self.waiting_since_ns = server.last_contact_ns = server.now_ns
@@ -187,6 +196,9 @@ class RoleChanges:
     def time_out(self, cause: RoleCause) -> None:
         """Campaign if this server may, because there is no leader; else wait for the next one."""
         server = self.server
+        if server.leader is not None:
+            self._lost_leader = server.leader
+            self._lost_term = server.term
         if may_campaign(server) and not self._lets_others_campaign():
             if server.state is State.FOLLOWER:
                 heard_ns = server.last_contact_ns
@@ -200,14 +212,23 @@ class RoleChanges:
         """Return whether this server leads last, and another one may still win.
 
         The others miss a leader within two heartbeat timeouts, and then need time for a campaign.
+        But if only the missed leader won last time, its link may flap, and it would win each time.
         """
         server = self.server
         config = server.config
-        if not config.leads_last or len(server.members.voters) == 1:
+        if not config.leads_last or len(server.members.voters) == 1 or self._has_waited_in_vain:
             return False
         heard_ns = self._started_ns if server.last_contact_ns is None else server.last_contact_ns
         waited_ns = server.now_ns - heard_ns
         return waited_ns < 2 * config.heartbeat_timeout_ns + config.election_timeout_ns
+
+    def _note_leader(self, leader: ServerID) -> None:
+        """Note that this server, or another one, has begun to lead."""
+        if leader != self._lost_leader:
+            self._lost_leader = None
+            self._has_waited_in_vain = False
+        elif self.server.term > self._lost_term:
+            self._has_waited_in_vain = True
 
     def yield_to(self, rival: ServerID) -> None:
         """End a slow campaign for pre-votes, if a rival with a lower id has just got this one's.
@@ -292,6 +313,7 @@ class RoleChanges:
             return True
         server.state = State.LEADER
         server.leader = server.local_id
+        self._note_leader(server.local_id)
         self.campaign = None
         self.leadership = Leadership(server, self._epoch)
         return True

@@ -358,6 +358,28 @@ async def _slow_disks(hosts: LinkedHosts) -> None:
     hosts.check_elections(0)
 
 
+async def _slow_restores(seconds: float, hosts: LinkedHosts) -> None:
+    """The followers restore a small backup, and their web servers have no free worker meanwhile."""
+    await hosts.begin()
+    raft = hosts.leader.raft
+    assert raft is not None
+    await hosts.run_in(hosts.leader, raft.snapshot())
+    store = hosts.leader.disk.snapshots
+    meta, backup = store.open(store.list()[0].id)
+    for host in hosts.others:
+        host.restore_seconds = seconds
+    hosts.leader.spawn(raft.restore(meta, backup))
+    await hosts.wait(1)  # the snapshots arrive
+    for host in hosts.others:
+        host.restore_seconds = 0.0
+        hosts.network.close_port(host.host, "hangs")
+    if await hosts.wait(seconds - 1, lambda: not all(h.node and h.node.leader for h in hosts.all)):
+        raise InvariantError("elections: a server knows no leader")
+    hosts.network.mend_ports_and_packets()
+    await hosts.write(hosts.leader, 5)
+    hosts.check_elections(0)
+
+
 async def _long_command(hosts: LinkedHosts) -> None:
     await hosts.begin()
     await hosts.write(hosts.others[0], 40, b"15")
@@ -532,6 +554,8 @@ SITUATIONS: Final[dict[str, Callable[[LinkedHosts], Awaitable[None]]]] = {
     "slow link for calls": _slow_link_for_calls,
     "slow link": _slow_link,
     "slow disks": _slow_disks,
+    "slow restores": partial(_slow_restores, 9),
+    "restores outlast the timeout of a snapshot": partial(_slow_restores, 19),
     "long command": _long_command,
     "overload": _overload,
     "migration": _migration,

@@ -42,6 +42,8 @@ class Counter(FSM):
 
     def restore(self, source: BinaryIO) -> None:
         """See `FSM`."""
+        if self._loop.is_on_thread and self._host.restore_seconds:
+            self._loop.block_thread(self._host.restore_seconds)
         self._count = int(source.read())
 
 
@@ -52,6 +54,7 @@ class SickHost(Host):
     autopilot = AutopilotConfig(server_stabilization_time=STABLE_SECONDS)
     hangs_until = 0.0
     command_seconds = 0.0
+    restore_seconds = 0.0
 
     def crash(self, *, silent: bool = False) -> None:
         """See `Member`."""

@@ -12,6 +12,7 @@ import logging
 import math
 import os
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from rafthttp.http.incoming.calls import CallServer
@@ -32,7 +33,15 @@ from rafthttp.member.monitoring.verdicts import (
     with_verdicts,
 )
 from rafthttp.raft.errors import RaftError
-from rafthttp.raft.raft import Raft, fall_silent, leads_last, set_successor_ranks, was_told_to_lead
+from rafthttp.raft.raft import (
+    Raft,
+    fall_silent,
+    leads_last,
+    set_successor_ranking,
+    set_successor_ranks,
+    was_told_to_lead,
+)
+from rafthttp.raft.runtime.giving_way import GrowingPause, silent_seconds
 from rafthttp.raft.support.inputs import parse_switch
 from rafthttp.raft.support.log_limit import LogLimit
 from rafthttp.raft.types import Server, ServerID, State
@@ -47,19 +56,15 @@ _ASK_SECONDS: Final = 0.1
 """Before it hands over, the leader waits this long for reports. It goes on serving meanwhile."""
 
 _DISTANT_ASK_SECONDS: Final = 2.0
-"""A member that leads last waits this long for reports."""
+"""A leader waits this long for reports if it must know who leads last: such a member is distant."""
 
 _GUESS_PAUSE_SECONDS_MIN: Final = 60.0
-_GUESS_PAUSE_SECONDS_MAX: Final = 3600.0
 """If no voter can tell whether it would do better, all may have the fault. So that leadership does
-not circle, the pause after each such guess doubles. It starts anew after this long without need."""
+not circle, the pause after each such guess doubles."""
 
 _RECOVERY_SECONDS: Final = 5.0
 """After an overload, a web server gets this long to accept connections again. While the port stays
 closed, calm times add up, so that a long command now and then does not hide the fault."""
-
-_SILENT_TIMEOUTS: Final = 3
-"""Followers miss a leader within two heartbeat timeouts, and may need a second campaign."""
 
 
 def is_set_to_lead_last() -> bool:
@@ -97,8 +102,7 @@ class Succession:
         self._term = 0
         self._leads_since = 0.0
         self._may_hand_over_at = -math.inf
-        self._may_guess_at = -math.inf
-        self._guess_pause_seconds = _GUESS_PAUSE_SECONDS_MIN
+        self._guess_pause = GrowingPause(_GUESS_PAUSE_SECONDS_MIN)
         self._may_give_way_at = -math.inf
         self._lost_leaders = LostLeaders(raft)
         self._calm_seconds = math.inf
@@ -114,6 +118,7 @@ class Succession:
 
     async def run(self) -> None:
         """Rank the successors and check the own lag, until the task is cancelled."""
+        set_successor_ranking(self._raft, partial(self.prepare, _DISTANT_ASK_SECONDS))
         while True:
             await asyncio.sleep(SAMPLE_SECONDS)
             self._count_calm_time()
@@ -135,11 +140,11 @@ class Succession:
             if raft.state is State.LEADER:
                 await self._watch_links_in_term(raft.current_term)
 
-    async def prepare(self) -> None:
+    async def prepare(self, ask_seconds: float = _ASK_SECONDS) -> None:
         """Rank the successors by new reports, if this member leads and has a choice."""
         heard = find_heard_voters(self._raft)
         if len(heard) > 1:
-            await self._monitor.ask(heard, _ASK_SECONDS)
+            await self._monitor.ask(heard, ask_seconds)
             self._rank()
 
     def _count_calm_time(self) -> None:
@@ -258,7 +263,7 @@ class Succession:
             return
         successors = [voter for voter in self._rank() if voter.id in (fault.successors or ())]
         if fault.successors is None:
-            is_promising = now >= self._may_guess_at
+            is_promising = self._guess_pause.is_over
         else:  # a voter that only lacks this leader's entries counts as unable to serve
             is_promising = bool(successors if fault.can_transfer else fault.successors)
         if not is_promising or now < self._may_give_way_at:
@@ -277,7 +282,7 @@ class Succession:
             self._may_hand_over_at = now + HAND_OVER_INTERVAL_SECONDS
             self._note_giving_way()
             if fault.successors is None:
-                self._note_guess()
+                self._guess_pause.begin()
             await self._fall_silent(fault.bystanders)
 
     async def _fall_silent(self, bystanders: frozenset[ServerID]) -> None:
@@ -285,18 +290,11 @@ class Succession:
         raft = self._raft
         term = raft.current_term
         config = raft.reloadable_config()
-        seconds = _SILENT_TIMEOUTS * (config.heartbeat_timeout + config.election_timeout)
+        seconds = silent_seconds(config.heartbeat_timeout, config.election_timeout)
         fall_silent(raft, seconds, bystanders)
         end = self._clock() + seconds
         while bystanders and raft.current_term == term and self._clock() < end:  # noqa: ASYNC110 - no event
             await asyncio.sleep(CHECK_SECONDS)
-
-    def _note_guess(self) -> None:
-        now = self._clock()
-        if now > self._may_guess_at + _GUESS_PAUSE_SECONDS_MAX:
-            self._guess_pause_seconds = _GUESS_PAUSE_SECONDS_MIN
-        self._may_guess_at = now + self._guess_pause_seconds
-        self._guess_pause_seconds = min(2 * self._guess_pause_seconds, _GUESS_PAUSE_SECONDS_MAX)
 
     def _note_giving_way(self) -> None:
         next_at = self._may_give_way_at + HAND_OVER_INTERVAL_SECONDS

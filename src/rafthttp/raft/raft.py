@@ -810,6 +810,11 @@ def set_successor_ranks(raft: Raft, ranks: Mapping[ServerID, int]) -> None:
     current.update(ranks)
 
 
+def set_successor_ranking(raft: Raft, rank: Callable[[], Awaitable[None]]) -> None:
+    """Set `UnreadableEntries.rank_successors`. It is for this package only."""
+    raft._driver.sender.unreadable.rank_successors = rank
+
+
 def deliveries_of(raft: Raft) -> Mapping[ServerID, int]:
     """Return `Outbound.deliveries`. It is for this package only."""
     return raft._driver._outbound.deliveries()

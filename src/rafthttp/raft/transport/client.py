@@ -13,7 +13,7 @@ from typing import Final
 
 from rafthttp.raft.errors import PeerUnreachableError, ProtocolError, TransportError
 from rafthttp.raft.support.log_limit import BURST_LINES, LogLimit
-from rafthttp.raft.transport.protocols import SnapshotSource, Stream
+from rafthttp.raft.transport.protocols import DeliveryWatcher, SnapshotSource, Stream
 from rafthttp.raft.types import Server, ServerAddress
 from rafthttp.raft.wire.limits import WireLimits
 from rafthttp.raft.wire.records import (
@@ -225,7 +225,11 @@ class RPCStream:
         Raises:
             TransportError: As for `call`, or the state is shorter than the request says.
         """
-        answer = self.begin(INSTALL_SNAPSHOT, encode_request(request))
+        frame = encode_request(request)
+        if isinstance(data, DeliveryWatcher):
+            start = self._stream.sent_bytes + len(frame)
+            data.watch_delivery(lambda: None if self.is_closed else self._stream.sent_bytes - start)
+        answer = self.begin(INSTALL_SNAPSHOT, frame)
         try:
             left = request.size
             # An early answer refuses the snapshot: the caller closes the stream, rest unsent.

@@ -200,6 +200,15 @@ class SnapshotSource(Protocol):
         ...
 
 
+@runtime_checkable
+class DeliveryWatcher(Protocol):
+    """A `SnapshotSource` that wants to know how much of it has arrived."""
+
+    def watch_delivery(self, delivered_bytes: Callable[[], int | None], /) -> None:
+        """Note that the stream is open. The function returns None once it has ended."""
+        ...
+
+
 class RpcHandler(Protocol):
     """Handles the requests of peers. All calls come on the event loop and must not block."""
 

@@ -12,11 +12,9 @@ from rafthttp.raft.raft import deliveries_of
 from rafthttp.testing.cluster import fast_config
 
 
-@pytest.mark.parametrize(("mebibytes", "may_be_stuck"), [(1, True), (5, False)])
+@pytest.mark.parametrize("mebibytes", [1, 5])
 @in_virtual_time
-async def test_a_snapshot_too_large_for_buffers_has_arrived_once_it_is_sent(
-    mebibytes, may_be_stuck
-):
+async def test_a_snapshot_that_waits_for_its_restore_has_arrived(mebibytes):
     async with MemoryCluster(config=replace(fast_config(), trailing_logs=0)) as cluster:
         leader = await cluster.leader()
         behind, other = (name for name in cluster.ids if name != leader.id)
@@ -32,6 +30,6 @@ async def test_a_snapshot_too_large_for_buffers_has_arrived_once_it_is_sent(
         write = asyncio.ensure_future(leader.apply(b"waits for the restore"))
         await until(lambda: leader.commit_index < leader.last_index)
         assert transfers[behind].done == transfers[behind].size
-        assert (behind in deliveries_of(leader)) == may_be_stuck
+        assert behind not in deliveries_of(leader)
         applier.release()
         await write

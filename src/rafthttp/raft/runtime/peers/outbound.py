@@ -42,9 +42,6 @@ _UNKNOWN_RPC: Final = "unexpected command"
 # first stream to a server can take nine round trips, which is 2.7 s between continents.
 _VOTE_TIMEOUTS: Final = 4
 
-# A stream that delivers nothing accepts no more than this, the largest send buffer of Linux.
-_BUFFERED_BYTES_MAX: Final = 4 << 20
-
 
 class Owner(Protocol):
     """What this module needs of the driver."""
@@ -134,15 +131,13 @@ class Outbound:
     def deliveries(self) -> dict[ServerID, int]:
         """Return a count for each server that entries are on their way to. It stops if they do.
 
-        A snapshot counts only while commits wait too, because its receiver may restore it for long.
-        One that was sent whole counts only if it may still lie in the buffers of this host.
+        A snapshot counts only while commits wait too, because its receiver may write it slowly.
         """
         counts = {peer: sender.delivered_bytes for peer, sender in self._senders.items()}
         commit_index = self._core.commit_index
-        if commit_index < self._core.last_index:
-            for peer, progress in self._snapshots.progress.items():
-                if progress.done != progress.size or progress.done <= _BUFFERED_BYTES_MAX:
-                    counts[peer] = progress.done + commit_index
+        for peer, delivered_bytes in self._snapshots.check_deliveries().items():
+            if commit_index < self._core.last_index:
+                counts[peer] = delivered_bytes + commit_index
         return {peer: count for peer, count in counts.items() if count is not None}
 
     def execute(self, ready: Ready) -> None:

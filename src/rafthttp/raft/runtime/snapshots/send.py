@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+from collections.abc import Callable
 from typing import BinaryIO, Final, NamedTuple
 
 from rafthttp.raft.core.consensus import Consensus
@@ -70,6 +71,13 @@ class _FileSource:
         self._left = size  # bytes that are still to be read from the file
         self._rest = b""
         self._ahead: asyncio.Future[bytes] | None = None
+        self.size = size
+        # Before the stream is open, or with a transport that cannot tell, count what was read.
+        self.delivered_bytes: Callable[[], int | None] = lambda: progress.done or None
+
+    def watch_delivery(self, delivered_bytes: Callable[[], int | None], /) -> None:
+        """Count what the member has acknowledged from now on (`DeliveryWatcher`)."""
+        self.delivered_bytes = delivered_bytes
 
     async def read(self, size: int, /) -> bytes:
         """Return up to `size` bytes (`SnapshotSource.read`)."""
@@ -126,6 +134,10 @@ class SnapshotSender:
         self.new_members = NewMembers(snapshots, owner, is_on_disk=is_on_disk)
         self.progress: dict[ServerID, TransferProgress] = {}
         """The progress of the running transfers."""
+        self.unreadable = UnreadableEntries(snapshots, owner)
+        self._sources: dict[ServerID, _FileSource] = {}
+        self._restoring: dict[ServerID, Index] = {}
+        """The index of the last snapshot that a member has received whole, without an answer."""
         self._core = core
         self._transport = transport
         self._header = header
@@ -137,7 +149,6 @@ class SnapshotSender:
         self._next_fresh = 0.0
         self._failed_ns: dict[ServerID, int] = {}
         """When the last transfer to a member has failed."""
-        self._unreadable = UnreadableEntries(snapshots, owner)
         self._needed: dict[ServerID, Index] = {}
         """The entry that the next snapshot for a member must cover (`replace_entry`)."""
 
@@ -152,9 +163,26 @@ class SnapshotSender:
         task = start_task(self._run(server, ask))
         self._tasks[server.id] = _Sending(server, ask.epoch, task)
 
+    def check_deliveries(self) -> dict[ServerID, int]:
+        """Return how many bytes have arrived of each snapshot that is still on its way.
+
+        A restore may outlast the timeout of its transfer, and the member's web server may have no
+        free worker until it ends. So the next transfer counts only once its stream is open.
+        """
+        counts = {}
+        for peer, source in self._sources.items():
+            count = source.delivered_bytes()
+            if count is not None and count >= source.size:
+                self._restoring[peer] = self.progress[peer].index
+            elif count is not None or self._restoring.get(peer, 0) <= self._core.match_index(peer):
+                self._restoring.pop(peer, None)
+                counts[peer] = count or 0
+        return counts
+
     def keep(self, wanted: dict[ServerID, Server]) -> None:
         """Stop sending to servers that are no longer in `wanted`, or have another address there."""
         self.new_members.keep(wanted)
+        self._restoring = {peer: index for peer, index in self._restoring.items() if peer in wanted}
         self._needed = {peer: index for peer, index in self._needed.items() if peer in wanted}
         for peer, sending in list(self._tasks.items()):
             now = wanted.get(peer)
@@ -206,12 +234,13 @@ class SnapshotSender:
         meta = None
         needed = self._needed.pop(peer, None)
         try:
-            if needed is None or not await self._unreadable.cover(peer, needed, worker):
+            if needed is None or not await self.unreadable.cover(peer, needed, worker):
                 await self._prepare(peer)
             meta, response = await self._transfer(server, ask, worker)
+            self._restoring.pop(peer, None)
         except (RaftHttpError, OSError) as error:
             if needed is not None and not isinstance(error, TransportError):
-                self._unreadable.failed(peer, needed, error)
+                await self.unreadable.failed(peer, needed, error)
             else:
                 _log.warning(
                     "No snapshot could be sent to %s: %s. The leader tries again.", peer, error
@@ -277,6 +306,7 @@ class SnapshotSender:
         progress = TransferProgress(meta.index, meta.size)
         source = _FileSource(file, worker, progress, meta.size)
         self.progress[server.id] = progress
+        self._sources[server.id] = source
         _log.info(
             "Sending the snapshot at index %d to %s (%d bytes).", meta.index, server.id, meta.size
         )
@@ -311,6 +341,7 @@ class SnapshotSender:
         finally:
             if self.progress.get(server.id) is progress:
                 del self.progress[server.id]
+                del self._sources[server.id]
             source.close()
 
     async def _open_newest(self, peer: ServerID, worker: Worker) -> tuple[SnapshotMeta, BinaryIO]:

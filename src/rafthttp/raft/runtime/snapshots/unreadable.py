@@ -7,16 +7,16 @@ never skips or drops the entry, which may be an acknowledged write.
 
 from __future__ import annotations
 
-import asyncio
 import logging
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final
 
 from rafthttp.raft.errors import RaftError, SnapshotError
+from rafthttp.raft.runtime.giving_way import GrowingPause, silent_seconds
 from rafthttp.raft.runtime.snapshots.owner import SnapshotOwner
 from rafthttp.raft.runtime.snapshots.take import Snapshots
 from rafthttp.raft.runtime.worker import Worker
-from rafthttp.raft.support.backoff import backoff
 from rafthttp.raft.support.log_limit import REMINDER_SECONDS, LogLimit
 from rafthttp.raft.types import Index, ServerID
 
@@ -26,38 +26,19 @@ _log: Final = logging.getLogger("rafthttp.raft.snapshots")
 _RETRY_SECONDS: Final = 5.0
 # The same between two attempts to give way: the next leader may have a damaged log, too.
 _GIVE_WAY_SECONDS: Final = 30.0
-_PAUSE_SECONDS_MAX: Final = 3600.0
-# Followers miss a leader within two heartbeat timeouts, and may need a second campaign.
-_SILENT_TIMEOUTS: Final = 3
-
-
-class _GrowingPause:
-    """Allows an attempt at once, and each further one after twice the time."""
-
-    def __init__(self, seconds: float) -> None:
-        self._seconds = seconds
-        self._clock = asyncio.get_running_loop().time
-        self._attempts = 0
-        self._ends_at = self._clock()
-
-    @property
-    def is_over(self) -> bool:
-        return self._clock() >= self._ends_at
-
-    def begin(self) -> None:
-        self._ends_at = self._clock() + backoff(self._seconds, _PAUSE_SECONDS_MAX, self._attempts)
-        self._attempts += 1
 
 
 class UnreadableEntries:
     """The leader's remedies for entries that it cannot read."""
 
     def __init__(self, snapshots: Snapshots, owner: SnapshotOwner) -> None:
+        self.rank_successors: Callable[[], Awaitable[None]] | None = None
+        """Brings `Consensus.successor_ranks` up to date before a hand-over."""
         self._snapshots = snapshots
         self._owner = owner
-        self._snapshot_pause = _GrowingPause(_RETRY_SECONDS)
+        self._snapshot_pause = GrowingPause(_RETRY_SECONDS)
         self._snapshot_error = ""
-        self._giving_way_pause = _GrowingPause(_GIVE_WAY_SECONDS)
+        self._giving_way_pause = GrowingPause(_GIVE_WAY_SECONDS)
         self._failing_since_ns: dict[ServerID, tuple[Index, int]] = {}
         """For each member: the entry that it waits for, and when the first remedy has failed."""
         self._log_limit = LogLimit(REMINDER_SECONDS)
@@ -94,10 +75,10 @@ class UnreadableEntries:
             self._snapshot_error = str(error)
             self._snapshot_pause.begin()
             raise
-        self._snapshot_pause = _GrowingPause(_RETRY_SECONDS)
+        self._snapshot_pause = GrowingPause(_RETRY_SECONDS)
         return True
 
-    def failed(self, peer: ServerID, index: Index, error: Exception) -> None:
+    async def failed(self, peer: ServerID, index: Index, error: Exception) -> None:
         """Note that a member has got no snapshot for the entry, and give way if that lasts."""
         now_ns = self._owner.now_ns()
         if not self._is_heard(peer):  # the heartbeats report that
@@ -119,28 +100,43 @@ class UnreadableEntries:
                 self._snapshots.config.local_id,
                 error,
             )
-        if self._giving_way_pause.is_over and not self._owner.core.transferring:
+        if self._may_give_way and self.rank_successors and len(self._find_holders(index)) > 1:
+            await self.rank_successors()
+        if self._may_give_way:
             self._give_way(index)
+
+    @property
+    def _may_give_way(self) -> bool:
+        return self._giving_way_pause.is_over and not self._owner.core.transferring
 
     def _give_way(self, index: Index) -> None:
         """Hand over to a voter that has the entry. Without one, let the others hold an election."""
         core = self._owner.core
         config = self._snapshots.config
-        heard = [voter.id for voter in core.configuration.voters if self._is_heard(voter.id)]
-        successor = max(heard, key=core.match_index, default=None)
-        if successor is not None and core.match_index(successor) >= index:
+        if holders := self._find_holders(index):
+            ranks = core.successor_ranks
+            successor = min(holders, key=lambda one: (ranks.get(one, 0), -core.match_index(one)))
             action = f"transfers its leadership to {successor}"
             with suppress(RaftError):  # a restore is under way, which replaces the log
                 core.clients.transfer_leadership(successor, self._owner.now_ns())
-        elif len(heard) >= core.configuration.quorum_size:
+        elif len(self._find_heard_voters()) >= core.configuration.quorum_size:
             action = "lets the others elect a leader"
-            seconds = _SILENT_TIMEOUTS * (config.heartbeat_timeout + config.election_timeout)
+            seconds = silent_seconds(config.heartbeat_timeout, config.election_timeout)
             core.clients.fall_silent(int(seconds * 1e9), frozenset(), self._owner.now_ns())
         else:
             return
         _log.warning("%s %s, because it cannot read entry %d", config.local_id, action, index)
         self._giving_way_pause.begin()
         self._failing_since_ns.clear()
+
+    def _find_holders(self, index: Index) -> list[ServerID]:
+        """Return the voters that answer, and have the entry."""
+        core = self._owner.core
+        return [voter for voter in self._find_heard_voters() if core.match_index(voter) >= index]
+
+    def _find_heard_voters(self) -> list[ServerID]:
+        voters = self._owner.core.configuration.voters
+        return [voter.id for voter in voters if self._is_heard(voter.id)]
 
     def _is_heard(self, peer: ServerID) -> bool:
         """Return whether this server leads, and another member has answered it lately."""

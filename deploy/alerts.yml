@@ -160,6 +160,14 @@ groups:
           summary: "{{ $labels.instance }} answers no reads, because it withholds its copy of the state"
           description: Read its readiness probe. Keep its data directory, which may have the only copy of a write.
 
+      - alert: RaftLogDamaged
+        expr: raft_log_damaged == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot read an entry of its own log"
+          description: Check its disk. Keep its data until the other members commit a write without it.
+
       - alert: RaftReleaseHeld
         expr: raft_release_held == 1
         for: 1d

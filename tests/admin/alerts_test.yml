@@ -231,6 +231,16 @@ tests:
         eval_time: 1h
         exp_samples: [{labels: '{job="bad"}', value: 1}]
 
+  - name: RaftLogDamaged
+    interval: 1m
+    input_series:
+      - {series: 'raft_log_damaged{job="bad"}', values: '1x90'}
+      - {series: 'raft_log_damaged{job="good"}', values: '0x59 1 0x30'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftLogDamaged",alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{labels: '{job="bad"}', value: 1}]
+
   - name: RaftReleaseHeld
     interval: 1m
     input_series:

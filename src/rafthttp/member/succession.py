@@ -18,7 +18,7 @@ from typing import Final
 from rafthttp.http.incoming.calls import CallServer
 from rafthttp.member.hand_over import settle_calls
 from rafthttp.member.links.dial_watch import DialWatch
-from rafthttp.member.links.lost_leaders import LostLeaders
+from rafthttp.member.links.lost_leaders import STEADY_SECONDS, LostLeaders
 from rafthttp.member.links.trials import LinkTrials, Trial
 from rafthttp.member.links.watch import CHECK_SECONDS, LinkFault, LinkWatch, find_heard_voters
 from rafthttp.member.membership.health import ClusterHealth
@@ -105,6 +105,7 @@ class Succession:
         self._guess_pause = GrowingPause(_GUESS_PAUSE_SECONDS_MIN)
         self._may_give_way_at = -math.inf
         self._lost_leaders = LostLeaders(raft)
+        self._wait_logged_in_term = 0
         self._calm_seconds = math.inf
         self._log_limit = LogLimit(HAND_OVER_INTERVAL_SECONDS)
 
@@ -210,24 +211,40 @@ class Succession:
         await self._transfer(successor, HAND_OVER_INTERVAL_SECONDS)
 
     async def _hand_over_if_last(self) -> None:
-        """Hand over to any steady voter that can serve, if this member leads last."""
+        """Hand over to any steady, intact voter that can serve, if this member leads last."""
         raft = self._raft
         if not leads_last(raft) or self._clock() < self._may_hand_over_at:
             return
-        passed_over = {*self._monitor.find_leading_last(), *self._lost_leaders.ids}
-        if all(voter.id in passed_over for voter in self._rank()):
+        leading_last = self._monitor.find_leading_last()
+        preferred = [voter.id for voter in self._rank() if voter.id not in leading_last]
+        if all(voter in self._lost_leaders.ids for voter in preferred):
+            self._log_wait_for(preferred)
             return
         # An answer also shows that the voter's port is open, and that large packets pass.
         answers = await self._monitor.ask_voters(_DISTANT_ASK_SECONDS)
         for voter in self._rank():
             answer = answers.get(voter.id)
-            if not answer or not answer.may_vote or (answer.report and answer.report.leads_last):
+            if not answer or not answer.may_vote:
+                continue
+            if answer.report and (answer.report.leads_last or answer.report.log_error is not None):
                 continue
             if voter.id not in self._lost_leaders.ids and await self._may_win(voter):
                 text = "%s transfers its leadership to %s, because it is set to lead last"
                 _log.info(text, raft.id, voter.id)
                 await self._transfer(voter, LAG_SECONDS)
                 return
+
+    def _log_wait_for(self, lost_leaders: list[ServerID]) -> None:
+        raft = self._raft
+        if lost_leaders and self._wait_logged_in_term != raft.current_term:
+            self._wait_logged_in_term = raft.current_term
+            _log.info(
+                "%s is set to lead last, but leads on until a leader that went silent (%s) has"
+                " answered for %g s",
+                raft.id,
+                ", ".join(lost_leaders),
+                STEADY_SECONDS,
+            )
 
     async def _may_win(self, voter: Server) -> bool:
         """Return whether a voter's own requests reach a quorum, or whether it cannot try that."""

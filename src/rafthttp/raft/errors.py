@@ -310,10 +310,10 @@ class DirectoryInUseError(DataDirectoryError):
 
 
 REPLACE_DATA: Final = (
-    "If the other members commit writes while this one is stopped, remove it from the cluster, move"
-    " its data aside and let it join again. Otherwise keep all data, which may have the only copy"
-    ' of an acknowledged write, and follow "Most members are damaged" in the guide to'
-    " troubleshooting"
+    "Start all other members. If they commit a write while this one is stopped, move its data aside"
+    " and let it join again (with a bare `Raft`, remove it from the cluster first). Otherwise keep"
+    " all data, which may have the only copy of an acknowledged write, and"
+    ' follow "Most members are damaged" in the guide to troubleshooting'
 )
 """What to do about a server whose data are damaged."""
 

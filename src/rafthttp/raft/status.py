@@ -82,6 +82,7 @@ def stats(
         "snapshot_error": snapshots.error,
         "log_error": None if unreadable is None else unreadable.error,
         "log_error_index": None if unreadable is None else unreadable.entry_index,
+        "log_conflict": driver.inbound.log_conflict.describe(core.commit_index),
         "commit_index": core.commit_index,
         "applied_index": driver.applier.applied,
         "fsm_pending": core.commit_index - driver.applier.applied,

@@ -6,6 +6,7 @@ import asyncio
 import json
 import random
 import re
+import sqlite3
 import subprocess
 import sys
 import time
@@ -293,3 +294,27 @@ def test_the_program_in_the_documentation_runs(
     exec(program, {"Seats": KeyValues})
     assert state(data_dir)[0] == members("n1")
     assert data_of(data_dir) == {"a": b"3", "b": b"2"}
+
+
+@pytest.mark.slow
+def test_a_damaged_log_is_left_as_it_is(
+    data_dir: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def dump() -> list[Any]:
+        with closing(sqlite3.connect(data_dir / "raft.db")) as database:
+            return database.execute("SELECT * FROM log").fetchall()
+
+    with closing(SqliteStore.open(data_dir, None)) as store:  # a later row, so that it opens
+        record = encode_log(5, 1, LogType.NOOP, b"", b"", 0)
+        store.write([LogWrite({}, batches=(LogBatch(5, 1, [record]),))])
+    with closing(sqlite3.connect(data_dir / "raft.db")) as database, database:
+        database.execute("UPDATE log SET data = zeroblob(length(data)) WHERE first = 2")
+    before = dump()
+    servers = peers(tmp_path / "peers.json", {"id": "n1", "address": "10.0.0.1:8101"})
+    code, _, error = run(capsys, "--data-dir", data_dir, "--servers", servers)
+    assert code == 1
+    assert "wrong checksum. Nothing was changed" in error
+    assert '"Most members are damaged"' in error
+    assert dump() == before
+    assert state(data_dir)[0] == members("n1", "n2", "n3")
+    assert not FileSnapshotStore(data_dir / "snapshots").list()

@@ -162,3 +162,24 @@ def test_a_follower_is_not_blamed_for_an_entry_that_its_leader_cannot_read(
     verdict = judge_member(Server("c", "c:1"), report, "a", health, report_of("a", **DAMAGED))
     assert reason in verdict.reason
     assert not verdict.can_serve
+
+
+def test_a_damaged_log_ranks_worse_than_leading_last():
+    reports = {"b": report_of("b", **DAMAGED), "c": report_of("c"), "d": report_of("d")}
+    verdicts = {
+        name: judge_member(Server(name, f"{name}:1"), report, "a", None)
+        for name, report in reports.items()
+    }
+    assert rank_successors(verdicts, reports, {"c"}) == {"b": 2, "c": 1, "d": 0}
+
+
+@pytest.mark.parametrize("fields", [{}, *(fields for fields, _ in SICKNESSES)])
+def test_a_conflict_with_the_leader_is_the_first_reason(fields):
+    conflict = "the leader contradicts committed entry 57"
+    server = overview_of({"a": {}, "b": {"log_conflict": conflict, **fields}}).servers[1]
+    assert f"{conflict}. Keep its data" in server.reason
+
+
+def test_no_entries_to_apply_are_not_mentioned():
+    server = overview_of({"a": {}, "b": {"lag_seconds": 32.0}}).servers[1]
+    assert server.reason == "has been behind the other voters for 32 s"

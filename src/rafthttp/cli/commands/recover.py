@@ -7,7 +7,9 @@ from __future__ import annotations
 
 import asyncio
 from argparse import Namespace
-from contextlib import closing
+from collections.abc import Generator
+from contextlib import closing, contextmanager
+from pathlib import Path
 
 from rafthttp import (
     Config,
@@ -33,7 +35,7 @@ from rafthttp.raft import (
     get_configuration,
     read_config_json,
 )
-from rafthttp.raft.errors import NoUsableSnapshotError
+from rafthttp.raft.errors import REPLACE_DATA, CorruptLogError, NoUsableSnapshotError
 from rafthttp.raft.offline.recover import has_own_storage
 
 
@@ -60,7 +62,9 @@ def recover(options: Namespace) -> None:
             raise CommandFailedError(
                 f"{data_dir} has the data of {store.node_id}, which is not in {servers}"
             )
-        _say_plan(store.node_id, get_configuration(store, snapshots), configuration)
+        with _explaining_damage(data_dir, snapshots):
+            stored = get_configuration(store, snapshots)
+        _say_plan(store.node_id, stored, configuration)
         if options.dry_run:
             out("Dry run: nothing was changed.")
             return
@@ -71,15 +75,11 @@ def recover(options: Namespace) -> None:
             )
         state_machine = _choose_state_machine()
         try:
-            done = asyncio.run(
-                recover_cluster(
-                    Config(store.node_id),
-                    state_machine,
-                    store,
-                    snapshots,
-                    configuration,
+            with _explaining_damage(data_dir, snapshots):
+                config = Config(store.node_id)
+                done = asyncio.run(
+                    recover_cluster(config, state_machine, store, snapshots, configuration)
                 )
-            )
         except (ReplicaFailedError, NoUsableSnapshotError) as error:
             cause = str(error)
             if isinstance(error, NoUsableSnapshotError):  # `get_configuration` has checked one
@@ -103,6 +103,22 @@ def recover(options: Namespace) -> None:
         )
     else:
         out("Start it as before.")
+
+
+@contextmanager
+def _explaining_damage(data_dir: Path, snapshots: FileSnapshotStore) -> Generator[None]:
+    """Say what to do about a damaged log, unless a new snapshot has put the recovery in effect."""
+    earlier_ids = {meta.id for meta in snapshots.list()}
+    try:
+        yield
+    except CorruptLogError as error:
+        if any(meta.id not in earlier_ids for meta in snapshots.list()):
+            raise
+        cause = str(error).removesuffix(f". {REPLACE_DATA}")
+        raise CommandFailedError(
+            f"cannot recover {data_dir}: {cause}. Nothing was changed. Keep all data, and follow"
+            ' "Most members are damaged" in the guide to troubleshooting'
+        ) from None
 
 
 def _choose_state_machine() -> type[StateMachine]:

@@ -73,6 +73,7 @@ class ServerReport(Struct, frozen=True):
         link_remark: This says what to check if the server reaches others, but not its leader.
         log_error: This says why the server could not read an entry that is still in its log.
         log_error_index: That entry has this index.
+        log_conflict: This says which committed entry of the server its leader contradicts.
     """
 
     id: str
@@ -109,6 +110,7 @@ class ServerReport(Struct, frozen=True):
     link_remark: str | None = None
     log_error: str | None = None
     log_error_index: int | None = None
+    log_conflict: str | None = None
 
     @property
     def reached_index(self) -> Index:

@@ -104,10 +104,12 @@ def judge_member(
     leader_report: ServerReport | None = None,
 ) -> Verdict:
     """Judge a member by its current report, if it sends any, and by its leader's view of all."""
+    log_conflict = None if report is None else _describe_log_conflict(report)
     is_explained = report is not None and report.withheld is not None
     if health is not None and server.id in health.differing and not is_explained:
         index = health.differing[server.id] + 1
-        return Verdict.unfit(f"its state differs from the others' since entry {index:,}")
+        text = f"its state differs from the others' since entry {index:,}"
+        return Verdict.unfit(log_conflict or text)
     contact = _find_contact(health, server.id)
     problem = None if report is None else _find_reported_problem(report, leader)
     if problem is None and contact is not None and not contact.healthy:
@@ -118,11 +120,13 @@ def judge_member(
     if problem is None and server.suffrage is Suffrage.STAGING:
         problem = _NO_VOTE
     if problem is not None:
-        return Verdict.unfit(_describe_starvation(report, contact, leader_report) or problem)
+        return Verdict.unfit(
+            log_conflict or _describe_starvation(report, contact, leader_report) or problem
+        )
     if report is None:
         is_heard = True if contact is not None or server.id == leader else None
         return Verdict(is_heard, is_heard, "sends no reports: a member in Go, or another release")
-    warning = report.conflict or _describe_damage(report) or report.link_fault
+    warning = log_conflict or report.conflict or _describe_damage(report) or report.link_fault
     if (warning := warning or _describe_backlog(report)) is not None:
         return Verdict(can_serve=True, is_healthy=False, reason=warning)
     remark = report.snapshot_error and f"its last snapshot failed: {report.snapshot_error}"
@@ -185,8 +189,8 @@ def rank_successors(
             is_overtaken = report.reached_index < min(report.commit_index, best_index)
         drawbacks[member] = (
             not verdict.can_serve,
-            member in leading_last,
             report is not None and report.log_error is not None,
+            member in leading_last,
             delay if delay >= _USUAL_DELAY_SECONDS else 0.0,
             is_overtaken,
         )
@@ -227,6 +231,15 @@ def _find_reported_problem(report: ServerReport, leader: str | None) -> str | No
     return None if obstacle is None else report.conflict or obstacle.text
 
 
+def _describe_log_conflict(report: ServerReport) -> str | None:
+    if report.log_conflict is None:
+        return None
+    return (
+        f"may have the only copy of acknowledged writes: {report.log_conflict}. Keep its data, and"
+        ' follow "A member was rolled back" in the guide to troubleshooting'
+    )
+
+
 def _describe_damage(report: ServerReport) -> str | None:
     if report.log_error is None:
         return None
@@ -265,9 +278,10 @@ def _describe_lag(report: ServerReport) -> str | None:
         return _describe_backlog(report)
     if report.lag_seconds >= LAG_SECONDS:
         text = f"has been behind the other voters for {report.lag_seconds:.0f} s"
-        return f"{_describe_long_batch(report) or _describe_unapplied(report)}, and {text}"
+        work = _describe_long_batch(report) or _describe_unapplied(report)
+        return text if work is None else f"{work}, and {text}"
     if report.is_catching_up:
-        return _describe_long_batch(report) or f"catching up: {_describe_unapplied(report)}"
+        return _describe_long_batch(report) or _describe_catching_up(report)
     return None
 
 
@@ -277,7 +291,7 @@ def _describe_backlog(report: ServerReport) -> str | None:
         return text
     is_large = report.commit_index - report.applied_index > _UNAPPLIED_MAX
     if is_large or report.backlog_seconds >= LAG_SECONDS:
-        return f"catching up: {_describe_unapplied(report)}"
+        return _describe_catching_up(report)
     return None
 
 
@@ -288,8 +302,15 @@ def _describe_long_batch(report: ServerReport) -> str | None:
     return f"has been applying log index {report.applying_index} for {seconds:.0f} s"
 
 
-def _describe_unapplied(report: ServerReport) -> str:
+def _describe_catching_up(report: ServerReport) -> str:
+    unapplied = _describe_unapplied(report)
+    return "catching up" if unapplied is None else f"catching up: {unapplied}"
+
+
+def _describe_unapplied(report: ServerReport) -> str | None:
     count = report.commit_index - report.applied_index
+    if count <= 0:
+        return None
     return f"has {count:,} {'entry' if count == 1 else 'entries'} to apply"
 
 

@@ -116,6 +116,7 @@ def _gauges(parts: NodeParts) -> Iterator[Metric]:
     failed = None if release is None else int(release.has_failed_trial)
     withheld = None if parts.copy is None else int(bool(parts.copy.guard.condition))
     report = reporter.conditions()
+    damaged = int(report.log_error is not None)
     own_server = raft.get_configuration().configuration.get(raft.id)
     can_serve = own_server and judge_member(own_server, report, report.leader, None).can_serve
     for name, text, value in (
@@ -131,6 +132,7 @@ def _gauges(parts: NodeParts) -> Iterator[Metric]:
         ("snapshot_index", "The last entry in the newest snapshot.", metrics.snapshot_index),
         ("snapshot_threshold_entries", "New entries after which a snapshot is due.", threshold),
         ("copy_withheld", "1 while this member withholds its copy.", withheld),
+        ("log_damaged", "1 while it cannot read an entry of its log.", damaged),
         ("release_held", "1 while an operator holds the active release.", held),
         ("release_paused", "1 while an operator has paused the application.", paused),
         ("release_trial_failed", "1 on a leader whose new release has failed its trial.", failed),

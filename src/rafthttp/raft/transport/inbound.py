@@ -40,12 +40,6 @@ OUTSTANDING_MAX: Final = 128
 # This payload closes the stream in place of an answer.
 _NO_ANSWER: Final = b""
 
-_CHECK_SETTINGS: Final = "compare the header and the TLS settings of both sides"
-_CHECK_DATA: Final = (
-    "members have lost data, as by the rollback of a machine, or have the data of another cluster."
-    " Keep this server's data: they may have acknowledged writes that the leader lacks"
-)
-
 
 class InboundOwner(Protocol):
     """The transport, as an `InboundStream` sees it."""
@@ -239,14 +233,15 @@ class InboundStream:
                 if len(self._answers) >= OUTSTANDING_MAX:
                     self._flush()
             self._flush()
+        except LogConflictError:  # the server has logged it
+            self.abort()
         except ProtocolError as error:
             self._log_limit.warn(
                 _log,
                 "Closing the connection from %s, which sent an invalid message: %s. If that is a"
-                " member, %s.",
+                " member, compare the header and the TLS settings of both sides.",
                 self._stream.peer,
                 error,
-                _CHECK_DATA if isinstance(error, LogConflictError) else _CHECK_SETTINGS,
             )
             self.abort()
         except Exception:  # noqa: BLE001 - a receiver must not raise; the stream is closed

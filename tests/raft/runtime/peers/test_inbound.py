@@ -27,7 +27,8 @@ async def test_a_leader_that_contradicts_a_committed_entry_loses_only_its_stream
         with pytest.raises(TransportError):
             await leader.append(0, 0, [b"other", b"b"])
         assert store.last_index() == 1
-        assert "members have lost data" in caplog.text
+        assert "Members have lost data" in caplog.text
+        assert raft.stats()["log_conflict"] == "the leader contradicts committed entry 1"
         assert "TLS" not in caplog.text
         assert (await leader.append(1, 5, [b"b"])).success
         assert raft.failure is None

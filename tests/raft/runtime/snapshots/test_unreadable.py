@@ -214,7 +214,7 @@ async def test_an_uncommitted_entry_is_kept_until_the_others_can_decide_about_it
         assert cluster.rafts["n1"].state is State.LEADER, "n2 might have acknowledged the entry"
         # So a leader does not show that the data of n2 are dispensable. Only a commit does.
         assert cluster.rafts["n1"].commit_index < cluster.rafts["n1"].last_index
-        assert count(caplog, "If the other members commit writes") == 1
+        assert count(caplog, "Start all other members. If they commit") == 1
         await cluster.start("n2")
         await until(lambda: cluster.rafts["n1"].state is State.FOLLOWER)
         await (await cluster.leader()).barrier()
@@ -232,5 +232,5 @@ async def test_a_server_that_cannot_read_the_next_entry_to_apply_stops_and_says_
         damaged = await cluster.start("n1")
         await until(lambda: damaged.state is State.SHUTDOWN)
         await (await cluster.leader()).apply(b"more")
-    assert count(caplog, f"It cannot read entry {index} of its log. If the other members") == 1
+    assert count(caplog, f"It cannot read entry {index} of its log. Start all other members") == 1
     assert count(caplog, "every member that applies it stops") == 0

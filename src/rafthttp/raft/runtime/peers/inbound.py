@@ -20,10 +20,11 @@ from rafthttp.raft.core.messages import (
     TimeoutNowReply,
     VoteReply,
 )
-from rafthttp.raft.errors import ProtocolError
+from rafthttp.raft.errors import LogConflictError, ProtocolError
 from rafthttp.raft.runtime.first_state import MARKED_INDEX, FirstState
 from rafthttp.raft.runtime.log.cache import LogCache
 from rafthttp.raft.runtime.number_limits import check_numbers
+from rafthttp.raft.runtime.peers.log_conflict import LogConflict
 from rafthttp.raft.runtime.snapshots.install import Installer, check_snapshot_request
 from rafthttp.raft.runtime.snapshots.new_members import NO_RESTORE, NO_STORE
 from rafthttp.raft.transport.protocols import NO_STATE, InboundRpc, SnapshotReader, StreamedRpc
@@ -77,6 +78,7 @@ class Inbound:
         """The addresses of servers whose RPCs were refused: members of a cluster."""
         self.installer: Installer
         """Installs snapshots. Set by the driver."""
+        self.log_conflict = LogConflict()
         self._core = core
         self._cache = cache
         self._header = header
@@ -141,8 +143,10 @@ class Inbound:
                 entries.configurations,
                 self._now_ns(),
             )
-        except ProtocolError:
+        except ProtocolError as error:
             del self._waiting[number]
+            if isinstance(error, LogConflictError):
+                self.log_conflict.note(leader, error, self._core.commit_index)
             raise
         if new is not None:
             if may_be_first:

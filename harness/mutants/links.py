@@ -63,8 +63,8 @@ def _has_preferred_site_behind_tunnel(plan: Plan) -> bool:
 
 
 def _has_preferred_member_that_flaps(plan: Plan) -> bool:
-    is_replaced = plan.leading_last == "bc" and plan.down_seconds > 5
-    return is_replaced and _separates(plan, LEADER, Fault.FLAPPING)
+    is_replaced = plan.leading_last == "bc" and plan.down_seconds >= 5
+    return is_replaced and not plan.is_damaged and _separates(plan, LEADER, Fault.FLAPPING)
 
 
 def _loses_handshakes_twice(plan: Plan) -> bool:

@@ -8,7 +8,7 @@ from itertools import count
 import pytest
 
 from harness.processes.program import Program
-from rafthttp.raft.support.collector import CollectionTimer, without_collections
+from rafthttp.raft.support.collector import CollectionTimer, collect_rarely, without_collections
 
 
 @pytest.fixture
@@ -53,6 +53,30 @@ def test_the_threshold_returns_if_another_block_ends_while_one_begins(thresholds
     with without_collections():
         assert gc.get_threshold() != thresholds
     assert gc.get_threshold() == thresholds
+
+
+def test_rare_collections_outlast_a_block_in_which_they_begin(thresholds, monkeypatch):
+    monkeypatch.setattr(gc, "freeze", lambda: None)
+    gc.set_threshold(700)
+    with without_collections():
+        collect_rarely()
+    with without_collections():
+        pass
+    assert gc.get_threshold() == (50_000, *thresholds[1:])
+
+
+@pytest.mark.usefixtures("thresholds")
+def test_a_timer_expects_no_pause_for_frozen_objects(monkeypatch):
+    def freeze():
+        assert timer.last_ns > 0
+        monkeypatch.setattr(time, "thread_time", lambda: 0)
+
+    timer = CollectionTimer()
+    monkeypatch.setattr(time, "thread_time", count().__next__)
+    monkeypatch.setattr(gc, "freeze", freeze)
+    collect_rarely()
+    timer.close()
+    assert timer.last_ns == 0
 
 
 FORK = """

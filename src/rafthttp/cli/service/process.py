@@ -6,7 +6,6 @@
 from __future__ import annotations
 
 import asyncio
-import gc
 import logging
 import os
 import signal
@@ -41,6 +40,7 @@ from rafthttp.kv.state import KeyValues
 from rafthttp.node.options import NodeOptions
 from rafthttp.raft import MemorySnapshotStore, MemoryStore
 from rafthttp.raft.errors import describe_failure
+from rafthttp.raft.support.collector import collect_rarely
 
 _log: Final = logging.getLogger("rafthttp.serve")
 
@@ -57,9 +57,6 @@ _REQUEST_SECONDS: Final = 5.0
 _POLL_SECONDS: Final = 0.5
 # uvicorn's default. In a larger burst of connections, some clients have to try again.
 _BACKLOG: Final = 2048
-# The garbage collector runs after this many new objects. Its default of 700 (2000 from Python 3.12
-# on) is reached with 30 requests in progress.
-_YOUNG_OBJECTS_MAX: Final = 50_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -314,17 +311,6 @@ def _bind(address: tuple[str, int], *, is_dual_stack: bool) -> list[socket.socke
 
 def _joined(host: str, port: int) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-
-
-def collect_rarely() -> None:
-    """Run the garbage collector less often, and not over objects that exist by now.
-
-    Those objects, a restored state among them, live as long as the process. Under load, walking
-    them stopped the process for 30 to 50 ms several times a second.
-    """
-    gc.collect()
-    gc.freeze()
-    gc.set_threshold(_YOUNG_OBJECTS_MAX, *gc.get_threshold()[1:])
 
 
 def _loop_runner() -> asyncio.Runner:

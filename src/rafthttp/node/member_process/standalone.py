@@ -11,12 +11,16 @@ from rafthttp.member.membership.member import Membership
 from rafthttp.node.member_process.member import TICK_SECONDS
 from rafthttp.node.member_process.supervised import SupervisedMember
 from rafthttp.raft.errors import ConfigError
+from rafthttp.raft.support.collector import collect_rarely
 
 _log: Final = logging.getLogger("rafthttp.workers")
 
 
 class StandaloneMember(SupervisedMember):
-    """Serves only the library's own state, and ends if a listed server has an application's."""
+    """Serves only the library's own state, and ends if a listed server has an application's.
+
+    Its process runs no code of the user, so it chooses the settings of the garbage collector.
+    """
 
     _needs_guard = False
 
@@ -32,6 +36,7 @@ class StandaloneMember(SupervisedMember):
         if (refusal := self._membership.cluster_refusal) is not None:
             await self._node.stop()
             raise ConfigError(refusal)
+        collect_rarely()
 
     async def _wait_for_end(self) -> str:
         while self._membership.is_joining and not self._is_stopping:

@@ -20,6 +20,10 @@ from typing import Final
 _RAISED: Final = 10_000_019
 """Not 0: an application that saves this threshold and restores it later must still collect."""
 
+_YOUNG_OBJECTS_MAX: Final = 50_000
+"""After `collect_rarely`, the collector runs after this many new objects. Python's default of 700
+or 2000 is reached with 30 requests in progress."""
+
 _FULL: Final = 2
 """The generation of a full collection."""
 
@@ -64,6 +68,22 @@ class CollectionTimer:
 def _remove_callback(callback: Callable[[str, dict[str, int]], None]) -> None:
     with suppress(ValueError):  # the application has cleared the list
         gc.callbacks.remove(callback)
+
+
+def collect_rarely() -> None:
+    """Run the garbage collector less often, and not over objects that exist by now.
+
+    Under load, walking those objects stopped the process for 30 to 50 ms several times a second.
+    Call this once, after the node's start, and only in a process without an application's code.
+
+    Reference counting still frees those objects, unless they are in a cycle. The library's states
+    have no cycles, so a state that a snapshot replaces later is freed. An application's may have.
+    """
+    gc.collect()
+    gc.freeze()
+    # This one is instant. A `CollectionTimer` would otherwise go on expecting the pause above.
+    gc.collect()
+    gc.set_threshold(_YOUNG_OBJECTS_MAX)
 
 
 @contextmanager

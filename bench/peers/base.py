@@ -229,6 +229,6 @@ def rss_bytes(pid: int) -> int:
 
 
 def cpu_seconds(pid: int) -> float:
-    """Return the processor time that a process has used."""
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+    """Return the processor time that all threads of a process have used, also in the kernel."""
+    # This is the id that clock_getcpuclockid(3) returns on Linux. /proc counts in steps of 10 ms.
+    return time.clock_gettime(~pid << 3 | 2)

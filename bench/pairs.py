@@ -10,13 +10,15 @@ import os
 import statistics
 import tempfile
 import time
-from collections.abc import Generator, Sequence
+from collections.abc import Callable, Generator, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 from bench.peers.base import Cluster, Load, Make, Sample, cpu_seconds, rss_bytes, sample
+
+_Result = TypeVar("_Result")
 
 
 @dataclass(frozen=True)
@@ -71,6 +73,15 @@ class Comparison:
 def median(runs: Sequence[Run]) -> float:
     """Return the median rate."""
     return statistics.median(run.sample.commits_a_second for run in runs)
+
+
+def take_turns(runs: Sequence[Callable[[], _Result]], rounds: int) -> list[tuple[_Result, ...]]:
+    """Return each round's results in the order of `runs`. Every other round runs in reverse."""
+    results_by_round: list[tuple[_Result, ...]] = []
+    for number in range(rounds):
+        results = {run: run() for run in (reversed(runs) if number % 2 else runs)}
+        results_by_round.append(tuple(results[run] for run in runs))
+    return results_by_round
 
 
 @contextmanager

@@ -27,7 +27,7 @@ from bench.compare import MAIN_TABLES, Table
 from bench.figures import failover, one_member, queues
 from bench.figures.figure import Figure, Line, main
 from bench.figures.releases import Pair, Values, line
-from bench.pairs import running
+from bench.pairs import running, take_turns
 from bench.peers import members
 from bench.peers.base import Cluster, LineProcess, Load, sample
 from bench.peers.standalone_members import TODAY, run_members
@@ -38,23 +38,12 @@ _TASKS: Final = 400
 _KILLS: Final = 3
 
 
-def take_turns(versions: Sequence[Callable[[], Values]], count: int) -> list[Pair]:
-    """Return `count` pairs of runs. In `versions` and in each pair, the release comes first."""
-    old, new = versions
-    pairs: list[Pair] = []
-    for number in range(count):
-        order = (new, old) if number % 2 else (old, new)
-        values = {run: run() for run in order}
-        pairs.append((values[old], values[new]))
-    return pairs
-
-
 def judge(what: str, pairs: Sequence[Pair], key: str = "rate") -> Line:
     """Return the line for a rate or a time. In fewer than `PAIRS` pairs, a loss may be noise."""
     measured = line(what, pairs, key)
     if len(pairs) < PAIRS:
         return measured
-    if key.endswith("_ms"):
+    if key.endswith(("_ms", "_us")):
         is_met = any(new[key] <= old[key] for old, new in pairs)
         return replace(measured, goal="≤ 1 in some pair", met=is_met)
     is_met = any(new[key] >= old[key] for old, new in pairs)
@@ -116,6 +105,7 @@ def _compare_celery(
         pairs = take_turns(versions, count)
     yield judge("Celery: one producer enqueues", pairs, "enqueued_a_second")
     yield judge("Celery: a worker drains", pairs, "drained_a_second")
+    yield judge("Celery: the busiest member's processor time for a task", pairs, "processor_us")
 
 
 def _compare_failovers(

@@ -24,14 +24,14 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Generator, Iterator
+from collections.abc import Generator, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from itertools import count, pairwise, product
 from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from bench.figures.figure import Figure, Line, call_row, main, spread, times_line
-from bench.peers.base import MissingPeerError
+from bench.peers.base import MissingPeerError, cpu_seconds
 from bench.peers.rabbitmq import RabbitMQ
 from bench.peers.seats import start_redis
 from bench.peers.standalone_members import TODAY, run_members
@@ -54,12 +54,18 @@ _ROLES: Final = ("leader", "follower")
 
 
 class Round(NamedTuple):
-    """The results of one broker in one round."""
+    """The results of one broker in one round.
+
+    Attributes:
+        processor_us: the busiest member's time to take a task, hand it out and remove it. It
+            includes the worker's start. None for a broker whose processes are not known.
+    """
 
     enqueued_a_second: float
     enqueue_ms: float
     drained_a_second: float
     begin_ms: float
+    processor_us: float | None = None
 
 
 Rounds: TypeAlias = dict[str, dict[str, list[Round]]]
@@ -84,10 +90,13 @@ _ROWS: Final = (
 
 
 class Broker:
-    """The producer and the workers of one broker."""
+    """The producer and the workers of one broker. `pids` are the processes of its members."""
 
-    def __init__(self, stack: ExitStack, runs: Path, variables: dict[str, str]) -> None:
+    def __init__(
+        self, stack: ExitStack, runs: Path, variables: dict[str, str], pids: Sequence[int] = ()
+    ) -> None:
         runs.touch()
+        self._pids = pids
         self._runs, self._rounds = runs, count()
         self._variables = {**os.environ, **variables, "QUEUE_RUNS": str(runs), "C_FORCE_ROOT": "1"}
         pipe, command = subprocess.PIPE, [sys.executable, "-m", _APP]
@@ -133,9 +142,11 @@ class Broker:
     def round(self, tasks: int) -> Round:
         """Enqueue tasks, drain them, and send single tasks to the idle worker."""
         self.produce(20)
+        seconds_before = {pid: cpu_seconds(pid) for pid in self._pids}
         sent = self.produce(tasks)
         with self.worker():
             begun = self.begun(sent)
+            used_seconds = [cpu_seconds(pid) - before for pid, before in seconds_before.items()]
             single = self.produce(tasks // 40, pause=0.02)
             delays = [at - single[text] for text, at in self.begun(single).items()]
         enqueue_seconds = [later - earlier for earlier, later in pairwise(sent.values())]
@@ -144,6 +155,7 @@ class Broker:
             enqueue_ms=statistics.median(enqueue_seconds) * 1000,
             drained_a_second=_rate(begun),
             begin_ms=statistics.median(delays) * 1000,
+            processor_us=1e6 * max(used_seconds) / tasks if used_seconds else None,
         )
 
     def after_a_kill_ms(self) -> float:
@@ -164,6 +176,7 @@ def _rate(times: dict[str, float]) -> float:
 def start_members(stack: ExitStack, directory: Path, library: Library = TODAY) -> dict[str, Broker]:
     """Start three members, and return a broker through the leader and one through a follower."""
     members = stack.enter_context(run_members(3, directory, library))
+    pids = [member.find_process().pid for member in members]
     brokers = {}
     for role, order in zip(_ROLES, (members, members[::-1]), strict=True):
         url = "rafthttp://" + ",".join(member.address for member in order)
@@ -172,7 +185,7 @@ def start_members(stack: ExitStack, directory: Path, library: Library = TODAY) -
             "RAFTHTTP_CLIENT_KEY_FILE": str(order[0].key_file),
             "PYTHONPATH": library.environment(directory)["PYTHONPATH"],
         }
-        brokers[role] = Broker(stack, directory / f"{role}.runs", variables)
+        brokers[role] = Broker(stack, directory / f"{role}.runs", variables, pids)
     return brokers
 
 

@@ -27,6 +27,7 @@ from harness.processes.program import Program
 from harness.releases.library import LAST_WITH_FORMAT_2, ROOT, Library, build
 
 _PROCESS_SECONDS: Final = 300.0
+_TIME_UNITS: Final = {"ms": "ms", "us": "µs"}
 _FILLS: Final = {"fill": "0.3 has only its log", "fill-and-snapshot": "0.3 has a snapshot"}
 
 Values: TypeAlias = dict[str, float]
@@ -52,7 +53,8 @@ def line(what: str, pairs: Sequence[Pair], key: str, goal: str = "") -> Line:
     """Return the line for one value of the runs. The goal is `≥ 1`, `≥ 0.9`, `≤ 1` or none."""
     old, new = ([pair[side][key] for pair in pairs] for side in (0, 1))
     ratios = [after / before for before, after in zip(old, new, strict=True)]
-    ratio, unit = statistics.median(ratios), "ms" if key.endswith("_ms") else "a second"
+    ratio = statistics.median(ratios)
+    unit = _TIME_UNITS.get(key.rpartition("_")[2], "a second")
     measured = (
         f"{ratio:.2f} x ({min(ratios):.2f}-{max(ratios):.2f}, n={len(ratios)}):"
         f" {statistics.median(new):,.0f} against {statistics.median(old):,.0f} {unit}"

@@ -18,8 +18,8 @@ from pathlib import Path
 from typing import Final
 
 from bench.figures.figure import Figure, Line, format_median, main, spread
-from bench.figures.previous_release import take_turns
 from bench.figures.releases import Pair
+from bench.pairs import take_turns
 from bench.peers.base import FailedSampleError, LineProcess
 from bench.peers.standalone_members import TODAY, run_members
 from harness.releases.library import FIRST_WITH_MARKS, build

@@ -2,7 +2,8 @@
 
 from itertools import count
 
-from bench.figures.previous_release import PAIRS, judge, take_turns
+from bench.figures.previous_release import PAIRS, judge
+from bench.pairs import take_turns
 
 LOSS = ({"rate": 100}, {"rate": 90})
 GAIN = ({"rate": 100}, {"rate": 105})
@@ -30,3 +31,10 @@ def test_a_longer_failover_is_a_loss():
     shorter = ({"killed_ms": 50}, {"killed_ms": 40})
     assert judge("a kill", [longer] * PAIRS, "killed_ms").met is False
     assert judge("a kill", [shorter] * PAIRS, "killed_ms").met is True
+
+
+def test_more_processor_time_is_a_loss():
+    costlier = ({"processor_us": 500}, {"processor_us": 600})
+    judged = judge("a task", [costlier] * PAIRS, "processor_us")
+    assert judged.measured.endswith("600 against 500 µs")
+    assert judged.met is False

@@ -87,3 +87,11 @@ def test_only_our_broker_runs_our_signal_handlers(scheme):
     variables = {**os.environ, "QUEUE_BROKER": f"{scheme}://127.0.0.1:1"}
     output = Program.check_output([sys.executable, "-c", program], env=variables, text=True)
     assert output.strip() == str(scheme == "rafthttp")
+
+
+@pytest.mark.wide
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has the clock of another process")
+def test_a_round_with_a_real_worker_has_the_processor_time_of_the_busiest_member(tmp_path):
+    with ExitStack() as stack:
+        measured = queues.start_members(stack, tmp_path)["leader"].round(40)
+    assert measured.processor_us > 0

@@ -111,11 +111,17 @@ def summary(
     return what, f"{format_median(ours)} {unit}", ", ".join(named)
 
 
-def main(measure: Measure, parts: Mapping[str, Measure] | None = None) -> None:
-    """Run one measurement from the command line, or with `--only` one of its `parts`."""
+def make_parser() -> argparse.ArgumentParser:
+    """Return a parser with the options that every figure has."""
     parser = argparse.ArgumentParser()
     parser.add_argument("--quick", action="store_true", help="a short run")
     parser.add_argument("--directory", type=Path, help="where the clusters keep their files")
+    return parser
+
+
+def main(measure: Measure, parts: Mapping[str, Measure] | None = None) -> None:
+    """Run one measurement from the command line, or with `--only` one of its `parts`."""
+    parser = make_parser()
     if parts:
         parser.add_argument("--only", choices=parts, help="measure only this part")
     given = parser.parse_args()

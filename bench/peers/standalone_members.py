@@ -47,9 +47,17 @@ class Member:
 
 @contextmanager
 def run_members(
-    count: int, directory: Path | None, library: Library = TODAY, *, has_reads_dir: bool = False
+    count: int,
+    directory: Path | None,
+    library: Library = TODAY,
+    *,
+    has_reads_dir: bool = False,
+    application: str | None = None,
 ) -> Generator[list[Member]]:
-    """Run a new cluster, and yield its members with the leader first."""
+    """Run a new cluster, and yield its members with the leader first.
+
+    With an `application`, as `MODULE:NODE`, the members run its node.
+    """
     with ExitStack() as stack:
         home = Path(stack.enter_context(tempfile.TemporaryDirectory("", "bench-", directory)))
         environment = library.environment(home)
@@ -67,6 +75,8 @@ def run_members(
             data_dir = home / f"n{number}"
             command = library.command("rafthttp", "member", "--listen", address)
             command += ["--data-dir", str(data_dir), "--members", ",".join(addresses)]
+            if application is not None:
+                command += [application, "--advertise", address]
             if has_reads_dir:
                 environment["RAFTHTTP_READS_DIR"] = str(data_dir.with_suffix(".reads"))
             process = Program(command, env=environment, stdout=log, stderr=log)

@@ -30,6 +30,7 @@ Goals = dict[int, float | None]
 FIGURES = (
     "flush",
     "one_member",
+    "capacity",
     "container_reads",
     "carriers",
     "dial",

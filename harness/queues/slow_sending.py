@@ -33,16 +33,16 @@ def record_delays(monkeypatch: pytest.MonkeyPatch) -> list[float]:
 
 def hold_first_message(monkeypatch: pytest.MonkeyPatch, seconds: float) -> list[float]:
     """Let the next delayed message wait so long in its member, and return `record_delays`."""
-    answer = QueueFeature.answer
+    encode = QueueFeature.encode_change
 
-    async def answer_late(feature: QueueFeature, operation: Any, *args: Any) -> bytes:
+    def encode_late(feature: QueueFeature, operation: Any, *args: Any) -> bytes:
         if isinstance(operation, operations.Timely):
-            monkeypatch.setattr(QueueFeature, "answer", answer)
+            monkeypatch.setattr(QueueFeature, "encode_change", encode)
             skip_time(monkeypatch, seconds)
             operation = operations.Timely(
                 operation.latest_ns - int(seconds * 1e9), operation.change
             )
-        return await answer(feature, operation, *args)
+        return encode(feature, operation, *args)
 
-    monkeypatch.setattr(QueueFeature, "answer", answer_late)
+    monkeypatch.setattr(QueueFeature, "encode_change", encode_late)
     return record_delays(monkeypatch)

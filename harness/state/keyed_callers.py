@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-
 from harness.state.typed_members import Members
 from rafthttp import Log
 from rafthttp.client.invocation import Invocation
-from rafthttp.member.operations.clients import ClientEndpoint
+from rafthttp.member.operations.client_methods import MethodCalls
 from rafthttp.raft.types import LogType
 from rafthttp.state.calls import StateCalls
 from rafthttp.state.replica.forking import ForkingFSM
@@ -34,8 +32,7 @@ class Cluster(Members):
         self.sessions.adopt(table)
         self.calls = StateCalls(fsm, self.replicate, self.read_index, 60)
         self.calls._serving_rules = fsm.rules
-        features = SimpleNamespace(by_request={})
-        self.endpoint = ClientEndpoint(None, fsm, self.calls, features, lambda: True, None)
+        self.methods = MethodCalls(fsm, self.calls, lambda: True)
 
     async def read_index(self, timeout=None):
         """Run the next step of `meanwhile`."""
@@ -61,9 +58,9 @@ class Cluster(Members):
     async def client(self, key, function, *args, **kwargs):
         """Call as a `Client` does."""
         call = Invocation(function, args, kwargs, key)
-        return call.result(await self.endpoint._invoke(call.request(is_described=True), 60))
+        return call.result(await self.methods.invoke(call.request(is_described=True), 60))
 
     async def client_in_format_1(self, key, function, *args):
         """Call as a `Client` of release 0.2 does."""
         call = Invocation(function, args, {}, key)
-        return call.result(await self.endpoint._invoke_in_format_1(call.old_request(), 60))
+        return call.result(await self.methods.invoke_in_format_1(call.old_request(), 60))

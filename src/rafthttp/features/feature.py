@@ -33,6 +33,13 @@ class Family(NamedTuple):
     is_counter: bool = False
 
 
+class BatchTime(NamedTuple):
+    """The time of the log's clock, as it is read once for a batch (`LogClock`)."""
+
+    least_ns: int
+    estimate_ns: int
+
+
 class Feature:
     """One feature in a member or an ASGI worker, from one start to the next stop.
 
@@ -41,12 +48,14 @@ class Feature:
 
     Attributes:
         requests: those of clients that `answer` takes.
+        batched: the operations that clients' batches carry. The others may wait for long.
         counts_key: the field in which workers and members send their `counts`, if it has any.
         report_key: the field in which workers send their `worker_report`, if it has one.
         omits_empty_report: whether they leave that field out if they have nothing to report.
     """
 
     requests: ClassVar[Sequence[type[TaggedRequest]]] = ()
+    batched: ClassVar[tuple[type, ...]] = ()
     counts_key: ClassVar[str] = ""
     report_key: ClassVar[str] = ""
     omits_empty_report: ClassVar[bool] = False
@@ -105,6 +114,28 @@ class Feature:
     def is_urgent(self, operation: Any, /) -> bool:
         """Return whether `answer` sends a change `urgently`, although it may be large."""
         return False
+
+    # -- the steps of `batched` operations that never wait. `answer` takes the same steps.
+
+    def check_batch(self) -> BatchTime | None:
+        """Return the time, or None if an operation might first wait for a version or a clock."""
+        return None
+
+    def encode_change(self, change: Any, least_ns: int, /) -> bytes:
+        """Return the log entry for a change."""
+        raise NotImplementedError
+
+    def finish_change(self, change: Any, applied: bytes, /) -> bytes:
+        """Return a client's answer to a change, given the answer to its entry."""
+        raise NotImplementedError
+
+    def read_leased(self, query: Any, /) -> bytes | None:
+        """Answer a linearizable read without a read index, or return None."""
+        return None
+
+    def read_current(self, query: Any, estimate_ns: int, /) -> bytes | None:
+        """Answer a read after a read index, or return None if it must wait for the log, too."""
+        raise NotImplementedError
 
     # -- between a worker and its member
 

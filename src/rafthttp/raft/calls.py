@@ -4,18 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Sequence
 from typing import Any, TypeVar
 
 from rafthttp.raft.errors import (
     ConfigError,
     Outcome,
+    RaftError,
     ShutdownError,
     TimedOutError,
     describe_failure,
 )
+from rafthttp.raft.runtime.commands.fsm_calls import COMMAND
 from rafthttp.raft.runtime.driver import Driver
 from rafthttp.raft.support.durations import seconds_of
+from rafthttp.raft.support.tasks import refused, wait_for_all
 from rafthttp.raft.support.timeouts import Expire, Timeouts
 from rafthttp.raft.types import (
     Index,
@@ -121,6 +124,31 @@ class CallChecks:
         if deadline is not None:
             self._timeouts.add(future, deadline, expire)
         return future
+
+    def propose(self, data: bytes, deadline: float | None) -> asyncio.Future[tuple[Index, Any]]:
+        """Queue a command. Return the future of its index and result, or raise a definite error."""
+        return self.within(self._driver.propose(COMMAND, data, b""), deadline, self.not_applied)
+
+    async def apply_all(self, commands: Sequence[tuple[bytes, float]]) -> list[Any]:
+        """Do the same as `Raft.apply` for commands with their timeouts, without a task for each.
+
+        Returns:
+            The result or the exception of each command.
+        """
+        futures: list[asyncio.Future[Any]] = []
+        deadlines: dict[float, float | None] = {}
+        for data, timeout in commands:
+            try:
+                if timeout not in deadlines:
+                    deadlines[timeout] = self.begin(timeout)
+                futures.append(self.propose(data, deadlines[timeout]))
+            except RaftError as error:
+                futures.append(refused(error))
+        await wait_for_all(futures)
+        return [
+            future.result()[1] if (failure := future.exception()) is None else failure
+            for future in futures
+        ]
 
     def not_applied(self, future: asyncio.Future[tuple[Index, Any]]) -> None:
         """Time a proposal out. The outcome is unknown once the command is in the log."""

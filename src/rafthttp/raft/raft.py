@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, BinaryIO, TypeVar
 
@@ -254,12 +254,11 @@ class Raft:
         """
         check_command(data)
         try:
-            deadline = self._calls.begin(timeout)
-            future = self._driver.propose(COMMAND, data, b"")
+            future = self._calls.propose(data, self._calls.begin(timeout))
         except RaftError:
             await asyncio.sleep(0)  # what `refusable` does, without its coroutine a command
             raise
-        return (await self._calls.within(future, deadline, self._calls.not_applied))[1]
+        return (await future)[1]
 
     @refusable
     async def apply_log(
@@ -766,6 +765,11 @@ class Raft:
         if self._stop is None:
             self._stop = start_task(self._shutdown())
         return self._stop
+
+
+def apply_all(raft: Raft, commands: Sequence[tuple[bytes, float]]) -> Awaitable[list[Any]]:
+    """Call `CallChecks.apply_all`. It is for this package only."""
+    return raft._calls.apply_all(commands)
 
 
 def reads_of(raft: Raft) -> Reads:

@@ -27,7 +27,7 @@ from rafthttp.http import ForwardRequest, Principal
 from rafthttp.http.headers import Headers
 from rafthttp.member.copies.snapshot_times import SnapshotTimes
 from rafthttp.member.forwarding.format import decode_answers
-from rafthttp.member.operations import clients
+from rafthttp.member.operations import client_methods
 from rafthttp.member.operations.client_format import Invoke
 from rafthttp.raft.raft import Raft, reads_of
 from rafthttp.raft.reading import Reads
@@ -302,7 +302,7 @@ async def test_an_answer_is_translated_only_for_a_client_with_other_classes() ->
 
 @pytest.mark.slow
 async def test_an_answer_or_a_command_that_is_too_large_is_named(monkeypatch) -> None:
-    monkeypatch.setattr(clients, "_ANSWER_SIZE_BYTES_MAX", 100)
+    monkeypatch.setattr(client_methods, "_ANSWER_SIZE_BYTES_MAX", 100)
     async with lone_node() as node:
         for is_stale in (False, True):
             with pytest.raises(CommandError, match=r"echo\(\) has an answer of 204 bytes.* 100 "):

@@ -30,13 +30,10 @@ async def test_a_repeated_change_gets_the_first_answer():
 
 
 async def test_an_error_after_a_change_is_not_reported_as_a_malformed_request(monkeypatch):
-    answer = CacheFeature.answer
-
-    async def fail_afterwards(*args):
-        await answer(*args)
+    def fail_afterwards(*_):
         raise ConfigError("after the change")
 
-    monkeypatch.setattr(CacheFeature, "answer", fail_afterwards)
+    monkeypatch.setattr(CacheFeature, "finish_change", fail_afterwards)
     async with Node() as node:
         number = (await node.open_session()).begin()
         with pytest.raises(ConfigError, match="after the change"):

@@ -219,7 +219,7 @@ async def test_a_write_that_is_too_large_is_refused_without_waiting_for_a_turn(m
     make_call = CLIENT_CALLS["call"]
     async with held_back(monkeypatch) as member:
         writes = await member.fill_window(lambda: member.send(make_call()))
-        member.node._runner.parts().requests._command_size_bytes_max = SIZE
+        member.node._runner.parts().requests.command_size_bytes_max = SIZE
         with pytest.raises(EntryTooLargeError):
             await member.send(make_call(), seconds=0.002)
         member.commits.set()

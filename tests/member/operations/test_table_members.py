@@ -28,14 +28,11 @@ class FakeRaft:
         self.index = index
         self.flushed = 0
         self.timeouts: list[float] = []
+        self._calls = self
 
-    async def apply(self, data: bytes, *, timeout: float | None = None) -> Any:
-        assert timeout is not None
-        self.timeouts.append(timeout)
-        result = self.results[data]
-        if isinstance(result, Exception):
-            raise result
-        return result
+    async def apply_all(self, commands: list[tuple[bytes, float]]) -> list[Any]:
+        self.timeouts += [timeout for _, timeout in commands]
+        return [self.results[data] for data, _ in commands]
 
     async def confirm_read_index(self, *, timeout: float | None = None) -> int:
         assert timeout is not None

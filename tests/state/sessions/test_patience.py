@@ -28,6 +28,7 @@ from rafthttp.features.locks.leases import LockLease
 from rafthttp.features.queues import calls
 from rafthttp.features.queues.feature import QueueFeature
 from rafthttp.member.forwarding.requests import BaseRequests
+from rafthttp.member.operations.clients import ClientEndpoint
 from rafthttp.raft.errors import OverloadedError, RaftError, SessionExpiredError
 from rafthttp.state.sessions import patience
 from rafthttp.state.sessions.attempts import Pace
@@ -65,6 +66,8 @@ def faults(monkeypatch, spoiled_methods):
 
         return spoiled
 
+    # A batch would pass these methods by.
+    monkeypatch.setattr(ClientEndpoint, "_is_ordinary", lambda *_: False)
     for owner, name in spoiled_methods:
         monkeypatch.setattr(owner, name, spoil(getattr(owner, name)))
     return planned

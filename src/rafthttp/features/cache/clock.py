@@ -20,6 +20,7 @@ from typing import Final
 
 from rafthttp.features.cache.records import BY_SIZE_SINCE, CLOCKS_MIN, LEAP_NS
 from rafthttp.features.cache.state import CacheState
+from rafthttp.features.feature import BatchTime
 from rafthttp.raft.errors import CommandError, Outcome, RaftError
 from rafthttp.raft.raft import Raft
 from rafthttp.state.builtin_client import ClusterClient
@@ -46,6 +47,11 @@ class CacheClock(LogClock):
         ahead_ns = time.time_ns() - least_ns
         error_ns = ahead_ns - self._ahead_ns if self._has_polled else abs(ahead_ns)
         return error_ns > LEAP_NS // 2 and self._cluster.has_version(BY_SIZE_SINCE)
+
+    def for_batch(self) -> BatchTime | None:
+        """Return the time for changes and reads, or None if they must `poll` first."""
+        least_ns = self.least_ns()
+        return None if self.is_in_doubt(least_ns) else BatchTime(least_ns, self.estimate_ns())
 
     async def for_change(self, seconds: float) -> tuple[int, float]:
         """Return `least_ns` for a command, after a `poll` if needed, and the seconds left."""

@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
 from itertools import compress
-from typing import Any, Final
+from typing import Any, Final, get_args
 
 from msgspec.structs import asdict, replace
 
@@ -25,7 +25,7 @@ from rafthttp.features.cache.recent_reads import RecentReads
 from rafthttp.features.cache.records import BY_SIZE_SINCE, NAMESPACES_MAX, deadline_of
 from rafthttp.features.cache.scans import Scans
 from rafthttp.features.cache.state import CacheState
-from rafthttp.features.feature import Counts, Family, Feature, Features
+from rafthttp.features.feature import BatchTime, Counts, Family, Feature, Features
 from rafthttp.features.requests import split_index
 from rafthttp.raft.errors import EntryTooLargeError
 from rafthttp.raft.raft import Raft, leases_of
@@ -49,6 +49,7 @@ class CacheFeature(Feature):
     """
 
     requests = (operations.UseCache,)
+    batched = (Get, *get_args(operations.Change))
     counts_key = "reads"
     report_key = "read_keys"
     omits_empty_report = True
@@ -57,6 +58,7 @@ class CacheFeature(Feature):
         cluster: ClusterClient[CacheState] = features.cluster
         self._cluster = cluster
         self._fsm, self._calls = cluster.fsm, cluster.calls
+        self._change_cache = self._fsm.method(CacheState.change_cache)
         self.state: CacheState = cluster.state
         self.clock = CacheClock(cluster, features.owner.partition(" (worker ")[0])
         self.clock.follows_wall = features.is_in_memory
@@ -159,14 +161,45 @@ class CacheFeature(Feature):
         if isinstance(operation, Scan):
             return await self._scan(operation, seconds)
         least_ns, seconds = await self.clock.for_change(seconds)
-        args = least_ns, operations.encode(operation)
-        method, entry = self._fsm.encode(CacheState.change_cache, args, {})
-        del args  # many writes may wait here, so none keeps a needless copy
+        entry = self.encode_change(operation, least_ns)
         applied = await self._calls.replicate(entry, seconds, number, None)
-        answer, index = split_index(indexed := self._fsm.result(method, applied))
-        keys = None if isinstance(operation, Clear) else operations.keys_of(operation)
-        self._answered.note(index, keys)
-        return bytes(indexed) if client else answer
+        indexed = self.finish_change(operation, applied)
+        return indexed if client else split_index(indexed)[0]
+
+    def check_batch(self) -> BatchTime | None:
+        """Check the version and the clock once (`Feature.check_batch`)."""
+        must_rewind = self.clock.follows_wall and self._is_ahead_of_wall()
+        if must_rewind or not self._cluster.has_version(operations.ALL_SINCE):
+            return None
+        return self.clock.for_batch()
+
+    def encode_change(self, change: operations.Change, least_ns: int) -> bytes:
+        """Return the log entry (`Feature.encode_change`)."""
+        args = least_ns, operations.encode(change)
+        return self._fsm.encode(CacheState.change_cache, args, {})[1]
+
+    def finish_change(self, change: operations.Change, applied: bytes) -> bytes:
+        """Note the index for this host's reads (`Feature.finish_change`)."""
+        indexed: bytes = self._fsm.result(self._change_cache, applied)
+        keys = None if isinstance(change, Clear) else operations.keys_of(change)
+        self._answered.note(split_index(indexed)[1], keys)
+        return indexed
+
+    def read_leased(self, get: Get) -> bytes | None:
+        """Answer a `Fetch` under this member's lease (`Feature.read_leased`)."""
+        holder = self.holder if isinstance(get, Fetch) else None
+        if holder is None or (found := holder.fetch(get)) is None:
+            return None
+        return self._answer(get, self.state.clock_ns, found)
+
+    def read_current(self, get: Get, estimate_ns: int) -> bytes | None:
+        """Answer a read, unless a key may be due (`Feature.read_current`)."""
+        found = self._find(get, self.state.clock_ns)
+        if _has_due(found, estimate_ns):
+            return None
+        answer = self._answer(get, estimate_ns, found)
+        self._add_to_table(get)
+        return answer
 
     def _is_ahead_of_wall(self) -> bool:
         return self.state.clock_ns > self.clock.estimate_ns() and self._cluster.has_version(
@@ -181,9 +214,8 @@ class CacheFeature(Feature):
         return operations.encode_result((number, position, list(compress(keys, found))))
 
     async def _read(self, get: Get, seconds: float) -> bytes:
-        holder = self.holder if isinstance(get, Fetch) else None
-        if holder is not None and (found := holder.fetch(get)) is not None:
-            return self._answer(get, self.state.clock_ns, found)
+        if (leased_answer := self.read_leased(get)) is not None:
+            return leased_answer
         await self._calls.read_index(timeout=seconds)
         answer = self._answer(get, *await self._alive(get, seconds))
         self._add_to_table(get)

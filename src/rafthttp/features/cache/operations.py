@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Collection
-from typing import Annotated, Any, ClassVar, Final, TypeAlias, assert_never
+from typing import Annotated, Any, ClassVar, Final, TypeAlias, assert_never, get_args
 
 from msgspec import Meta, Struct, msgpack
 
@@ -284,6 +284,9 @@ def list_keys(key: str, length: int) -> list[str]:
 
 Change: TypeAlias = Store | Increase | Touch | Delete | Clear | Hit | Announce | Exchange | Append
 Operation: TypeAlias = Get | Fetch | Scan | Change
+
+ALL_SINCE: Final[int] = max(kind.since for kind in get_args(Operation))
+"""From this version of `ClusterState` on, members know every operation."""
 
 
 class UseCache(Use, frozen=True):

@@ -9,10 +9,10 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from itertools import chain, islice, takewhile
 from operator import call
-from typing import Final, TypeAlias
+from typing import Final, TypeAlias, get_args
 
 from rafthttp.features.cache.feature import CacheFeature
-from rafthttp.features.feature import Counts, Family, Feature, Features
+from rafthttp.features.feature import BatchTime, Counts, Family, Feature, Features
 from rafthttp.features.locks.feature import LockFeature
 from rafthttp.features.queues import operations, records, report
 from rafthttp.features.queues.arguments import QUEUE_PREFIX
@@ -47,6 +47,8 @@ _PEEKED_BYTES: Final = 200
 _MS_PER_SECOND: Final = 1000
 _NS_PER_SECOND: Final = 1e9
 
+_CONSUMERS_CHANGES: Final = (Join, Work, Update)
+
 _Received: TypeAlias = tuple[object, ...]
 """This tuple is sent as an `operations.Received`, and may leave out the fields with defaults."""
 
@@ -59,11 +61,14 @@ class QueueFeature(Feature):
     """
 
     requests = (operations.UseQueues,)
+    batched = (*get_args(operations.Change), operations.Timely, *_CONSUMERS_CHANGES)
 
     def __init__(self, features: Features) -> None:
         self._features = features
         self._cluster: ClusterClient[QueueState] = features.cluster
         self._state: QueueState = features.cluster.state
+        self._change_queues = self._cluster.fsm.method(QueueState.change_queues)
+        self._consume = self._cluster.fsm.method(QueueState.consume)
 
     def start(
         self, tasks: BackgroundTasks, has_leader: Callable[[], bool], raft: Raft | None
@@ -136,14 +141,30 @@ class QueueFeature(Feature):
                 if isinstance(operation, Update):
                     await self._check_version(records.ENDINGS_SINCE, "a consumer", seconds)
                 with urgently():
-                    return await self._replicate_change(
-                        QueueState.consume, operation, seconds, number
-                    )
-        return await self._replicate_change(QueueState.change_queues, operation, seconds, number)
+                    return await self._replicate_change(operation, seconds, number)
+        return await self._replicate_change(operation, seconds, number)
 
     def is_urgent(self, operation: operations.Operation) -> bool:
         """Return whether it is a consumer's change (`Feature.is_urgent`)."""
-        return isinstance(operation, Join | Work | Update)
+        return isinstance(operation, _CONSUMERS_CHANGES)
+
+    def check_batch(self) -> BatchTime | None:
+        """Check the versions and the clock once (`Feature.check_batch`)."""
+        cluster = self._cluster
+        if cluster.fsm.rules.is_too_old or not cluster.has_version(records.ALL_SINCE):
+            return None
+        return self._features[CacheFeature].clock.for_batch()
+
+    def encode_change(self, change: operations.Operation, least_ns: int) -> bytes:
+        """Return the log entry (`Feature.encode_change`)."""
+        is_of_consumer = isinstance(change, _CONSUMERS_CHANGES)
+        command = QueueState.consume if is_of_consumer else QueueState.change_queues
+        return self._cluster.fsm.encode(command, (least_ns, operations.encode(change)), {})[1]
+
+    def finish_change(self, change: operations.Operation, applied: bytes) -> bytes:
+        """Return the command's result (`Feature.finish_change`)."""
+        method = self._consume if isinstance(change, _CONSUMERS_CHANGES) else self._change_queues
+        return bytes(self._cluster.fsm.result(method, applied))
 
     async def _check_producer(self, operation: operations.Operation, seconds: float) -> None:
         """Refuse a producer's operation that others would not understand.
@@ -175,7 +196,6 @@ class QueueFeature(Feature):
 
     async def _replicate_change(
         self,
-        command: Callable[..., bytes],
         operation: operations.Operation,
         seconds: float,
         session_request: SessionRequest | None,
@@ -185,13 +205,12 @@ class QueueFeature(Feature):
         `seconds` is the timeout. `session_request` identifies a client's request, so that a retry
         is applied only once.
         """
-        fsm = self._cluster.fsm
         least_ns, seconds = await self._features[CacheFeature].clock.for_change(seconds)
         if not self._cluster.has_version(records.TRACES_SINCE):  # some member could not read it
             operation, _ = operations.split_trace(operation)
-        method, entry = fsm.encode(command, (least_ns, operations.encode(operation)), {})
+        entry = self.encode_change(operation, least_ns)
         applied = await self._cluster.calls.replicate(entry, seconds, session_request, None)
-        return bytes(fsm.result(method, applied))
+        return self.finish_change(operation, applied)
 
     async def _poll_deliveries(self, receive: Receive, seconds: float) -> list[_Received] | None:
         """Wait briefly for a consumer's new deliveries. Return None if the consumer is gone.

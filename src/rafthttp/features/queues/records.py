@@ -23,6 +23,8 @@ BUSY_QUEUES_SINCE: Final = 15
 """The version in which neither revoked messages nor replies take the room of live messages."""
 TRACES_SINCE: Final = 16
 """The version that has `operations.PutTraced` and `Message.trace`."""
+ALL_SINCE: Final = TRACES_SINCE
+"""The latest of these versions. From it on, no operation waits for a version."""
 
 NAME_LENGTH_MAX: Final = 500
 KEY_LENGTH_MAX: Final = 1024

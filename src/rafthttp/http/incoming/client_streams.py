@@ -4,10 +4,18 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Final, TypeAlias
 
 from rafthttp.http.incoming.budgets import CallBudget
-from rafthttp.http.incoming.calls import Answer, CallServer, ForwardHandler, answer_by
+from rafthttp.http.incoming.calls import (
+    Answer,
+    CallServer,
+    ForwardHandler,
+    Take,
+    answer_by,
+    take_by,
+)
 from rafthttp.http.messages import ForwardResponse, Request
 from rafthttp.http.security.access import Principal
 from rafthttp.http.security.identity import Identity
@@ -44,7 +52,7 @@ def answer_while_allowed(
     principal: Principal,
     identity: Identity | None,
     authorize: _Authorize | None,
-) -> Answer:
+) -> tuple[Answer, Take | None]:
     """Return what answers a client's calls, as long as its key and `authorize` allow them.
 
     Args:
@@ -62,12 +70,14 @@ def answer_while_allowed(
     async def authorize_first(ask: _Authorize, op: str, body: bytes) -> ForwardResponse:
         return await answer_by(forward, headers, await ask(), client)(op, body)
 
+    has_valid_key = partial(identity.is_current, signature.key) if identity and signature else None
+
     def answer(op: str, body: bytes) -> Awaitable[ForwardResponse]:
-        if identity and signature and not identity.is_current(signature.key):
+        if has_valid_key is not None and not has_valid_key():
             raise RequestRefusedError(401, "the secrets have changed: open a new stream")
         return pass_on(op, body) if authorize is None else authorize_first(authorize, op, body)
 
-    return answer
+    return answer, take_by(forward, client, has_valid_key) if authorize is None else None
 
 
 def _streams_max() -> int:

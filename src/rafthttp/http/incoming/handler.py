@@ -480,9 +480,11 @@ class Handler:
             return self._ask_authorize(peer, loop.time() + self.timeout)
 
         ask = None if self._authorize is allow_everybody else ask_again
-        answer = answer_while_allowed(lambda: self.forward, request, principal, self.identity, ask)
+        answer, take = answer_while_allowed(
+            lambda: self.forward, request, principal, self.identity, ask
+        )
         stream = self._open(request, accept, CLIENT_CONFIRMATION)
-        self.client_streams.serve(stream, answer, self.timeout)
+        self.client_streams.serve(stream, answer, self.timeout, take)
 
     async def _change(self, purpose: Purpose, request: Request, fields: dict[str, str]) -> Response:
         """Wait until `handle_change_requests` has made a membership change."""

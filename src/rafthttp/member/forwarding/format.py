@@ -64,6 +64,8 @@ _ALWAYS_READABLE: Final = frozenset({type(None), bool, int, float, str, bytes})
 ANSWER_SIZE_BYTES_MAX: Final = 64 << 20
 """The caller of a command gets an error in place of a larger answer. The command is applied."""
 
+_encode_plain: Final = msgspec.msgpack.Encoder().encode
+
 _ERROR_TEXT_BYTES_MAX: Final = 200
 """An error quotes this much of a response's body, which may be a proxy's whole page."""
 
@@ -219,6 +221,13 @@ def encode_answers(answers: Sequence[object]) -> bytes:
     head = packer.pack_array_header(3 if paused else 2) + packer.pack(VERSION)
     tail = packer.pack(paused) if paused else b""
     return head + packer.pack_array_header(len(answers)) + items + tail
+
+
+def encode_answer(answer: object) -> bytes:
+    """Return the same as `encode_answers` for one answer. Most are bytes, which need no packer."""
+    if type(answer) is bytes and len(answer) < ANSWER_SIZE_BYTES_MAX // 2:
+        return _encode_plain((VERSION, ((_OK, answer),)))
+    return encode_answers([answer])
 
 
 def decode_answers(body: bytes, count: int) -> list[object]:

@@ -72,9 +72,7 @@ class OnceClient:
         """
         if request_id is None:
             return self._apply_numbered(command, timeout)
-        if isinstance(request_id, SessionRequest):
-            return self._send(numbered(request_id, payload, command), timeout)
-        return self._send(envelope.once(request_id, payload, command), timeout)
+        return self._send(envelope.enclose(request_id, payload, command), timeout)
 
     async def apply_patiently(
         self, send: Callable[[SessionRequest], Awaitable[bytes]], patience: Patience

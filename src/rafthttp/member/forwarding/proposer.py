@@ -18,14 +18,20 @@ from __future__ import annotations
 import asyncio
 import math
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Any, Final, NoReturn
+from typing import Any, Final, NoReturn, TypeAlias
 
 from rafthttp.features.cluster_state import is_urgent
-from rafthttp.member.forwarding.admission import SMALL_SIZE_BYTES, CommandAdmission
+from rafthttp.member.forwarding.admission import (
+    BATCHED_SIZE_BYTES,
+    SMALL_SIZE_BYTES,
+    CommandAdmission,
+    SharedTurn,
+)
 from rafthttp.raft.errors import DeletedCommandError, Outcome, RaftError, TimedOutError
-from rafthttp.raft.raft import Raft
+from rafthttp.raft.raft import Raft, apply_all
+from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.types import State
 from rafthttp.state.replica.active_rules import find_called, is_of_application
 from rafthttp.state.replica.fsm import TypedFSM
@@ -48,6 +54,10 @@ _POLL_SECONDS: Final = 0.005
 
 _NO_ROUND: Final = "the new leader has not yet found out whether its release can take effect"
 _NO_WORKER: Final = "no worker of the new release has booted since the reload"
+
+
+Commands: TypeAlias = Sequence[tuple[bytes, float]]
+"""Each comes with its timeout."""
 
 
 class Proposer:
@@ -75,10 +85,42 @@ class Proposer:
         self._released: asyncio.Event | None = None
         """Exists while commands are held back. They go on in the order in which they came."""
 
-    def checked_size_bytes(self) -> int:
-        """Return from which size on a command needs `apply_forwarded`, and not only `Raft`."""
-        typed = self.typed
-        return 0 if typed is not None and self._checks_all(typed) else SMALL_SIZE_BYTES
+    @property
+    def may_hold_commands(self) -> bool:
+        """Whether `apply` may hold back or refuse a small command. If not, `Raft` may get it."""
+        return self.typed is not None and self._checks_all(self.typed)
+
+    async def apply_forwarded(self, raft: Raft, commands: Commands) -> list[Any]:
+        """Admit and apply another member's commands. Return the result or exception of each.
+
+        They are one batch. Only a command that is large, or may have to wait, goes alone.
+        """
+        admit_alone = partial(self._admit_alone, raft)
+        if self.may_hold_commands:
+            return await _apply_each(admit_alone, commands)
+        turn = SharedTurn(self._admission)
+        together: list[tuple[bytes, float]] = []
+        alone: dict[int, tuple[bytes, float]] = {}
+        for position, command in enumerate(commands):
+            size = len(command[0])
+            if size < BATCHED_SIZE_BYTES and (
+                not _needs_admission(command[0]) or turn.enter(len(together), size)
+            ):
+                together.append(command)
+            else:
+                alone[position] = command
+        if not together:
+            return await _apply_each(admit_alone, commands)
+        if not alone:
+            return await turn.end_after(partial(apply_all, raft, together))
+        lone_task = start_task(_apply_each(admit_alone, list(alone.values())))
+        try:
+            answers = await turn.end_after(partial(apply_all, raft, together))
+            for position, answer in zip(alone, await lone_task, strict=True):
+                answers.insert(position, answer)
+        finally:
+            lone_task.cancel()
+        return answers
 
     def _checks_all(self, typed: TypedFSM[Any]) -> bool:
         """Return whether any command may have to wait, or be refused."""
@@ -86,9 +128,8 @@ class Proposer:
             typed.rules.differ or typed.refused_commands or self._released or typed.is_paused
         )
 
-    def apply_forwarded(self, raft: Raft, data: bytes, timeout: float) -> Awaitable[Any]:
-        """Do the same as `apply` for another member. Most need admission first."""
-        if len(data) < SMALL_SIZE_BYTES or is_urgent(data):
+    def _admit_alone(self, raft: Raft, data: bytes, timeout: float) -> Awaitable[Any]:
+        if not _needs_admission(data):
             return self.apply(raft, data, timeout)
         return self._admission.run(len(data), partial(self.apply, raft), data, timeout)
 
@@ -183,6 +224,23 @@ class Proposer:
         except (TimedOutError, asyncio.CancelledError):
             self._given_up_index = raft.last_index
             raise
+
+
+def _needs_admission(data: bytes) -> bool:
+    return len(data) >= SMALL_SIZE_BYTES and not is_urgent(data)
+
+
+async def _apply_each(
+    apply: Callable[[bytes, float], Awaitable[Any]], commands: Commands
+) -> list[Any]:
+    """Apply commands of which each may wait. Return the result or the exception of each."""
+    if len(commands) > 1:
+        calls = [apply(data, timeout) for data, timeout in commands]
+        return await asyncio.gather(*calls, return_exceptions=True)
+    try:  # `gather` would add a task and three event-loop iterations
+        return [await apply(data, timeout) for data, timeout in commands]
+    except Exception as error:  # noqa: BLE001 - it is the answer
+        return [error]
 
 
 def _find_refusal(typed: TypedFSM[Any], data: bytes) -> RaftError | None:

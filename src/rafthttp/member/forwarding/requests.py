@@ -22,6 +22,7 @@ from rafthttp.http.streams.call_frames import Receipt
 from rafthttp.member.forwarding import format as messages
 from rafthttp.member.forwarding.admission import SIZE_BYTES_MIN, SMALL_SIZE_BYTES, CommandAdmission
 from rafthttp.member.forwarding.batches import Forwarder
+from rafthttp.member.forwarding.command_batch import CommandBatch
 from rafthttp.member.forwarding.once import OnceClient
 from rafthttp.member.forwarding.proposer import Proposer
 from rafthttp.member.forwarding.retries import Retries
@@ -36,7 +37,7 @@ from rafthttp.raft.errors import (
     UnknownLeaderError,
     describe_failure,
 )
-from rafthttp.raft.raft import Raft, reads_of
+from rafthttp.raft.raft import Raft, apply_all, reads_of
 from rafthttp.raft.types import Asker, Index, Leader, ServerAddress, ServerID, State
 from rafthttp.state.sessions.attempts import IS_URGENT, Effect, urgently
 from rafthttp.state.sessions.client import ClientSession
@@ -89,7 +90,7 @@ class BaseRequests(ABC):
         self._clock = asyncio.get_running_loop().time
         self.commands = 0
         self.failures = Counter[Outcome]()
-        self._command_size_bytes_max = command_size_bytes_max
+        self.command_size_bytes_max = command_size_bytes_max
         self._timeout = timeout
         self._retry = retries.run
         self._retry_read = retries.also_ended_by(ends_reads).run
@@ -119,7 +120,7 @@ class BaseRequests(ABC):
         self.commands += 1
         try:
             size = len(command)
-            size_max = self._command_size_bytes_max
+            size_max = self.command_size_bytes_max
             if size > size_max:
                 raise EntryTooLargeError(
                     f"the command has {size} bytes; at most {size_max} are allowed. Send the data"
@@ -156,7 +157,7 @@ class BaseRequests(ABC):
         Raises:
             OverloadedError, TimedOutError: definite, unless `carry_out` has raised it.
         """
-        if size > self._command_size_bytes_max:  # a wait would hide why `apply` refuses it
+        if size > self.command_size_bytes_max:  # a wait would hide why `apply` refuses it
             return await carry_out(timeout)
         had_turn = False
 
@@ -233,13 +234,13 @@ class MemberRequests(BaseRequests):
         self._raft = raft
         self._leader_client = leader_client
         self._leader_changed = asyncio.Event()
-        retries = Retries(
+        self._retries = Retries(
             lambda: raft.state is State.SHUTDOWN,
             self._wait_leader_changed,
             lambda: raft.failure,
         )
         super().__init__(
-            retries,
+            self._retries,
             command_size_bytes_max=command_size_bytes_max,
             sessions=sessions,
             timeout=timeout,
@@ -268,8 +269,20 @@ class MemberRequests(BaseRequests):
             timeout = max(timeout, find_limit().call_seconds)
         if self._raft.state is State.LEADER:
             return self._leader_client.proposer.apply(self._raft, envelope, timeout)
-        seconds = max(timeout / 2, min(timeout, _ATTEMPT_SECONDS_MIN))
-        return self._leader_client.apply(self._raft, envelope, seconds, timeout)
+        return self._leader_client.apply(self._raft, envelope, _limit_attempt(timeout), timeout)
+
+    def begin_batch(self, timeout: float) -> CommandBatch | None:
+        """Return an empty batch, or None if this server leads and may hold commands back."""
+        if self._raft.state is State.LEADER and self._leader_client.proposer.may_hold_commands:
+            return None
+        return CommandBatch(self, self._admission, self._retries, timeout)
+
+    def attempt_all(self, envelopes: list[bytes], timeout: float) -> Awaitable[list[Any]]:
+        """Do the same as `attempt` for a batch. Return the answer or exception of each command."""
+        if self._raft.state is State.LEADER:
+            return apply_all(self._raft, [(envelope, timeout) for envelope in envelopes])
+        seconds = _limit_attempt(timeout)
+        return self._leader_client.forward_all(self._raft, envelopes, seconds, timeout)
 
     def attempt_for_worker(self, envelope: bytes, timeout: float) -> Awaitable[Any]:
         """Admit a worker's command, and send it once. Each worker limits only its own load."""
@@ -285,6 +298,11 @@ class MemberRequests(BaseRequests):
 
     async def _wait_leader_changed(self) -> None:
         await self._leader_changed.wait()
+
+
+def _limit_attempt(timeout: float) -> float:
+    """Return the time for one attempt at another member, which leaves time for a second one."""
+    return max(timeout / 2, min(timeout, _ATTEMPT_SECONDS_MIN))
 
 
 class LeaderClient:
@@ -332,18 +350,40 @@ class LeaderClient:
         """
         if raft.state is State.LEADER:
             return await self.proposer.apply(raft, envelope, timeout)
+        leader = self._choose_leader(raft)
+        try:
+            return await self._forwarder.apply(leader, envelope, timeout, call_seconds)
+        except NotLeaderError as error:
+            self._note_not_leader(leader, error)
+            raise
+
+    async def forward_all(
+        self, raft: Raft, envelopes: list[bytes], timeout: float, call_seconds: float
+    ) -> list[Any]:
+        """Do the same as `apply` on a follower. Return the answer or exception of each command."""
+        try:
+            leader = self._choose_leader(raft)
+        except RaftError as error:
+            return [error] * len(envelopes)
+        answers = await self._forwarder.apply_all(leader, envelopes, timeout, call_seconds)
+        for answer in answers:
+            if isinstance(answer, NotLeaderError):
+                self._note_not_leader(leader, answer)
+        return answers
+
+    def _choose_leader(self, raft: Raft) -> Leader:
+        """Return the other server that gets the commands, or raise a definite error."""
         if raft.state is State.SHUTDOWN:
             cause = "" if raft.failure is None else f": {describe_failure(raft.failure)}"
             raise ShutdownError(f"the server is shut down{cause}")
         leader = raft.leader_with_id() or self._found_leader
         if leader is None or leader.id == raft.id:
             raise UnknownLeaderError("no leader is known")
-        try:
-            return await self._forwarder.apply(leader, envelope, timeout, call_seconds)
-        except NotLeaderError as error:
-            if leader is self._found_leader:
-                self._found_leader = error.leader
-            raise
+        return leader
+
+    def _note_not_leader(self, asked: Leader, error: NotLeaderError) -> None:
+        if asked is self._found_leader:
+            self._found_leader = error.leader
 
     def follow(self, leader: Leader) -> None:
         """Send nothing more to former leaders, and stop waiting for their receipts."""

@@ -15,7 +15,7 @@ from rafthttp.http.cluster_view import ClusterView
 from rafthttp.http.descriptors.accepting import descriptors_max
 from rafthttp.http.headers import Headers
 from rafthttp.http.incoming.budgets import CallBudget
-from rafthttp.http.incoming.calls import STREAMS_MAX, CallServer, answer_by
+from rafthttp.http.incoming.calls import STREAMS_MAX, CallServer, answer_by, take_by
 from rafthttp.http.incoming.handler import ForwardHandler
 from rafthttp.http.security.access import Principal
 from rafthttp.http.streams.call_frames import CLIENT_OPERATIONS
@@ -53,7 +53,7 @@ class LocalClients:
         memory = b"" if self._node._runner.keeps_data else self.run_id
         stream.write(welcome(memory, view=self._get_view()))
         answer = answer_by(self._forward, Headers(()), Principal(hello.name), hello.name)
-        self._calls.serve(stream, answer, self._node.timeout)
+        self._calls.serve(stream, answer, self._node.timeout, take_by(self._forward, hello.name))
 
     async def serve_feature(self, sock: socket.socket, descriptors: list[int]) -> None:
         """Pass a connection to the feature that it names, unless it is for another node."""

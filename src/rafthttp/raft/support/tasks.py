@@ -31,6 +31,33 @@ def start_task(work: Coroutine[Any, Any, _T], *, name: str | None = None) -> asy
     return task
 
 
+def refused(error: Exception) -> asyncio.Future[Any]:
+    """Return a future that has failed, for a command of a batch that could not begin."""
+    future = asyncio.get_running_loop().create_future()
+    future.set_exception(error.with_traceback(None))  # its frames have the whole batch
+    return future
+
+
+async def wait_for_all(futures: list[asyncio.Future[Any]]) -> None:
+    """Wait until futures are done, which usually end together. A cancellation cancels them all.
+
+    `asyncio.gather` would have the event loop run a callback for each.
+    """
+    try:
+        for future in futures:
+            if not future.done():
+                try:
+                    await future
+                except Exception as error:  # noqa: BLE001 - the future keeps it
+                    # Its traceback now begins with this frame, which would be a reference cycle.
+                    error.__traceback__ = error.__traceback__ and error.__traceback__.tb_next
+    except BaseException:
+        for future in futures:
+            if not future.cancel() and not future.cancelled():
+                future.exception()  # or asyncio would log it
+        raise
+
+
 def running_loop() -> asyncio.AbstractEventLoop | None:
     """Return the event loop that runs on this thread, if there is one."""
     try:

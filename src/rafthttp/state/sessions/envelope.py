@@ -117,6 +117,13 @@ def once(key: str | bytes, payload: Payload, command: bytes) -> bytes:
     return HEAD.pack(MAGIC, VERSION, EnvelopeKind.ONCE, digest, a, b) + command
 
 
+def enclose(request_id: str | bytes | SessionRequest, payload: Payload, command: bytes) -> bytes:
+    """Encode a request with a number (`numbered`) or a key (`once`)."""
+    if isinstance(request_id, SessionRequest):
+        return numbered(request_id, payload, command)
+    return once(request_id, payload, command)
+
+
 def request_head(data: bytes) -> bytes | None:
     """Return the envelope of a command that is applied once, and None for any other command.
 

@@ -119,10 +119,10 @@ async def test_a_task_of_a_node_runs_at_its_time(sender, monkeypatch):
     replicate = QueueFeature._replicate_change
     waits = [8]
 
-    async def replicate_late(feature, command, operation, *rest):
-        if waits and b"remind" in operations.encode(operation) and command.__name__ != "consume":
+    async def replicate_late(feature, operation, *rest):
+        if waits and b"remind" in operations.encode(operation) and not feature.is_urgent(operation):
             await asyncio.sleep(waits.pop())
-        return await replicate(feature, command, operation, *rest)
+        return await replicate(feature, operation, *rest)
 
     @node.task
     async def remind() -> None:

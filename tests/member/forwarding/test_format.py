@@ -208,3 +208,8 @@ def test_a_paused_error_is_an_overloaded_error_with_a_field_that_earlier_release
         (errors.OverloadedError, Outcome.DEFINITE),
         (errors.PausedError, Outcome.UNKNOWN),
     ]
+
+
+@pytest.mark.parametrize("size", [0, 255, 256, 65535, 65536])
+def test_one_answer_has_the_bytes_of_a_list_with_it(size: int) -> None:
+    assert messages.encode_answer(bytes(size)) == messages.encode_answers([bytes(size)])

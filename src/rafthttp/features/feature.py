@@ -48,7 +48,7 @@ class Feature:
 
     Attributes:
         requests: those of clients that `answer` takes.
-        batched: the operations that clients' batches carry. The others may wait for long.
+        batched: the frequent operations, which clients' batches carry without `answer`.
         counts_key: the field in which workers and members send their `counts`, if it has any.
         report_key: the field in which workers send their `worker_report`, if it has one.
         omits_empty_report: whether they leave that field out if they have nothing to report.
@@ -115,10 +115,13 @@ class Feature:
         """Return whether `answer` sends a change `urgently`, although it may be large."""
         return False
 
-    # -- the steps of `batched` operations that never wait. `answer` takes the same steps.
+    # -- the steps of `batched` operations, which never wait
 
     def check_batch(self) -> BatchTime | None:
-        """Return the time, or None if an operation might first wait for a version or a clock."""
+        """Return the time, or None if an operation might first wait for a version or a clock.
+
+        Then each goes to `answer`. Let that decide by the same check, so that both agree.
+        """
         return None
 
     def encode_change(self, change: Any, least_ns: int, /) -> bytes:

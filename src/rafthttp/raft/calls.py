@@ -144,11 +144,8 @@ class CallChecks:
                 futures.append(self.propose(data, deadlines[timeout]))
             except RaftError as error:
                 futures.append(refused(error))
-        await wait_for_all(futures)
-        return [
-            future.result()[1] if (failure := future.exception()) is None else failure
-            for future in futures
-        ]
+        outcomes = await wait_for_all(futures)
+        return [one if isinstance(one, BaseException) else one[1] for one in outcomes]
 
     def not_applied(self, future: asyncio.Future[tuple[Index, Any]]) -> None:
         """Time a proposal out. The outcome is unknown once the command is in the log."""

@@ -49,7 +49,7 @@ class CacheClock(LogClock):
         return error_ns > LEAP_NS // 2 and self._cluster.has_version(BY_SIZE_SINCE)
 
     def for_batch(self) -> BatchTime | None:
-        """Return the time for changes and reads, or None if they must `poll` first."""
+        """Return the time for changes and reads, or None if they may have to `poll` first."""
         least_ns = self.least_ns()
         return None if self.is_in_doubt(least_ns) else BatchTime(least_ns, self.estimate_ns())
 

@@ -152,10 +152,8 @@ class CacheFeature(Feature):
         Raises:
             RaftError: its `outcome` says whether a change may still be applied.
         """
-        if not self._cluster.has_version(operation.since):
-            await self._cluster.wait_for_version(operation.since, "the cache", seconds)
-        if self.clock.follows_wall and self._is_ahead_of_wall():
-            await self._calls.call(CacheState.rewind_cache, (), {}, seconds)
+        if not self._is_ready():
+            await self._get_ready(operation, seconds)
         if isinstance(operation, Get):
             return await self._read(operation, seconds)
         if isinstance(operation, Scan):
@@ -168,10 +166,18 @@ class CacheFeature(Feature):
 
     def check_batch(self) -> BatchTime | None:
         """Check the version and the clock once (`Feature.check_batch`)."""
+        return self.clock.for_batch() if self._is_ready() else None
+
+    def _is_ready(self) -> bool:
+        """Return whether no operation needs `_get_ready`, in a batch or alone."""
         must_rewind = self.clock.follows_wall and self._is_ahead_of_wall()
-        if must_rewind or not self._cluster.has_version(operations.ALL_SINCE):
-            return None
-        return self.clock.for_batch()
+        return self._cluster.has_version(operations.ALL_SINCE) and not must_rewind
+
+    async def _get_ready(self, operation: Operation, seconds: float) -> None:
+        if not self._cluster.has_version(operation.since):
+            await self._cluster.wait_for_version(operation.since, "the cache", seconds)
+        if self.clock.follows_wall and self._is_ahead_of_wall():
+            await self._calls.call(CacheState.rewind_cache, (), {}, seconds)
 
     def encode_change(self, change: operations.Change, least_ns: int) -> bytes:
         """Return the log entry (`Feature.encode_change`)."""

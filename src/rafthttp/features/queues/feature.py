@@ -108,11 +108,8 @@ class QueueFeature(Feature):
     ) -> bytes:
         """Read, wait, or apply a change once (`Feature.answer`)."""
         cluster = self._cluster
-        if not cluster.has_version(records.QUEUES_SINCE):
-            await cluster.wait_for_version(
-                records.QUEUES_SINCE, operations.UseQueues.subject, seconds
-            )
-        await self._check_producer(operation, seconds)
+        if not self._is_ready():
+            await self._get_ready(operation, seconds)
         match operation:
             case Receive():
                 return operations.answer_with(await self._poll_deliveries(operation, seconds))
@@ -129,6 +126,25 @@ class QueueFeature(Feature):
             case Peek():
                 await cluster.read_index(timeout=seconds)
                 return operations.answer_with(self._peek_messages(operation))
+        if self.is_urgent(operation):
+            with urgently():
+                return await self._replicate_change(operation, seconds, number)
+        return await self._replicate_change(operation, seconds, number)
+
+    def _is_ready(self) -> bool:
+        """Return whether no operation needs `_get_ready`, in a batch or alone."""
+        cluster = self._cluster
+        return cluster.has_version(records.ALL_SINCE) and not cluster.fsm.rules.is_too_old
+
+    async def _get_ready(self, operation: operations.Operation, seconds: float) -> None:
+        """Wait for the version that an operation needs, or refuse it."""
+        cluster = self._cluster
+        if not cluster.has_version(records.QUEUES_SINCE):
+            await cluster.wait_for_version(
+                records.QUEUES_SINCE, operations.UseQueues.subject, seconds
+            )
+        await self._check_producer(operation, seconds)
+        match operation:
             case operations.DeclareSchedule() | operations.SendRun():
                 if not cluster.has_version(records.SCHEDULES_SINCE):
                     await cluster.wait_for_version(records.SCHEDULES_SINCE, "a scheduler", seconds)
@@ -137,12 +153,8 @@ class QueueFeature(Feature):
                     await cluster.wait_for_version(records.BUSY_QUEUES_SINCE, "a task", seconds)
             case operations.PutBatch():
                 await self._check_version(records.BUSY_QUEUES_SINCE, "a producer", seconds)
-            case Join() | Work() | Update():
-                if isinstance(operation, Update):
-                    await self._check_version(records.ENDINGS_SINCE, "a consumer", seconds)
-                with urgently():
-                    return await self._replicate_change(operation, seconds, number)
-        return await self._replicate_change(operation, seconds, number)
+            case Update():
+                await self._check_version(records.ENDINGS_SINCE, "a consumer", seconds)
 
     def is_urgent(self, operation: operations.Operation) -> bool:
         """Return whether it is a consumer's change (`Feature.is_urgent`)."""
@@ -150,10 +162,7 @@ class QueueFeature(Feature):
 
     def check_batch(self) -> BatchTime | None:
         """Check the versions and the clock once (`Feature.check_batch`)."""
-        cluster = self._cluster
-        if cluster.fsm.rules.is_too_old or not cluster.has_version(records.ALL_SINCE):
-            return None
-        return self._features[CacheFeature].clock.for_batch()
+        return self._features[CacheFeature].clock.for_batch() if self._is_ready() else None
 
     def encode_change(self, change: operations.Operation, least_ns: int) -> bytes:
         """Return the log entry (`Feature.encode_change`)."""

@@ -185,11 +185,7 @@ class Forwarder:
             except OverloadedError as error:
                 answers.append(refused(error))
         try:
-            await wait_for_all(answers)
-            return [
-                answer.result() if (failure := answer.exception()) is None else failure
-                for answer in answers
-            ]
+            return await wait_for_all(answers)
         finally:
             for command in added:
                 self._forget_command(queue, command)

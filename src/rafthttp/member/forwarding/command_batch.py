@@ -65,10 +65,10 @@ class CommandBatch:
         self._turn = SharedTurn(admission)
         self._envelopes: list[bytes] = []
         self._admitted_sizes: list[int] = []
-        """For each envelope. It is 0 for an urgent command that has passed the admission."""
+        """For each envelope. It is 0 for an urgent command that bypasses the admission."""
 
     def add(self, command: Command) -> bool:
-        """Add a command and return True, unless it is large or must wait for its turn.
+        """Add a command and return True, unless it is large, or must wait and is not urgent.
 
         Raises:
             ConfigError: its request id is malformed.

@@ -119,7 +119,8 @@ class Proposer:
             for position, answer in zip(alone, await lone_task, strict=True):
                 answers.insert(position, answer)
         finally:
-            lone_task.cancel()
+            if lone_task.cancel():
+                await asyncio.wait([lone_task])
         return answers
 
     def _checks_all(self, typed: TypedFSM[Any]) -> bool:

@@ -1,9 +1,9 @@
 """`ClientBatches`: carries out the ordinary calls of one turn of the event loop together.
 
-A batch has the reads, or the writes, with the same timeout. It has one task, and checks versions
-and the clock once. Its reads share a read index. Its writes share their admission and their first
-attempt (`CommandBatch`), but each has its own entry and its own number. A lone call is a batch of
-one.
+A batch has the reads, or the writes, with the same timeout. It has one task, in which each feature
+checks its versions and its clock for all calls. Its reads share a read index. Its writes share
+their admission and their first attempt (`CommandBatch`), but each has its own entry and its own
+number. A lone call is a batch of one.
 
 A batch waits once. A call that needs another wait, or has failed, goes on alone in the task of its
 stream, so it holds up no other and ends with its client.
@@ -137,7 +137,7 @@ class ClientBatches:
             try:
                 result = None if isinstance(answer, Exception) else call.finish(answer)
             except Exception as error:  # noqa: BLE001 - it is the answer
-                _fail_all([(call, caller)], error)
+                _fail(call, caller, error)
                 continue
             if result is None:
                 _go_alone(call, caller, partial(_finish_alone, call, batch, position, answer))
@@ -159,7 +159,7 @@ class ClientBatches:
             try:
                 result = call.read_current(times)
             except Exception as error:  # noqa: BLE001 - it is the answer
-                _fail_all([(call, caller)], error)
+                _fail(call, caller, error)
                 continue
             if result is None:
                 seconds_left = max(deadline - self._clock(), _SECONDS_MIN)
@@ -192,7 +192,7 @@ def _add_commands(batch: CommandBatch, calls: _Calls, seconds: float) -> _Calls:
             command = call.encode() if call.begin(times) else None
             is_added = command is not None and batch.add(command)
         except Exception as error:  # noqa: BLE001 - it is the answer
-            _fail_all([(call, caller)], error)
+            _fail(call, caller, error)
             continue
         if is_added:
             added.append((call, caller))
@@ -210,7 +210,7 @@ def _read_at_once(calls: _Calls, seconds: float) -> _Calls:
             has_begun = call.begin(times)
             result = call.read_at_once() if has_begun else None
         except Exception as error:  # noqa: BLE001 - it is the answer
-            _fail_all([(call, caller)], error)
+            _fail(call, caller, error)
             continue
         if result is not None:
             caller.answer(ForwardResponse(200, encode_answer(result)))
@@ -236,9 +236,13 @@ def _go_alone(
     caller.answer_later(partial(respond, carry_out, is_of_feature=call.is_of_feature))
 
 
+def _fail(call: BatchedCall, caller: Caller, error: Exception) -> None:
+    _go_alone(call, caller, partial(_raise, error))
+
+
 def _fail_all(calls: _Calls, error: Exception) -> None:
     for call, caller in calls:
-        _go_alone(call, caller, partial(_raise, error))
+        _fail(call, caller, error)
 
 
 async def _raise(error: Exception) -> NoReturn:

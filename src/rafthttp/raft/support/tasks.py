@@ -38,10 +38,10 @@ def refused(error: Exception) -> asyncio.Future[Any]:
     return future
 
 
-async def wait_for_all(futures: list[asyncio.Future[Any]]) -> None:
-    """Wait until futures are done, which usually end together. A cancellation cancels them all.
+async def wait_for_all(futures: list[asyncio.Future[Any]]) -> list[Any]:
+    """Return the result or exception of each future. A cancellation cancels them all.
 
-    `asyncio.gather` would have the event loop run a callback for each.
+    They usually end together, and `asyncio.gather` would run a callback for each.
     """
     try:
         for future in futures:
@@ -56,6 +56,10 @@ async def wait_for_all(futures: list[asyncio.Future[Any]]) -> None:
             if not future.cancel() and not future.cancelled():
                 future.exception()  # or asyncio would log it
         raise
+    return [
+        future.result() if (failure := future.exception()) is None else failure
+        for future in futures
+    ]
 
 
 def running_loop() -> asyncio.AbstractEventLoop | None:

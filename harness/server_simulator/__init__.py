@@ -33,6 +33,7 @@ servers. `locks` also raises errors in the tasks of its nodes (`task_faults`). `
 more than slow links or disks carry, `changing_leaders` lets a lock's holder die, and `cache` gives
 one server a wrong time of day. `queues` runs tasks and broadcasts, and `local_reads` checks what
 hosts read under their leases. In `two_clusters`, clients meet the members of another cluster.
+In `bursts`, they send so many calls at once that members carry them out in large batches.
 
 Not simulated here: `duplicate_chance`, because TCP delivers nothing twice, and `go_followers`,
 `go_crash_rate` and `go_campaigns`, because tests/interop runs real members in Go.

@@ -1,7 +1,7 @@
 """Simulate more commands than slow links or slow disks carry, with the default timeouts and limits.
 
 The *best rate* is what a link or a disk carries. All along, each server holds a lock and sends
-small commands. Four scenarios check these invariants:
+small commands. Five scenarios check these invariants:
 
 | scenario | name | rule |
 |---|---|---|
@@ -12,13 +12,15 @@ small commands. Four scenarios check these invariants:
 | `flood` | answers | The rest gets a definite `OverloadedError`. |
 | `flood` | prompt | After its onset, 99 % of the rest have their answer within a second. |
 | `flood` | pending | The log has no more uncommitted bytes than half a timeout stores. |
-| all but `faults` | small | Each small command is stored within `_SMALL_SECONDS_MAX`. |
-| all but `faults` | lock, term | No lock is lost, and no new term begins. |
+| `burst`, `flood`, `backlog` | small | Each small command is stored within `_SMALL_SECONDS_MAX`. |
+| `burst`, `flood`, `backlog` | lock, term | No lock is lost, and no new term begins. |
 | `flood`, `faults` | normal | Soon afterwards, each server stores a large command quickly. |
+| `clients` | linearizable | See `bursts`. |
 
 `faults` is a flood during crashes, partitions and changes of the leader. In `backlog`, large
 commands keep the disks so busy that a small one takes over a quarter of a ttl. There, a client of
-each server holds a lock, too.
+each server holds a lock, too. In `clients`, real clients send bursts before and during a flood with
+faults. Only their calls go through a member's batches of writes and reads.
 """
 
 from __future__ import annotations
@@ -33,9 +35,11 @@ from typing import Final, NamedTuple
 
 from harness.invariants import InvariantError
 from harness.server_simulator.application import CALL_SECONDS, DefaultHosts, Host, Hosts
+from harness.server_simulator.bursts import Bursts, Counters
 from harness.server_simulator.loop import Process, VirtualLoop
 from harness.server_simulator.runs import simulated
 from harness.server_simulator.work import Work
+from harness.servers.batch_counts import counting_batches
 from harness.simulator.faults import Faults
 from rafthttp import Node, Outcome, OverloadedError, RaftError, StateMachine, command
 from rafthttp.client.features.locks import LocksOfClient
@@ -95,6 +99,10 @@ class Numbers(StateMachine):
     def put(self, number: int, padding: bytes) -> None:
         """Count a command."""
         self.applied[number] = self.applied.get(number, 0) + 1
+
+
+class _NumbersAndCounters(Numbers, Counters):
+    """The state of the scenario `clients`."""
 
 
 @dataclass(slots=True)
@@ -213,8 +221,10 @@ class Floods(Work):
 class _Run(Floods):
     """Floods beside small commands and locks, with the default timeouts."""
 
-    def __init__(self, loop: VirtualLoop, rng: random.Random, load: Load) -> None:
-        hosts = DefaultHosts(loop, rng, lambda host: host.new_node(Numbers), self._work)
+    def __init__(
+        self, loop: VirtualLoop, rng: random.Random, load: Load, state: type[Numbers]
+    ) -> None:
+        hosts = DefaultHosts(loop, rng, lambda host: host.new_node(state), self._work)
         super().__init__(hosts, load)
         self._small: list[Call] = []
         self._has_begun = asyncio.Event()
@@ -318,6 +328,14 @@ class _Run(Floods):
         await asyncio.sleep(CALL_SECONDS)  # a command may be repeated until its timeout
         await self.check_normal()
 
+    async def clients(self) -> None:
+        """Send clients' bursts to calm servers, and then beside `faults`."""
+        bursts = Bursts(self.hosts)
+        await bursts.send_to_each()
+        await bursts.send_while_leader_crashes()
+        await asyncio.gather(self.faults(), bursts.send_for(_FLOOD_SECONDS))
+        await bursts.check_end()
+
     async def run(self, scenario: str) -> None:
         """Run one scenario, and compare its answers with the state."""
         await self._begin()
@@ -340,11 +358,11 @@ async def _hold(first: Host, hold: LockHold, has_ended: asyncio.Event) -> None:
 
 
 def simulate_overload(seed: int, scenario: str, load: Load | None = None) -> Counter[str]:
-    """Run one seed, and return how often each answer and fault happened.
+    """Run one seed, and return how often each answer, fault and kind of large batch happened.
 
     Args:
         seed: decides everything that is random.
-        scenario: `burst`, `flood`, `backlog` or `faults`.
+        scenario: `burst`, `flood`, `backlog`, `faults` or `clients`.
         load: by default the seed chooses.
 
     Raises:
@@ -354,6 +372,8 @@ def simulate_overload(seed: int, scenario: str, load: Load | None = None) -> Cou
     drawn = Load.draw(rng)
     call = f"overload.simulate_overload({seed}, {scenario!r}, {load or drawn})"
     with simulated(rng, call, has_small_limits=False) as loop:
-        run = _Run(loop, rng, load or drawn)
-        loop.run(run.run(scenario))
+        state = _NumbersAndCounters if scenario == "clients" else Numbers
+        run = _Run(loop, rng, load or drawn, state)
+        with counting_batches(run.hosts.seen.update):
+            loop.run(run.run(scenario))
     return run.hosts.seen

@@ -15,6 +15,7 @@ from harness.server_simulator.logs import recorded_logs
 from harness.server_simulator.loop import VirtualLoop, virtual_loop
 from harness.server_simulator.patches import deterministic
 from harness.server_simulator.run import SimulatedCluster
+from harness.servers.batch_counts import counting_batches
 from harness.simulator.faults import Faults
 from harness.simulator.schedule import property_of
 
@@ -57,7 +58,7 @@ def _run(report: Report, seed: int, faults: Faults | None, kind: str | None) -> 
             cluster = SimulatedCluster(
                 loop, rng, drawn_faults if faults is None else faults, kind or drawn_kind
             )
-            with cluster.watch.observe():
+            with cluster.watch.observe(), counting_batches(cluster.seen.update):
                 loop.run(cluster.run())
         finally:
             report.add(_report(cluster))

@@ -15,6 +15,7 @@ import pytest
 from harness.processes.program import Program
 from harness.runs.search import run_until_seen
 from harness.server_simulator import Faults, simulate_server_seeds, simulate_servers
+from harness.servers.batch_counts import FORWARDED
 
 EXPECTED_EVENTS = set(
     """
@@ -115,7 +116,7 @@ def test_without_faults_there_is_at_most_one_election(kind: str) -> None:
     """Without faults, only clients cause events."""
     report = simulate_servers(1, Faults(), kind=kind)
     assert report.terms == 2
-    assert not report.seen.keys() - {"cut", "refused_dial"}
+    assert not report.seen.keys() - {"cut", "refused_dial", FORWARDED}
     assert report.acknowledged > 50
 
 

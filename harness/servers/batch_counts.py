@@ -1,0 +1,86 @@
+"""Count the batches of many calls that members carry out.
+
+    python -P batch_counts.py serve --id n1 …
+
+As a program, this is `rafthttp` with one line of output for each such batch (`counts_in`).
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections import Counter
+from collections.abc import Awaitable, Callable, Generator
+from contextlib import contextmanager
+from typing import Any, Final
+from unittest import mock
+
+from rafthttp.member.forwarding import proposer
+from rafthttp.member.forwarding.command_batch import CommandBatch
+from rafthttp.member.operations import client_batches
+
+MANY: Final = 8
+"""A batch counts from this size on."""
+
+WRITES: Final = "write_batch"
+FAILED_WRITES: Final = "failed_write_batch"
+"""The first attempt of `MANY` of its writes has failed."""
+READS: Final = "read_batch"
+FORWARDED: Final = "forwarded_batch"
+"""Commands that the leader has got from another member."""
+KINDS: Final = (WRITES, FAILED_WRITES, READS, FORWARDED)
+
+_LINE_START: Final = "counted: "
+
+
+@contextmanager
+def counting_batches(count: Callable[[list[str]], object]) -> Generator[None]:
+    """Inside the block, give `count` a list with the kind of each batch, as to `Counter.update`.
+
+    This adds no turn of the event loop, so a simulated history stays the same.
+    """
+    send = CommandBatch.send
+    read_at_once = client_batches._read_at_once
+    apply_all = proposer.apply_all
+
+    def note(kind: str, size: int) -> None:
+        if size >= MANY:
+            count([kind])
+
+    async def send_and_count(batch: CommandBatch) -> list[Any]:
+        note(WRITES, len(batch._envelopes))
+        answers = await send(batch)
+        note(FAILED_WRITES, sum(isinstance(answer, Exception) for answer in answers))
+        return answers
+
+    def read_and_count(calls: Any, seconds: float) -> Any:
+        waiting = read_at_once(calls, seconds)
+        note(READS, len(waiting))
+        return waiting
+
+    def apply_and_count(raft: Any, commands: proposer.Commands) -> Awaitable[list[Any]]:
+        note(FORWARDED, len(commands))
+        return apply_all(raft, commands)
+
+    with (
+        mock.patch.object(CommandBatch, "send", send_and_count),
+        mock.patch.object(client_batches, "_read_at_once", read_and_count),
+        mock.patch.object(proposer, "apply_all", apply_and_count),
+    ):
+        yield
+
+
+def counts_in(output: str) -> Counter[str]:
+    """Return how many batches of each kind this program has printed."""
+    return Counter({kind: output.count(f"{_LINE_START}{kind}\n") for kind in KINDS})
+
+
+def _print_kind(kinds: list[str]) -> None:
+    os.write(sys.stderr.fileno(), f"{_LINE_START}{kinds[0]}\n".encode())
+
+
+if __name__ == "__main__":
+    from rafthttp.cli import main
+
+    with counting_batches(_print_kind):
+        main()

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from harness.mutants import (
+    batches,
     clients,
     driver,
     elections,
@@ -64,6 +65,10 @@ MUTANTS: Final = (
     ),
     *(Mutant(plant.__name__, plant, expected_on_disk=found) for plant, found in on_disk.BUGS),
     *(Mutant(plant.__name__, plant, expected_of_clients=found) for plant, found in clients.BUGS),
+    *(
+        Mutant(plant.__name__, plant, expected_failure=failure, in_bursts=True)
+        for plant, failure in batches.BUGS
+    ),
     *(Mutant(plant.__name__, plant, expected_of_links=found) for plant, found in links.BUGS),
     *(
         Mutant(plant.__name__, plant, expected_site=found)

@@ -165,6 +165,11 @@ def caught_by_two_clusters(mutant: Mutant) -> Failure | None:
     return _first_failure(mutant, invariant, lambda seed: simulate_two_clusters(seed, steps))
 
 
+def caught_by_bursts(mutant: Mutant, run: Callable[[int], object]) -> Failure | None:
+    """Return the first seed of a simulation with bursts that is not linearizable, or None."""
+    return _first_failure(mutant, "linearizable", run)
+
+
 def _first_failure(
     mutant: Mutant, invariant: str, run: Callable[[int], object], first_seed: int = 0
 ) -> Failure | None:

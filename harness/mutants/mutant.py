@@ -112,6 +112,7 @@ class Mutant(NamedTuple):
         expected_on_disk: what `harness.server_simulator.on_disk` must report.
         expected_of_clients: what `harness.server_simulator.two_clusters` must report.
         expected_of_links: what `harness.server_simulator.random_links` must report.
+        in_bursts: whether bursts of clients must: simulated, in overload, and with real processes.
     """
 
     name: str
@@ -130,6 +131,7 @@ class Mutant(NamedTuple):
     expected_on_disk: ExpectedOnDisk | None = None
     expected_of_clients: ExpectedOfClients | None = None
     expected_of_links: ExpectedOfLinks | None = None
+    in_bursts: bool = False
 
     @property
     def rule(self) -> str:

@@ -25,6 +25,7 @@ TEST_OF_CHECKER = {
     "expected_on_disk": f"{SERVERS}_on_disk.py::test_a_planted_bug_is_found",
     "expected_of_clients": f"{SERVERS}_two_clusters.py::test_a_planted_bug_is_found",
     "expected_of_links": f"{SERVERS}_random_links.py::test_a_planted_bug_is_found",
+    "in_bursts": f"{SERVERS}_bursts.py::test_a_planted_bug_is_found",
 }
 
 

@@ -2,50 +2,61 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any, Final
 
 from harness.mutants.mutant import ExpectedFailure, Patch
 from harness.servers.batch_counts import MANY
 from harness.simulator.faults import Faults
 from rafthttp.member.forwarding import proposer
-from rafthttp.member.forwarding.command_batch import CommandBatch
-from rafthttp.member.operations import client_batches
+from rafthttp.member.operations import read_batches, write_batches
 
 
 def _swap_last(items: list[Any]) -> list[Any]:
     return items if len(items) < MANY else [*items[:-2], items[-1], items[-2]]
 
 
-def _swap_callers(patch: Patch, name: str) -> None:
-    original = getattr(client_batches, name)
+def _swap_in_last_writes(patch: Patch, swap: Callable[[Any, Any], None]) -> None:
+    original = write_batches.WriteBatches._send
 
-    def with_swapped_callers(*args: Any) -> list[Any]:
-        pairs = original(*args)
-        callers = _swap_last([caller for _, caller in pairs])
-        return [(call, caller) for (call, _), caller in zip(pairs, callers, strict=True)]
+    def send(batches: write_batches.WriteBatches) -> None:
+        writes = batches._waiting
+        original(batches)
+        sent = [write for write in writes if write._sent is not None]
+        if len(sent) >= MANY:
+            swap(*sent[-2:])
 
-    patch.set(client_batches, name, with_swapped_callers)
+    patch.set(write_batches.WriteBatches, "_send", send)
 
 
 def writes_get_their_neighbours_answer(patch: Patch) -> None:
     """The last two writes of a clients' batch get each other's answer."""
-    _swap_callers(patch, "_add_commands")
+
+    def swap(one: Any, other: Any) -> None:
+        one._caller, other._caller = other._caller, one._caller
+
+    _swap_in_last_writes(patch, swap)
 
 
 def reads_get_their_neighbours_answer(patch: Patch) -> None:
     """The last two reads of a clients' batch get each other's answer."""
-    _swap_callers(patch, "_read_at_once")
+    original = read_batches._ReadBatch._read_current
+
+    def read_current(batch: Any) -> None:
+        calls = _swap_last(list(batch._waiting.values()))
+        batch._waiting = dict(zip(batch._waiting, calls, strict=True))
+        original(batch)
+
+    patch.set(read_batches._ReadBatch, "_read_current", read_current)
 
 
 def retries_send_their_neighbours_command(patch: Patch) -> None:
     """After a failed first attempt, the last two writes of a batch repeat each other's command."""
-    original = CommandBatch.repeat
 
-    async def repeat(batch: CommandBatch, position: int, error: Exception) -> Any:
-        positions = _swap_last(list(range(len(batch._envelopes))))
-        return await original(batch, positions[position], error)
+    def swap(one: Any, other: Any) -> None:
+        one._sent._envelope, other._sent._envelope = other._sent._envelope, one._sent._envelope
 
-    patch.set(CommandBatch, "repeat", repeat)
+    _swap_in_last_writes(patch, swap)
 
 
 def forwarded_commands_get_their_neighbours_answer(patch: Patch) -> None:

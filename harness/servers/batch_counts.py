@@ -14,10 +14,11 @@ from collections.abc import Awaitable, Callable, Generator
 from contextlib import contextmanager
 from typing import Any, Final
 from unittest import mock
+from weakref import WeakKeyDictionary
 
 from rafthttp.member.forwarding import proposer
-from rafthttp.member.forwarding.command_batch import CommandBatch
-from rafthttp.member.operations import client_batches
+from rafthttp.member.forwarding.command_batch import SentCommand
+from rafthttp.member.operations import read_batches, write_batches
 
 MANY: Final = 8
 """A batch counts from this size on."""
@@ -39,32 +40,39 @@ def counting_batches(count: Callable[[list[str]], object]) -> Generator[None]:
 
     This adds no turn of the event loop, so a simulated history stays the same.
     """
-    send = CommandBatch.send
-    read_at_once = client_batches._read_at_once
+    send = write_batches.WriteBatches._send
+    repeat = SentCommand.repeat
+    read_current = read_batches._ReadBatch._read_current
     apply_all = proposer.apply_all
+    failures: WeakKeyDictionary[object, int] = WeakKeyDictionary()
 
     def note(kind: str, size: int) -> None:
         if size >= MANY:
             count([kind])
 
-    async def send_and_count(batch: CommandBatch) -> list[Any]:
-        note(WRITES, len(batch._envelopes))
-        answers = await send(batch)
-        note(FAILED_WRITES, sum(isinstance(answer, Exception) for answer in answers))
-        return answers
+    def send_and_count(batches: write_batches.WriteBatches) -> None:
+        writes = batches._waiting
+        send(batches)
+        note(WRITES, sum(write._sent is not None for write in writes))
 
-    def read_and_count(calls: Any, seconds: float) -> Any:
-        waiting = read_at_once(calls, seconds)
-        note(READS, len(waiting))
-        return waiting
+    def repeat_and_count(command: SentCommand) -> Awaitable[Any]:
+        failures[command._batch] = failures.get(command._batch, 0) + 1
+        if failures[command._batch] == MANY:
+            note(FAILED_WRITES, MANY)
+        return repeat(command)
+
+    def read_and_count(batch: Any) -> None:
+        note(READS, len(batch._waiting))
+        read_current(batch)
 
     def apply_and_count(raft: Any, commands: proposer.Commands) -> Awaitable[list[Any]]:
         note(FORWARDED, len(commands))
         return apply_all(raft, commands)
 
     with (
-        mock.patch.object(CommandBatch, "send", send_and_count),
-        mock.patch.object(client_batches, "_read_at_once", read_and_count),
+        mock.patch.object(write_batches.WriteBatches, "_send", send_and_count),
+        mock.patch.object(SentCommand, "repeat", repeat_and_count),
+        mock.patch.object(read_batches._ReadBatch, "_read_current", read_and_count),
         mock.patch.object(proposer, "apply_all", apply_and_count),
     ):
         yield

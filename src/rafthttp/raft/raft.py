@@ -767,6 +767,11 @@ class Raft:
         return self._stop
 
 
+def propose(raft: Raft, data: bytes, timeout: float) -> asyncio.Future[tuple[Index, Any]]:
+    """Begin `Raft.apply` (`CallChecks.propose`). It is for this package only."""
+    return raft._calls.propose(data, raft._calls.begin(timeout))
+
+
 def apply_all(raft: Raft, commands: Sequence[tuple[bytes, float]]) -> Awaitable[list[Any]]:
     """Call `CallChecks.apply_all`. It is for this package only."""
     return raft._calls.apply_all(commands)

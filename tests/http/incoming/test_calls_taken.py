@@ -66,6 +66,21 @@ async def test_a_taken_call_without_an_answer_is_cut_when_the_server_stops(monke
         callers[0].answer(ForwardResponse(200, b"too late"))
 
 
+async def test_the_taker_learns_that_a_client_has_gone_only_while_it_waits():
+    gone = []
+    async with taking() as (_, stream, callers):
+        call = await start_call(stream, callers)
+        callers[0].on_gone = lambda: gone.append("first")
+        callers[0].answer(ForwardResponse(200))
+        await call
+        assert callers[0].on_gone is None
+        call = await start_call(stream, callers)
+        callers[1].on_gone = lambda: gone.append("second")
+        stream.stream.abort()
+        await until(lambda: gone)
+        assert (gone, await call) == (["second"], None)
+
+
 async def test_no_call_is_taken_after_its_key_was_withdrawn():
     async with taking() as (pair, stream, callers):
         pair.leader.identity.secrets = ["another secret " * 3]

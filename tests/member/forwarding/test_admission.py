@@ -226,3 +226,11 @@ def test_waiting_commands_count_for_the_limit_of_bytes():
     virtual_loop().run(link.burst(10))
     assert len(link.ends["stored"]) == 6
     assert len(link.ends[OverloadedError, Outcome.DEFINITE]) == 4
+
+
+async def test_several_commands_enter_together_or_not_at_all():
+    queue = CommandAdmission(10).queue_for(0)
+    assert queue.enter_all([1024] * 60, 0.0)
+    assert not queue.enter_all([1024] * 5, 0.0)  # the first window has 64 KiB
+    assert queue.under_way_bytes == 60 * 1024
+    assert queue.enter_all([1024] * 4, 0.0)

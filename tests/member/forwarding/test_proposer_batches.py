@@ -25,11 +25,11 @@ class Echo(FSM):
 
 
 def count_under_way(proposer):
-    return sum(queue.under_way_bytes + queue.waiting_bytes for queue in proposer._admission.queues)
+    return sum(queue.under_way_bytes + queue.waiting_bytes for queue in proposer._admission._queues)
 
 
 @pytest.mark.parametrize("sizes", [(10,), (4000,), (9000,), (10, 600, 4000, 9000)], ids=str)
-async def test_each_command_gets_its_own_answer_whichever_go_alone(sizes):
+async def test_each_command_gets_its_own_answer_in_a_batch_or_alone(sizes):
     rng = random.Random(1)
     names = [f"{rng.choice('!abc')}{number:03}" for number in range(40)]
     commands = [(name.encode().ljust(rng.choice(sizes)), 60.0) for name in names]
@@ -83,7 +83,7 @@ async def test_a_request_that_is_given_up_frees_its_place():
     proposer = Proposer(lambda _: None)
     async with Node(Echo()) as node:
         await node.apply(b"first")
-        commands = [(bytes(size), 60.0) for size in (600, 9000, 600)]
+        commands = [(bytes(size), 60.0) for size in (600, 4000, 600)]
         request = asyncio.ensure_future(proposer.apply_forwarded(node.raft, commands))
         await asyncio.sleep(0)
         assert count_under_way(proposer) > 0

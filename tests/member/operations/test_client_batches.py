@@ -2,7 +2,9 @@
 
 import asyncio
 import copy
+import gc
 import random
+import weakref
 from collections import Counter
 from contextlib import asynccontextmanager
 
@@ -18,11 +20,13 @@ from rafthttp.features.queues import calls, operations, records
 from rafthttp.features.requests import split_index
 from rafthttp.http import ForwardRequest, Principal
 from rafthttp.http.headers import Headers
+from rafthttp.member.forwarding import requests as member_requests
 from rafthttp.member.forwarding.admission import SIZE_BYTES_MIN
 from rafthttp.member.forwarding.format import decode_answers
 from rafthttp.member.forwarding.requests import MemberRequests
 from rafthttp.member.operations.clients import ClientEndpoint
-from rafthttp.raft.errors import LeadershipLostError, OverloadedError, RaftError
+from rafthttp.member.operations.write_batches import WriteBatches
+from rafthttp.raft.errors import CommandError, LeadershipLostError, OverloadedError, RaftError
 from rafthttp.state.sessions.envelope import SessionRequest
 
 CACHE = CacheRequests.of("default", None)
@@ -40,6 +44,8 @@ class Till(StateMachine):
 
     @query
     def times(self, factor: int) -> int:
+        if factor < 0:
+            raise asyncio.CancelledError
         return self.total * factor
 
 
@@ -52,10 +58,11 @@ class Member:
     """A node whose clients call in one turn.
 
     Attributes:
-        batches: how many commands each first attempt had.
+        batches: how many commands each batch has sent.
         reads: how many read indexes were asked for.
-        answers_pass: while it is clear, a batch is in the log, but lacks its answers.
-        lost: the positions whose answers the next batch loses.
+        attempts: the futures of the first attempts.
+        held: the answer to an attempt with such a number waits for its event.
+        lost: the numbers of the attempts that lose their answers.
     """
 
     def __init__(self, node, session):
@@ -64,9 +71,9 @@ class Member:
         self.requests = node._runner.parts().requests
         self.batches = []
         self.reads = 0
-        self.answers_pass = asyncio.Event()
-        self.answers_pass.set()
-        self.lost = []
+        self.attempts = []
+        self.held = {}
+        self.lost = set()
 
     def start(self, call, seconds=60.0):
         if call.needs_number and call.request_id is None:
@@ -90,16 +97,28 @@ class Member:
 
 @asynccontextmanager
 async def open_member(monkeypatch):
-    attempt_all = MemberRequests.attempt_all
+    propose = member_requests.propose
+    send = WriteBatches._send
     read_index = MemberRequests.read_index
 
-    async def attempt_and_hold(requests, envelopes, timeout):
-        member.batches.append(len(envelopes))
-        answers = await attempt_all(requests, envelopes, timeout)
-        await member.answers_pass.wait()
-        while member.lost:
-            answers[member.lost.pop()] = LeadershipLostError("the answer is lost")
-        return answers
+    async def pass_answer(number, proposal):
+        await asyncio.wait([proposal])
+        if number in member.held:
+            await member.held[number].wait()
+        if number in member.lost:
+            proposal.exception()
+            raise LeadershipLostError("the answer is lost")
+        return proposal.result()
+
+    def propose_and_hold(*arguments):
+        passing = pass_answer(len(member.attempts), propose(*arguments))
+        member.attempts.append(asyncio.ensure_future(passing))
+        return member.attempts[-1]
+
+    def send_and_count(batches):
+        count_before = len(member.attempts)
+        send(batches)
+        member.batches.append(len(member.attempts) - count_before)
 
     def count_read(requests, timeout):
         member.reads += timeout == 60
@@ -109,12 +128,10 @@ async def open_member(monkeypatch):
         await node.cache.set("first", 1)
         await node.call(Till.add, 0)
         member = Member(node, await node.open_session())
-        monkeypatch.setattr(MemberRequests, "attempt_all", attempt_and_hold)
+        monkeypatch.setattr(member_requests, "propose", propose_and_hold)
+        monkeypatch.setattr(WriteBatches, "_send", send_and_count)
         monkeypatch.setattr(MemberRequests, "read_index", count_read)
-        try:
-            yield member
-        finally:
-            member.answers_pass.set()
+        yield member
 
 
 async def test_the_writes_of_a_turn_are_one_batch_with_an_entry_for_each(monkeypatch):
@@ -174,7 +191,7 @@ async def test_each_call_of_a_mixed_turn_gets_its_own_answer(monkeypatch, seed):
     async with open_member(monkeypatch) as member:
         await member.add(5)
         drawn = [draw_call(rng, member, number) for number in range(1, 41)]
-        member.lost = [1, 4]
+        member.lost = {2, 5}
         tasks = [member.start(call) for call, _ in drawn]
         answers = await asyncio.gather(*tasks, return_exceptions=True)
         assert list(map(describe, answers)) == [expected for _, expected in drawn]
@@ -184,10 +201,10 @@ async def test_each_call_of_a_mixed_turn_gets_its_own_answer(monkeypatch, seed):
 
 async def test_a_write_whose_answer_is_lost_is_repeated_and_applied_once(monkeypatch):
     async with open_member(monkeypatch) as member:
-        member.lost = [1]
+        member.lost = {1}
         assert await asyncio.gather(*map(member.add, (1, 10, 100))) == [1, 11, 111]
         assert member.node.state.total == 111
-        assert member.requests._admission.queue_for(0).under_way_bytes == 0
+        assert member.requests.admission.queue_for(0).under_way_bytes == 0
 
 
 async def test_a_refused_repetition_is_not_called_definite_and_holds_up_nobody(monkeypatch):
@@ -198,12 +215,12 @@ async def test_a_refused_repetition_is_not_called_definite_and_holds_up_nobody(m
         raise OverloadedError("too many")
 
     async with open_member(monkeypatch) as member:
-        member.lost = [0]
+        member.lost = {0}
         with monkeypatch.context() as patch:
             patch.setattr(MemberRequests, "attempt", refuse)
             repeated = member.add(1)
             assert await member.add(10) == 11
-            queue = member.requests._admission.queue_for(0)
+            queue = member.requests.admission.queue_for(0)
             assert queue.under_way_bytes >= SIZE_BYTES_MIN  # it keeps its place meanwhile
             may_refuse.set()
             with pytest.raises(RaftError) as caught:
@@ -212,48 +229,115 @@ async def test_a_refused_repetition_is_not_called_definite_and_holds_up_nobody(m
         assert member.requests.failures == Counter([Outcome.UNKNOWN])
 
 
-async def test_calls_with_other_timeouts_are_other_batches(monkeypatch):
+async def test_a_write_does_not_wait_for_an_earlier_one_of_its_batch(monkeypatch):
     async with open_member(monkeypatch) as member:
-        await asyncio.gather(member.add(1, 60), member.add(1, 30), member.add(1, 60))
-        assert member.batches == [2, 1]
+        member.held[0] = asyncio.Event()
+        slow = member.add(1, 30)
+        assert await member.add(10, 60) == 11
+        assert (member.batches, slow.done()) == ([2], False)
+        member.held[0].set()
+        assert await slow == 1
 
 
-async def test_a_client_that_goes_ends_no_other_call(monkeypatch):
+async def test_a_client_that_goes_gives_up_its_attempt_and_no_other(monkeypatch):
     async with open_member(monkeypatch) as member:
-        member.answers_pass.clear()
+        member.held = dict.fromkeys((0, 1), asyncio.Event())
         gone = member.add(1)
         staying = member.add(10)
-        await until(lambda: member.batches == [2])
+        await until(lambda: member.node.state.total == 11)
         gone.cancel()
-        await asyncio.wait([gone])
-        member.answers_pass.set()
+        await until(member.attempts[0].cancelled)
+        queue = member.requests.admission.queue_for(0)
+        assert queue.under_way_bytes == SIZE_BYTES_MIN
+        member.held[1].set()
         assert await staying == 11
-        assert member.requests._admission.queue_for(0).under_way_bytes == 0
+        assert queue.under_way_bytes == 0
+
+
+async def test_reads_wait_for_their_index_until_the_last_client_goes(monkeypatch):
+    async with open_member(monkeypatch) as member:
+        index = asyncio.get_running_loop().create_future()
+        asked = []
+        monkeypatch.setattr(MemberRequests, "read_index", lambda *_: asked.append(1) or index)
+        first, second = (member.start(Invocation(Till.times, (1,), {}, None)) for _ in range(2))
+        await until(lambda: asked)
+        first.cancel()
+        await asyncio.wait([first])
+        assert not index.done()
+        second.cancel()
+        await until(index.cancelled)
+
+
+async def test_reads_are_answered_although_their_task_is_cancelled_before_it_begins(monkeypatch):
+    async with open_member(monkeypatch) as member:
+        await member.add(2)
+        read = member.start(Invocation(Till.times, (3,), {}, None))
+        await asyncio.sleep(0)
+        (task,) = member.node.handler.forward.take.__self__._reads._tasks
+        task.cancel()
+        assert await read == 6
+        assert await member.start(Invocation(Till.times, (4,), {}, None)) == 8
+
+
+async def test_a_query_that_raises_a_cancellation_leaves_its_neighbours_alone(monkeypatch):
+    async with open_member(monkeypatch) as member:
+        await member.add(2)
+        calls = [Invocation(Till.times, (factor,), {}, None) for factor in (1, -1, 3)]
+        reads = list(map(member.start, calls))
+        await asyncio.wait(reads)
+        assert (reads[0].result(), reads[1].cancelled(), reads[2].result()) == (2, True, 6)
+        assert member.reads == 1
+
+
+@pytest.mark.parametrize("error_type", [OverloadedError, CommandError])
+async def test_a_refused_write_is_freed_without_the_collector(monkeypatch, error_type):
+    batches = []
+
+    def refuse(*_):
+        raise error_type("refused")
+
+    def begin_and_watch(requests):
+        batch = begin_batch(requests)
+        batches.append(weakref.ref(batch))
+        return batch
+
+    begin_batch = MemberRequests.begin_batch
+    async with open_member(monkeypatch) as member:
+        monkeypatch.setattr(member_requests, "propose", refuse)
+        monkeypatch.setattr(MemberRequests, "begin_batch", begin_and_watch)
+        gc.disable()
+        try:
+            with pytest.raises(error_type):
+                await member.add(1)
+            assert [batch() for batch in batches] == [None]
+        finally:
+            gc.enable()
+        assert member.requests.admission.queue_for(0).under_way_bytes == 0
 
 
 async def test_the_admission_counts_each_write_and_lets_a_consumer_pass(monkeypatch):
     async with open_member(monkeypatch) as member:
-        queue = member.requests._admission.queue_for(0)
+        queue = member.requests.admission.queue_for(0)
         window = int(queue._window_bytes) // SIZE_BYTES_MIN
-        member.answers_pass.clear()
+        member.held = dict.fromkeys(range(window), asyncio.Event())
         writes = [member.add(1) for _ in range(window + 3)]
         join = operations.Join(f"{records.CLAIM_PREFIX}a", "host", 60.0)
-        writes.append(member.start(Use(calls.QueueCall(join, int))))
-        await until(lambda: queue.waiting_bytes == 3 * SIZE_BYTES_MIN)
+        await member.start(Use(calls.QueueCall(join, int)))
+        assert queue.waiting_bytes == 3 * SIZE_BYTES_MIN
         assert queue.under_way_bytes == window * SIZE_BYTES_MIN
         assert member.batches == [window + 1]
-        member.answers_pass.set()
-        assert sorted((await asyncio.gather(*writes))[:-1]) == list(range(1, window + 4))
+        member.held[0].set()
+        assert sorted(await asyncio.gather(*writes)) == list(range(1, window + 4))
 
 
 async def test_calls_are_answered_although_the_rules_change_meanwhile(monkeypatch):
     async with open_member(monkeypatch) as member:
-        member.answers_pass.clear()
+        member.held[0] = asyncio.Event()
         write = member.add(3)
         await until(lambda: member.node.state.total == 3)
         fsm = member.node._typed.fsm
         fsm.rules = copy.copy(fsm.rules)
-        member.answers_pass.set()
+        member.held[0].set()
         assert await write == 3
         assert member.node.state.total == 3
 
@@ -262,7 +346,7 @@ async def test_a_leader_that_may_hold_commands_back_makes_no_batch(monkeypatch):
     async with open_member(monkeypatch) as member:
         monkeypatch.setattr(member.node._typed.fsm, "refused_commands", {"gone"})
         assert await asyncio.gather(member.add(1), member.add(10)) == [1, 11]
-        assert member.batches == []
+        assert member.batches == [0]
 
 
 async def test_a_batch_gives_the_same_bytes_as_calls_that_go_alone(monkeypatch):
@@ -282,7 +366,7 @@ async def test_a_batch_gives_the_same_bytes_as_calls_that_go_alone(monkeypatch):
             ):
                 (answer,) = await asyncio.gather(member.start(call), return_exceptions=True)
                 answers.append(repr(answer))
-            return answers, len(member.batches)
+            return answers, sum(member.batches)
 
     batched, count = await run_all()
     monkeypatch.undo()

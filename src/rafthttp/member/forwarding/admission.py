@@ -90,11 +90,11 @@ class CommandAdmission:
 
     def __init__(self, timeout: float, bytes_max: float = math.inf) -> None:
         self._bytes_max = bytes_max
-        self.queues = [AdmissionQueue(timeout) for _ in range(len(_QUEUE_LIMITS_BYTES) + 1)]
+        self._queues = [AdmissionQueue(timeout) for _ in range(len(_QUEUE_LIMITS_BYTES) + 1)]
 
     def queue_for(self, size: int) -> AdmissionQueue:
         """Return the queue for commands of a size. Any thread may ask."""
-        return self.queues[bisect(_QUEUE_LIMITS_BYTES, size)]
+        return self._queues[bisect(_QUEUE_LIMITS_BYTES, size)]
 
     async def run(
         self,
@@ -114,76 +114,20 @@ class CommandAdmission:
         size = max(size, SIZE_BYTES_MIN)
         began = clock()
         if not queue.enter(size, began):
-            small_queue, *other_queues = self.queues  # small commands count for more than they are
+            small_queue, *other_queues = self._queues  # small commands count for more than they are
             held_bytes = sum(other.under_way_bytes + other.waiting_bytes for other in other_queues)
             fits = queue is small_queue or held_bytes + size <= self._bytes_max
             await queue.wait(size, timeout, fits=fits)
             # The event loop may have been late, and a timeout must be above 0.
             timeout = max(began + timeout - clock(), (timeout - _patience(timeout)) / 2)
             began = clock()
-        return await _keep_turn(queue, size, began, partial(send, command, timeout, *args))
-
-    async def resume(self, size: int, repeat: Callable[[], Awaitable[_T]]) -> _T:
-        """Return `await repeat()` for a command whose `SharedTurn` has just ended in an error.
-
-        It counts as under way again without a wait, as if it had kept its turn.
-        """
-        queue = self.queue_for(size)
-        size = max(size, SIZE_BYTES_MIN)
-        queue.under_way_bytes += size
-        return await _keep_turn(queue, size, asyncio.get_running_loop().time(), repeat)
-
-
-async def _keep_turn(
-    queue: AdmissionQueue, size: int, began: float, send: Callable[[], Awaitable[_T]]
-) -> _T:
-    """Return `await send()`, and then end the turn of its command."""
-    clock = asyncio.get_running_loop().time
-    try:
-        result = await send()
-    except BaseException as error:
-        queue.fail(size, clock(), error)
-        raise
-    queue.finish(size, began, clock())
-    return result
-
-
-class SharedTurn:
-    """The turn of the commands of a batch that need not wait. Each counts as it would alone."""
-
-    def __init__(self, admission: CommandAdmission) -> None:
-        self._queues = admission.queues
-        self._clock = asyncio.get_running_loop().time
-        self._began = self._clock()
-        self._entered: list[tuple[int, AdmissionQueue, int]] = []
-
-    def enter(self, position: int, size: int) -> bool:
-        """Count the command at a position as under way, and return True, if it need not wait."""
-        queue = self._queues[bisect(_QUEUE_LIMITS_BYTES, size)]
-        size = max(size, SIZE_BYTES_MIN)
-        if not queue.enter(size, self._began):
-            return False
-        self._entered.append((position, queue, size))
-        return True
-
-    async def end_after(self, send: Callable[[], Awaitable[list[Any]]]) -> list[Any]:
-        """Return `await send()`, which has an answer or exception at each position."""
         try:
-            answers = await send()
+            result = await send(command, timeout, *args)
         except BaseException as error:
-            for _, queue, size in self._entered:
-                queue.fail(size, self._clock(), error)
+            queue.fail(size, clock(), error)
             raise
-        now = self._clock()
-        served_bytes: dict[AdmissionQueue, int] = {}
-        for position, queue, size in self._entered:
-            if isinstance(answers[position], Exception):
-                queue.fail(size, now, answers[position])
-            else:
-                served_bytes[queue] = served_bytes.get(queue, 0) + size
-        for queue, size in served_bytes.items():
-            queue.finish(size, self._began, now)
-        return answers
+        queue.finish(size, began, clock())
+        return result
 
 
 class AdmissionQueue:
@@ -226,6 +170,14 @@ class AdmissionQueue:
             return False  # as `_has_room`, which would cost every command a call
         self.under_way_bytes = under_way + size
         return True
+
+    def enter_all(self, sizes: list[int], now: float) -> bool:
+        """Do the same as `enter` for each of several commands, or else for none."""
+        under_way_before = self.under_way_bytes
+        if all(self.enter(size, now) for size in sizes):
+            return True
+        self.under_way_bytes = under_way_before
+        return False
 
     async def wait(self, size: int, timeout: float, *, fits: bool) -> None:
         """Return once a command counts as under way, or raise its definite error."""

@@ -33,7 +33,6 @@ from rafthttp.raft.errors import (
     ShutdownError,
     TimedOutError,
 )
-from rafthttp.raft.support.tasks import refused, wait_for_all
 from rafthttp.raft.support.timeouts import TIMER_ERROR_SECONDS, Timeouts
 from rafthttp.raft.types import Leader
 
@@ -164,33 +163,18 @@ class Forwarder:
             TimedOutError: definite if the command was not sent yet.
             RaftError: any other error is the leader's.
         """
-        queue = self._queue_for(leader)
-        command = self._add_command(queue, data, timeout, call_seconds)
-        try:
-            return await command.answer
-        finally:
-            self._forget_command(queue, command)
+        return await self.begin(leader, data, timeout, call_seconds)
 
-    async def apply_all(
-        self, leader: Leader, commands: Sequence[bytes], timeout: float, call_seconds: float
-    ) -> list[Any]:
-        """Do the same as `apply` for several commands. Return the answer or exception of each."""
-        queue = self._queue_for(leader)
-        added: list[_WaitingCommand] = []
-        answers: list[asyncio.Future[Any]] = []
-        for data in commands:
-            try:
-                added.append(self._add_command(queue, data, timeout, call_seconds))
-                answers.append(added[-1].answer)
-            except OverloadedError as error:
-                answers.append(refused(error))
-        try:
-            return await wait_for_all(answers)
-        finally:
-            for command in added:
-                self._forget_command(queue, command)
-
-    def _queue_for(self, leader: Leader) -> _LeaderQueue:
+    def begin(
+        self, leader: Leader, data: bytes, timeout: float, call_seconds: float
+    ) -> asyncio.Future[Any]:
+        """Return the future for `apply`, or raise `OverloadedError`. Cancel it to give up."""
+        if self._pending_bytes and self._pending_bytes + len(data) > self._pending_bytes_max:
+            raise OverloadedError("too many bytes wait to be forwarded", leader=leader)
+        loop = self._loop
+        now = loop.time()
+        command = _WaitingCommand(data, timeout, now + call_seconds, loop.create_future())
+        self._pending_bytes += len(data)
         queue = self._queues.get(leader)
         if queue is None:  # another server leads now
             self._queues = {
@@ -200,18 +184,6 @@ class Forwarder:
             }
             queue = _LeaderQueue(leader)
             self._queues[leader] = queue
-        return queue
-
-    def _add_command(
-        self, queue: _LeaderQueue, data: bytes, timeout: float, call_seconds: float
-    ) -> _WaitingCommand:
-        """Let a command wait for the next request. `_forget_command` must follow."""
-        if self._pending_bytes and self._pending_bytes + len(data) > self._pending_bytes_max:
-            raise OverloadedError("too many bytes wait to be forwarded", leader=queue.leader)
-        loop = self._loop
-        now = loop.time()
-        command = _WaitingCommand(data, timeout, now + call_seconds, loop.create_future())
-        self._pending_bytes += len(data)
         queue.waiting[command] = None
         if not self._is_scheduled:
             self._is_scheduled = True
@@ -219,7 +191,8 @@ class Forwarder:
         self._timeouts.add(
             command.answer, now + timeout, partial(self._time_out_command, queue, command)
         )
-        return command
+        command.answer.add_done_callback(partial(self._forget_command, queue, command))
+        return command.answer
 
     def follow(self, leader: Leader) -> None:
         """Fail the unsent commands for a server which `leader` has replaced. That is definite."""
@@ -262,9 +235,8 @@ class Forwarder:
             response.cancel()
         await asyncio.gather(*responses, return_exceptions=True)
 
-    def _forget_command(self, queue: _LeaderQueue, command: _WaitingCommand) -> None:
+    def _forget_command(self, queue: _LeaderQueue, command: _WaitingCommand, _: object) -> None:
         """Forget a command whose caller has its answer, or waits no longer."""
-        command.answer.cancel()
         self._pending_bytes -= len(command.data)
         request = command.request
         if request is None:

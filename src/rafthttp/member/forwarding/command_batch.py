@@ -1,25 +1,27 @@
-"""`CommandBatch`: does what `BaseRequests.apply` does, for small commands of several clients.
+"""`CommandBatch`: does what `BaseRequests.apply` does, for small commands and without a task each.
 
-They share their turn in the admission, and their first attempt. `Retries` alone decides what
-follows a failed attempt, and whether its outcome is definite.
+It admits a command, and begins its first attempt. `Retries` alone decides what follows a failed
+attempt, and whether its outcome is definite.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, NamedTuple, Protocol
 
 from rafthttp.member.forwarding.admission import (
     BATCHED_SIZE_BYTES,
+    SIZE_BYTES_MIN,
     SMALL_SIZE_BYTES,
+    AdmissionQueue,
     CommandAdmission,
-    SharedTurn,
 )
 from rafthttp.member.forwarding.retries import Retries
 from rafthttp.raft.errors import Outcome, RaftError
+from rafthttp.raft.support.tasks import refused
 from rafthttp.state.sessions.attempts import Effect
 from rafthttp.state.sessions.envelope import Payload, SessionRequest, enclose
 
@@ -36,39 +38,40 @@ class Command(NamedTuple):
 class _Requests(Protocol):
     """What a batch needs of `MemberRequests`."""
 
+    admission: CommandAdmission
+    retries: Retries
     commands: int
     failures: Counter[Outcome]
     command_size_bytes_max: int
 
     def attempt(self, envelope: bytes, timeout: float) -> Awaitable[Any]: ...
 
-    def attempt_all(self, envelopes: list[bytes], timeout: float) -> Awaitable[list[Any]]: ...
-
 
 class CommandBatch:
-    """Commands with one timeout. `send` must follow an `add` without a wait in between.
+    """The commands of one turn of the event loop. Do not use it after a wait.
 
-    Attributes:
-        deadline: the time of the event loop at which the timeout ends.
+    Args:
+        requests: admits, counts and repeats them.
+        begin_attempt: returns the future of an envelope with a timeout, or raises a definite error.
+        is_local: whether that future is this server's own, and so has an index with the answer.
     """
 
     def __init__(
-        self, requests: _Requests, admission: CommandAdmission, retries: Retries, timeout: float
+        self,
+        requests: _Requests,
+        begin_attempt: Callable[[bytes, float], asyncio.Future[Any]],
+        *,
+        is_local: bool,
     ) -> None:
-        self._requests = requests
-        self._admission = admission
-        self._retries = retries
-        self._timeout = timeout
-        self._began = asyncio.get_running_loop().time()
-        self.deadline = self._began + timeout
+        self.requests = requests
+        self.is_local = is_local
+        self.clock = asyncio.get_running_loop().time
+        self.began = self.clock()
+        self._begin_attempt = begin_attempt
         self._size_bytes_max = min(BATCHED_SIZE_BYTES - 1, requests.command_size_bytes_max)
-        self._turn = SharedTurn(admission)
-        self._envelopes: list[bytes] = []
-        self._admitted_sizes: list[int] = []
-        """For each envelope. It is 0 for an urgent command that bypasses the admission."""
 
-    def add(self, command: Command) -> bool:
-        """Add a command and return True, unless it is large, or must wait and is not urgent.
+    def send(self, command: Command, timeout: float) -> SentCommand | None:
+        """Begin a command, or return None if it is large, or must wait and is not urgent.
 
         Raises:
             ConfigError: its request id is malformed.
@@ -76,37 +79,104 @@ class CommandBatch:
         data, request_id, payload, is_urgent = command
         size = len(data)
         if size > self._size_bytes_max:
-            return False
+            return None
         envelope = enclose(request_id, payload, data)
-        takes_turn = size < SMALL_SIZE_BYTES or not is_urgent
-        is_admitted = takes_turn and self._turn.enter(len(self._envelopes), size)
-        if not (is_admitted or is_urgent):
-            return False
-        self._envelopes.append(envelope)
-        self._admitted_sizes.append(size if is_admitted else 0)
-        return True
+        queue = self.requests.admission.queue_for(size)
+        counted_bytes = max(size, SIZE_BYTES_MIN)
+        takes_place = size < SMALL_SIZE_BYTES or not is_urgent
+        has_place = takes_place and queue.enter(counted_bytes, self.began)
+        if not (has_place or is_urgent):
+            return None
+        self.requests.commands += 1
+        try:
+            attempt = self._begin_attempt(envelope, timeout)
+        except Exception as error:  # noqa: BLE001 - `SentCommand.repeat` decides on it
+            attempt = refused(error)
+        return SentCommand(
+            self, envelope, timeout, attempt, queue if has_place else None, counted_bytes
+        )
 
-    def send(self) -> Awaitable[list[Any]]:
-        """Make the first attempt. Return the answer of each command, or an error for `repeat`."""
-        requests = self._requests
-        requests.commands += len(self._envelopes)
-        return self._turn.end_after(partial(requests.attempt_all, self._envelopes, self._timeout))
 
-    async def repeat(self, position: int, error: Exception) -> Any:
-        """Retry a command after the error of its first attempt, as far as that allows.
+class SentCommand:
+    """A command that keeps its place in the admission until `take_answer`, `repeat` or `give_up`.
+
+    Attributes:
+        attempt: the future of its first attempt.
+    """
+
+    __slots__ = ("_batch", "_counted_bytes", "_envelope", "_queue", "_timeout", "attempt")
+
+    def __init__(
+        self,
+        batch: CommandBatch,
+        envelope: bytes,
+        timeout: float,
+        attempt: asyncio.Future[Any],
+        queue: AdmissionQueue | None,
+        counted_bytes: int,
+    ) -> None:
+        self._batch = batch
+        self._envelope = envelope
+        self._timeout = timeout
+        self.attempt = attempt
+        self._queue = queue
+        """None if it has no place, or has left it."""
+        self._counted_bytes = counted_bytes
+
+    @property
+    def deadline(self) -> float:
+        """The time of the event loop at which its timeout ends."""
+        return self._batch.began + self._timeout
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether the first attempt, which must be done, needs `repeat`."""
+        return self.attempt.exception() is not None
+
+    def take_answer(self) -> Any:
+        """Return the answer to a first attempt that has succeeded."""
+        self._leave_place(None)
+        answer = self.attempt.result()
+        return answer[1] if self._batch.is_local else answer
+
+    async def repeat(self) -> Any:
+        """Retry as far as the error of the first attempt allows, and return the answer.
 
         Raises:
             Exception: as `BaseRequests.apply`.
         """
-        if not isinstance(error, RaftError):
-            raise error
-        attempt = partial(self._requests.attempt, self._envelopes[position])
-        repeat = partial(
-            self._retries.repeat, attempt, error, self._began, self._timeout, Effect.ONCE
-        )
-        size = self._admitted_sizes[position]
+        requests = self._batch.requests
+        attempt = partial(requests.attempt, self._envelope)
         try:
-            return await (self._admission.resume(size, repeat) if size else repeat())
-        except RaftError as last_error:
-            self._requests.failures[last_error.outcome] += 1
+            answer = await requests.retries.repeat(
+                attempt, self._find_error(), self._batch.began, self._timeout, Effect.ONCE
+            )
+        except BaseException as error:
+            self._leave_place(error)
+            if isinstance(error, RaftError):
+                requests.failures[error.outcome] += 1
             raise
+        self._leave_place(None)
+        return answer
+
+    def give_up(self) -> None:
+        """Withdraw the command unless it has been sent on, because its caller has gone."""
+        self._leave_place(asyncio.CancelledError())
+        if not self.attempt.cancel() and not self.attempt.cancelled():
+            self.attempt.exception()  # or asyncio would log it
+
+    def _find_error(self) -> RaftError:
+        """Return the error of the first attempt. Raise any other exception, which is an answer."""
+        error = self.attempt.exception()
+        assert error is not None, "the attempt has failed"
+        if isinstance(error, RaftError):
+            return error
+        raise error
+
+    def _leave_place(self, error: BaseException | None) -> None:
+        queue = self._queue
+        self._queue = None
+        if queue is not None and error is None:
+            queue.finish(self._counted_bytes, self._batch.began, self._batch.clock())
+        elif queue is not None and error is not None:
+            queue.fail(self._counted_bytes, self._batch.clock(), error)

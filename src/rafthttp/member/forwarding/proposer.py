@@ -25,13 +25,12 @@ from typing import Any, Final, NoReturn, TypeAlias
 from rafthttp.features.cluster_state import is_urgent
 from rafthttp.member.forwarding.admission import (
     BATCHED_SIZE_BYTES,
+    SIZE_BYTES_MIN,
     SMALL_SIZE_BYTES,
     CommandAdmission,
-    SharedTurn,
 )
 from rafthttp.raft.errors import DeletedCommandError, Outcome, RaftError, TimedOutError
 from rafthttp.raft.raft import Raft, apply_all
-from rafthttp.raft.support.tasks import start_task
 from rafthttp.raft.types import State
 from rafthttp.state.replica.active_rules import find_called, is_of_application
 from rafthttp.state.replica.fsm import TypedFSM
@@ -75,6 +74,8 @@ class Proposer:
         self, remembered: Callable[[bytes], bytes | None], pending_bytes_max: float = math.inf
     ) -> None:
         self._admission = CommandAdmission(_CALL_SECONDS, pending_bytes_max)
+        self._batch_queue = self._admission.queue_for(SMALL_SIZE_BYTES)
+        """Has all commands of a batch that need admission."""
         self._remembered = remembered
         self.typed: TypedFSM[Any] | None = None
         self._proposed = OrderedDict[bytes, None]()
@@ -93,35 +94,36 @@ class Proposer:
     async def apply_forwarded(self, raft: Raft, commands: Commands) -> list[Any]:
         """Admit and apply another member's commands. Return the result or exception of each.
 
-        They are one batch. Only a command that is large, or may have to wait, goes alone.
+        They are one batch, unless one of them is large or may have to wait.
         """
-        admit_alone = partial(self._admit_alone, raft)
-        if self.may_hold_commands:
-            return await _apply_each(admit_alone, commands)
-        turn = SharedTurn(self._admission)
-        together: list[tuple[bytes, float]] = []
-        alone: dict[int, tuple[bytes, float]] = {}
-        for position, command in enumerate(commands):
-            size = len(command[0])
-            if size < BATCHED_SIZE_BYTES and (
-                not _needs_admission(command[0]) or turn.enter(len(together), size)
-            ):
-                together.append(command)
-            else:
-                alone[position] = command
-        if not together:
-            return await _apply_each(admit_alone, commands)
-        if not alone:
-            return await turn.end_after(partial(apply_all, raft, together))
-        lone_task = start_task(_apply_each(admit_alone, list(alone.values())))
+        began = asyncio.get_running_loop().time()
+        places = None if self.may_hold_commands else self._admit_all(commands, began)
+        if places is None:
+            return await _apply_each(partial(self._admit_alone, raft), commands)
+        queue = self._batch_queue
         try:
-            answers = await turn.end_after(partial(apply_all, raft, together))
-            for position, answer in zip(alone, await lone_task, strict=True):
-                answers.insert(position, answer)
-        finally:
-            if lone_task.cancel():
-                await asyncio.wait([lone_task])
+            answers = await apply_all(raft, commands)
+        except BaseException as error:
+            for size in places.values():
+                queue.fail(size, asyncio.get_running_loop().time(), error)
+            raise
+        now = asyncio.get_running_loop().time()
+        for position, size in places.items():
+            if isinstance(answers[position], Exception):
+                queue.fail(size, now, answers[position])
+            else:
+                queue.finish(size, began, now)
         return answers
+
+    def _admit_all(self, commands: Commands, now: float) -> dict[int, int] | None:
+        """Return what each admitted command counts for, by position, or None and admit none."""
+        places: dict[int, int] = {}
+        for position, (data, _) in enumerate(commands):
+            if len(data) >= BATCHED_SIZE_BYTES:
+                return None
+            if _needs_admission(data):
+                places[position] = max(len(data), SIZE_BYTES_MIN)
+        return places if self._batch_queue.enter_all(list(places.values()), now) else None
 
     def _checks_all(self, typed: TypedFSM[Any]) -> bool:
         """Return whether any command may have to wait, or be refused."""

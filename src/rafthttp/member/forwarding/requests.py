@@ -37,7 +37,7 @@ from rafthttp.raft.errors import (
     UnknownLeaderError,
     describe_failure,
 )
-from rafthttp.raft.raft import Raft, apply_all, reads_of
+from rafthttp.raft.raft import Raft, propose, reads_of
 from rafthttp.raft.types import Asker, Index, Leader, ServerAddress, ServerID, State
 from rafthttp.state.sessions.attempts import IS_URGENT, Effect, urgently
 from rafthttp.state.sessions.client import ClientSession
@@ -85,13 +85,14 @@ class BaseRequests(ABC):
         ends_reads: Callable[[], bool],
         pending_bytes_max: float = math.inf,
     ) -> None:
-        self._admission = CommandAdmission(timeout, pending_bytes_max)
-        self._small_queue = self._admission.queue_for(0)
+        self.admission = CommandAdmission(timeout, pending_bytes_max)
+        self._small_queue = self.admission.queue_for(0)
         self._clock = asyncio.get_running_loop().time
         self.commands = 0
         self.failures = Counter[Outcome]()
         self.command_size_bytes_max = command_size_bytes_max
         self._timeout = timeout
+        self.retries = retries
         self._retry = retries.run
         self._retry_read = retries.also_ended_by(ends_reads).run
         self._session_client = OnceClient(self.attempt, retries, timeout) if sessions else None
@@ -132,7 +133,7 @@ class BaseRequests(ABC):
             if size >= SMALL_SIZE_BYTES or not small_queue.enter(SIZE_BYTES_MIN, began):
                 if IS_URGENT.get():
                     return await self._send(command, seconds, request_id, request_payload)
-                return await self._admission.run(
+                return await self.admission.run(
                     size, self._send, command, seconds, request_id, request_payload
                 )
             try:  # `CommandAdmission.run` would cost each command another coroutine
@@ -168,7 +169,7 @@ class BaseRequests(ABC):
                 return await carry_out(seconds)
 
         try:
-            return await self._admission.run(size, take_turn, None, timeout)
+            return await self.admission.run(size, take_turn, None, timeout)
         except RaftError as error:
             if not had_turn:  # or else `apply` counts it
                 self.commands += 1
@@ -234,13 +235,13 @@ class MemberRequests(BaseRequests):
         self._raft = raft
         self._leader_client = leader_client
         self._leader_changed = asyncio.Event()
-        self._retries = Retries(
+        retries = Retries(
             lambda: raft.state is State.SHUTDOWN,
             self._wait_leader_changed,
             lambda: raft.failure,
         )
         super().__init__(
-            self._retries,
+            retries,
             command_size_bytes_max=command_size_bytes_max,
             sessions=sessions,
             timeout=timeout,
@@ -271,24 +272,24 @@ class MemberRequests(BaseRequests):
             return self._leader_client.proposer.apply(self._raft, envelope, timeout)
         return self._leader_client.apply(self._raft, envelope, _limit_attempt(timeout), timeout)
 
-    def begin_batch(self, timeout: float) -> CommandBatch | None:
-        """Return an empty batch, or None if this server leads and may hold commands back."""
-        if self._raft.state is State.LEADER and self._leader_client.proposer.may_hold_commands:
+    def begin_batch(self) -> CommandBatch | None:
+        """Return a batch for this turn, or None if its commands may have to wait for a leader."""
+        raft = self._raft
+        leader_client = self._leader_client
+        if raft.state is State.LEADER:
+            if leader_client.proposer.may_hold_commands:
+                return None
+            return CommandBatch(self, partial(propose, raft), is_local=True)
+        leader = raft.leader_with_id()
+        if leader is None or leader.id == raft.id or raft.state is State.SHUTDOWN:
             return None
-        return CommandBatch(self, self._admission, self._retries, timeout)
-
-    def attempt_all(self, envelopes: list[bytes], timeout: float) -> Awaitable[list[Any]]:
-        """Do the same as `attempt` for a batch. Return the answer or exception of each command."""
-        if self._raft.state is State.LEADER:
-            return apply_all(self._raft, [(envelope, timeout) for envelope in envelopes])
-        seconds = _limit_attempt(timeout)
-        return self._leader_client.forward_all(self._raft, envelopes, seconds, timeout)
+        return CommandBatch(self, partial(leader_client.begin_attempt, leader), is_local=False)
 
     def attempt_for_worker(self, envelope: bytes, timeout: float) -> Awaitable[Any]:
         """Admit a worker's command, and send it once. Each worker limits only its own load."""
         if len(envelope) < SMALL_SIZE_BYTES or is_urgent(envelope):
             return self.attempt(envelope, timeout)
-        return self._admission.run(len(envelope), self.attempt, envelope, timeout)
+        return self.admission.run(len(envelope), self.attempt, envelope, timeout)
 
     def _attempt_without_session(self, envelope: bytes, timeout: float) -> Awaitable[Any]:
         return self._leader_client.apply(self._raft, envelope, timeout)
@@ -350,40 +351,22 @@ class LeaderClient:
         """
         if raft.state is State.LEADER:
             return await self.proposer.apply(raft, envelope, timeout)
-        leader = self._choose_leader(raft)
-        try:
-            return await self._forwarder.apply(leader, envelope, timeout, call_seconds)
-        except NotLeaderError as error:
-            self._note_not_leader(leader, error)
-            raise
-
-    async def forward_all(
-        self, raft: Raft, envelopes: list[bytes], timeout: float, call_seconds: float
-    ) -> list[Any]:
-        """Do the same as `apply` on a follower. Return the answer or exception of each command."""
-        try:
-            leader = self._choose_leader(raft)
-        except RaftError as error:
-            return [error] * len(envelopes)
-        answers = await self._forwarder.apply_all(leader, envelopes, timeout, call_seconds)
-        for answer in answers:
-            if isinstance(answer, NotLeaderError):
-                self._note_not_leader(leader, answer)
-        return answers
-
-    def _choose_leader(self, raft: Raft) -> Leader:
-        """Return the other server that gets the commands, or raise a definite error."""
         if raft.state is State.SHUTDOWN:
             cause = "" if raft.failure is None else f": {describe_failure(raft.failure)}"
             raise ShutdownError(f"the server is shut down{cause}")
         leader = raft.leader_with_id() or self._found_leader
         if leader is None or leader.id == raft.id:
             raise UnknownLeaderError("no leader is known")
-        return leader
+        try:
+            return await self._forwarder.apply(leader, envelope, timeout, call_seconds)
+        except NotLeaderError as error:
+            if leader is self._found_leader:
+                self._found_leader = error.leader
+            raise
 
-    def _note_not_leader(self, asked: Leader, error: NotLeaderError) -> None:
-        if asked is self._found_leader:
-            self._found_leader = error.leader
+    def begin_attempt(self, leader: Leader, envelope: bytes, timeout: float) -> asyncio.Future[Any]:
+        """Return the future of `MemberRequests.attempt`, for another server that leads."""
+        return self._forwarder.begin(leader, envelope, _limit_attempt(timeout), timeout)
 
     def follow(self, leader: Leader) -> None:
         """Send nothing more to former leaders, and stop waiting for their receipts."""

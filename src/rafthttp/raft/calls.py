@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Awaitable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, TypeVar
 
 from rafthttp.raft.errors import (
@@ -125,9 +125,19 @@ class CallChecks:
             self._timeouts.add(future, deadline, expire)
         return future
 
-    def propose(self, data: bytes, deadline: float | None) -> asyncio.Future[tuple[Index, Any]]:
-        """Queue a command. Return the future of its index and result, or raise a definite error."""
-        return self.within(self._driver.propose(COMMAND, data, b""), deadline, self.not_applied)
+    def begin_proposals(self) -> Callable[[bytes, float], asyncio.Future[tuple[Index, Any]]]:
+        """Check once, as `begin` does. Return what queues a command with a timeout, in this turn.
+
+        That returns the future of its index and result, or raises a definite error.
+        """
+        self.begin(None)
+        now = self._loop.time()
+
+        def propose(data: bytes, timeout: float) -> asyncio.Future[tuple[Index, Any]]:
+            future = self._driver.propose(COMMAND, data, b"")
+            return self.within(future, now + timeout, self.not_applied)
+
+        return propose
 
     async def apply_all(self, commands: Sequence[tuple[bytes, float]]) -> list[Any]:
         """Do the same as `Raft.apply` for commands with their timeouts, without a task for each.
@@ -135,13 +145,14 @@ class CallChecks:
         Returns:
             The result or the exception of each command.
         """
+        try:
+            propose = self.begin_proposals()
+        except RaftError as error:
+            return [error] * len(commands)
         futures: list[asyncio.Future[Any]] = []
-        deadlines: dict[float, float | None] = {}
         for data, timeout in commands:
             try:
-                if timeout not in deadlines:
-                    deadlines[timeout] = self.begin(timeout)
-                futures.append(self.propose(data, deadlines[timeout]))
+                futures.append(propose(data, timeout))
             except RaftError as error:
                 futures.append(refused(error))
         outcomes = await wait_for_all(futures)

@@ -254,11 +254,12 @@ class Raft:
         """
         check_command(data)
         try:
-            future = self._calls.propose(data, self._calls.begin(timeout))
+            deadline = self._calls.begin(timeout)
+            future = self._driver.propose(COMMAND, data, b"")
         except RaftError:
             await asyncio.sleep(0)  # what `refusable` does, without its coroutine a command
             raise
-        return (await future)[1]
+        return (await self._calls.within(future, deadline, self._calls.not_applied))[1]
 
     @refusable
     async def apply_log(
@@ -767,9 +768,9 @@ class Raft:
         return self._stop
 
 
-def propose(raft: Raft, data: bytes, timeout: float) -> asyncio.Future[tuple[Index, Any]]:
-    """Begin `Raft.apply` (`CallChecks.propose`). It is for this package only."""
-    return raft._calls.propose(data, raft._calls.begin(timeout))
+def begin_proposals(raft: Raft) -> Callable[[bytes, float], asyncio.Future[tuple[Index, Any]]]:
+    """Call `CallChecks.begin_proposals`. It is for this package only."""
+    return raft._calls.begin_proposals()
 
 
 def apply_all(raft: Raft, commands: Sequence[tuple[bytes, float]]) -> Awaitable[list[Any]]:

@@ -7,6 +7,7 @@ import random
 import weakref
 from collections import Counter
 from contextlib import asynccontextmanager
+from functools import partial
 
 import pytest
 from msgspec import msgpack
@@ -97,7 +98,7 @@ class Member:
 
 @asynccontextmanager
 async def open_member(monkeypatch):
-    propose = member_requests.propose
+    begin_proposals = member_requests.begin_proposals
     send = WriteBatches._send
     read_index = MemberRequests.read_index
 
@@ -110,7 +111,7 @@ async def open_member(monkeypatch):
             raise LeadershipLostError("the answer is lost")
         return proposal.result()
 
-    def propose_and_hold(*arguments):
+    def propose_and_hold(propose, *arguments):
         passing = pass_answer(len(member.attempts), propose(*arguments))
         member.attempts.append(asyncio.ensure_future(passing))
         return member.attempts[-1]
@@ -128,7 +129,11 @@ async def open_member(monkeypatch):
         await node.cache.set("first", 1)
         await node.call(Till.add, 0)
         member = Member(node, await node.open_session())
-        monkeypatch.setattr(member_requests, "propose", propose_and_hold)
+        monkeypatch.setattr(
+            member_requests,
+            "begin_proposals",
+            lambda raft: partial(propose_and_hold, begin_proposals(raft)),
+        )
         monkeypatch.setattr(WriteBatches, "_send", send_and_count)
         monkeypatch.setattr(MemberRequests, "read_index", count_read)
         yield member
@@ -303,7 +308,7 @@ async def test_a_refused_write_is_freed_without_the_collector(monkeypatch, error
 
     begin_batch = MemberRequests.begin_batch
     async with open_member(monkeypatch) as member:
-        monkeypatch.setattr(member_requests, "propose", refuse)
+        monkeypatch.setattr(member_requests, "begin_proposals", lambda _: refuse)
         monkeypatch.setattr(MemberRequests, "begin_batch", begin_and_watch)
         gc.disable()
         try:

@@ -37,7 +37,7 @@ from rafthttp.raft.errors import (
     UnknownLeaderError,
     describe_failure,
 )
-from rafthttp.raft.raft import Raft, propose, reads_of
+from rafthttp.raft.raft import Raft, begin_proposals, reads_of
 from rafthttp.raft.types import Asker, Index, Leader, ServerAddress, ServerID, State
 from rafthttp.state.sessions.attempts import IS_URGENT, Effect, urgently
 from rafthttp.state.sessions.client import ClientSession
@@ -273,13 +273,17 @@ class MemberRequests(BaseRequests):
         return self._leader_client.apply(self._raft, envelope, _limit_attempt(timeout), timeout)
 
     def begin_batch(self) -> CommandBatch | None:
-        """Return a batch for this turn, or None if its commands may have to wait for a leader."""
+        """Return a batch for this turn, or None if its commands may have to wait for a leader.
+
+        Raises:
+            ShutdownError: definite.
+        """
         raft = self._raft
         leader_client = self._leader_client
         if raft.state is State.LEADER:
             if leader_client.proposer.may_hold_commands:
                 return None
-            return CommandBatch(self, partial(propose, raft), is_local=True)
+            return CommandBatch(self, begin_proposals(raft), is_local=True)
         leader = raft.leader_with_id()
         if leader is None or leader.id == raft.id or raft.state is State.SHUTDOWN:
             return None

@@ -125,7 +125,10 @@ class Namespace:
             EntryTooLargeError: they alone exceed the limit, or the room for large keys. Nothing
                 was changed.
         """
-        size = sum([cost_of(key, len(value)) for key, value, until in items if until > now_ns])
+        size = 0
+        for key, value, deadline_ns in items:
+            if deadline_ns > now_ns:
+                size += cost_of(key, len(value))
         if size > self.size_bytes_max:
             raise EntryTooLargeError(
                 f"the keys and values count as {size} bytes, and their namespace has room for"
@@ -149,17 +152,17 @@ class Namespace:
         for key, value, deadline_ns in items:
             if deadline_ns > now_ns:
                 records[key] = record = record_of(value, deadline_ns, now_ns)
-                self._note_write(key, record, now_ns)
+                cost = size if len(items) == 1 else cost_of(key, len(value))
+                self._note_write(key, record, cost, now_ns)
                 if deadline_ns != NEVER:
-                    self.deadlines.add(key, removal_time_of(record))
+                    self.deadlines.add(key, removal_time_of(record, deadline_ns))
         self.size_bytes += size
 
-    def _note_write(self, key: str, record: bytes, now_ns: int) -> None:
+    def _note_write(self, key: str, record: bytes, cost: int, now_ns: int) -> None:
         """Make a key that was just added to `records` the youngest."""
         if self.policy == FIFO:
             self.stored_ns[key] = now_ns
             return
-        cost = cost_of(key, len(record) - VALUE_AT)
         if self.policy:
             self.written_bytes += cost
         if len(record) > TINY_RECORD_MAX and self.is_by_size:
@@ -263,7 +266,7 @@ class Namespace:
         """Remove a key that has a record, and return its deadline."""
         deadline_ns = deadline_of(record := self._pop(key))
         if deadline_ns != NEVER:
-            self.deadlines.remove(key, removal_time_of(record))
+            self.deadlines.remove(key, removal_time_of(record, deadline_ns))
         return deadline_ns
 
     def clear(self) -> None:

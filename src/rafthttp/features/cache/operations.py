@@ -112,7 +112,10 @@ class Store(_WriteOperation):
     def apply(self, space: Namespace, now_ns: int) -> bytes:
         """Change a namespace, and return the result."""
         until, values = _deadline(self.ttl_ns, now_ns), self.values
-        stored = [self.replaces or space.find(key, now_ns) is None for key in values]
+        if self.replaces:
+            space.write([(key, value, until) for key, value in values.items()], now_ns)
+            return b"\1" * len(values)
+        stored = [space.find(key, now_ns) is None for key in values]
         items = zip(values.items(), stored, strict=True)
         space.write([(key, value, until) for (key, value), is_stored in items if is_stored], now_ns)
         return bytes(stored)

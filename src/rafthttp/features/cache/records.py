@@ -67,12 +67,15 @@ def record_of(value: bytes, deadline_ns: int, now_ns: int) -> bytes:
     return (deadline_ns << 8 | shift).to_bytes(VALUE_AT) + value
 
 
-def removal_time_of(record: bytes) -> int:
+def removal_time_of(record: bytes, deadline_ns: int | None = None) -> int:
     """Return the deadline, rounded up by at most a 64th of the ttl, for `Deadlines`.
 
-    So it has a few thousand slots at most. Otherwise each session could have its own.
+    So it has a few thousand slots at most. Otherwise each session could have its own. A caller that
+    knows the record's deadline may pass it.
     """
-    return (deadline_of(record) // SLOT_NS | (1 << record[_SHIFT_AT]) - 1) * SLOT_NS
+    if deadline_ns is None:
+        deadline_ns = deadline_of(record)
+    return (deadline_ns // SLOT_NS | (1 << record[_SHIFT_AT]) - 1) * SLOT_NS
 
 
 def deadline_of(record: bytes) -> int:

@@ -130,7 +130,9 @@ class Allowances(Dispatcher):
         messages.
         """
         has_own_room = is_reply and self._has_separate_rooms
-        for scope in () if has_own_room else (name, None):
+        queue = self.message_queues.get(name)
+        fits = has_own_room or (queue is not None and self._is_far_from_full(queue, size_bytes))
+        for scope in () if fits else (name, None):
             usage = self.usage_of(scope)
             others_bytes_max = factor * usage.limit - size_bytes
             free_bytes = others_bytes_max - usage.charged_bytes(is_delayed=is_delayed)
@@ -149,13 +151,20 @@ class Allowances(Dispatcher):
                     f" discard them, or {_RAISE_LIMIT}"
                 )
             raise _build_refusal(name, cause, advice)
-        queue = self.message_queues.get(name)
         if queue is None:
             if not self._may_add_queue(is_reply=is_reply):
                 cause = f"there are {records.QUEUES_MAX:,} others"
                 raise _build_refusal(name, cause, "Purge unused queues")
         elif 0 < length_max <= len(queue.waiting) + len(queue.delayed):
             raise _build_refusal(name, f"it has {length_max:,} messages", "Start consumers")
+
+    def _is_far_from_full(self, queue: Queue, size_bytes: int) -> bool:
+        """Return whether more bytes fit even if all kinds of messages count against one limit."""
+        limit = queue.size_bytes_max or records.SIZE_BYTES_DEFAULT
+        return (
+            queue.size_bytes + size_bytes <= limit
+            and self.queued_bytes + size_bytes <= self.queued_bytes_limit
+        )
 
     def _may_add_queue(self, *, is_reply: bool) -> bool:
         """Return whether there is room for a queue. Those of replies count only against replies."""

@@ -252,6 +252,8 @@ class Dispatcher(Locks, CacheState):
         """
         if self.undated and self.entry._time_ns <= self.clock_ns:
             self._schedule_undated()
+        if not self.timers or self.timers[0][0] > self.clock_ns:
+            return
         names: dict[str, None] = {}
         for _ in range(REMOVALS_MAX):
             if not self.timers or self.timers[0][0] > self.clock_ns:
@@ -282,7 +284,7 @@ class Dispatcher(Locks, CacheState):
                 continue
             if queue.side_lanes or queue.refusals:
                 self._dispatch_all_lanes(queue)
-            else:
+            elif queue.idle:
                 self._dispatch_earlier_suspects(queue)
                 self._dispatch_usual_lane(queue)
             self._delete_queue_if_unused(name)

@@ -181,6 +181,8 @@ class Rules:
         The bytes of a nested value also depend on which of its objects are shared.
         """
         bare = results.encode_result(method, self.answers, result)
+        if self.shapes is None and type(result) is bytes:  # as most of the library's results
+            return bare, bare
         answer = bare if self.shapes is None else self.shapes.stamp(method, result, bare)
         kind, is_tolerant = type(result), self.compared.is_tolerant
         if kind is float and is_tolerant:

@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 import msgpack
+import msgspec
 
 from rafthttp.raft.errors import CommandError, describe_error
 from rafthttp.raft.runtime.commands.fsm_calls import answer_of
@@ -24,6 +25,7 @@ may write it with different lengths. A dropped refusal has no content; a dropped
 
 _NONE: Final = b"\x00\xc0"
 _SIZED: Final = (bytes, str)
+_pack_bytes: Final = msgspec.msgpack.Encoder().encode  # `msgpack.packb` makes a packer each time
 FORGOTTEN: Final = b"\x02"
 """An answer that was not kept, which may have been an exception. Its kind is 2."""
 _DROPPED: Final = b"\x04\xc4\x00"
@@ -65,7 +67,7 @@ class Encoder:
 
 def encode_outcome(answer: bytes, *, is_refusal: bool) -> bytes:
     """Return the bytes to remember of an answer of a `StateMachine`. A refusal must fit."""
-    packed: bytes = msgpack.packb(answer)
+    packed = _pack_bytes(answer)
     if is_refusal:
         return b"\x03" + packed
     return b"\x04" + packed if len(packed) <= ANSWER_SIZE_BYTES_MAX else _DROPPED

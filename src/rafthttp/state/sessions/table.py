@@ -409,7 +409,10 @@ class SessionTable:
             session.used_ns = self.clock_ns
         else:
             self._use(key, session)
-        if lowest > session.lowest:
+        if lowest == session.lowest + 1:  # the client makes one call at a time
+            self._forget(session, session.lowest)
+            session.lowest = lowest
+        elif lowest > session.lowest:
             self._forget_below(session, lowest)
         if sequence < session.lowest:
             return SessionExpiredError(

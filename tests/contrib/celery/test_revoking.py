@@ -139,6 +139,7 @@ def test_other_commands_and_applications_mark_nothing(app):
 def test_until_all_members_know_ids_tasks_are_sent_without_them(app, monkeypatch):
     with monkeypatch.context() as patch, app.connection_for_write() as connection:
         patch.setattr(records, "FULL_QUEUES_SINCE", 10**6)
+        patch.setattr(records, "ALL_SINCE", 10**6)
         app.send_task("work", task_id=ID, countdown=MONTH)
         app.control.revoke(ID)
         cluster = connection.transport.cluster

@@ -297,6 +297,7 @@ def test_a_run_that_is_routed_to_no_queue_counts(beats):
 def test_beat_waits_until_all_members_know_schedules(beats, monkeypatch, caplog):
     with monkeypatch.context() as patch:
         patch.setattr(records, "SCHEDULES_SINCE", 1000)
+        patch.setattr(records, "ALL_SINCE", 1000)
         beat = beats.start()
         assert beats.tick(beat, minutes=1) == 0
     assert "not all members know it yet" in caplog.text

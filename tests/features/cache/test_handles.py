@@ -205,6 +205,7 @@ async def test_a_write_wakes_nothing_that_waits_for_a_lock_or_a_job(tmp_path):
 
 async def test_an_operation_of_a_later_version_is_not_written(monkeypatch):
     monkeypatch.setattr(Delete, "since", ClusterState.version + 1)
+    monkeypatch.setattr("rafthttp.features.cache.operations.ALL_SINCE", Delete.since)
     async with Node() as node:
         await node.cache.set("key", 1)
         with pytest.raises(VersionError, match="not all members know it yet"):

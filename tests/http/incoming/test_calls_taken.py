@@ -81,6 +81,17 @@ async def test_the_taker_learns_that_a_client_has_gone_only_while_it_waits():
         assert (gone, await call) == (["second"], None)
 
 
+async def test_no_call_is_taken_while_answers_are_unread(monkeypatch):
+    async with taking() as (pair, stream, callers):
+        call = await start_call(stream, callers)
+        callers[0].answer(ForwardResponse(200))
+        await call
+        monkeypatch.setattr(type(callers[0]._stream), "pause_reading", lambda _: None)
+        callers[0].pause_writing()
+        assert await stream.call(b"b") == (200, b"b")
+        assert (pair.received, len(callers)) == ([b"b"], 1)
+
+
 async def test_no_call_is_taken_after_its_key_was_withdrawn():
     async with taking() as (pair, stream, callers):
         pair.leader.identity.secrets = ["another secret " * 3]

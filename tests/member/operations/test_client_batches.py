@@ -33,6 +33,10 @@ from rafthttp.state.sessions.envelope import SessionRequest
 CACHE = CacheRequests.of("default", None)
 
 
+class Panic(BaseException):
+    """Like what a library in Rust raises."""
+
+
 class Till(StateMachine):
     total: int = 0
 
@@ -46,7 +50,7 @@ class Till(StateMachine):
     @query
     def times(self, factor: int) -> int:
         if factor < 0:
-            raise asyncio.CancelledError
+            raise asyncio.CancelledError if factor == -1 else Panic
         return self.total * factor
 
 
@@ -284,13 +288,14 @@ async def test_reads_are_answered_although_their_task_is_cancelled_before_it_beg
         assert await member.start(Invocation(Till.times, (4,), {}, None)) == 8
 
 
-async def test_a_query_that_raises_a_cancellation_leaves_its_neighbours_alone(monkeypatch):
+async def test_a_query_that_raises_a_base_exception_leaves_its_neighbours_alone(monkeypatch):
     async with open_member(monkeypatch) as member:
         await member.add(2)
-        calls = [Invocation(Till.times, (factor,), {}, None) for factor in (1, -1, 3)]
+        calls = [Invocation(Till.times, (factor,), {}, None) for factor in (1, -1, -2, 3)]
         reads = list(map(member.start, calls))
         await asyncio.wait(reads)
-        assert (reads[0].result(), reads[1].cancelled(), reads[2].result()) == (2, True, 6)
+        assert (reads[0].result(), reads[1].cancelled(), reads[3].result()) == (2, True, 6)
+        assert isinstance(reads[2].exception(), Panic)
         assert member.reads == 1
 
 
@@ -345,6 +350,16 @@ async def test_calls_are_answered_although_the_rules_change_meanwhile(monkeypatc
         member.held[0].set()
         assert await write == 3
         assert member.node.state.total == 3
+
+
+async def test_a_write_from_another_event_loop_is_refused_and_not_applied(monkeypatch):
+    async def write():
+        return await member.add(1)
+
+    async with open_member(monkeypatch) as member:
+        with pytest.raises(RuntimeError, match="runs on another event loop"):
+            await asyncio.to_thread(asyncio.run, write())
+        assert await member.add(10) == 10
 
 
 async def test_a_leader_that_may_hold_commands_back_makes_no_batch(monkeypatch):

@@ -10,7 +10,6 @@ task of its stream, so it holds up no other.
 
 from __future__ import annotations
 
-import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -23,8 +22,8 @@ from rafthttp.member.forwarding.command_batch import Command
 from rafthttp.member.forwarding.format import encode_answer
 from rafthttp.raft.errors import CommandError, ConfigError, RaftError
 
-STEP_ERRORS: Final = (Exception, asyncio.CancelledError)
-"""A step never waits, so even a cancellation comes from the code of one call."""
+STEP_ERRORS: Final = BaseException
+"""A step never waits, so even a cancellation comes from one call. `fail` raises it in its task."""
 
 
 class BatchTimes(dict[Feature, BatchTime | None]):

@@ -38,6 +38,9 @@ class WriteBatches:
 
     def add(self, call: BatchedCall, caller: Caller, seconds: float) -> None:
         """Add a write to the batch of the next turn."""
+        if asyncio.get_running_loop() is not self._loop:  # the node says that this is a mistake
+            go_alone(call, caller, partial(call.carry_out, seconds))
+            return
         if not self._waiting:
             self._loop.call_soon(self._send, context=self._context)
         self._waiting.append(_Write(call, caller, seconds))

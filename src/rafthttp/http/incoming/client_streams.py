@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Awaitable, Callable
-from functools import partial
 from typing import Final, TypeAlias
 
 from rafthttp.http.incoming.budgets import CallBudget
@@ -70,10 +69,11 @@ def answer_while_allowed(
     async def authorize_first(ask: _Authorize, op: str, body: bytes) -> ForwardResponse:
         return await answer_by(forward, headers, await ask(), client)(op, body)
 
-    has_valid_key = partial(identity.is_current, signature.key) if identity and signature else None
+    def has_valid_key() -> bool:
+        return not (identity and signature) or identity.is_current(signature.key)
 
     def answer(op: str, body: bytes) -> Awaitable[ForwardResponse]:
-        if has_valid_key is not None and not has_valid_key():
+        if not has_valid_key():
             raise RequestRefusedError(401, "the secrets have changed: open a new stream")
         return pass_on(op, body) if authorize is None else authorize_first(authorize, op, body)
 

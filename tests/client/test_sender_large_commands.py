@@ -6,6 +6,7 @@ from harness.waiting import until
 from rafthttp import AsyncClient, Node
 from rafthttp.client.order import LOCAL
 from rafthttp.http.outgoing.attempt_limit import LARGE_COMMAND_BYTES, AttemptLimit
+from rafthttp.member.forwarding.command_batch import CommandBatch
 from rafthttp.member.forwarding.proposer import Proposer
 
 pytestmark = pytest.mark.slow
@@ -14,15 +15,21 @@ pytestmark = pytest.mark.slow
 async def test_only_a_large_command_may_take_longer_than_its_attempt(monkeypatch):
     timeouts = {}
     apply = Proposer.apply
+    send = CommandBatch.send
 
     def record(proposer, raft, data, timeout):
         timeouts[len(data) > LARGE_COMMAND_BYTES] = timeout
         return apply(proposer, raft, data, timeout)
 
+    def record_small(batch, command, timeout):
+        timeouts[len(command.data) > LARGE_COMMAND_BYTES] = timeout
+        return send(batch, command, timeout)
+
     async with Node() as node, AsyncClient(node, timeout=3000) as client:
         await client.cache.set("key", b"")
         client.internals.get_background().sender.first_attempt_seconds = 100
         monkeypatch.setattr(Proposer, "apply", record)
+        monkeypatch.setattr(CommandBatch, "send", record_small)
         await client.cache.set("key", bytes(100))
         await client.cache.set("key", bytes(LARGE_COMMAND_BYTES))
     assert timeouts[False] <= 80

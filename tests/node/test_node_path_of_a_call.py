@@ -1,4 +1,4 @@
-"""How many files a reader must open to follow `Node.call` from a follower to `Raft.apply`.
+"""How many files a reader must open to follow `Node.call` from a follower to the leader's `Raft`.
 
 A file counts, once, if one of its functions gets the command or its bytes as an argument, on either
 member. The call is traced in steady state: its session and its raw call stream are open.
@@ -22,7 +22,7 @@ from rafthttp.http import ForwardRequest
 
 SOURCE = Path(rafthttp.__file__).parent
 MARK = "follow this text"
-FILES_MAX = 14
+FILES_MAX = 15
 PATIENT = Config(heartbeat_timeout=5.0, election_timeout=5.0, leader_lease_timeout=5.0)
 
 
@@ -53,7 +53,7 @@ async def files_before_raft_apply(node):
             return
         if has_mark(list(frame.f_locals.values())):
             name = path.relative_to(SOURCE).as_posix()
-            (reached if frame.f_code.co_qualname == "Raft.apply" else files).append(name)
+            (reached if name == "raft/raft.py" else files).append(name)
 
     sys.setprofile(note)
     try:
@@ -77,6 +77,6 @@ async def test_a_call_on_a_follower_crosses_few_files():
         await until(lambda: follower.is_member and follower.leader)
         await follower.call(Note.write, "opens the session and the stream")
         files = await files_before_raft_apply(follower)
-    assert (files[0], files[-1]) == ("node/node.py", "member/operations/table.py")
+    assert (files[0], files[-1]) == ("node/node.py", "member/forwarding/proposer.py")
     assert "http/incoming/calls.py" in files
     assert len(files) <= FILES_MAX, files

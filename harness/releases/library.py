@@ -55,6 +55,9 @@ FIRST_WITH_MARKS: Final = "eb77ebae1e77bdb8f6b70400444f9769c7bcbe85"
 FIRST_WITH_CONVERTERS: Final = "6b010e68d9992339300d190ce311d2f96dfbcad0"
 """Release 0.10, with version 16 of `ClusterState`. It also has traces and `node.in_thread`."""
 
+FIRST_WITH_PAUSES: Final = "a223bc17bb929edfbfcd3382a7a7df8e9c1407d2"
+"""Release 0.11, with version 17 of `ClusterState`. It also has batches of calls and erasure."""
+
 NUMBERS: Final = {
     FIRST: "0.1",
     LAST_WITH_FORMAT_1: "0.2",
@@ -64,13 +67,22 @@ NUMBERS: Final = {
     FIRST_WITH_REVOCATIONS: "0.8",
     FIRST_WITH_MARKS: "0.9",
     FIRST_WITH_CONVERTERS: "0.10",
+    FIRST_WITH_PAUSES: "0.11",
 }
 """The number of each release, by its commit, oldest first. As text, 0.10 would sort before 0.9."""
 
-FORMATS: Final = {"0.2": 1, "0.3": 2, "0.6": 3, "0.7": 3, "0.8": 3, "0.9": 3, "0.10": 3}
+FORMATS: Final = {"0.2": 1, "0.3": 2, "0.6": 3, "0.7": 3, "0.8": 3, "0.9": 3, "0.10": 3, "0.11": 3}
 """The format that a cluster writes while it has a member of a release, by the release's number."""
 
-STATE_VERSIONS: Final = {"0.3": 5, "0.6": 9, "0.7": 12, "0.8": 13, "0.9": 15, "0.10": 16}
+STATE_VERSIONS: Final = {
+    "0.3": 5,
+    "0.6": 9,
+    "0.7": 12,
+    "0.8": 13,
+    "0.9": 15,
+    "0.10": 16,
+    "0.11": 17,
+}
 """The newest version of `ClusterState` that a release has, from 0.3 on."""
 
 RELEASES: Final = tuple(commit for commit in NUMBERS if commit != FIRST)

@@ -55,7 +55,7 @@ def used_state(activation=None):
 
 
 def test_the_schema_has_its_digest_and_its_commands():
-    assert TypedFSM(StateMachine, ClusterState).digest.hex() == "6dd5dde1a464c7008db58f1b4b841432"
+    assert TypedFSM(StateMachine, ClusterState).digest.hex() == "bdbb30f2a11abdefeea863e3666061b9"
     names = """acquire activate begin begin_attempt begin_pause change_cache change_queues compare
         confirm_lease_members consume declare end end_attempt end_pause expire expire_all
         find_holders mark_cache_reads poll_clocks release renew report_clock request_run
@@ -64,7 +64,7 @@ def test_the_schema_has_its_digest_and_its_commands():
 
 
 def test_a_snapshot_has_its_bytes():
-    assert crc32(snapshot_of(used_state())) == 0xA1A8C4F4
+    assert crc32(snapshot_of(used_state())) == 0xCCBAB31B
 
 
 def test_a_snapshot_of_version_6_is_restored():

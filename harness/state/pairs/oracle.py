@@ -7,12 +7,8 @@ from harness.state.pairs.changes import CHANGES
 from harness.state.pairs.programs import loaded
 from harness.state.typed_members import Members
 from rafthttp.client.invocation import Invocation
-from rafthttp.features.queues.arguments import (
-    TaskSignature,
-    build_command_put,
-    build_value_reader,
-    write_broadcast,
-)
+from rafthttp.features.queues.arguments import TaskSignature, build_command_put
+from rafthttp.features.queues.broadcast_values import build_value_reader, write_broadcast
 from rafthttp.raft.errors import ReplicaFailedError, VersionError
 from rafthttp.state.marks.caller_class import CallerClass
 from rafthttp.state.replica.stored_log import list_warnings

@@ -10,7 +10,8 @@ from typing import Annotated
 import pytest
 from pydantic import Field, create_model
 
-from rafthttp.features.queues.arguments import TaskSignature, build_value_reader, write_body
+from rafthttp.features.queues.arguments import TaskSignature, write_body
+from rafthttp.features.queues.broadcast_values import build_value_reader
 
 
 def signature(kind):

@@ -10,12 +10,8 @@ import pytest
 from harness.state.converted_shops import ORDER_MAKERS, Name, Price, shop_of
 from harness.state.typed_members import Members
 from rafthttp import Removed, Was, migration
-from rafthttp.features.queues.arguments import (
-    TaskSignature,
-    build_value_reader,
-    write_body,
-    write_broadcast,
-)
+from rafthttp.features.queues.arguments import TaskSignature, write_body
+from rafthttp.features.queues.broadcast_values import build_value_reader, write_broadcast
 from rafthttp.features.queues.earlier_arguments import EarlierTypeError
 from rafthttp.features.queues.unserved import UnservedWatch
 from rafthttp.state.encoding.context import DecimalSettings

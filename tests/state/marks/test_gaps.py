@@ -15,7 +15,8 @@ from harness.state.converted_shops import Price, shop_of
 from harness.state.typed_members import Members
 from rafthttp import Renamed, StateMachine, Was, command
 from rafthttp.features.cluster_state import ClusterState
-from rafthttp.features.queues.arguments import TaskSignature, write_broadcast
+from rafthttp.features.queues.arguments import TaskSignature
+from rafthttp.features.queues.broadcast_values import write_broadcast
 from rafthttp.state.builtin.versions import EARLIER_DUMPS_SINCE
 from rafthttp.state.marks.gaps import Gap
 from rafthttp.state.replica.stored_log import list_warnings

@@ -1,4 +1,4 @@
-"""The arguments of a task and the value of a broadcast, as the body of a message.
+"""The arguments of a task, as the body of a message.
 
 A body is msgpack `[source, args, kwargs, parts]`, with the trees of a `Writer` and their `Parts`. A
 command names classes as its state machine stores them, whichever tasks its release declares. Any
@@ -30,12 +30,8 @@ from rafthttp.raft.support.durations import Duration
 from rafthttp.state.encoding.context import DecimalSettings
 from rafthttp.state.encoding.methods import Method, MethodSignature
 from rafthttp.state.encoding.wrong_calls import why_no_task
-from rafthttp.state.marks.conversions import Conversions, ShapeError
 from rafthttp.state.marks.fit import Fit
-from rafthttp.state.marks.retyping import NO_BACK
 from rafthttp.state.values.annotations.declared import form_of
-from rafthttp.state.values.annotations.descriptions import Typed
-from rafthttp.state.values.annotations.nested_kinds import AnyKind
 from rafthttp.state.values.annotations.types import Types
 from rafthttp.state.values.measures import Measure, measure
 from rafthttp.state.values.packing import (
@@ -285,45 +281,10 @@ def _warn_once(task: str, attribute: str) -> None:
 
 def write_body(args: Sequence[Any], kwargs: Mapping[str, Any]) -> bytes:
     """Return the body for values without annotations, or raise `TypeError`."""
-    return _write_with_classes(args, kwargs)[0]
+    return write_with_classes(args, kwargs)[0]
 
 
-def write_broadcast(value: object) -> bytes:
-    """Do the same as `write_body`. A moved value also gets its old place, for old subscribers."""
-    body, classes = _write_with_classes([value], {})
-    if conversions := _build_moves_back(classes):
-        try:
-            filled = conversions.to_earlier("", {"value": Typed(AnyKind())}, {"value": value})
-        except ShapeError as error:  # new subscribers must get a value that has no way back
-            _warn_of_old_subscribers(str(error))
-        else:
-            return write_body([filled["value"]], {})
-    return body
-
-
-@lru_cache(maxsize=256)
-def _warn_of_old_subscribers(cause: str) -> None:
-    _log.warning(
-        "subscribers with the earlier release do not get the moved values of a broadcast: %s", cause
-    )
-
-
-@lru_cache(maxsize=256)
-def _build_moves_back(classes: tuple[type, ...]) -> Conversions:
-    types = _collect_types(classes)
-    places: dict[type, list[str]] = {}
-    for kind, known in types.classes.items():
-        for name, marks in known.marks.items():
-            if marks.is_removed and marks.conversion and marks.conversion.back:
-                places.setdefault(kind, []).append(name)
-            elif marks.is_removed and marks.conversion:
-                _warn_of_old_subscribers(f"{known.name}.{name} {NO_BACK}")
-            elif marks.earlier_names and known.form == "object" and name in known.defaults:
-                _warn_of_old_subscribers(f"{known.name}.{name} is renamed, so they get its default")
-    return Conversions([types], places, None, keeps_filled=True)
-
-
-def _write_with_classes(
+def write_with_classes(
     args: Sequence[Any], kwargs: Mapping[str, Any]
 ) -> tuple[bytes, tuple[type, ...]]:
     """Return a body, and the classes that lead to all objects in it.
@@ -345,29 +306,13 @@ def _write_with_classes(
 
 
 @lru_cache(maxsize=256)
-def build_value_reader(kind: Any) -> Callable[..., Any]:
-    """Return a function that decodes a broadcast's body as a `kind`, or raises `TypeError`."""
-
-    # A broadcast is read like the only argument of a task. Errors name this function.
-    def subscribe(value: Any) -> None: ...
-
-    subscribe.__annotations__ = {"value": kind}
-    signature = TaskSignature("subscribe", subscribe, is_subscriber=True)
-    table = signature.method.table
-
-    def read(body: bytes, decimals: DecimalSettings | None = None) -> Any:
-        return signature.read(body, table, is_strict=False, decimals=decimals)[0]
-
-    return read
-
-
-@lru_cache(maxsize=256)
 def _build_class_table(annotations: tuple[Any, ...]) -> ClassTable:
     """Return the table of the classes that some annotations name."""
-    return _collect_types(annotations).table()
+    return collect_types(annotations).table()
 
 
-def _collect_types(annotations: tuple[Any, ...]) -> Types:
+def collect_types(annotations: tuple[Any, ...]) -> Types:
+    """Return the types that some annotations name."""
     types = Types()
     for annotation in annotations:
         types.add(annotation, "the value")

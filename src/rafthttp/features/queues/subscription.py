@@ -11,7 +11,7 @@ from typing import Any, Final, Generic, NamedTuple, Self, TypeVar
 from msgspec import Struct
 
 from rafthttp.features.queues import calls, ring
-from rafthttp.features.queues.arguments import build_value_reader, write_broadcast
+from rafthttp.features.queues.broadcast_values import build_value_reader, write_broadcast
 from rafthttp.features.queues.listeners import Listeners, TopicListener
 from rafthttp.raft.errors import MissedBroadcastsError, ShutdownError, one_line
 from rafthttp.raft.support import green_threads

@@ -76,15 +76,31 @@ class PartConversion:
     def to_earlier(self, holders: list[Any], converted: Converted) -> None:
         """Do the inverse of `to_present`, or raise `ShapeError` if that would lose anything."""
         if not self._part.marks.is_removed:
-            holders, values = self._find_values(holders)
+            with_value, values = self._find_values(holders)
             earlier = [self._retyping.to_earlier(value, converted) for value in values]
-            self._write(holders, self._name, earlier)
+            if self._part.default is None:
+                self._convert_none_back(holders, converted)
+            self._write(with_value, self._name, earlier)
             return
         default = self._part.default
         for holder in holders:
             if self._get(holder, self._name, default) == default:
                 self._warn_if_partial(holder)
                 self._move_back(holder)
+
+    def _convert_none_back(self, holders: list[Any], converted: Converted) -> None:
+        """Give a default of None to `back`, and keep it if that finds no earlier value for it.
+
+        The earlier part may have had the same default outside of its type, as in `int = None`.
+        """
+        was = self._part.marks.was
+        if was is not None and was.default is None:
+            return
+        values = self._read(holders, self._name, NO_DEFAULT)
+        for holder, value in zip(holders, values, strict=True):
+            if value is None:
+                with suppress(Exception):  # `back` need not be written for None
+                    self._put(holder, self._name, self._retyping.to_earlier(None, converted))
 
     def _warn_if_partial(self, holder: Any) -> None:
         """Warn once of a model that sets only some new parts. That is wrong only in an update."""

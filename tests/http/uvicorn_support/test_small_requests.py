@@ -206,6 +206,18 @@ async def test_the_body_of_an_upgrade_request_is_no_request(base: type) -> None:
         assert b"" not in echo.asgi, "nor is the body dropped"
 
 
+async def test_upgrades_that_arrive_with_the_end_of_a_body_run_once_each(base: type) -> None:
+    offer = b"Connection: upgrade\r\nUpgrade: %b\r\n"
+    async with served(base) as echo, raw_connection(echo.port) as client:
+        client.send(put(b"first").removesuffix(b"first"))
+        await until(lambda: any(each.cycle for each in echo.connections))
+        client.send(b"first" + put(b"second", offer % b"h2c") + put(b"", offer % b"raft"))
+        assert [(await client.response())[0] for _ in range(3)] == [200, 200, 200]
+        client.send(put(b"last", b"Connection: close\r\n"))
+        await client.rest()
+        assert sorted(echo.small + echo.asgi) == [b"", b"first", b"last", b"second"]
+
+
 async def test_a_client_that_does_not_read_gets_no_further_responses(base: type) -> None:
     async with served(base) as echo, raw_connection(echo.port) as client:
         client.send(put(b"large"))

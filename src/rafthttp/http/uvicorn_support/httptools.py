@@ -28,8 +28,8 @@ def _size_after_empty_line(data: bytes) -> int:
 class _ResumingParser:
     """A parser that goes on after an upgrade that does not happen, as RFC 9110 §7.8 allows.
 
-    httptools ends a request with `Upgrade` at its head, and uvicorn drops the rest of that read.
-    Both would take a body for the next request, which no proxy has seen.
+    httptools ends a request with `Upgrade` at its head, and uvicorn before 0.59 drops the rest of
+    that read. Both would take a body for the next request, which no proxy has seen.
 
     Attributes:
         again: A head without its `Upgrade`, to parse in place of the one that has just ended.
@@ -56,6 +56,7 @@ class _ResumingParser:
 
     def feed_data(self, data: bytes) -> None:
         """Parse bytes; raise `HttpParserUpgrade` only if nothing is left, or for a WebSocket."""
+        size = len(data)
         while data:
             try:
                 self._parser.feed_data(data)
@@ -65,6 +66,8 @@ class _ResumingParser:
                     data, self.again = self.again + data, b""
                     self._renew()  # after `Connection: close`, the old one reads nothing
                 elif not data or self._is_websocket():
+                    # From 0.59 on, uvicorn goes on at this offset, in the bytes that it has passed.
+                    upgrade.args = (size - len(data),)
                     raise
             else:
                 return

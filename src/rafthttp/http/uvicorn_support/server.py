@@ -60,7 +60,9 @@ class _KeepsUnparsed:
         is_parsed = type(error).__name__ == "HttpParserUpgrade"
         upgrade = super()._get_upgrade()  # type: ignore[misc]  # of the next base class
         if error and traceback and is_parsed and upgrade == RAFT_PROTOCOL.encode():
-            self.unparsed = (read_variable(traceback.tb_frame, "data") or b"")[error.args[0] :]
+            data = read_variable(traceback.tb_frame, "data") or b""
+            self.unparsed = bytes(data[error.args[0] :])
+            error.args = (len(data),)  # from 0.59 on, uvicorn goes on parsing at this offset
             self.flow.pause_reading()
         return upgrade
 
@@ -68,7 +70,7 @@ class _KeepsUnparsed:
 def keep_unparsed(config: Any) -> None:
     """Let a server's future connections keep the bytes that arrive with the head of an upgrade.
 
-    With httptools, uvicorn drops these bytes before the application runs.
+    With httptools, uvicorn drops these bytes, or takes them for the next request.
     """
     protocol = getattr(config, "http_protocol_class", None)
     if (

@@ -73,11 +73,16 @@ class PartConversion:
         if self._new_defaults and len(with_value) < len(holders):
             self._move_given_defaults(holders, {self._name}, set(self._new_defaults))
 
-    def to_earlier(self, holders: list[Any], converted: Converted) -> None:
+    def to_earlier(
+        self, holders: list[Any], converted: Converted, *, converts_overlap: bool = False
+    ) -> None:
         """Do the inverse of `to_present`, or raise `ShapeError` if that would lose anything."""
         if not self._part.marks.is_removed:
             with_value, values = self._find_values(holders)
-            earlier = [self._retyping.to_earlier(value, converted) for value in values]
+            earlier = [
+                self._retyping.to_earlier(value, converted, converts_overlap=converts_overlap)
+                for value in values
+            ]
             if self._part.default is None:
                 self._convert_none_back(holders, converted)
             self._write(with_value, self._name, earlier)

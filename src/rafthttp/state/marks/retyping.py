@@ -8,7 +8,9 @@ from __future__ import annotations
 import copy
 from collections import defaultdict, deque
 from collections.abc import Iterable
+from contextlib import suppress
 from enum import Enum
+from functools import partial
 from itertools import repeat
 from typing import Any, Final, TypeAlias
 
@@ -19,6 +21,7 @@ from rafthttp.state.values.annotations.kinds import (
     Kind,
     LeafKind,
     LimitedKind,
+    LiteralKind,
     UnionKind,
     changes_type,
     present_kind,
@@ -142,8 +145,21 @@ class Retyping:
             converted[key] = (value, result)
         return result
 
-    def to_earlier(self, value: Any, converted: Converted) -> Any:
-        """Return a value in the earlier type, or raise `ShapeError` if that would lose anything."""
+    def to_earlier(
+        self, value: Any, converted: Converted, *, converts_overlap: bool = False
+    ) -> Any:
+        """Return a value in the earlier type, or raise `ShapeError` if that would lose anything.
+
+        With `converts_overlap`, the value of a `Literal` or an enum may have both types before or
+        afterwards. Only a reader without the mark may get such a result.
+        """
+        if converts_overlap and self._mark is not None and self._mark.back is not None:
+            is_listed = _lists_values(self._present) or _lists_values(self._earlier)
+            if is_listed and self._has_type(self._present, value, is_exact=True):
+                return self._listed_to_earlier(self._mark, value)
+        to_earlier = partial(
+            Retyping.to_earlier, converted=converted, converts_overlap=converts_overlap
+        )
         if not self.is_present(value) or self._has_both_types(value):
             return value
         key = (id(value), self._functions)
@@ -159,16 +175,42 @@ class Retyping:
             raise ShapeError(NO_BACK)
         elif isinstance(self._present, UnionKind):
             inner = next(inner for inner in self._inner if inner.is_present(value))
-            result = inner.to_earlier(value, converted) if inner._is_changed else value
+            result = to_earlier(inner, value) if inner._is_changed else value
         else:
             items = [
-                inner.to_earlier(item, converted) if inner._is_changed else item
+                to_earlier(inner, item) if inner._is_changed else item
                 for inner, item in _pair_items(self._present, self._inner, value)
             ]
             result = _with_items(value, items)
         if has_identity(value):
             converted[key] = (value, result)
         return result
+
+    def _listed_to_earlier(self, mark: Was, value: Any) -> Any:
+        """Return the earlier value that the converter itself would turn into this one."""
+        if not self._has_both_types(value):
+            return self._call_back(mark, value)
+        try:
+            is_unchanged = self._as_held(mark.convert(copy.deepcopy(value))) == value
+        except Exception:  # noqa: BLE001 - a converter need not take a value of the new type
+            is_unchanged = _lists_values(self._earlier)
+        if not is_unchanged:
+            with suppress(Exception):  # nor need `back` take a value of the earlier type
+                return self._call_back(mark, value)
+        return value
+
+    def _call_back(self, mark: Was, value: Any) -> Any:
+        assert mark.back is not None, "the caller has checked it"
+        result = self._as_held(mark.back(value))
+        if not self._has_type(self._earlier, result, is_exact=False):
+            raise ShapeError(f"has a back= that returns a {type(result).__name__}")
+        if self._as_held(mark.convert(copy.deepcopy(result))) != value:
+            raise ShapeError(NO_WAY_BACK)
+        return result
+
+    def _as_held(self, value: Any) -> Any:
+        """Return a function's result as its holder would have it."""
+        return value.value if self._takes_enum_values and isinstance(value, Enum) else value
 
     def _has_both_types(self, value: Any) -> bool:
         """Return whether a value of the declared type needs no way back, as None often does."""
@@ -248,6 +290,14 @@ def _plain_classes(kind: Kind) -> set[type]:
     classes = [one.kind for one in alternatives if isinstance(one, ClassKind)]
     leaves = {one.annotation for one in alternatives if isinstance(one, LeafKind)}
     return leaves | {one for one in classes if issubclass(one, Enum)}
+
+
+def _lists_values(kind: Kind) -> bool:
+    """Return whether a `Literal` or an enum is among the alternatives of a type."""
+    return any(
+        isinstance(one, LiteralKind) or (isinstance(one, ClassKind) and issubclass(one.kind, Enum))
+        for one in flattened([kind])
+    )
 
 
 def _pair_items(kind: Kind, parameters: list[Any], container: Any) -> Iterable[tuple[Any, Any]]:

@@ -6,6 +6,7 @@ application brings. This module does not know their commands or state.
 A second process, such as a second worker of uvicorn, would have another state, and requests would
 reach either. A data directory prevents that with its lock. A node without one locks the sockets
 of its web server instead: a worker has the server's socket before its application starts.
+granian's workers may open theirs later, so they lock their parent process.
 """
 
 from __future__ import annotations
@@ -170,7 +171,7 @@ def as_only_process() -> Generator[None]:
         ConfigError: another process has a node at one of them.
     """
     try:
-        sockets = sorted(served_sockets())
+        sockets = sorted(served_sockets() | _future_sockets())
     except OSError as error:
         _log.warning("cannot check for other workers: %s. %s", error, REMEDY)
         sockets = []
@@ -182,6 +183,20 @@ def as_only_process() -> Generator[None]:
                 _node_counts[served] += 1
             stack.callback(_release_socket, served)
         yield
+
+
+def _future_sockets() -> set[ServedSocket]:
+    """Return a stand-in for the socket that a worker of granian opens only after the lifespan."""
+    multiprocessing = sys.modules.get("multiprocessing")
+    if multiprocessing is None:
+        return set()
+    process = multiprocessing.current_process()
+    parent = multiprocessing.parent_process()
+    if parent is None or process.name != "granian-worker":
+        return set()
+    # Containers may share a network and a process id. Workers inherit this key from their parent.
+    family = int.from_bytes(hashlib.sha256(process.authkey).digest())
+    return {ServedSocket(f"the port of granian's process {parent.pid}", family)}
 
 
 def _release_socket(served: ServedSocket) -> None:

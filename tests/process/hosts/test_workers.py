@@ -40,13 +40,13 @@ AT_ADDRESS = "another process already runs a node at "
         ("RAFTHTTP_DATA_DIR=data uvicorn", "/data is in use by"),
         (f"{GUNICORN} --preload", f"{AT_ADDRESS}127.0.0.1:8000"),
         (f"RAFTHTTP_DATA_DIR=data {GUNICORN} --preload", "/data is in use by"),
+        ("granian --interface asgi --port 8000", AT_ADDRESS),  # it has no socket in the lifespan
         *(
             pytest.param(server, AT_ADDRESS, marks=pytest.mark.soak)
             for server in (
                 f"{GUNICORN} --reuse-port",
                 "uvicorn --uds app.sock",
                 "hypercorn -b 127.0.0.1:8000",
-                "granian --interface asgi --port 8000",
             )
         ),
     ],
@@ -61,6 +61,15 @@ def test_a_second_worker_is_refused_with_the_remedy(
         running.stop(signal.SIGKILL)  # some servers miss a SIGTERM while they start
         assert REMEDY in running.output()
         assert terminal.local(reason) in running.output()
+
+
+def test_two_granians_with_one_worker_each_both_start(tmp_path: Path) -> None:
+    (tmp_path / "app.py").write_text(APP)
+    with Terminal(tmp_path) as terminal:
+        for port in (8000, 8001):
+            running = terminal.start(f"granian --interface asgi --port {port} app:app")
+            wait_until(lambda running=running: "Started worker-1" in running.output())
+            assert "node runs in" in running.output()
 
 
 def test_a_worker_that_replaces_a_dead_one_starts_and_so_does_one_at_another_port(

@@ -9,6 +9,7 @@ from harness.releases.clusters import KeyValueCluster, TypedCluster
 from harness.releases.library import (
     FIRST_WITH_CONVERTERS,
     FIRST_WITH_MARKS,
+    FIRST_WITH_PAUSES,
     LAST_WITH_FORMAT_1,
     build,
     name_of,
@@ -155,4 +156,35 @@ def test_a_converted_state_opens_whole_and_remembers_its_calls(commit, today, ke
             "keys": ["in cents", "in euros", "today"],
             "kinds": ["Lee, Ann: 12.5"],
             "paid": 3 * 12.5,
+        }
+
+
+# A pause ends with a snapshot, so there is no case with only a log.
+@pytest.mark.parametrize("kept_as", ["snapshot", "backup"])
+@pytest.mark.parametrize("commit", releases_since(FIRST_WITH_PAUSES), ids=name_of)
+def test_a_paused_release_becomes_active_and_converts_the_task_of_a_view(
+    commit, today, kept_as, tmp_path
+):
+    release = build(commit)
+    with TypedCluster(tmp_path, 1, "rentals") as rentals:
+        (member,) = rentals.members
+        rentals.start(release)
+        rentals.ask(member, "rent", customer="Ann", price="450", deposit="1999")
+        rentals.command_line(release, member, "release", "pause")
+        assert rentals.request("GET", "/servers", member).json()["paused_since"]
+        assert rentals.ask(member, "summary") == {"prices": ["450"], "bills": []}
+
+        rentals.edit({"HAS_EUROS = False": "HAS_EUROS = True"})
+        open_with(today, release, rentals, kept_as)
+        assert "Active: release 2 (" in rentals.command_line(today, member, "release", "wait")
+        rentals.ask(member, "rent", customer="Bob", price="7", deposit="0.25")
+
+        wait_until(lambda: len(rentals.ask(member, "summary")["bills"]) == 2, "both bills")
+        # 450 and 1999 cents are converted once. Bob's amounts were in euros already.
+        assert rentals.ask(member, "summary") == {
+            "prices": ["Decimal('4.5')", "Decimal('7')"],
+            "bills": [
+                "Ann: Decimal('4.5') and Decimal('19.99')",
+                "Bob: Decimal('7') and Decimal('0.25')",
+            ],
         }

@@ -13,6 +13,7 @@ from harness.releases.library import (
     FIRST_WITH_BEAT,
     FIRST_WITH_CONVERTERS,
     FIRST_WITH_MARKS,
+    FIRST_WITH_PAUSES,
     FIRST_WITH_QUEUES,
     FIRST_WITH_REVOCATIONS,
     LAST_WITH_FORMAT_1,
@@ -177,6 +178,16 @@ def test_the_surface_has_the_daemon_and_the_wait_for_a_release(surface):
         "rafthttp.Node.in_thread",
         "rafthttp.Node.error_response",
         "rafthttp release wait --timeout",
+    }
+
+
+def test_the_surface_has_the_pause(surface):
+    release = build(FIRST_WITH_PAUSES)
+    assert surface(release, release).keys() >= {
+        "rafthttp.PausedError",
+        "rafthttp release pause --timeout",
+        "rafthttp release resume --url",
+        "rafthttp snapshot --erase",
     }
 
 

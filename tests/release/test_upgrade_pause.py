@@ -3,11 +3,12 @@
 import time
 from decimal import Decimal
 
+import httpx
 import pytest
 
 from harness.releases.clusters import DIFFERS, TypedCluster
-from harness.releases.library import FIRST_WITH_CONVERTERS, build
-from harness.waiting import wait_until
+from harness.releases.library import FIRST_WITH_CONVERTERS, FIRST_WITH_PAUSES, build
+from harness.waiting import TIMEOUT_SECONDS, wait_until
 
 pytestmark = [pytest.mark.wide, pytest.mark.process, pytest.mark.timeout(600)]
 
@@ -84,7 +85,7 @@ def test_every_acknowledged_order_is_exact_after_a_paused_release(restart, today
         print(f"\n{restart.__name__}: {seconds:.1f} s from the pause to the end of `release wait`")
 
 
-def test_a_member_of_the_last_release_prevents_a_pause_and_is_named(today, tmp_path):
+def test_a_member_from_before_pauses_prevents_a_pause_and_is_named(today, tmp_path):
     with TillCluster(tmp_path) as till:
         first, second, last = till.members
         till.start(build(FIRST_WITH_CONVERTERS))
@@ -107,3 +108,31 @@ def test_a_member_of_the_last_release_prevents_a_pause_and_is_named(today, tmp_p
         till.pause(today, first)
         assert "no longer paused" in till.command_line(today, first, "release", "resume")
         till.write()
+
+
+def test_a_cluster_with_members_of_0_11_takes_a_pause_from_either_command_line(today, tmp_path):
+    release = build(FIRST_WITH_PAUSES)
+    with TillCluster(tmp_path) as till:
+        first, _, last = till.members
+        till.start(release)
+        till.start(today, first)
+
+        def is_refused_by_the_pause(member):
+            order = {"number": len(till.acknowledged)}
+            url = f"http://{member}/write"
+            response = httpx.post(url, json=order, timeout=TIMEOUT_SECONDS, trust_env=False)
+            return response.status_code == 503 and response.json()["outcome"] == "definite"
+
+        for leader in (first, last):
+            for library in (today, release):
+                till.lead(leader)
+                till.write(3)
+                till.pause(library, first)
+                for member in till.members:
+                    assert is_refused_by_the_pause(member), member
+                    assert till.read(member)["count"] == len(till.acknowledged)
+                resumed = till.command_line(library, last, "release", "resume")
+                assert "no longer paused" in resumed
+        till.write(3)
+        till.check_none_is_reported()
+        assert till.acknowledged == list(range(1, len(till.acknowledged) + 1)), "each has run once"

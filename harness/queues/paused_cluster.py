@@ -41,6 +41,21 @@ async def end_pause(node: Node[Any]) -> None:
     await node._typed.calls.call(ClusterState.end_pause, (index,), {})
 
 
+async def begin_drain(node: Node[Any]) -> int:
+    """Write the entry after which no task or job begins, and return its index."""
+    assert node._typed is not None
+    index: int = await node._typed.calls.call(ClusterState.begin_drain, (), {})
+    await node.read_index()
+    return index
+
+
+async def end_drain(node: Node[Any]) -> None:
+    """Write the entry that ends the present drain."""
+    assert node._typed is not None
+    index = cluster_state_of(node).drain_index
+    await node._typed.calls.call(ClusterState.end_drain, (index,), {})
+
+
 async def call_outside_run(node: Node[Any], function: Callable[..., Any], *args: Any) -> Any:
     """Call a command that does not wait, as on a thread which a task or job has started."""
     assert node._typed is not None

@@ -55,16 +55,17 @@ def used_state(activation=None):
 
 
 def test_the_schema_has_its_digest_and_its_commands():
-    assert TypedFSM(StateMachine, ClusterState).digest.hex() == "bdbb30f2a11abdefeea863e3666061b9"
-    names = """acquire activate begin begin_attempt begin_pause change_cache change_queues compare
-        confirm_lease_members consume declare end end_attempt end_pause expire expire_all
-        find_holders mark_cache_reads poll_clocks release renew report_clock request_run
-        revoke_claim rewind_cache share_cache trim_cache unshare_cache withdraw"""
+    assert TypedFSM(StateMachine, ClusterState).digest.hex() == "93018c7e1ef83b4ca0526c03756c8f74"
+    names = """acquire activate begin begin_attempt begin_drain begin_pause change_cache
+        change_queues compare confirm_lease_members consume declare end end_attempt end_drain
+        end_pause expire expire_all find_holders mark_cache_reads poll_clocks release renew
+        report_clock request_run revoke_claim rewind_cache share_cache trim_cache unshare_cache
+        withdraw"""
     assert sorted(ClusterState._define().commands()) == [f"raft.{one}" for one in names.split()]
 
 
 def test_a_snapshot_has_its_bytes():
-    assert crc32(snapshot_of(used_state())) == 0xCCBAB31B
+    assert crc32(snapshot_of(used_state())) == 0x8F1CB297
 
 
 def test_a_snapshot_of_version_6_is_restored():

@@ -14,6 +14,7 @@ from rafthttp.member.releases.hold import ReleaseReport
 from rafthttp.state.encoding.schema import sources_differ
 
 _PAUSED: Final = "the application is paused"
+_DRAINING: Final = "a drain lets no task or job begin"
 _RESUME: Final = "`rafthttp release resume`"
 
 
@@ -64,20 +65,27 @@ def judge_progress(overview: Mapping[str, Any]) -> Progress:
     if _releases_differ(list(reports.values())):
         missing.append("the members run different releases")
     paused = [name for name, report in reports.items() if report.pause_index]
+    draining = [name for name, report in reports.items() if report.drain_index]
     if missing:  # a failed trial may be that of the release before
-        return Progress(releases, [*missing, _PAUSED] if paused else missing)
+        if paused or draining:
+            missing.append(_PAUSED if paused else _DRAINING)
+        return Progress(releases, missing)
     leader = reports[overview["leader"]]
     if cause := _why_inactive(reports, leader):
         missing.append(cause)
-    if leader.pause_index:
+    if leader.pause_index or leader.drain_index:
         missing.append(_advise_on_pause(leader))
     elif paused and not missing:
         missing.append(f"the pause has not ended yet on {', '.join(paused)}")
+    elif draining and not missing:
+        missing.append(f"the drain has not ended yet on {', '.join(draining)}")
     return Progress(releases, missing, leader.has_failed_trial)
 
 
 def _advise_on_pause(leader: ReleaseReport) -> str:
-    """Say how a pause ends, once all members run the leader's release."""
+    """Say how a pause or a drain ends, once all members run the leader's release."""
+    if not leader.pause_index:
+        return f"{_DRAINING}: repeat `rafthttp release pause --drain`, or run {_RESUME}"
     if leader.has_failed_trial:
         return f"{_PAUSED}: deploy a corrected release, or roll back and run {_RESUME}"
     if leader.is_waiting or leader.is_starting:

@@ -31,6 +31,7 @@ class ExitCode(IntEnum):
     USAGE = 2
     NOT_HEALTHY = 3
     OUTCOME_UNKNOWN = 4
+    NOT_DRAINED = 5
 
 
 class CommandFailedError(RaftHttpError):

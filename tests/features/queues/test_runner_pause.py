@@ -212,7 +212,7 @@ def test_a_release_that_awaits_its_activation_takes_and_sends_none_of_its_values
             await shops.on(1, lambda node: node.enqueue("pay", 900))
         await shops.hosts.until(lambda: len(runs) == 6, "all tasks begin")
         assert set(runs) == {(CentShop, 900)}
-        assert shops.state.message_queues["task/pay"].consumers == 2
+        assert sorted(one.limit for one in shops.state.consumers.values()) == [0, 10, 10]
         await asyncio.sleep(0.5)
         await shops.on(1, lambda node: node.publish("paid", 900))
         assert await receiving == Decimal(9)

@@ -455,7 +455,7 @@ async def test_a_member_knows_the_oldest_version_of_its_workers():
 async def test_the_leader_marks_a_text_that_says_whether_it_is_paused(
     tmp_path, release, monkeypatch
 ):
-    async def refuse(_):
+    async def refuse(*_):
         raise pauses._RefusedError(409, "it goes on as before")
 
     monkeypatch.setattr(pauses, "_begin_pause", refuse)

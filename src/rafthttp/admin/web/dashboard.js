@@ -201,7 +201,7 @@ function leaderRow({ term, leader, since, until, reason, end_reason }, now) {
 
 function showAll(overview) {
   const { healthy, leader } = overview;
-  const isGood = healthy && overview.paused_since == null;
+  const isGood = healthy && overview.paused_since == null && overview.draining_since == null;
   // `rafthttp status` prints the same headline, and keeps the wording that scripts may look for.
   const headline = overview.headline.replace("All servers are", "All members are");
   showHeadline(isGood ? "good" : leader ? "warning" : "bad", headline, overview.detail);

@@ -12,12 +12,13 @@ from rafthttp.admin.release_progress import Progress, judge_progress
 from rafthttp.admin.stored_hold import change_stored_hold
 from rafthttp.cli.asking import OVERVIEW_SECONDS, add_member_options, administer
 from rafthttp.cli.commands.status import ask_for_overview
-from rafthttp.cli.options import add_token_file, file_path
+from rafthttp.cli.options import add_token_file, file_path, seconds
 from rafthttp.cli.output import AccessRefusedError, CommandFailedError, ExitCode, note, out
 from rafthttp.cli.parser import Parser
 from rafthttp.cli.targets import read_targets
 from rafthttp.http import read_secrets
 from rafthttp.http.administrator import Administrator, PauseStateError
+from rafthttp.http.drains import DRAIN_SECONDS, DrainedPause
 from rafthttp.http.passwords import without_login_pieces
 from rafthttp.raft.errors import ForwardError
 
@@ -29,34 +30,69 @@ _POLL_SECONDS: Final = 0.5
 def pause_options(parser: Parser) -> None:
     """Add the options."""
     add_member_options(parser, _ACTIVATE_SECONDS, "for the snapshots")
+    parser.switch("--drain", "first let running tasks and jobs end, and let no further ones begin")
+    text = f"how long --drain waits for them ({DRAIN_SECONDS:g} s)"
+    parser.option("--drain-timeout", "DURATION", text, seconds)
 
 
 def pause(options: Namespace) -> None:
     """Pause the application's commands, and wait until each member has its snapshot."""
+    drain_seconds = _read_drain_seconds(options)
     is_state_told = False
 
-    async def request(admin: Administrator, member: str) -> list[str]:
+    async def request(admin: Administrator, member: str) -> DrainedPause:
         nonlocal is_state_told
         try:
-            return await admin.pause_release(member, options.timeout)
+            if options.drain:
+                return await admin.drain_release(
+                    member, options.timeout, drain_timeout=drain_seconds
+                )
+            return DrainedPause(await admin.pause_release(member, options.timeout), [])
         except ForwardError as error:
             is_state_told = True
             text = str(error)
             if not isinstance(error, PauseStateError):
-                text += ". The cluster may be paused: repeat this command, or see `rafthttp status`"
+                phase = "draining" if options.drain else "paused"
+                text += (
+                    f". The cluster may be {phase}: repeat this command, or see `rafthttp status`"
+                )
             raise CommandFailedError(text, ExitCode.OUTCOME_UNKNOWN) from None
         except PauseStateError:
             is_state_told = True
             raise
 
     try:
-        lines = administer(options, request)
+        result = administer(options, request)
+    except KeyboardInterrupt:
+        if options.drain:
+            note("The drain may go on: repeat this command, or run `rafthttp release resume`")
+        raise
     except CommandFailedError as error:
         if error.code == ExitCode.USAGE or is_state_told:
             raise
         raise CommandFailedError(f"{error}. Nothing was paused", error.code) from error
-    for line in lines:
+    if result.unfinished_runs:
+        raise CommandFailedError(
+            f"the cluster is paused, but these runs have not ended within {drain_seconds:g} s:"
+            f" {'; '.join(result.unfinished_runs)}. A deployment now interrupts them, so they may"
+            " run twice. To let their commands pass, run `rafthttp release resume`, and then"
+            " this command with a longer --drain-timeout",
+            ExitCode.NOT_DRAINED,
+        )
+    for line in result.lines:
         out(line)
+
+
+def _read_drain_seconds(options: Namespace) -> float:
+    drain_seconds: float | None = options.drain_timeout
+    if drain_seconds is None:
+        return DRAIN_SECONDS
+    if not options.drain:
+        raise CommandFailedError("--drain-timeout needs --drain", ExitCode.USAGE)
+    if not drain_seconds >= 0:
+        text = f"--drain-timeout is {drain_seconds:g}; it must be 0 or more"
+        raise CommandFailedError(text, ExitCode.USAGE)
+    return drain_seconds
 
 
 def resume_options(parser: Parser) -> None:
@@ -65,7 +101,7 @@ def resume_options(parser: Parser) -> None:
 
 
 def resume(options: Namespace) -> None:
-    """End a pause without an activation."""
+    """End a pause or a drain without an activation."""
     for line in administer(
         options, lambda admin, member: admin.resume_release(member, options.timeout)
     ):

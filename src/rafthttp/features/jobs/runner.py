@@ -128,13 +128,15 @@ class JobRunner:
                 await self._sleep(job.schedule.following(now) - time.time())
 
     def _must_sit_out(self) -> bool:
-        """Return whether an operator's pause keeps this member from beginning the job.
+        """Return whether a drain, a pause or a release keeps this member from beginning the job.
 
         A release that is not active yet would misread the state. And a run that cannot begin again
         would wait at its first command, until the deployment stops it for good.
         """
         fsm = self._cluster.fsm
-        return fsm.awaits_activation or (fsm.is_paused and not self.job.is_repeated)
+        if fsm.holds_tasks or self._cluster.state.is_draining():
+            return True
+        return fsm.is_paused and not self.job.is_repeated
 
     async def _sleep(self, seconds: float) -> None:
         """Sleep for at most these seconds, and less if a run is requested."""

@@ -202,6 +202,9 @@ class Runs(Locks):
     ) -> Permit:
         """Begin an attempt, for the holder of the job's lock, unless its claim is revoked.
 
+        During a drain, the answer is "not holder", too. The caller gives up the lock, and its copy
+        soon shows the drain.
+
         Args:
             job: as for `begin`.
             fence: as for `begin`.
@@ -212,7 +215,7 @@ class Runs(Locks):
                 later release asks for.
             has_paused: whether the holder has waited as long as an earlier answer said.
         """
-        if not self.is_held(job, fence) or self.claims[fence].is_revoked:
+        if not self.is_held(job, fence) or self.claims[fence].is_revoked or self.is_draining():
             return Permit("not holder")
         now, last, run = self._now(), self.attempts.get(job), self.runs.get(job)
         if due is not None and due > now + CLOCK_SECONDS_MAX * 1000:

@@ -14,7 +14,8 @@ requeue it. Only a delayed or waiting message can expire. `owner` is always a co
 
 After each command, no consumer with room could get another message. So a new message only needs the
 first idle consumer of its queue, and a consumer with new room only needs its own queues. A consumer
-that seems dead, or must make room for a suspect, is passed over until it next writes.
+that seems dead, or must make room for a suspect, is passed over until it next writes. During
+an operator's drain, the queues of `@node.task` deliver nothing.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ from typing import Final
 from rafthttp.features.cache.state import CacheState
 from rafthttp.features.locks.state import Locks
 from rafthttp.features.queues import lanes, records, refusals, suspects
+from rafthttp.features.queues.arguments import QUEUE_PREFIX
 from rafthttp.features.queues.lanes import Choice
 from rafthttp.features.queues.records import (
     ALONE,
@@ -276,18 +278,32 @@ class Dispatcher(Locks, CacheState):
 
     # -- handing out
 
+    def after_drain(self) -> None:
+        """Hand out the tasks that have waited (`FeatureState.after_drain`)."""
+        super().after_drain()
+        names = [name for name in self.message_queues if name.startswith(QUEUE_PREFIX)]
+        self._dispatch_queues(names)
+
+    def _is_drained(self, name: str) -> bool:
+        """Return whether an operator's drain keeps a queue from delivering."""
+        return self.is_draining() and name.startswith(QUEUE_PREFIX)
+
     def _dispatch_queues(self, names: Iterable[str]) -> None:
         """Hand the messages of some queues to their idle consumers, one to each in turn."""
         for name in names:
             queue = self.message_queues.get(name)
             if queue is None:
                 continue
-            if queue.side_lanes or queue.refusals:
-                self._dispatch_all_lanes(queue)
-            elif queue.idle:
-                self._dispatch_earlier_suspects(queue)
-                self._dispatch_usual_lane(queue)
+            if not self._is_drained(name):
+                self._dispatch_lanes(queue)
             self._delete_queue_if_unused(name)
+
+    def _dispatch_lanes(self, queue: Queue) -> None:
+        if queue.side_lanes or queue.refusals:
+            self._dispatch_all_lanes(queue)
+        elif queue.idle:
+            self._dispatch_earlier_suspects(queue)
+            self._dispatch_usual_lane(queue)
 
     def _dispatch_usual_lane(self, queue: Queue) -> None:
         """Deliver ordinary messages round-robin, until they or the idle consumers run out."""
@@ -336,7 +352,8 @@ class Dispatcher(Locks, CacheState):
         ranks = [
             (choice.rank, position)
             for position, queue in enumerate(queues)
-            if queue.waiting and (choice := self._choose_message(owner, queue))
+            if queue.waiting and not self._is_drained(consumer.queues[position])
+            if (choice := self._choose_message(owner, queue))
         ]
         heapify(ranks)
         while ranks and self.consumers[owner].has_room:

@@ -84,7 +84,11 @@ class QueueFeature(Feature):
     async def lead(self, members: Mapping[str, bool | None]) -> None:
         """Warn of queues that are nearly full, lose replies or lack a worker (`Feature.lead`)."""
         self._fullness.look(self._state)
-        self._unserved.look(self._state, time.monotonic())
+        fsm = self._cluster.fsm
+        if fsm.is_paused or fsm.holds_tasks or self._state.is_draining():
+            self._unserved.forget()  # the deployment restarts the processes that have the tasks
+        else:
+            self._unserved.look(self._state, time.monotonic())
 
     def get_listener_loop(self, timeout: float) -> ListenerLoop:
         """Return access to the event loop on which the subscriptions of the node run."""

@@ -103,7 +103,7 @@ class TaskRunner:
 
         Then end the runs, and requeue the unfinished messages.
         """
-        if self._fsm.awaits_activation:
+        if self._fsm.holds_tasks:
             self._await_activation()
         else:
             self._take_messages()
@@ -123,22 +123,28 @@ class TaskRunner:
                 if self._awaiting_activation is not None:
                     self._awaiting_activation.cancel()
 
+    def _list_limits(self) -> dict[str, int]:
+        return {queue: task.concurrency for queue, task in self._tasks_by_queue.items()}
+
     def _take_messages(self) -> None:
-        limits = {queue: task.concurrency for queue, task in self._tasks_by_queue.items()}
+        limits = self._list_limits()
         self._consumer.set_prefetch(limits, min(sum(limits.values()), records.HELD_MAX))
 
     def _await_activation(self) -> None:
-        """Take no messages during a pause, until this process's release is active."""
-        self._consumer.set_prefetch((), 0)
+        """Take no messages until this process's release is active.
+
+        The consumer still names its queues, so that nobody reports their tasks as missing.
+        """
+        self._consumer.set_prefetch(self._list_limits(), 0)
         if self._awaiting_activation is None or self._awaiting_activation.done():
             self._awaiting_activation = self._tasks.start(
                 "takes tasks after the activation", self._take_messages_when_active()
             )
 
     async def _take_messages_when_active(self) -> None:
-        while self._fsm.awaits_activation:
+        while self._fsm.holds_tasks:
             with suppress(ShutdownError):  # a worker's copy has failed, and may be loaded again
-                await self._cluster.wait_until(lambda _: not self._fsm.awaits_activation)
+                await self._cluster.wait_until(lambda _: not self._fsm.holds_tasks)
         if not self._is_stopping:
             self._take_messages()
 
@@ -220,11 +226,14 @@ class TaskRunner:
             run.cancel()
 
     def _start_run(self, delivery: Delivery) -> None:
-        """Run the task of a delivery in the background. During a stop, requeue the message."""
-        if self._is_stopping:
+        """Run the task of a delivery in the background, or requeue the message if none may begin.
+
+        During a drain, only a delivery that was already on its way arrives here.
+        """
+        if self._is_stopping or self._cluster.state.is_draining():
             self._consumer.requeue(delivery.number)
             return
-        if self._fsm.awaits_activation:
+        if self._fsm.holds_tasks:
             self._await_activation()
             self._consumer.requeue(delivery.number)
             return

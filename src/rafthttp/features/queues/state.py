@@ -500,7 +500,8 @@ class QueueState(Settler, Allowances, LastRuns, Revocations, Replies):
             if work.wish is not None:
                 changed_queues += self._set_prefetch(owner, *work.wish)
             for name in work.fetches:
-                if name in self.message_queues and len(consumer.held) < records.HELD_MAX:
+                may_deliver = name in self.message_queues and not self._is_drained(name)
+                if may_deliver and len(consumer.held) < records.HELD_MAX:
                     self._deliver_next(owner, self.message_queues[name], is_fetch=True)
                 self._note_use(name)
             self._fill_prefetch(owner)

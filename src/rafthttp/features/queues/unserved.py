@@ -38,6 +38,10 @@ class UnservedWatch:
                 queue = state.message_queues[name]
                 self._warn(name.removeprefix(QUEUE_PREFIX), len(queue.waiting) + len(queue.delayed))
 
+    def forget(self) -> None:
+        """Begin the minute anew at the next `look`."""
+        self._warn_at = {}
+
     def _warn(self, task: str, count: int) -> None:
         _log.warning(
             "%s: no process has the task %r, and %s for it. Start a process that runs it. If a"

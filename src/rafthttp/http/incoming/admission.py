@@ -37,6 +37,7 @@ OPERATIONS: Final[Mapping[Role, frozenset[str]]] = {
             "repair",
             "release.hold",
             "release.activate",
+            "release.drain",
             "release.pause",
             "release.resume",
         }

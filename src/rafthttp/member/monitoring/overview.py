@@ -106,6 +106,7 @@ class Overview(Struct, frozen=True):
             and left out of JSON, while each feature has a field above.
         paused_since: An operator has paused the application at this time, in Unix seconds. It is
             unset, and left out of JSON, without a pause. A pause does not change `healthy`.
+        draining_since: The same for a drain, which lets no `@node.task` or job begin.
     """
 
     asked: str
@@ -126,6 +127,7 @@ class Overview(Struct, frozen=True):
     queues: QueueSummary | None = None
     features: dict[str, Any] | UnsetType = UNSET
     paused_since: float | UnsetType = UNSET
+    draining_since: float | UnsetType = UNSET
 
 
 @dataclass(frozen=True, slots=True)
@@ -245,11 +247,14 @@ def make_overview(
             detail += " The state is still stored in format 1."
         headline = _build_headline(servers)
     remarks = [*_describe_releases(reports), *find_wrong_clocks(asked, heard).values()]
-    pause = _find_pause(reports)
-    if pause is not None:
-        remarks = [*_describe_pause(pause, reports), *remarks]
-        if obstacle is None and leader is not None:
-            headline = f"The application is paused. {headline}"
+    release = _find_newest_release(reports)
+    if release.drain_index:
+        remarks = [_describe_drain(release), *remarks]
+    if release.pause_index:
+        remarks = [*_describe_pause(release, reports), *remarks]
+    if (release.pause_index or release.drain_index) and obstacle is None and leader is not None:
+        phase = "paused" if release.pause_index else "draining"
+        headline = f"The application is {phase}. {headline}"
     if remarks:
         detail = " ".join([f"{detail.removesuffix('.')}.", *remarks])
     changes = _list_leader_changes(terms, None if leader is None else term, unix_now - now)
@@ -265,7 +270,8 @@ def make_overview(
         tolerance,
         servers,
         changes,
-        paused_since=UNSET if pause is None else pause.paused_at,
+        paused_since=release.paused_at if release.pause_index else UNSET,
+        draining_since=release.drained_at if release.drain_index else UNSET,
     )
 
 
@@ -293,11 +299,21 @@ def find_wrong_clocks(asked: str, heard: Mapping[str, PollResult]) -> dict[str, 
     return describe_wrong_clocks(asked, offsets)
 
 
-def _find_pause(reports: Mapping[str, ServerReport]) -> ReleaseReport | None:
-    """Return the release of the member with the newest copy, if that copy shows a pause."""
+def _find_newest_release(reports: Mapping[str, ServerReport]) -> ReleaseReport:
+    """Return the release of the member with the newest copy, or an empty report."""
     newest = max(reports.values(), key=lambda report: report.applied_index, default=None)
     release = None if newest is None else newest.release
-    return release if release is not None and release.pause_index else None
+    return release or ReleaseReport()
+
+
+def _describe_drain(release: ReleaseReport) -> str:
+    remark = f"Since {time_text(release.drained_at)}, a drain lets no task or job begin."
+    if release.pause_index:
+        return remark
+    return (
+        f"{remark} If `rafthttp release pause --drain` no longer runs, repeat it, or run `rafthttp"
+        " release resume`."
+    )
 
 
 def _describe_pause(pause: ReleaseReport, reports: Mapping[str, ServerReport]) -> list[str]:

@@ -2,6 +2,9 @@
 
 The leader decides, and says whether the cluster is paused. A request that is refused (409, 503)
 leaves no pause of its own in force. After the status 504 the operator repeats the command.
+
+With `--drain`, the administrator first sends `release.drain` until nothing runs or its time is
+over. A drain stays in force if the pause is then refused.
 """
 
 from __future__ import annotations
@@ -9,13 +12,14 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from http import HTTPStatus
 from typing import Final, TypeAlias
 
 import msgspec
 
 from rafthttp.http.administrator import PauseProgress
+from rafthttp.http.drains import AFTER_DRAIN
 from rafthttp.http.incoming.handler import ForwardRequest, ForwardResponse
 from rafthttp.http.messages import OUTCOME_HEADER, PAUSE_STATED
 from rafthttp.member.agreement import Agreement
@@ -30,7 +34,10 @@ from rafthttp.raft.types import Index, ServerID, State
 _log: Final = logging.getLogger("rafthttp.node")
 
 RELEASE_PAUSE: Final = "release.pause"
-"""The body is empty, or has the index from a `PauseProgress`, to wait further for that pause."""
+"""The body is empty, or has the index from a `PauseProgress`, to wait further for that pause. After
+a drain, it is `AFTER_DRAIN` and the drain's index."""
+RELEASE_DRAIN: Final = "release.drain"
+"""The body is empty, or has the index from a `DrainProgress`, to ask again about that drain."""
 RELEASE_RESUME: Final = "release.resume"
 
 _SILENT_SECONDS_MAX: Final = 2.0
@@ -63,17 +70,24 @@ async def answer(node: NodeOfParts, parts: NodeParts, request: ForwardRequest) -
     try:
         if request.op == RELEASE_PAUSE and request.body.isdigit():
             return await _wait_for_snapshots(raft, agreement.pause, int(request.body))
+        if request.op == RELEASE_DRAIN and request.body.isdigit():
+            await _confirm_leadership(raft)
+            return _report_drain(agreement.pause, int(request.body))
         _log.info("%s: asked for %s by %s", node.id, request.op, request.client or "a member")
         await _confirm_leadership(raft)
         if request.op == RELEASE_RESUME:
             return await _resume(agreement)
-        return await _wait_for_snapshots(raft, agreement.pause, await _begin_pause(agreement))
+        if request.op == RELEASE_DRAIN:
+            return _report_drain(agreement.pause, await _begin_drain(agreement))
+        index = await _begin_pause(agreement, _read_drain_index(request.body))
+        return await _wait_for_snapshots(raft, agreement.pause, index)
     except _RefusedError as error:
         return ForwardResponse(error.status, str(error).encode(), _STATES_PAUSE)
     except RaftError as error:
         response = response_for(error, node)
         if error.outcome is Outcome.UNKNOWN:
-            state = "The cluster may be paused, or not. Repeat this command"
+            phase = "draining" if request.op == RELEASE_DRAIN else "paused"
+            state = f"The cluster may be {phase}, or not. Repeat this command"
         else:
             paused = "paused" if agreement.pause.index else "not paused"
             state = f"As far as {raft.id} knows, the cluster is {paused}"
@@ -88,12 +102,76 @@ async def _confirm_leadership(raft: Raft) -> None:
     await raft.read_index(timeout=STEP_SECONDS)
 
 
-async def _begin_pause(agreement: Agreement) -> Index:
-    """Return the index of the pause. Begin one only if a new release could end it."""
+def _read_drain_index(body: bytes) -> Index | None:
+    digits = body.removeprefix(AFTER_DRAIN.encode())
+    return int(digits) if digits.isdigit() else None
+
+
+async def _begin_pause(agreement: Agreement, drain_index: Index | None) -> Index:
+    """Return the index of the pause. With `drain_index`, that drain must still be in force."""
     pause = agreement.pause
+
+    def check_drain() -> None:
+        if drain_index is not None:
+            _check_drain(pause, drain_index)
+
+    async def begin() -> Index:
+        check_drain()
+        return await pause.begin()
+
+    check_drain()
     if index := pause.index:
         await pause.ask(PauseStep.RETRY_SNAPSHOT)
         return index
+    return await _begin_if_deployable(agreement, begin)
+
+
+async def _begin_drain(agreement: Agreement) -> Index:
+    """Return the index of the drain. Begin one only if a pause is in force, or could follow."""
+    pause = agreement.pause
+
+    async def begin() -> Index:
+        if not pause.can_drain:
+            raise _RefusedError(
+                409,
+                f"{_describe_state(pause)}, and no drain has begun: --drain needs raft-http 0.12 or"
+                " later to be active on every member. Finish that upgrade (`rafthttp release wait`"
+                " says what is missing), or pause without --drain",
+            )
+        return await pause.begin_drain()
+
+    if pause.drain_index:
+        return pause.drain_index
+    if not pause.index:
+        return await _begin_if_deployable(agreement, begin)
+    async with agreement.deciding:
+        if not pause.index or agreement.migrator.is_busy:
+            raise _RefusedError(503, "no drain has begun, because the pause is just ending")
+        return await begin()
+
+
+def _report_drain(pause: ReleasePause, index: Index) -> ForwardResponse:
+    _check_drain(pause, index)
+    return ForwardResponse(200, msgspec.json.encode(pause.report_drain()))
+
+
+def _check_drain(pause: ReleasePause, index: Index) -> None:
+    if pause.drain_index != index:
+        now = "another drain has begun since" if pause.drain_index else _describe_state(pause)
+        raise _RefusedError(
+            409, f"an activation or `rafthttp release resume` has ended the drain, and {now}"
+        )
+
+
+def _describe_state(pause: ReleasePause) -> str:
+    return "the cluster is paused" if pause.index else "the cluster is not paused"
+
+
+async def _begin_if_deployable(
+    agreement: Agreement, begin: Callable[[], Awaitable[Index]]
+) -> Index:
+    """Begin a pause or a drain, but only if a new release could end it. Return its index."""
+    pause = agreement.pause
     reports, failures = await pause.ask(PauseStep.REPORT)
     if obstacles := failures + _name_unusable(reports):
         raise _RefusedError(
@@ -120,7 +198,7 @@ async def _begin_pause(agreement: Agreement) -> Index:
                 "the cluster is not paused, because all members run a release that is not active"
                 f" yet, and its activation would end the pause at once. {_FINISH_DEPLOYMENT}",
             )
-        return await pause.begin()
+        return await begin()
 
 
 def _name_unusable(reports: _Reports) -> list[str]:
@@ -201,7 +279,7 @@ async def _resume(agreement: Agreement) -> ForwardResponse:
     pause = agreement.pause
     index = pause.index
     if not index:
-        return _respond(["The cluster is not paused"])
+        return await _end_drain(agreement)
     reports, failures = await pause.ask(PauseStep.REPORT)
     async with agreement.deciding:  # no trial begins, and no activation is written
         if pause.index != index:
@@ -221,6 +299,18 @@ async def _resume(agreement: Agreement) -> ForwardResponse:
     if any(report.release.is_held for report in reports.values()):
         lines.append("The active release is still held, until `rafthttp release activate`")
     return _respond(lines)
+
+
+async def _end_drain(agreement: Agreement) -> ForwardResponse:
+    """End a drain that no pause has followed, if there is one."""
+    pause = agreement.pause
+    if not pause.drain_index:
+        return _respond(["The cluster is not paused"])
+    async with agreement.deciding:  # no pause begins
+        if pause.index:
+            raise _RefusedError(503, "a pause has just begun, and goes on. Try again")
+        await pause.end_drain(pause.drain_index)
+    return _respond(["The drain has ended, so tasks and jobs begin again. Nothing is paused"])
 
 
 def _check_active_rules(reports: _Reports, active_version: int) -> None:

@@ -170,6 +170,8 @@ async def _end_hold(raft: Raft, agreement: Agreement, summary: str) -> ForwardRe
     lines = [f"{summary}. Nothing is held"]
     if agreement.pause.index:
         lines.append("The cluster is still paused. To go on, run `rafthttp release resume`")
+    elif agreement.pause.drain_index:
+        lines.append("A drain still lets no task or job begin. Run `rafthttp release resume`")
     return ForwardResponse(200, json.dumps(lines).encode())
 
 

@@ -80,6 +80,8 @@ class ReleaseReport(msgspec.Struct, frozen=True):
         has_other_workers: A web worker or a task worker of the member may run another program.
         pause_index: The member's copy shows a pause from this log index on. 0 means none.
         paused_at: That pause began at this time, in Unix seconds.
+        drain_index: The member's copy shows a drain from this log index on. 0 means none.
+        drained_at: That drain began at this time, in Unix seconds.
         is_trial_failed: Read this as `has_failed_trial`. It is None up to release 0.10.
     """
 
@@ -99,6 +101,8 @@ class ReleaseReport(msgspec.Struct, frozen=True):
     pause_index: int = 0
     paused_at: float = 0.0
     is_trial_failed: bool | None = None
+    drain_index: int = 0
+    drained_at: float = 0.0
 
     @property
     def has_failed_trial(self) -> bool:
@@ -177,6 +181,8 @@ class ReleaseHold:
             pause_index=self._fsm.cluster.pause_index,
             paused_at=self._fsm.cluster.paused_at_ns / 1e9,
             is_trial_failed=wait.is_trial_failed,
+            drain_index=self._fsm.cluster.drain_index,
+            drained_at=self._fsm.cluster.drained_at_ns / 1e9,
         )
 
     def suffix(self) -> bytes:

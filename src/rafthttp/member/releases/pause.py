@@ -1,8 +1,8 @@
 """`ReleasePause`: one member's part in an operator's pause of the application's commands.
 
-The pause itself is in the log (`Versions.pause_index`), and each member takes its snapshot by
-itself (`SnapshotTimes`). Here, a member reports whether the pause may begin, is complete, or may
-end. `operations.pauses` decides that from the reports of all.
+The pause itself is in the log (`Versions.pause_index`), and so is the drain that may come before
+it. Each member takes its snapshot by itself (`SnapshotTimes`). Here, a member reports whether the
+pause may begin, is complete, or may end. `operations.pauses` decides that from the reports of all.
 """
 
 from __future__ import annotations
@@ -10,21 +10,24 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 from enum import StrEnum
-from typing import Any, Final
+from typing import Any, Final, cast
 
 import msgspec
 
+from rafthttp.features.cluster_state import ClusterState
 from rafthttp.features.text import time_text
+from rafthttp.http.drains import DRAIN_SECONDS, DrainProgress
 from rafthttp.http.incoming.handler import ForwardResponse
 from rafthttp.http.layer import Layer
 from rafthttp.member.copies.own_copy import OwnCopy
 from rafthttp.member.copies.reports import CopyCondition
 from rafthttp.member.releases.hold import ReleaseHold, ReleaseReport
+from rafthttp.member.releases.runs import list_job_runs, list_task_runs
 from rafthttp.member.releases.steps import STEP_SECONDS, StepSender
 from rafthttp.raft.raft import Raft, copy_control
 from rafthttp.raft.support.log_limit import REMINDER_SECONDS, LogLimit
 from rafthttp.raft.types import Index, Leader, ServerAddress, ServerID
-from rafthttp.state.builtin.versions import Versions
+from rafthttp.state.builtin.versions import DRAINS_SINCE, Versions
 from rafthttp.state.replica.fsm import TypedFSM
 from rafthttp.state.sessions.envelope import plain
 
@@ -35,6 +38,9 @@ PAUSE: Final = "pause"
 
 _USUAL_SECONDS: Final = 60.0
 """The leader warns of a pause that lasts longer. Most deployments have ended by then."""
+
+_LISTED_RUNS_MAX: Final = 100
+"""An answer to an administrator names at most this many runs, so that it stays small."""
 
 
 class PauseStep(StrEnum):
@@ -84,6 +90,7 @@ class ReleasePause:
         self._hold = hold
         self._sender = StepSender(raft.id, layer, address_of, PAUSE, self.answer, PauseReport)
         self._reminders = LogLimit(REMINDER_SECONDS, patience=_USUAL_SECONDS)
+        self._drain_reminders = LogLimit(REMINDER_SECONDS, patience=DRAIN_SECONDS + _USUAL_SECONDS)
 
     @property
     def index(self) -> Index:
@@ -114,13 +121,60 @@ class ReleasePause:
         await self._replicate(Versions.end_pause, index)
         _log.info("%s: the pause from log index %d has ended", self._raft.id, index)
 
+    @property
+    def drain_index(self) -> Index:
+        """The log index at which the drain began, as this member's copy shows it; or 0."""
+        return self._fsm.cluster.drain_index
+
+    @property
+    def can_drain(self) -> bool:
+        """Whether the active release of raft-http knows drains."""
+        return self.can_begin and self._fsm.cluster._active_version >= DRAINS_SINCE
+
+    async def begin_drain(self) -> Index:
+        """As the leader, let no task or job begin. Return the drain's index.
+
+        Raises:
+            RaftError: the drain may still begin, unless the outcome is definite.
+        """
+        index: Index = await self._replicate(Versions.begin_drain)
+        _log.info("%s: no task or job begins from log index %d on", self._raft.id, index)
+        return index
+
+    async def end_drain(self, index: Index) -> None:
+        """As the leader, end the drain that began at a log index, and that no pause has followed.
+
+        Raises:
+            RaftError: the drain may still end, unless the outcome is definite.
+        """
+        await self._replicate(Versions.end_drain, index)
+        _log.info("%s: the drain from log index %d has ended", self._raft.id, index)
+
+    def report_drain(self) -> DrainProgress:
+        """Return the drain and the runs that have not ended, as this member's copy shows them."""
+        state = cast("ClusterState", self._fsm.cluster)
+        runs = [*list_job_runs(state, has_schedule=True), *list_task_runs(state)]
+        return DrainProgress(
+            self.drain_index,
+            runs=_shorten(runs),
+            endless_runs=_shorten(list_job_runs(state, has_schedule=False)),
+        )
+
     async def _replicate(self, command: Callable[..., Any], *arguments: Any) -> Any:
         method, entry = self._fsm.encode(command, arguments, {})
         answer = await self._raft.apply(plain(entry), timeout=STEP_SECONDS)
         return self._fsm.result(method, answer)
 
     def remind(self) -> None:
-        """Warn of a pause that lasts. The leader calls this in each round."""
+        """Warn of a pause or a drain that lasts. The leader calls this in each round."""
+        if not self.index and self.drain_index and self._drain_reminders.allow(self.drain_index):
+            _log.warning(
+                "%s: a drain has let no task or job begin since %s, and no pause has followed. If"
+                " `rafthttp release pause --drain` no longer runs, repeat it, or run `rafthttp"
+                " release resume`",
+                self._raft.id,
+                time_text(self._fsm.cluster.drained_at_ns / 1e9),
+            )
         if self.index and self._reminders.allow(self.index):
             _log.warning(
                 "%s: the application has been paused since %s, and all its commands fail. Start the"
@@ -153,3 +207,8 @@ class ReleasePause:
             workers_oldest=self._fsm.oldest_of_copies(),
         )
         return ForwardResponse(200, msgspec.json.encode(report))
+
+
+def _shorten(runs: list[str]) -> list[str]:
+    unlisted_count = len(runs) - _LISTED_RUNS_MAX
+    return runs if unlisted_count <= 0 else [*runs[:_LISTED_RUNS_MAX], f"{unlisted_count} more"]

@@ -1,4 +1,4 @@
-"""End a pause that a restored backup has brought, such as the backup before a migration."""
+"""End a pause or a drain that came with a restored backup, as with that before a migration."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _log: Final = logging.getLogger("rafthttp.node")
 
 
 async def end_restored_pause(raft: Raft, fsm: TypedFSM[Any]) -> None:
-    """As the leader, end the pause if it began in the cluster that has written a backup.
+    """As the leader, end a pause or a drain if it began in the cluster that has written a backup.
 
     The log of a restored cluster begins at the time of the restore, in microseconds
     (`restore_backup`). No log reaches the time of its own pause by counting entries. If the clock
@@ -27,9 +27,19 @@ async def end_restored_pause(raft: Raft, fsm: TypedFSM[Any]) -> None:
     Raises:
         RaftError: the pause may go on, and the next round tries again.
     """
-    pause_index = fsm.cluster.pause_index
-    is_restored = 0 < pause_index < fsm.cluster.paused_at_ns // 1000 <= raft.last_index
+    state = fsm.cluster
+    if state.pause_index:
+        phase = "pause"
+        command = Versions.end_pause
+        index = state.pause_index
+        began_ns = state.paused_at_ns
+    else:
+        phase = "drain"
+        command = Versions.end_drain
+        index = state.drain_index
+        began_ns = state.drained_at_ns
+    is_restored = 0 < index < began_ns // 1000 <= raft.last_index
     if is_restored and not fsm.awaits_activation:
-        _, entry = fsm.encode(Versions.end_pause, (pause_index,), {})
+        _, entry = fsm.encode(command, (index,), {})
         await raft.apply(plain(entry), timeout=ANSWER_SECONDS)
-        _log.info("%s: the restored backup was taken during a pause, which has ended", raft.id)
+        _log.info("%s: the restored backup was taken during a %s, which has ended", raft.id, phase)

@@ -113,6 +113,7 @@ def _gauges(parts: NodeParts) -> Iterator[Metric]:
     release = None if parts.agreement is None else parts.agreement.hold.report()
     held = None if release is None else int(release.is_held)
     paused = None if release is None else int(release.pause_index > 0)
+    draining = None if release is None else int(release.drain_index > 0)
     failed = None if release is None else int(release.has_failed_trial)
     withheld = None if parts.copy is None else int(bool(parts.copy.guard.condition))
     report = reporter.conditions()
@@ -135,6 +136,7 @@ def _gauges(parts: NodeParts) -> Iterator[Metric]:
         ("log_damaged", "1 while it cannot read an entry of its log.", damaged),
         ("release_held", "1 while an operator holds the active release.", held),
         ("release_paused", "1 while an operator has paused the application.", paused),
+        ("release_draining", "1 while a drain lets no task or job begin.", draining),
         ("release_trial_failed", "1 on a leader whose new release has failed its trial.", failed),
         ("disk_free_bytes", "Free space for the data directory.", reporter.disk_free_bytes()),
         ("event_loop_delay_seconds", "Longest delay in the last minute.", metrics.event_loop_delay),

@@ -59,6 +59,13 @@ class FeatureState(StateMachine):
         """Return whether an operator's pause has lasted at any time after a log index."""
         return False
 
+    def is_draining(self) -> bool:
+        """Return whether an operator's drain lets no `@node.task` or job begin."""
+        return False
+
+    def after_drain(self) -> None:
+        """Let the work begin that a drain has kept waiting. An override calls `super()`."""
+
     def uncompared_fields(self) -> frozenset[str]:
         """Return the fields in which equal copies may differ now. An override calls `super()`."""
         return frozenset()
